@@ -1,16 +1,11 @@
 //! How quorate is installed on a host. The agent and the commands that set it up agree on this.
 
-use std::os::unix::process::ExitStatusExt as _;
 use std::path::Path;
 
 use nix::unistd::Uid;
-use tokio::io::AsyncReadExt as _;
-
-use crate::agent::jobs::process::run;
 
 /// The script that installs quorate.
 pub(crate) const INSTALL: &str = include_str!("../packaging/install");
-
 /// The program that the service runs.
 pub(crate) const PROGRAM: &str = "/usr/bin/quorate";
 

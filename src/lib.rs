@@ -30,7 +30,7 @@
 //! own build avoids `protoc` with a patch, but cargo does not apply that patch to other workspaces.
 //!
 //! Some public modules are not listed on this page. They are meant only for the project's own
-//! programs and tests, and can change at any time. `ARCHITECTURE.md` describes all modules.
+//! programs and tests, and can change at any time. `ARCHITECTURE.md` is the map of the code.
 
 // Avoid `println!`, which panics if the reader has closed the pipe, as in `| head`.
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
@@ -43,80 +43,87 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 pub mod agent;
 #[doc(hidden)]
 pub mod cli;
-#[doc(hidden)]
-#[path = "../crates/cluster/src/lib.rs"]
-pub mod cluster;
-#[path = "../crates/base/src/deadline.rs"]
-mod deadline;
-#[doc(hidden)]
-#[path = "../crates/exchange/src/deploy/mod.rs"]
-pub mod deploy;
-#[path = "../crates/exchange/src/desired/mod.rs"]
-mod desired;
-#[path = "../crates/base/src/diag/mod.rs"]
-pub mod diag;
-#[path = "../crates/base/src/disk/mod.rs"]
-mod disk;
-#[doc(hidden)]
-#[path = "../crates/resources/src/engine/mod.rs"]
-pub mod engine;
-#[doc(hidden)]
-#[path = "../crates/base/src/events/mod.rs"]
-pub mod events;
-#[doc(hidden)]
-#[path = "../crates/exchange/src/exchange/mod.rs"]
-pub mod exchange;
-#[path = "../crates/site/src/expand/mod.rs"]
-pub mod expand;
-#[doc(hidden)]
-#[path = "../crates/base/src/facts/mod.rs"]
-pub mod facts;
 mod fleet;
-#[path = "../crates/resources/src/graph/mod.rs"]
-pub mod graph;
-#[cfg(test)]
-#[path = "../crates/site/src/graph_tests/mod.rs"]
-mod graph_tests;
-#[path = "../crates/base/src/ident.rs"]
-pub mod ident;
 mod installation;
 #[doc(hidden)]
-#[path = "../crates/exchange/src/jobs/mod.rs"]
-pub mod jobs;
-#[doc(hidden)]
-#[path = "../crates/resources/src/kind/mod.rs"]
-pub mod kind;
-#[doc(hidden)]
-#[path = "../crates/template/src/matching/mod.rs"]
-pub mod matching;
-#[path = "../crates/site/src/mcl/mod.rs"]
-mod mcl;
-#[doc(hidden)]
-#[path = "../crates/base/src/metrics.rs"]
-pub mod metrics;
-#[path = "../crates/resources/src/picture/mod.rs"]
-pub mod picture;
-#[doc(hidden)]
 pub mod protocol;
-#[doc(hidden)]
-#[path = "../crates/exchange/src/questions.rs"]
-pub mod questions;
-#[doc(hidden)]
-#[path = "../crates/base/src/seal.rs"]
-pub mod seal;
-#[path = "../crates/base/src/secrets/mod.rs"]
-mod secrets;
-#[path = "../crates/base/src/spec/mod.rs"]
-pub mod spec;
-#[path = "../crates/base/src/state_file/mod.rs"]
-mod state_file;
 mod stderr;
+
+// For the project's own programs and tests.
 #[doc(hidden)]
-#[path = "../crates/base/src/store/mod.rs"]
-pub mod store;
-#[path = "../crates/template/src/lib.rs"]
-mod template;
-#[path = "../crates/resources/src/undo/mod.rs"]
-mod undo;
-#[path = "../crates/site/src/yaml/mod.rs"]
-pub mod yaml;
+pub use {
+    quorate_base::{events, facts, metrics, seal, store},
+    quorate_cluster as cluster,
+    quorate_exchange::{deploy, exchange, jobs, questions},
+    quorate_resources::{engine, kind},
+    quorate_template::matching,
+};
+
+// What other programs may use. The lists are explicit, so that a name that one crate opens for
+// another does not become a promise.
+
+/// Diagnostics about a text, such as a graph file: what is wrong, where, and how to fix it.
+pub mod diag {
+    pub use quorate_base::diag::{
+        Diagnostic, Severity, Sources, Span, nearest, render, render_for_log, sort, suggest,
+    };
+}
+
+/// Names: resource ids, host names, and their encoding in store keys.
+pub mod ident {
+    pub use quorate_base::ident::{
+        HostName, HostNameError, Lenient, NAME_BYTES_MAX, ResourceId, counted, decode_segment,
+        encode_segment, shown,
+    };
+}
+
+/// The data types for the parts of a graph file: fields, meta parameters, lifetimes and collect
+/// rules.
+pub mod spec {
+    pub use quorate_base::spec::{
+        CollectRule, Export, Fields, FullRule, HostSelector, Limit, Meta, Receive, ReceiveSpec,
+        Retry, Semaphore, SemaphoreError, Terms, Value,
+    };
+
+    /// A collect rule in quorate's format, which has more options than mgmt's.
+    pub mod rule {
+        pub use quorate_base::spec::rule::{
+            Conflict, Consent, Expect, FullRule, Gather, Gone, HostSelector, LabelTest, Lifetime,
+            Matcher, Own, PolicyRule, Reference, Take, Terms, Wait, Where, duration, label,
+            mention, seconds,
+        };
+    }
+}
+
+/// The graph: resources in the order in which they run, ready for the engine.
+pub mod graph {
+    pub use quorate_resources::graph::{
+        Built, Collected, Compiled, Edge, EdgeOrigin, EdgeSpec, FieldMistake, Graph, Origin,
+        PathOf, Program, ResourceSpec, Vertex, add_automatic_edges, amend, amend_collected,
+        compile, compile_with, declared_cycles, ranks, stated_edges,
+    };
+}
+
+/// Renders a graph in several formats.
+pub mod picture {
+    pub use quorate_resources::picture::{
+        Link, Node, Picture, Standing, dot, mermaid, of, svg, text,
+    };
+}
+
+/// Converts the text of a graph file to a `Program`, and finds all mistakes with their positions.
+pub mod yaml {
+    pub use quorate_site::yaml::{
+        Edit, Part, Piece, Seams, TEXT_BYTES_MAX, check, cut, edit, join, parse, parse_to_edit,
+        parse_with, policy, policy_text, role_schema, rules, schema, site_schema,
+    };
+}
+
+/// Expands a site for one host into a `Program`.
+pub mod expand {
+    pub use quorate_site::expand::{
+        Expansion, Files, Host, Memo, OVERRIDE_KEYS, Private, ROLE_KEYS, Reading, ResourceStory,
+        Roles, SECRET_BYTES_MAX, SITE_KEYS, Secret, SecretHolders, Source, Step, Story, USE_KEYS,
+        VariableStory, is_site, without_stamps,
+    };
+}

@@ -19,14 +19,11 @@ use nix::fcntl::OFlag;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::executor::runs::RunEnd;
-use crate::disk::RECORDS;
-use crate::exchange::Content;
-use crate::graph::Origin;
-use crate::ident::{HostName, ResourceId};
-use crate::kind::{COPIES_BYTES_MAX, COPY_BYTES_MAX, Outcome, Replaced};
-use crate::questions::CopyText;
-use crate::state_file::{self, Survives};
+use quorate_base::disk::RECORDS;
+use quorate_base::ident::HostName;
+use quorate_base::state_file::{self, Survives};
+use quorate_exchange::questions::CopyText;
+use quorate_resources::kind::{COPIES_BYTES_MAX, COPY_BYTES_MAX, Replaced};
 
 const FOLDER: &str = "copies";
 const MARKS: &str = "secret-files";

@@ -1,8 +1,7 @@
 //! Runs the agent on one host: starts it, runs its event loop, and restarts or ends it.
 //!
-//! The modules here do the input and output. Decisions are made elsewhere: [`crate::engine`]
-//! decides when to run each resource, [`crate::exchange`] decides which exports a host collects,
-//! and [`crate::cluster`] decides which hosts are members.
+//! The modules here do the input and output. The libraries decide when a resource runs, which
+//! exports a host collects, and which hosts are members.
 
 mod copies;
 pub(crate) mod deploys;

@@ -9,13 +9,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::executor::since_1970;
-use crate::cluster::time;
-use crate::engine::State;
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::exchange::convergence::Pause;
-use crate::ident::HostName;
-use crate::state_file::{self, Survives, write_from_task};
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::ident::HostName;
+use quorate_base::state_file::{self, Survives, write_from_task};
+use quorate_cluster::time;
+use quorate_exchange::exchange::convergence::Pause;
 
 const FILE: &str = "pause.json";
 /// The longest pause.

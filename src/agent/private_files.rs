@@ -4,12 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use crate::expand::SecretHolders;
-use crate::graph::{Graph, Origin, Program, Vertex};
-use crate::kind::str_field;
-use crate::secrets;
-use crate::spec::CollectRule;
-use crate::template::Bindings;
+use quorate_base::secrets;
+use quorate_base::spec::CollectRule;
+use quorate_resources::graph::{Graph, Origin, Program, Vertex};
+use quorate_resources::kind::str_field;
+use quorate_site::expand::SecretHolders;
+use quorate_template::Bindings;
 
 /// The paths decide, because an edit without a secret may run first and create the file.
 pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> BTreeSet<PathBuf> {

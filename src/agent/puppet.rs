@@ -1,22 +1,17 @@
-//! Keeps the catalog of Puppet in the running program up to date; see [`crate::graph::catalog`].
+//! Keeps the catalog of Puppet in the running program up to date.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use super::executor::runs::RunEnd;
 use super::graph_file::read::ParsedFile;
-use super::settings::Input;
-use crate::engine::Event;
-use crate::events::Cause;
-use crate::graph::catalog::{self, Compilation, Splice};
-use crate::graph::{Collected, Program, Vertex};
-use crate::ident::HostName;
-use crate::kind::puppet::catalog::{Catalog, Inputs, Installation, Setup};
-use crate::kind::puppet::{DATA, Exports, PUPPET, Recheck, Worker};
-use crate::kind::str_field;
-use crate::matching::{Globs, ThisHost};
-use crate::protocol::EXIT_FAILED;
+use quorate_base::ident::HostName;
+use quorate_resources::graph::catalog::{self, Compilation, Splice};
+use quorate_resources::graph::{Collected, Program};
+use quorate_resources::kind::puppet::catalog::{Catalog, Inputs, Installation, Setup};
+use quorate_resources::kind::puppet::{DATA, Exports, PUPPET, Worker};
+use quorate_resources::kind::str_field;
+use quorate_template::matching::{Globs, ThisHost};
 
 /// The state of a program that uses Puppet.
 #[derive(Clone)]

@@ -11,11 +11,11 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::temporary_state;
-use crate::cluster::runtime::etcd::process::THIS_PROGRAM;
-use crate::cluster::runtime::{AgentOrder, recovery};
-use crate::ident::HostName;
 use crate::protocol::EXIT_FAILED;
 use crate::stderr::tell;
+use quorate_base::ident::HostName;
+use quorate_cluster::runtime::etcd::process::THIS_PROGRAM;
+use quorate_cluster::runtime::{AgentOrder, recovery};
 
 /// Linux adds this suffix to the path of a running binary that was replaced.
 const REPLACED: &str = " (deleted)";

@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::shutdown::stages::StopSignal;
-pub use crate::cluster::runtime::ClusterSettings;
-use crate::cluster::tls::Secret;
-use crate::desired::Overrides;
-use crate::ident::HostName;
-use crate::spec::Semaphore;
+use quorate_base::ident::HostName;
+use quorate_base::spec::Semaphore;
+pub use quorate_cluster::runtime::ClusterSettings;
+use quorate_cluster::tls::Secret;
+use quorate_exchange::desired::Overrides;
 
 /// The settings of `quorate run`.
 #[derive(Clone, Debug)]
@@ -28,7 +28,7 @@ pub struct Settings {
     /// The source of the graph.
     pub input: Input,
     /// How to start Puppet, if the graph needs it.
-    pub puppet: crate::kind::puppet::catalog::Installation,
+    pub puppet: quorate_resources::kind::puppet::catalog::Installation,
     /// A separate file with collect rules.
     pub rules: Option<PathBuf>,
     /// The private key that decrypts the secrets of a site.

@@ -12,7 +12,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use crate::ident::HostName;
+use quorate_base::ident::HostName;
 
 /// Prefix of the directory names.
 const PREFIX: &str = "quorate-";

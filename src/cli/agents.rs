@@ -6,10 +6,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::agent::Surroundings;
-use crate::ident::HostName;
-use crate::kind::process::environment::AGENT_VARIABLE;
-use crate::protocol::socket;
-use crate::protocol::socket::Topic;
+use crate::protocol::socket::{self, Topic};
+use quorate_base::ident::HostName;
+use quorate_resources::kind::process::environment::AGENT_VARIABLE;
 
 /// The flags that choose an agent.
 #[derive(clap::Args, Clone, Default)]

@@ -8,19 +8,19 @@ use super::check;
 use super::cluster::token::parse_label;
 use super::inventory::Listed;
 use super::request::{CommandError, finish_with, print};
-use crate::cluster::tls::Secret;
-use crate::facts::Facts;
 use crate::fleet::connection::block_on;
 use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::once;
 use crate::fleet::progress::{interruptible, line};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
-use crate::ident::HostName;
-use crate::matching::ThisHost;
-use crate::questions::Decision;
-use crate::secrets::age;
 use crate::stderr::tell;
+use quorate_base::facts::Facts;
+use quorate_base::ident::HostName;
+use quorate_base::secrets::age;
+use quorate_cluster::tls::Secret;
+use quorate_exchange::questions::Decision;
+use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
 Examples:
@@ -184,10 +184,10 @@ impl Args {
 pub(super) fn program_of(
     site: &std::path::Path,
     Listed { me, facts }: &Listed,
-) -> Result<crate::graph::Program, CommandError> {
+) -> Result<quorate_resources::graph::Program, CommandError> {
     let file = check::graph_file(site, Some(&me.host));
     let checked = check::program(&file, || Ok(Listed { me: me.clone(), facts: facts.clone() }));
     let mistakes = || format!("the site has mistakes for {}", me.host);
     let (program, _) = checked.map_err(|why| CommandError::failed(why.unwrap_or_else(mistakes)))?;
-    Ok(crate::graph::Program::clone(&program.on_host(me)))
+    Ok(quorate_resources::graph::Program::clone(&program.on_host(me)))
 }

@@ -12,20 +12,18 @@ use serde_json::json;
 use super::inventory::{self, Listed};
 use crate::agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
 use crate::agent::graph_file::read;
-use crate::deploy::SITE_FILE;
-use crate::diag::{self, Diagnostic, Severity, Sources};
-use crate::expand::{self, Memo, Roles};
-use crate::facts::{Ability, Facts};
-use crate::fleet::findings::{Finding, Findings, has_colour};
-use crate::fleet::findings::{diagnostics, template_of};
-use crate::graph::{self, Program, ResourceSpec};
-use crate::ident::{HostName, counted};
-use crate::kind::file::template::{self, Review};
-use crate::kind::validate::set_of;
-use crate::matching::ThisHost;
-use crate::spec::Value;
+use crate::fleet::findings::{Finding, Findings, diagnostics, has_colour, template_of};
 use crate::stderr::tell;
-use crate::yaml;
+use quorate_base::diag::{self, Diagnostic, Severity, Sources};
+use quorate_base::facts::{Ability, Facts};
+use quorate_base::ident::{HostName, counted};
+use quorate_exchange::deploy::SITE_FILE;
+use quorate_resources::graph::{self, Program};
+use quorate_resources::kind::file::template;
+use quorate_resources::kind::validate::set_of;
+use quorate_site::expand::{self, Memo, Roles};
+use quorate_site::yaml;
+use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
 Examples:

@@ -11,23 +11,21 @@ use std::sync::Arc;
 use clap::Subcommand;
 
 use super::agents::Which;
-use super::check;
 use super::inventory::Listed;
 use super::remote::Hosts;
-use super::request;
+use super::{check, request};
 use crate::cli::connection::Connection;
-use crate::exchange::collector::trace::Explained;
-use crate::exchange::collector::{Input, trace};
-use crate::exchange::requests::document::ExportsDocument;
-use crate::exchange::requests::{Answer, HostRow, PolicyView, Request, document};
-use crate::exchange::{HostInfo, Policy, Site};
 use crate::fleet::connection::{Target, block_on};
-use crate::ident::HostName;
-use crate::matching::ThisHost;
-use crate::protocol::socket;
-use crate::protocol::socket::{Accept, Accepted, Topic};
+use crate::protocol::socket::{self, Accept, Accepted, Topic};
 use crate::protocol::status::Status;
-use crate::questions::Query;
+use quorate_base::ident::HostName;
+use quorate_exchange::exchange::collector::Input;
+use quorate_exchange::exchange::collector::trace::{self, Explained};
+use quorate_exchange::exchange::requests::document::{self, ExportsDocument};
+use quorate_exchange::exchange::requests::{Answer, HostRow, PolicyView, Request};
+use quorate_exchange::exchange::{HostInfo, Policy, Site};
+use quorate_exchange::questions::Query;
+use quorate_template::matching::ThisHost;
 
 const EXAMPLES: &str = "\
 Examples:

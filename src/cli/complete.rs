@@ -16,7 +16,7 @@ use super::agents::Which;
 use super::deploy;
 use super::request::read;
 use crate::cli::connection::Connection;
-use crate::exchange::requests::{Answer, Request};
+use quorate_exchange::exchange::requests::{Answer, Request};
 
 /// How long shell completion waits for host names, export names or deploy numbers.
 const PATIENCE: Duration = Duration::from_secs(1);

@@ -9,7 +9,7 @@ use super::cluster::parse_duration;
 use super::remote::{self, Hosts, plain};
 use super::request::finish;
 use crate::fleet::connection::operator;
-use crate::questions::Query;
+use quorate_exchange::questions::Query;
 
 const EXIT_CODES: &str = "\
 Exit codes:

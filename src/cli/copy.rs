@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 
 use super::remote::{self, Hosts};
 use super::request::{CommandError, finish};
-use crate::questions::{CopyText, Query};
+use quorate_exchange::questions::{CopyText, Query};
 
 const HELP: &str = "\
 Examples:

@@ -9,12 +9,12 @@ use serde_json::{Value, json};
 use super::cluster::parse_duration;
 use super::remote::{self, Hosts, plain};
 use super::request::{CommandError, finish};
-use crate::cluster::time;
-use crate::events::{Event, Listing, Selection, word};
-use crate::ident::{HostName, counted};
 use crate::protocol::socket;
-use crate::questions::Query;
 use crate::stderr::tell;
+use quorate_base::events::{Event, Listing, Selection, word};
+use quorate_base::ident::{HostName, counted};
+use quorate_cluster::time;
+use quorate_exchange::questions::Query;
 
 const HELP: &str = "\
 Examples:

@@ -9,11 +9,11 @@ use super::agents::Which;
 use super::check;
 use super::inventory::{self, Listed};
 use super::request::{CommandError, document, finish};
-use crate::diag::{Diagnostic, nearest};
-use crate::expand::{self, Memo, ResourceStory, Story, VariableStory};
 use crate::fleet::findings::Findings;
-use crate::ident::{HostName, shown, shown_up_to};
 use crate::stderr::tell;
+use quorate_base::diag::{Diagnostic, nearest};
+use quorate_base::ident::{HostName, shown, shown_up_to};
+use quorate_site::expand::{self, Memo, ResourceStory, Story, VariableStory};
 
 /// The maximum length of a line, in characters. JSON has the whole values.
 const LINE_MAX: usize = 1_000;

@@ -10,9 +10,9 @@ use clap::ValueEnum;
 use super::agents::Which;
 use super::check;
 use super::inventory::Listed;
-use crate::graph;
-use crate::picture::{self, Picture};
 use crate::protocol::socket::Topic;
+use quorate_resources::graph;
+use quorate_resources::picture::{self, Picture};
 
 const EXAMPLES: &str = "\
 Examples:

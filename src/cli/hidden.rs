@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use super::request::{CommandError, document, finish};
 use crate::agent::jobs::{JobFolder, process};
 use crate::fleet::connection::block_on;
-use crate::jobs::{Job, JobId, JobState};
+use quorate_exchange::jobs::{Job, JobId, JobState};
 
 /// Arguments of `job`.
 #[derive(clap::Parser)]

@@ -11,14 +11,14 @@ use super::request::{
 };
 use super::{add, jobs};
 use crate::cli::connection::Connection;
-use crate::exchange::records::record::shown;
-use crate::exchange::requests::{Answer, HostRow, Request};
 use crate::fleet::ask::plain;
 use crate::fleet::connection::{Target, block_on};
 use crate::fleet::voter;
-use crate::matching::Globs;
-use crate::questions::Query;
 use crate::stderr::tell;
+use quorate_exchange::exchange::records::record::shown;
+use quorate_exchange::exchange::requests::{Answer, HostRow, Request};
+use quorate_exchange::questions::Query;
+use quorate_template::matching::Globs;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,13 +8,13 @@ use serde::Deserialize;
 use super::agents::Which;
 use super::request::ask;
 use crate::agent::graph_file::read;
-use crate::exchange::requests::{Answer, Request};
-use crate::expand::Host;
-use crate::facts::Facts;
-use crate::ident::HostName;
-use crate::matching::ThisHost;
 use crate::protocol::socket::Topic;
 use crate::protocol::status::Status;
+use quorate_base::facts::Facts;
+use quorate_base::ident::HostName;
+use quorate_exchange::exchange::requests::{Answer, Request};
+use quorate_site::expand::Host;
+use quorate_template::matching::ThisHost;
 
 /// A host for which a site can be expanded.
 pub(super) struct Listed {

@@ -9,8 +9,6 @@ use serde_json::json;
 
 use super::request::{CommandError, finish_with, print};
 use crate::cli::connection::Connection;
-use crate::cluster::runtime::store_access;
-use crate::deploy::Step;
 use crate::fleet::connection::block_on;
 use crate::fleet::progress::{interruptible, line, say};
 use crate::fleet::roll::gate::Gate;
@@ -19,8 +17,10 @@ use crate::fleet::roll::{Roll, Row, Stage};
 use crate::fleet::select::select;
 use crate::fleet::ssh::{Destination, Package};
 use crate::fleet::{EXIT_HOSTS, lock};
-use crate::ident::HostName;
-use crate::jobs::{COMMAND_BYTES_MAX, Job, JobId, PACKAGE_BYTES_MAX, Task, VERSION};
+use quorate_base::ident::HostName;
+use quorate_cluster::runtime::store_access;
+use quorate_exchange::deploy::Step;
+use quorate_exchange::jobs::{COMMAND_BYTES_MAX, Job, JobId, PACKAGE_BYTES_MAX, Task, VERSION};
 
 const NOTES: &str = "\
 A host runs a job at most once, and records it in `quorate events`. Only hosts that receive \

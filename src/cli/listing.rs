@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::agent::executor::outcome::describe;
-use crate::kind::Outcome;
 use crate::protocol::status::{ResourceStatus, State, Status};
+use quorate_resources::kind::Outcome;
 
 /// A filter that limits which resources `quorate status` shows.
 #[derive(Clone, Debug, Default)]

@@ -2,9 +2,7 @@
 
 use std::path::Path;
 
-use crate::fleet::paths::has_graph;
-use crate::fleet::paths::is_named_as_program;
-use crate::mcl::METADATA;
+use crate::fleet::paths::{has_graph, is_named_as_program};
 
 /// The flags with which mgmt fetches modules.
 #[derive(clap::Args)]

@@ -10,8 +10,8 @@ use clap::{CommandFactory, Parser, Subcommand};
 
 use crate::agent::own_service::fallback;
 use crate::fleet::UNEXPECTED_ANSWER;
-use crate::questions::Query;
 use crate::stderr::tell;
+use quorate_exchange::questions::Query;
 
 mod add;
 mod agents;

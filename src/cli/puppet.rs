@@ -4,14 +4,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use crate::agent::puppet::program_at;
-use crate::diag::{Diagnostic, Severity, Sources, Span};
 use crate::fleet::ask::plain;
 use crate::fleet::connection::block_on;
 use crate::fleet::findings::Findings;
-use crate::graph::Program;
-use crate::graph::catalog::{self, Splice};
-use crate::kind::puppet::Worker;
-use crate::kind::puppet::catalog::{Installation, Problem, Setup};
+use quorate_base::diag::{Diagnostic, Severity, Sources, Span};
+use quorate_resources::graph::Program;
+use quorate_resources::graph::catalog::{self, Splice};
+use quorate_resources::kind::puppet::Worker;
+use quorate_resources::kind::puppet::catalog::{Installation, Problem, Setup};
 
 #[derive(clap::Args)]
 #[group(skip)]

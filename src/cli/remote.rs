@@ -8,16 +8,16 @@ use serde_json::{Value, json};
 
 use super::request::CommandError;
 use crate::cli::connection::Connection;
-use crate::deploy::Directory;
-use crate::deploy::progress::{KnownHost, grouped};
 pub(super) use crate::fleet::ask::{Answers, plain};
 use crate::fleet::ask::{Asking, NoAnswer, obstacle};
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::known::Known;
 use crate::fleet::select::select;
-use crate::ident::HostName;
 use crate::protocol::socket;
-use crate::questions::Query;
+use quorate_base::ident::HostName;
+use quorate_exchange::deploy::Directory;
+use quorate_exchange::deploy::progress::{KnownHost, grouped};
+use quorate_exchange::questions::Query;
 
 /// The flags that choose the hosts of a command.
 #[derive(clap::Args)]

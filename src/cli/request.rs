@@ -12,13 +12,12 @@ use super::agents::Which;
 use crate::agent::exchange::read_all;
 use crate::agent::requests::site::SiteRequests;
 use crate::cli::connection::Connection;
-use crate::exchange::requests::{Answer, Request};
 pub(super) use crate::fleet::CommandError;
 use crate::fleet::connection::{Target, block_on};
 use crate::fleet::known::{Known, silent};
 use crate::protocol::EXIT_REFUSED;
-use crate::protocol::socket;
-use crate::protocol::socket::Topic;
+use crate::protocol::socket::{self, Topic};
+use quorate_exchange::exchange::requests::{Answer, Request};
 
 /// The exit codes of commands that use this module.
 pub(super) const EXIT_CODES: &str = "\
@@ -59,7 +58,7 @@ pub(super) fn exports(connection: &Connection) -> Result<String, CommandError> {
     }
     block_on(async {
         let exports = read_all(&*connection.open().await?.store).await.map_err(silent)?;
-        Ok(crate::exchange::requests::document::write(&exports))
+        Ok(quorate_exchange::exchange::requests::document::write(&exports))
     })
 }
 

@@ -9,10 +9,10 @@ use clap::{Subcommand, ValueEnum};
 
 use super::logging::{self, LogFormat};
 use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Settings};
-use crate::cluster::records::timers::Timers;
-use crate::deploy::SITE_FILE;
 use crate::fleet::{CommandError, once};
-use crate::ident::HostName;
+use quorate_base::ident::HostName;
+use quorate_cluster::records::timers::Timers;
+use quorate_exchange::deploy::SITE_FILE;
 
 const HELP: &str = "\
 The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, --client-urls or \
@@ -523,7 +523,7 @@ fn host_name(given: Option<&str>) -> Result<HostName, String> {
     let own =
         nix::unistd::gethostname().map_err(|e| format!("cannot read this machine's name: {e}"))?;
     let own = own.to_string_lossy();
-    crate::kind::note_agent_has_machine_name();
+    quorate_resources::kind::note_agent_has_machine_name();
     HostName::parse(&own).map_err(|why| {
         format!("cannot use the machine's name `{own}`: {why}; pass another one with --hostname")
     })

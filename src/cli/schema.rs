@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use crate::yaml;
+use quorate_site::yaml;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,16 +8,16 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::request::{CommandError, finish, finish_with};
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::runtime::secret_line;
 use crate::fleet::ask::plain;
 use crate::fleet::connection::{self, block_on, parse_name};
 use crate::fleet::invitation::Invitation;
 use crate::fleet::progress::{interruptible, line};
 use crate::fleet::setup::{Setup, state_dir};
 use crate::fleet::summary::Summary;
-use crate::ident::HostName;
 use crate::protocol::socket;
+use quorate_base::ident::HostName;
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::runtime::secret_line;
 
 const NOTES: &str = "\
 Run the command as root. It installs etcd and the service if they are missing, writes \
@@ -204,7 +204,7 @@ fn next_steps(host: &str, uses: u16) -> Option<String> {
     Some(format!(
         "\nWithin an hour, run this on {}:\n  quorate join {}\n\
          and this on your own machine:\n  quorate login {}\n",
-        crate::ident::counted(uses.into(), "more server"),
+        quorate_base::ident::counted(uses.into(), "more server"),
         invite(Request::Token { seconds: 3600, uses })?.expose(),
         invite(Request::DeployerToken { seconds: 3600, uses: 1 })?.expose(),
     ))

@@ -5,10 +5,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 
 use super::agents::Which;
-use crate::cluster::StartError;
-use crate::cluster::runtime::state_folder::reset;
-use crate::cluster::runtime::state_folder::reset::Keep;
 use crate::protocol::{EXIT_FAILED, EXIT_REFUSED};
+use quorate_cluster::StartError;
+use quorate_cluster::runtime::state_folder::reset::{self, Keep};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -11,15 +11,14 @@ use super::listing::{self, Filter, or_dash};
 use super::remote::{self, Answers, Hosts, plain};
 use super::request::{CommandError, finish, table};
 use super::watch;
-use crate::cluster::time;
 use crate::fleet::known::Known;
-use crate::ident::{HostName, counted};
-use crate::protocol::socket;
-use crate::protocol::socket::Topic;
+use crate::protocol::socket::{self, Topic};
 use crate::protocol::status::{
     ClusterView, Health, MemberView, ResourceStatus, State, Status, StoreState,
 };
-use crate::questions::Query;
+use quorate_base::ident::{HostName, counted};
+use quorate_cluster::time;
+use quorate_exchange::questions::Query;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -16,13 +16,13 @@ use super::apply::program_of;
 use super::cluster::token::parse_label;
 use super::inventory::{self, Listed};
 use super::request::{CommandError, finish};
-use crate::expand::Story;
-use crate::facts::Facts;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::source;
-use crate::ident::HostName;
-use crate::matching::ThisHost;
 use crate::stderr::tell;
+use quorate_base::facts::Facts;
+use quorate_base::ident::HostName;
+use quorate_site::expand::Story;
+use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
 Examples:
@@ -174,7 +174,7 @@ impl Args {
             luggage.files.insert(format!("secrets/{name}/{}", secret.path), (text, false));
             luggage.secrets.insert(secret.variable.clone());
         }
-        let roles = directory.paths().filter_map(crate::expand::role_of_path);
+        let roles = directory.paths().filter_map(quorate_site::expand::role_of_path);
         let mut unused: BTreeSet<String> = roles.map(plain).collect();
         for node in nodes {
             let resources = program_of(path, node)?.resources;

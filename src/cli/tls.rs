@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::cluster::tls::{Secret, TlsFlags};
+use quorate_cluster::tls::{Secret, TlsFlags};
 
 /// The TLS flags. They use etcd's names where etcd has the same flag.
 #[derive(clap::Args)]

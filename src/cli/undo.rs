@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::remote::{self, Hosts, plain};
 use super::request::finish;
-use crate::questions::{Decision, Query, WaitingUndo};
+use quorate_exchange::questions::{Decision, Query, WaitingUndo};
 
 const HELP: &str = "\
 Examples:

@@ -5,9 +5,9 @@ use clap::{Command, CommandFactory};
 
 use crate::agent::own_service::{check, fallback};
 use crate::agent::temporary_state::STATE_DIR_VARIABLE;
-use crate::diag;
-use crate::ident::shown;
-use crate::kind::process::environment::AGENT_VARIABLE;
+use quorate_base::diag;
+use quorate_base::ident::shown;
+use quorate_resources::kind::process::environment::AGENT_VARIABLE;
 
 const PREFIX: &str = "QUORATE_";
 

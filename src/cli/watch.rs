@@ -14,8 +14,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::listing::now_ms;
 use super::status::{Answer, View};
-use crate::protocol::socket;
-use crate::protocol::socket::Topic;
+use crate::protocol::socket::{self, Topic};
 use crate::stderr::tell;
 
 /// The maximum number of bytes in one status. The agent sends each status as one line of JSON. The

@@ -11,13 +11,13 @@ use tokio::time::{Instant, sleep_until, timeout};
 use super::CommandError;
 use super::known::silent;
 use super::lock::Lock;
-use crate::deploy::PIECE_BYTES;
-use crate::deploy::progress::KnownHost;
-use crate::ident::{HostName, shown_up_to};
-use crate::questions::{self, QUESTION_BYTES_MAX, Query, Question, Willingness};
-use crate::secrets::new_key;
 use crate::stderr::tell;
-use crate::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn};
+use quorate_base::ident::{HostName, shown_up_to};
+use quorate_base::secrets::new_key;
+use quorate_base::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn};
+use quorate_exchange::deploy::PIECE_BYTES;
+use quorate_exchange::deploy::progress::KnownHost;
+use quorate_exchange::questions::{self, QUESTION_BYTES_MAX, Query, Question, Willingness};
 
 /// The lease of a question lasts this much longer than the wait, for the upload of a directory.
 const SPARE: Duration = Duration::from_secs(20);

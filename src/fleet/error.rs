@@ -2,8 +2,8 @@
 
 use std::fmt::Display;
 
-use crate::cluster::StartError;
 use crate::protocol::{EXIT_FAILED, EXIT_REFUSED, EXIT_TIME};
+use quorate_cluster::StartError;
 
 /// The exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;

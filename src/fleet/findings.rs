@@ -3,17 +3,15 @@
 
 use std::collections::HashMap;
 use std::io::IsTerminal as _;
-use std::io::{Read as _, Write as _};
 use std::sync::Arc;
 
 use serde::Serialize;
 
-use crate::diag::{Diagnostic, Sources};
-use crate::graph::ResourceSpec;
-use crate::ident::HostName;
-use crate::kind::file::template;
-use crate::kind::file::template::Review;
-use crate::spec::Value;
+use quorate_base::diag::{Diagnostic, Sources};
+use quorate_base::ident::HostName;
+use quorate_base::spec::Value;
+use quorate_resources::graph::ResourceSpec;
+use quorate_resources::kind::file::template::Review;
 
 /// How many hosts a report names for one finding.
 const NAMED_MAX: usize = 30;

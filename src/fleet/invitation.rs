@@ -1,11 +1,11 @@
 //! A token together with the seeds of its cluster: `TOKEN@HOST:PORT,HOST:PORT`.
 
 use super::CommandError;
-use crate::cluster::address::Url;
-use crate::cluster::records::keys::{self, EndpointsRecord};
-use crate::cluster::tls::Secret;
-use crate::cluster::tls::token::Token;
-use crate::store::{Store, StoreError};
+use quorate_base::store::{Store, StoreError};
+use quorate_cluster::address::Url;
+use quorate_cluster::records::keys::{self, EndpointsRecord};
+use quorate_cluster::tls::Secret;
+use quorate_cluster::tls::token::Token;
 
 /// All that a new host or deployer needs.
 pub(crate) struct Invitation {

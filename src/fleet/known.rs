@@ -4,24 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::CommandError;
-use crate::cluster::etcd::flags::Version;
-use crate::cluster::etcd::users::{self, AuthRecord};
-use crate::cluster::records::keys::{self as records, HostRecord, MemberRecord, PerHost};
-use crate::deploy::accepted::AcceptedKeys;
-use crate::deploy::fetch;
-use crate::deploy::progress::{self, HostState, KnownHost};
-use crate::deploy::{self, Deploys, Directory, RunningDeploy};
-use crate::exchange::convergence::ConvergenceRecord;
-use crate::exchange::records::keys;
-use crate::exchange::roster::{export_prefixes, roster_of};
-use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
-use crate::exchange::site::policy;
-use crate::exchange::{Exports, Site};
-use crate::expand::Host;
-use crate::facts::{self, Ability, Facts, FactsRecord, Needs};
-use crate::ident::HostName;
-use crate::matching::ThisHost;
-use crate::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
+use quorate_base::facts::{self, Ability, Facts, FactsRecord, Needs};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
+use quorate_cluster::etcd::flags::Version;
+use quorate_cluster::etcd::users::{self, AuthRecord};
+use quorate_cluster::records::keys::{self as records, HostRecord, MemberRecord, PerHost};
+use quorate_exchange::deploy::accepted::AcceptedKeys;
+use quorate_exchange::deploy::progress::{self, HostState, KnownHost};
+use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy, fetch};
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
+use quorate_exchange::exchange::site::hosts::{SiteRecords, hosts_prefix};
+use quorate_exchange::exchange::site::policy;
+use quorate_exchange::exchange::{Exports, Site};
+use quorate_site::expand::Host;
+use quorate_template::matching::ThisHost;
 
 /// The deploys and the hosts of a cluster at one moment.
 pub(crate) struct Known {

@@ -8,9 +8,9 @@ use tokio::task::AbortHandle;
 
 use super::CommandError;
 use super::known::silent;
-use crate::ident::shown;
 use crate::stderr::tell;
-use crate::store::{Change, Compare, LeaseId, Op, Snapshot, Store, Txn};
+use quorate_base::ident::shown;
+use quorate_base::store::{Change, Compare, LeaseId, Op, Snapshot, Store, Txn};
 
 /// If a command is killed, its lock expires after this time.
 const LEASE: Duration = Duration::from_secs(30);

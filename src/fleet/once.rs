@@ -18,15 +18,14 @@ use super::ssh::CACHE;
 use super::summary::Summary;
 use super::{CommandError, setup};
 use crate::agent::{self, Input, Settings};
-use crate::cluster::tls::Secret;
-use crate::deploy::{Directory, SITE_FILE};
-use crate::events::{Action, Listing, Selection};
-use crate::ident::counted;
-use crate::protocol::socket;
 use crate::protocol::status::Status;
-use crate::protocol::{EXIT_PARTIAL, EXIT_TIME};
-use crate::questions::{Decision, Query};
+use crate::protocol::{EXIT_PARTIAL, EXIT_TIME, socket};
 use crate::stderr::tell;
+use quorate_base::events::{Action, Listing, Selection};
+use quorate_base::ident::counted;
+use quorate_cluster::tls::Secret;
+use quorate_exchange::deploy::{Directory, SITE_FILE};
+use quorate_exchange::questions::{Decision, Query};
 
 /// How often to look for the socket of the starting agent.
 const LOOK: Duration = Duration::from_millis(20);

@@ -1,12 +1,11 @@
 //! Tells whether a path names YAML or a program in mcl.
 
-use std::io::{Read as _, Write as _};
 use std::path::Path;
 
 use crate::agent::graph_file::read;
-use crate::deploy::SITE_FILE;
-use crate::mcl::METADATA;
-use crate::{expand, yaml};
+use quorate_exchange::deploy::SITE_FILE;
+use quorate_site::mcl::METADATA;
+use quorate_site::{expand, yaml};
 
 /// Whether a path is a graph file in YAML, or a directory with one.
 pub(crate) fn has_graph(path: &Path) -> bool {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use super::CommandError;
 use super::known::{Known, read_directory};
-use crate::deploy::progress::KnownHost;
-use crate::deploy::{DeployedFiles, Directory, Input};
-use crate::expand::{self, Roles};
-use crate::ident::{HostName, listed, shown};
-use crate::matching::Globs;
-use crate::store::Store;
+use quorate_base::ident::{HostName, listed, shown};
+use quorate_base::store::Store;
+use quorate_exchange::deploy::progress::KnownHost;
+use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
+use quorate_site::expand::{self, Roles};
+use quorate_template::matching::Globs;
 
 /// Returns the cluster, and the hosts for a question or a job. Groups are those of the newest
 /// deploy.

@@ -18,10 +18,10 @@ use super::CommandError;
 use super::ask::plain;
 use super::progress::say;
 use super::summary::Summary;
-use crate::cluster::address::Url;
-use crate::cluster::runtime::etcd::process::THIS_PROGRAM;
-use crate::cluster::tls::token::digest;
 use crate::installation::INSTALL;
+use quorate_cluster::address::Url;
+use quorate_cluster::runtime::etcd::process::THIS_PROGRAM;
+use quorate_cluster::tls::token::digest;
 
 /// Where uploads go. `/tmp` may forbid programs.
 pub(super) const CACHE: &str = "/var/cache/quorate";

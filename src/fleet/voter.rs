@@ -9,11 +9,11 @@ use super::CommandError;
 use super::ask::{Asking, NoAnswer, plain};
 use super::known::Known;
 use super::progress::Waiting;
-use crate::cluster::Role;
-use crate::cluster::requests::StoreAccess;
-use crate::cluster::runtime::store_access;
-use crate::ident::HostName;
-use crate::questions::Query;
+use quorate_base::ident::HostName;
+use quorate_cluster::Role;
+use quorate_cluster::requests::StoreAccess;
+use quorate_cluster::runtime::store_access;
+use quorate_exchange::questions::Query;
 
 /// How long one voter may take.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -22,11 +22,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::agent::requests::site::SiteRequests as Site;
-use crate::cluster::requests;
-use crate::events::Selection;
-use crate::exchange::requests as site;
-use crate::questions::{Query, Reply};
+use quorate_base::events::Selection;
+use quorate_cluster::requests;
+use quorate_exchange::exchange::requests as site;
+use quorate_exchange::questions::{Query, Reply};
 
 /// The name of the socket in the state directory.
 pub const NAME: &str = "agent.sock";
@@ -160,7 +159,11 @@ pub fn ask_site(folder: &Path, request: &site::Request) -> std::io::Result<site:
     serde_json::from_str(&reply).map_err(std::io::Error::other)
 }
 
-pub(crate) fn exchange(folder: &Path, question: &str, patience: Duration) -> std::io::Result<String> {
+pub(crate) fn exchange(
+    folder: &Path,
+    question: &str,
+    patience: Duration,
+) -> std::io::Result<String> {
     let mut stream = connect(folder)?;
     stream.set_read_timeout(Some(patience))?;
     stream.write_all(question.as_bytes())?;

@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use quorate::cluster::Role;
 use quorate::cluster::member_id::show_id;
-use quorate::cluster::records::keys;
-use quorate::cluster::records::keys::HostRecord;
+use quorate::cluster::records::keys::{self, HostRecord};
 use quorate::cluster::runtime::etcd::users::Grants;
 use quorate::cluster::runtime::{ClusterHandle, mint};
 

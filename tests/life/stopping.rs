@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::cluster::records::keys;
-use quorate::cluster::records::keys::{EndpointsRecord, PerHost};
+use quorate::cluster::records::keys::{self, EndpointsRecord, PerHost};
 use quorate::store::Store;
 use support::etcd::etcd;
 use support::host::{Host, healthy, kill, three};

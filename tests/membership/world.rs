@@ -4,13 +4,11 @@
 use std::fmt::Write as _;
 
 use dice::Dice;
-use quorate::cluster::etcd::flags;
-use quorate::cluster::etcd::flags::Mode;
+use quorate::cluster::etcd::flags::{self, Mode};
 use quorate::cluster::etcd::log::Class;
 use quorate::cluster::leave;
 use quorate::cluster::membership::after_exit::Cause;
-use quorate::cluster::records::keys;
-use quorate::cluster::records::keys::{EndpointsRecord, PerHost, SizeRecord};
+use quorate::cluster::records::keys::{self, EndpointsRecord, PerHost, SizeRecord};
 use quorate::cluster::state_folder::Phase;
 use quorate::cluster::topology::MemberStatus;
 use quorate::cluster::topology::status::Role;

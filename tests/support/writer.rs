@@ -6,8 +6,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use quorate::cluster::etcd_store::{Endpoints, EtcdStore};
-use quorate::cluster::records::keys;
-use quorate::cluster::records::keys::EndpointsRecord;
+use quorate::cluster::records::keys::{self, EndpointsRecord};
 use quorate::store::follow::{FollowEvent, follow};
 use quorate::store::{Change, Op, Store, Txn};
 

@@ -143,7 +143,7 @@ pub fn shown(text: &str) -> String {
 }
 
 /// Works like [`shown`], but keeps up to `limit` characters.
-pub(crate) fn shown_up_to(text: &str, limit: usize) -> String {
+pub fn shown_up_to(text: &str, limit: usize) -> String {
     let plain = |c: char| if c.is_control() { '\u{fffd}' } else { c };
     let mut shown: String = text.chars().take(limit).map(plain).collect();
     if text.chars().nth(limit).is_some() {
@@ -158,7 +158,7 @@ pub fn counted(n: usize, what: &str) -> String {
 }
 
 /// Joins items as in a sentence: `a`, `a and b`, or `a, b and c`.
-pub(crate) fn listed<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
+pub fn listed<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
     let mut items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
     let last = items.pop().unwrap_or_default();
     if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }

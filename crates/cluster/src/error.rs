@@ -320,6 +320,6 @@ impl StartError {
 }
 
 /// Whether this error means that the disk or the user's quota is full.
-pub(crate) fn is_disk_full(error: &io::Error) -> bool {
+pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

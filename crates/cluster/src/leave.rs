@@ -1,7 +1,7 @@
 //! A state machine that stops the agent's etcd and, on request, leaves the cluster. Each step has a
 //! time limit. If the agent receives a second or third stop signal, it skips steps.
 //!
-//! The I/O layer (`shell`) carries out one command at a time. If a command has a result, the layer
+//! The `runtime` carries out one command at a time. If a command has a result, the layer
 //! reports it as [`Event::Done`] or [`Event::Failed`]. At the deadline that [`Leave::until`]
 //! returns, the layer reports [`Event::Time`].
 
@@ -51,7 +51,7 @@ pub struct RoleAtLeave {
     pub member: bool,
 }
 
-/// The next action for the I/O layer (`shell`).
+/// The next action for the `runtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Find out whether this member is the only voter, and how many other voters answer.
@@ -180,7 +180,7 @@ impl Leave {
         (ladder, commands)
     }
 
-    /// The time at which the I/O layer (`shell`) must report [`Event::Time`], unless another event
+    /// The time at which the `runtime` must report [`Event::Time`], unless another event
     /// comes first.
     pub fn until(&self) -> Option<Duration> {
         (self.step != Step::Over).then_some(self.until)

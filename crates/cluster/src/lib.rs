@@ -1,8 +1,11 @@
-//! Membership: how hosts form one etcd cluster by themselves.
+//! Hosts form one etcd cluster by themselves.
 //!
-//! All modules except [`shell`] are pure: they take values and return values. [`shell`] reads their
-//! input and carries out their decisions. Each module in `shell` has the same name as the pure
-//! module that it serves.
+//! The agent starts the [`runtime`], and gets a handle with the status and the store. `runtime` and
+//! [`etcd_store`] do all input and output. The other modules are pure, and make the decisions. A
+//! module in `runtime` has the same name as the pure module that it serves.
+
+#![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
 
 pub mod address;
 pub mod error;
@@ -27,6 +30,6 @@ pub mod tls;
 pub mod topology;
 
 pub use error::StartError;
-pub(crate) use error::is_disk_full;
+pub use error::is_disk_full;
 
 pub use self::topology::status::{ClusterStatus, ClusterView, MemberView, Role};

@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::etcd::users::{self, AuthRecord};
 use super::records::keys::{self, IssuedRecord, PerHost, SiteRecord};
 use super::tls::{names, succession};
-use crate::ident::{counted, shown};
-use crate::store::{Entry, Op};
+use quorate_base::ident::{counted, shown};
+use quorate_base::store::{Entry, Op};
 
 /// The records of a store that say who is locked out, and who is let in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -157,7 +157,7 @@ impl Protections {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::PREFIX;
+    use quorate_base::store::PREFIX;
 
     const AUTH: (&str, &str) = ("auth", r#"{"v":1,"on":true,"by":"h1","at":1}"#);
 

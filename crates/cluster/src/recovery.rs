@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::quorum::quorum;
-use crate::ident::counted;
+use quorate_base::ident::counted;
 
 /// The kind of recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -59,7 +59,7 @@ impl Builder {
         if found != PROTOCOL.trim() {
             let text = format!(
                 "the protocol files of this version of etcd-client have the digest {found}, and \
-                 crates/etcd-protocol/generated was made from {}; run crates/etcd-protocol/generate, or build \
+                 the generated code was made from {}; run crates/etcd-protocol/generate, or build \
                  with --locked",
                 PROTOCOL.trim()
             );

@@ -13,11 +13,11 @@ use flate2::write::DeflateEncoder;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::events::Selection;
-use crate::ident::{HostName, Lenient, encode_segment};
 use crate::jobs::{JobId, SealedJob};
-use crate::seal::{PrivateKey, PublicKey};
-use crate::store::PREFIX;
+use quorate_base::events::Selection;
+use quorate_base::ident::{HostName, Lenient, encode_segment};
+use quorate_base::seal::{PrivateKey, PublicKey};
+use quorate_base::store::PREFIX;
 
 /// The largest question, in bytes. That is enough for thousands of host names.
 pub const QUESTION_BYTES_MAX: usize = 256 << 10;
@@ -199,7 +199,7 @@ pub fn data_prefix(id: &str) -> String {
 }
 
 /// The key of one such piece.
-pub(crate) fn data_key(id: &str, number: usize) -> String {
+pub fn data_key(id: &str, number: usize) -> String {
     format!("{}{number:04}", data_prefix(id))
 }
 

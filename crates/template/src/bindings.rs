@@ -6,15 +6,16 @@ use std::sync::Arc;
 
 use super::compiled::Compiled;
 use super::value::Float;
-use super::{AtLine, Bound, CompileError, Dialect, Includes, Named, Origin, SiteTemplate};
-use super::{Texts, Value};
-use crate::diag::Span;
-use crate::spec::{FullRule, Value as Field};
+use super::{
+    AtLine, Bound, CompileError, Dialect, Includes, Named, Origin, SiteTemplate, Texts, Value,
+};
+use quorate_base::diag::Span;
+use quorate_base::spec::{FullRule, Value as Field};
 
 /// The values of a site that the templates of one collect rule read. The rule compiles and
 /// evaluates its templates later, when the exports are known.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Bindings {
+pub struct Bindings {
     dialect: Dialect,
     vars: Named,
     params: Named,
@@ -26,7 +27,7 @@ pub(crate) struct Bindings {
     /// The text of each template file, by its path in the site.
     files: Named,
     /// Whether a value comes from a secret or an output, so that no message may show a result.
-    pub(crate) is_hidden: bool,
+    pub is_hidden: bool,
 }
 
 impl fmt::Debug for Bindings {
@@ -37,12 +38,12 @@ impl fmt::Debug for Bindings {
 }
 
 impl Bindings {
-    pub(crate) fn new(dialect: Dialect) -> Self {
+    pub fn new(dialect: Dialect) -> Self {
         Bindings { dialect, ..Bindings::default() }
     }
 
     /// Adds the values and the files that a template reads.
-    pub(crate) fn add(&mut self, template: &SiteTemplate, bound: Bound<'_>) {
+    pub fn add(&mut self, template: &SiteTemplate, bound: Bound<'_>) {
         for read in &template.reads {
             let kept = match read.root.as_str() {
                 "vars" => &mut self.vars,
@@ -136,7 +137,7 @@ fn unpack(field: &Field) -> Value {
 
 impl Bindings {
     /// Makes `rule` the rule of a site, whose templates read these values.
-    pub(crate) fn attach_to(self, rule: &mut FullRule) {
+    pub fn attach_to(self, rule: &mut FullRule) {
         let map = |named: Named| {
             Field::Map(named.into_iter().map(|(name, value)| (name, pack(&value))).collect())
         };
@@ -156,8 +157,8 @@ impl Bindings {
         rule.set.insert(FullRule::BINDINGS.to_owned(), Field::Map(parts.into()));
     }
 
-    /// The values that [`Bindings::attach_to`] has stored. `None` if the rule is not part of a site.
-    pub(crate) fn of(rule: &FullRule) -> Option<Arc<Bindings>> {
+    /// The values that [`Bindings::attach_to`] has stored. `None` for a rule outside a site.
+    pub fn of(rule: &FullRule) -> Option<Arc<Bindings>> {
         let Field::Map(parts) = rule.set.get(FullRule::BINDINGS)? else { return None };
         let list = |name: &str| match parts.get(name) {
             Some(Field::List(items)) => items.iter().map(unpack).collect(),

@@ -6,12 +6,12 @@ use super::vars::{Entries, Key, Val};
 use super::{Bound, Value};
 
 /// The name of the map of facts. A variable with this name adds or replaces keys.
-pub(super) const FACTS_NAME: &str = "ansible_facts";
+pub(crate) const FACTS_NAME: &str = "ansible_facts";
 
 /// A name, the paths below `me` that it reads, and its value.
 type BuiltIn = (&'static str, &'static [&'static str], for<'v> fn(Bound<'v>) -> Option<Val<'v>>);
 
-pub(super) static NAMES: [BuiltIn; 6] = [
+pub(crate) static NAMES: [BuiltIn; 6] = [
     ("ansible_managed", &[], |_| Some(Val::Text("Ansible managed"))),
     ("ansible_role_name", &[], role),
     ("role_name", &[], role),
@@ -24,7 +24,7 @@ pub(super) static NAMES: [BuiltIn; 6] = [
 ];
 
 /// The keys of `ansible_facts`. Each is also a name, with `ansible_` before it.
-pub(super) static FACTS: [BuiltIn; 12] = [
+pub(crate) static FACTS: [BuiltIn; 12] = [
     ("hostname", &["host"], |bound| before_dot(host(bound)?)),
     ("system", &[], |_| Some(Val::Text("Linux"))),
     ("os_family", &["facts.os", "facts.os_like"], family),
@@ -65,12 +65,12 @@ const SYSTEMS: [[&str; 3]; 19] = [
     ["gentoo", "Gentoo", "Gentoo"],
 ];
 
-pub(super) fn find(table: &'static [BuiltIn], name: &str) -> Option<&'static BuiltIn> {
+pub(crate) fn find(table: &'static [BuiltIn], name: &str) -> Option<&'static BuiltIn> {
     table.iter().find(|(own, ..)| *own == name)
 }
 
 /// The value of a built-in name other than [`FACTS_NAME`].
-pub(super) fn value<'v>(name: &str, bound: Bound<'v>) -> Option<Val<'v>> {
+pub(crate) fn value<'v>(name: &str, bound: Bound<'v>) -> Option<Val<'v>> {
     if let Some((.., value)) = find(&NAMES, name) {
         return value(bound);
     }
@@ -80,7 +80,7 @@ pub(super) fn value<'v>(name: &str, bound: Bound<'v>) -> Option<Val<'v>> {
 }
 
 /// The value of [`FACTS_NAME`].
-pub(super) fn facts(bound: Bound<'_>) -> Entries<'_> {
+pub(crate) fn facts(bound: Bound<'_>) -> Entries<'_> {
     let known =
         FACTS.iter().filter_map(|(key, _, value)| Some((Key(Val::Text(key)), value(bound)?)));
     let mut facts: Entries<'_> = known.collect();

@@ -9,11 +9,11 @@ use super::eval::{BUDGET, RESULT_BYTES_MAX, Run};
 use super::tree::{Expr, Line, Part};
 use super::vars::{Scalar, Val};
 use super::{Bindings, Dialect, Origin, Read, Texts, Vars, lint};
-use crate::spec::Value;
+use quorate_base::spec::Value;
 
 /// A template or an expression of any dialect.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Compiled {
+pub(crate) struct Compiled {
     pub(super) dialect: Dialect,
     pub(super) parts: Vec<Line>,
     /// The names that the template reads but does not set.
@@ -47,7 +47,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    pub(crate) fn names(self) -> &'static [&'static str] {
+    pub fn names(self) -> &'static [&'static str] {
         match self {
             Scope::Export => {
                 &["name", "kind", "host", "channel", "labels", "host_labels", "fields", "me"]
@@ -244,7 +244,7 @@ impl Template {
     }
 
     /// Compiles a template of a collect rule. The rule of a site has `bindings`.
-    pub(crate) fn of_rule(
+    pub fn of_rule(
         source: &str,
         scope: Scope,
         bindings: Option<&Arc<Bindings>>,
@@ -263,7 +263,7 @@ impl Template {
     }
 
     /// The source of a template whose result is exactly `text`.
-    pub(crate) fn quote(text: &str) -> String {
+    pub fn quote(text: &str) -> String {
         let mut source = String::with_capacity(text.len());
         for (at, c) in text.char_indices() {
             // A brace at the end could start a tag together with a text that is appended.
@@ -282,7 +282,7 @@ impl Template {
     }
 
     /// The first warning of any evaluation so far.
-    pub(crate) fn warning(&self) -> Option<&'static str> {
+    pub fn warning(&self) -> Option<&'static str> {
         self.warning.get().copied()
     }
 
@@ -330,7 +330,7 @@ impl Template {
     }
 
     /// The findings that need no lint.
-    pub(crate) fn parser_warnings(&self) -> &[Finding] {
+    pub fn parser_warnings(&self) -> &[Finding] {
         &self.compiled.warnings
     }
 
@@ -349,7 +349,7 @@ impl Template {
     }
 
     /// Identifies the branches that an evaluation takes.
-    pub(crate) fn branches(&self, vars: &Vars<'_>) -> Vec<String> {
+    pub fn branches(&self, vars: &Vars<'_>) -> Vec<String> {
         let Ok(mut run) = self.run(vars) else { return Vec::new() };
         run.branches = Some(Default::default());
         drop(run.text(&self.compiled, false));
@@ -357,7 +357,7 @@ impl Template {
     }
 
     /// Whether the result may depend on the host.
-    pub(crate) fn reads_me(&self) -> bool {
+    pub fn reads_me(&self) -> bool {
         lint::reads_me(&self.compiled)
     }
 

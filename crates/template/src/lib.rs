@@ -1,5 +1,8 @@
 //! Compiles and evaluates templates, in bounded time and memory.
 //!
+//! Start with [`Template`] for one text, and [`SiteTemplate`] for the templates of a site.
+//! [`matching`] decides whether an export meets the conditions of a rule.
+//!
 //! | file | for |
 //! |---|---|
 //! | `parse/`, `tree` | turn a text and the files that it includes into a tree |
@@ -9,12 +12,16 @@
 //! | `value`, `vars`, `bindings` | values at rest, during an evaluation, and inside a rule |
 //! | `eval/`, `filters/` | evaluate the tree |
 
+#![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
 mod bindings;
 mod built_in;
 mod compiled;
 mod eval;
 mod filters;
 mod lint;
+pub mod matching;
 mod names;
 mod parse;
 mod places;
@@ -23,22 +30,23 @@ mod tree;
 mod value;
 mod vars;
 
-pub(crate) use bindings::Bindings;
+pub use bindings::Bindings;
 pub use compiled::{
     AtLine, CompileError, Expression, Finding, Rendered, Scope, Template, TemplateError,
     literal_prefix,
 };
-pub(crate) use lint::{Path, Use};
-pub(crate) use names::{Declared, RAW, Read, known};
-pub(crate) use parse::{Includes, Origin, is_template};
-pub(crate) use places::Texts;
-pub(crate) use site::{Bound, SiteTemplate, Wanted, Work};
-pub(crate) use value::{Dict, Named, Value};
+pub(crate) use lint::Path;
+pub use lint::Use;
+pub use names::{Declared, RAW, Read, known};
+pub use parse::{Includes, Origin, is_template};
+pub use places::Texts;
+pub use site::{Bound, SiteTemplate, Wanted, Work};
+pub use value::{Dict, Named, Value};
 pub use vars::{Subject, ThisHost, Vars};
 
 /// The rules by which a template is read. The results of a released dialect never change.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Dialect {
+pub enum Dialect {
     /// A file without `language`.
     #[default]
     Plain,
@@ -50,11 +58,11 @@ pub(crate) enum Dialect {
 
 impl Dialect {
     /// The dialect of a site with this `language`.
-    pub(crate) fn of_site(language: i64) -> Option<Self> {
+    pub fn of_site(language: i64) -> Option<Self> {
         [Dialect::Site2, Dialect::Site3].into_iter().find(|it| language == i64::from(it.language()))
     }
 
-    pub(crate) fn language(self) -> u32 {
+    pub fn language(self) -> u32 {
         match self {
             Dialect::Plain => 1,
             Dialect::Site2 => 2,

@@ -7,7 +7,7 @@ use super::filters::switch;
 use super::tree::{Expr, Line, Op, Part, Target};
 use super::vars::Val;
 use super::{AtLine, CompileError, Dialect, Finding, Scope, Value};
-use crate::diag;
+use quorate_base::diag;
 
 /// A name of a site with the keys after it. `None` stands for any key or item.
 pub(crate) type Path<'t> = Vec<Option<&'t str>>;
@@ -17,7 +17,7 @@ const FOLLOWED_MAX: usize = 256;
 
 /// A use of a value whose result may not be meant.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Use {
+pub enum Use {
     Switch,
     /// The left side of `or`, for which "0" is a usual text.
     Fallback,
@@ -25,7 +25,7 @@ pub(crate) enum Use {
 }
 
 impl Use {
-    pub(crate) fn is_surprising(self, value: &Value) -> bool {
+    pub fn is_surprising(self, value: &Value) -> bool {
         self.surprises(&value.into())
     }
 
@@ -37,7 +37,7 @@ impl Use {
         }
     }
 
-    pub(crate) fn warning(self) -> &'static str {
+    pub fn warning(self) -> &'static str {
         match self {
             Use::Printed => {
                 "an unquoted yes, no, on or off prints as True or False; quote the value"
@@ -142,12 +142,12 @@ impl<'t> Type<'t> {
 }
 
 /// Returns all findings, in the order of their lines.
-pub(super) fn findings(compiled: &Compiled, scope: Scope) -> Vec<Finding> {
+pub(crate) fn findings(compiled: &Compiled, scope: Scope) -> Vec<Finding> {
     sorted(compiled, Lint::run(compiled, scope.names()).found)
 }
 
 /// See [`super::SiteTemplate::findings`].
-pub(super) fn of_site(
+pub(crate) fn of_site(
     compiled: &Compiled,
     exported: &[&'static str],
     is_printed: bool,
@@ -162,7 +162,7 @@ pub(super) fn of_site(
 }
 
 /// See [`super::SiteTemplate::alias`].
-pub(super) fn alias(compiled: &Compiled) -> Option<Path<'_>> {
+pub(crate) fn alias(compiled: &Compiled) -> Option<Path<'_>> {
     let mut lint = Lint { dialect: compiled.dialect, ..Lint::default() };
     if let Type::Site(path) = lint.expr(compiled.single()?) { Some(path) } else { None }
 }
@@ -175,12 +175,12 @@ fn sorted(compiled: &Compiled, mut found: Vec<Finding>) -> Vec<Finding> {
 }
 
 /// Returns the first unknown variable that no `default` or `is defined` guards.
-pub(super) fn unknown_variable(compiled: &Compiled, scope: Scope) -> Option<AtLine<CompileError>> {
+pub(crate) fn unknown_variable(compiled: &Compiled, scope: Scope) -> Option<AtLine<CompileError>> {
     Lint::run(compiled, scope.names()).unknown
 }
 
 /// Whether the result may depend on the host.
-pub(super) fn reads_me(compiled: &Compiled) -> bool {
+pub(crate) fn reads_me(compiled: &Compiled) -> bool {
     Lint::run(compiled, Scope::Host.names()).reads_me
 }
 
@@ -555,7 +555,7 @@ const INTS: (&Type<'_>, &Type<'_>) = (&Type::Int, &Type::Int);
 
 #[cfg(test)]
 mod tests {
-    use crate::template::{Scope, Template};
+    use crate::{Scope, Template};
 
     /// Returns each finding as `error: …` or `warning: …`.
     fn found(source: &str) -> Vec<String> {

@@ -7,40 +7,40 @@ use std::collections::BTreeSet;
 
 use super::Dialect;
 use super::built_in::{self, FACTS, FACTS_NAME, NAMES};
-use crate::diag::{Diagnostic, Span, nearest, suggest};
+use quorate_base::diag::{Diagnostic, Span, nearest, suggest};
 
-pub(crate) const RAW: &str = "to keep the braces, put them between {% raw %} and {% endraw %}";
+pub const RAW: &str = "to keep the braces, put them between {% raw %} and {% endraw %}";
 
 /// The names that hold other names.
-pub(super) const ROOTS: [&str; 4] = ["vars", "params", "outputs", "me"];
+pub(crate) const ROOTS: [&str; 4] = ["vars", "params", "outputs", "me"];
 
 /// The keys below `me`.
 const ME: [&str; 4] = ["facts", "groups", "host", "labels"];
 
 /// A name that a template reads, with the literal keys after it: `me.facts.ip` has two keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Read {
-    pub(crate) root: String,
-    pub(crate) keys: Vec<String>,
+pub struct Read {
+    pub root: String,
+    pub keys: Vec<String>,
     /// Where the name starts in the texts of the template, in bytes.
-    pub(crate) offset: usize,
-    pub(crate) line: usize,
+    pub offset: usize,
+    pub line: usize,
     /// Whether the template only asks if the name has a value, as in `vars.a is defined`.
-    pub(crate) is_only_tested: bool,
+    pub is_only_tested: bool,
     /// Whether the template tests or assigns the name somewhere, so that it may be undeclared.
-    pub(crate) is_optional: bool,
+    pub is_optional: bool,
     /// The bare name with its keys, if the template has that in place of `root`.
-    pub(crate) bare: Option<String>,
+    pub bare: Option<String>,
 }
 
 impl Read {
     /// The name with its keys, as in `me.facts.ip`.
-    pub(crate) fn path(&self) -> String {
+    pub fn path(&self) -> String {
         self.keys.iter().fold(self.root.clone(), |path, key| format!("{path}.{key}"))
     }
 
     /// The name with its keys, as the template has it.
-    pub(crate) fn written(&self) -> String {
+    pub fn written(&self) -> String {
         self.bare.clone().unwrap_or_else(|| self.path())
     }
 
@@ -51,7 +51,7 @@ impl Read {
     }
 
     /// Says how to give a value to one of Ansible's facts. `None` for any other name.
-    pub(crate) fn help_for_fact(&self) -> Option<String> {
+    pub fn help_for_fact(&self) -> Option<String> {
         let name = self.written();
         let key = name.strip_prefix("ansible_facts.").or(name.strip_prefix("ansible_"))?;
         let key = key.split('.').next()?;
@@ -66,20 +66,20 @@ impl Read {
 
 /// The names that the templates at one place of a site can read.
 #[derive(Clone, Copy)]
-pub(crate) struct Declared<'a> {
-    pub(crate) dialect: Dialect,
+pub struct Declared<'a> {
+    pub dialect: Dialect,
     /// The key whose value the template is, for messages.
-    pub(crate) key: &'a str,
-    pub(crate) vars: &'a BTreeSet<String>,
-    pub(crate) has_vars: bool,
+    pub key: &'a str,
+    pub vars: &'a BTreeSet<String>,
+    pub has_vars: bool,
     /// `None` outside of a role.
-    pub(crate) params: Option<&'a BTreeSet<String>>,
+    pub params: Option<&'a BTreeSet<String>>,
     /// `None` where no outputs can be read.
-    pub(crate) outputs: Option<&'a BTreeSet<String>>,
-    pub(crate) has_item: bool,
-    pub(crate) facts: &'a [&'a str],
+    pub outputs: Option<&'a BTreeSet<String>>,
+    pub has_item: bool,
+    pub facts: &'a [&'a str],
     /// The names that a collect rule adds.
-    pub(crate) exported: &'a [&'a str],
+    pub exported: &'a [&'a str],
 }
 
 fn error(message: String, help: &str) -> Diagnostic {
@@ -91,7 +91,7 @@ fn warning(message: String, help: &str) -> Diagnostic {
 }
 
 impl Declared<'_> {
-    pub(crate) fn is_exported(self, read: &Read) -> bool {
+    pub fn is_exported(self, read: &Read) -> bool {
         read.root != "me" && self.exported.contains(&&*read.root)
     }
 
@@ -235,7 +235,7 @@ fn is_slip(typed: &str, meant: &str) -> bool {
 }
 
 /// What to use in place of a name, a function or a filter of Ansible that quorate leaves out.
-pub(super) fn replacement(name: &str) -> Option<&'static str> {
+pub(crate) fn replacement(name: &str) -> Option<&'static str> {
     Some(match name {
         "hostvars"
         | "groups"
@@ -262,7 +262,7 @@ pub(super) fn replacement(name: &str) -> Option<&'static str> {
 }
 
 /// Checks that `name` is among the declared names. The caller sets the place of the error.
-pub(crate) fn known<'n>(
+pub fn known<'n>(
     what: &str,
     name: &str,
     declared: impl IntoIterator<Item = &'n str> + Clone,

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use super::{Origin, Read};
-use crate::diag::{Sources, Span};
+use quorate_base::diag::{Sources, Span};
 
 /// The source of a template, and each file that it includes. Lines and offsets are counted through
 /// all of them, so that one number also names its file.
 #[derive(Clone, Debug)]
-pub(crate) struct Texts(Vec<Text>);
+pub struct Texts(Vec<Text>);
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Text {
+pub(crate) struct Text {
     /// Empty for a string in a YAML file.
     pub(super) path: String,
     pub(super) source: Arc<str>,
@@ -21,7 +21,7 @@ pub(super) struct Text {
 }
 
 impl Texts {
-    pub(crate) fn new(source: &str, origin: Origin<'_>, span: Span) -> Self {
+    pub fn new(source: &str, origin: Origin<'_>, span: Span) -> Self {
         let path = if let Origin::File(path) = origin { path.to_owned() } else { String::new() };
         Texts(vec![Text { path, source: source.into(), span, ..Text::default() }])
     }
@@ -31,7 +31,7 @@ impl Texts {
     }
 
     /// The template itself.
-    pub(crate) fn source(&self) -> &str {
+    pub fn source(&self) -> &str {
         &self.first().source
     }
 
@@ -45,7 +45,7 @@ impl Texts {
     }
 
     /// The path and the text of each file.
-    pub(crate) fn files(&self) -> impl Iterator<Item = (&str, &str)> {
+    pub fn files(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.iter().filter(|text| !text.path.is_empty()).map(|text| (&*text.path, &*text.source))
     }
 
@@ -61,13 +61,13 @@ impl Texts {
     }
 
     /// The rest of the text that starts with a name.
-    pub(crate) fn rest(&self, read: &Read) -> &str {
+    pub fn rest(&self, read: &Read) -> &str {
         let (text, offset) = self.at_offset(read.offset);
         text.source.get(offset..).unwrap_or_default()
     }
 
     /// The place of a name that the template reads.
-    pub(crate) fn place_of(&self, read: &Read, sources: &Sources) -> Span {
+    pub fn place_of(&self, read: &Read, sources: &Sources) -> Span {
         let (text, offset) = self.at_offset(read.offset);
         let name = read.written();
         let root = name.split('.').next().unwrap_or_default();
@@ -75,7 +75,7 @@ impl Texts {
     }
 
     /// The place of the first tag in a line.
-    pub(crate) fn place_of_line(&self, line: usize, sources: &Sources) -> Span {
+    pub fn place_of_line(&self, line: usize, sources: &Sources) -> Span {
         let (file, line) = self.at_line(line);
         let above = file.source.split_inclusive('\n').take(line.saturating_sub(1));
         let start: usize = above.map(str::len).sum();

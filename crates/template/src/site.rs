@@ -12,7 +12,7 @@ use super::{
     AtLine, CompileError, Declared, Dialect, Finding, Includes, Named, Origin, Path, Read,
     TemplateError, Texts, Use, Value, lint,
 };
-use crate::diag::{Diagnostic, Sources};
+use quorate_base::diag::{Diagnostic, Sources};
 
 /// The work that one expansion may do, in the units of [`Run`]. This takes about 3 s.
 const EXPANSION_BUDGET: usize = 1 << 30;
@@ -25,21 +25,21 @@ const FINDINGS_MAX: usize = 100;
 
 /// The values that the template of a site can read.
 #[derive(Clone, Copy)]
-pub(crate) struct Bound<'a> {
-    pub(crate) vars: &'a Named,
-    pub(crate) params: &'a Named,
-    pub(crate) outputs: &'a Named,
-    pub(crate) me: &'a Named,
-    pub(crate) item: Option<&'a Value>,
+pub struct Bound<'a> {
+    pub vars: &'a Named,
+    pub params: &'a Named,
+    pub outputs: &'a Named,
+    pub me: &'a Named,
+    pub item: Option<&'a Value>,
     /// The parameters whose default loses to a variable of the same name, sorted.
-    pub(crate) overruled: &'a [String],
+    pub overruled: &'a [String],
     /// Empty outside of a role.
-    pub(crate) role: &'a str,
+    pub role: &'a str,
 }
 
 impl<'a> Bound<'a> {
     /// Only an item.
-    pub(crate) fn of_item(item: &'a Value) -> Self {
+    pub fn of_item(item: &'a Value) -> Self {
         static NONE: Named = Named::new();
         let item = Some(item);
         Bound {
@@ -54,7 +54,7 @@ impl<'a> Bound<'a> {
     }
 
     /// The root below which a bare name finds its value, if both have the name.
-    pub(crate) fn winner(self, name: &str) -> &'static str {
+    pub fn winner(self, name: &str) -> &'static str {
         let is_overruled = self.overruled.binary_search_by(|it| it.as_str().cmp(name)).is_ok();
         if is_overruled { "vars" } else { "params" }
     }
@@ -65,7 +65,7 @@ impl<'a> Bound<'a> {
     }
 
     /// The values below a name such as `vars`.
-    pub(crate) fn below(self, root: &str) -> Option<&'a Named> {
+    pub fn below(self, root: &str) -> Option<&'a Named> {
         match root {
             "vars" => Some(self.vars),
             "params" => Some(self.params),
@@ -85,7 +85,7 @@ impl<'a> Bound<'a> {
 
 /// The form in which the caller needs the result of exactly one `{{ … }}`.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Wanted {
+pub enum Wanted {
     /// The value keeps its type.
     Value,
     /// Like `Value`, but as in Ansible, a text that spells a boolean, a list or a map becomes one.
@@ -96,14 +96,14 @@ pub(crate) enum Wanted {
 }
 
 /// The budget of an expansion, and what its templates did.
-pub(crate) struct Work {
+pub struct Work {
     left: usize,
     /// The line and the result of each condition since the caller emptied the set.
-    pub(crate) trail: BTreeSet<(usize, bool)>,
+    pub trail: BTreeSet<(usize, bool)>,
     /// The lines of the last template whose result cannot be meant, each with a warning.
-    pub(crate) surprises: BTreeSet<(usize, &'static str)>,
+    pub surprises: BTreeSet<(usize, &'static str)>,
     /// The surprises of all templates, with their places.
-    pub(crate) warnings: Vec<Diagnostic>,
+    pub warnings: Vec<Diagnostic>,
 }
 
 impl Default for Work {
@@ -119,12 +119,12 @@ impl Default for Work {
 
 impl Work {
     /// Pays for memory that a result keeps.
-    pub(crate) fn keep(&mut self, bytes: usize) {
+    pub fn keep(&mut self, bytes: usize) {
         self.left = self.left.saturating_sub(bytes.saturating_mul(KEPT_BYTE));
     }
 
     /// Gives a task most of what is left. If the task spends that, the others can still go on.
-    pub(crate) fn share<T>(&mut self, task: impl FnOnce(&mut Work) -> T) -> T {
+    pub fn share<T>(&mut self, task: impl FnOnce(&mut Work) -> T) -> T {
         let reserve = self.left / 8;
         self.left -= reserve;
         let result = task(self);
@@ -132,7 +132,7 @@ impl Work {
         result
     }
 
-    pub(crate) fn is_spent(&self) -> bool {
+    pub fn is_spent(&self) -> bool {
         self.left == 0
     }
 }
@@ -171,16 +171,16 @@ fn export_field(expr: &Expr, dialect: Dialect) -> Option<&str> {
 
 /// A compiled template or expression of a site.
 #[derive(Clone, Debug)]
-pub(crate) struct SiteTemplate {
+pub struct SiteTemplate {
     compiled: Compiled,
-    pub(crate) texts: Texts,
+    pub texts: Texts,
     /// The values of the site that the template reads. [`SiteTemplate::resolve`] finds them.
-    pub(crate) reads: Vec<Read>,
+    pub reads: Vec<Read>,
 }
 
 impl SiteTemplate {
     /// Compiles the first of `texts`. An error returns them, because its line refers to them.
-    pub(crate) fn new(
+    pub fn new(
         mut texts: Texts,
         origin: Origin<'_>,
         dialect: Dialect,
@@ -193,7 +193,7 @@ impl SiteTemplate {
     }
 
     /// Resolves and checks the names. Returns the errors and warnings.
-    pub(crate) fn resolve(&mut self, declared: Declared<'_>, sources: &Sources) -> Vec<Diagnostic> {
+    pub fn resolve(&mut self, declared: Declared<'_>, sources: &Sources) -> Vec<Diagnostic> {
         let mut all: Vec<Diagnostic> = Vec::new();
         for read in std::mem::take(&mut self.compiled.reads) {
             let Err(found) = declared.resolve(&read, &mut self.reads) else { continue };
@@ -210,7 +210,7 @@ impl SiteTemplate {
 
     /// Finds the likely mistakes. `is_surprising` says whether some host may have a value at a path
     /// that gets the warning of a use. `exported` are the names that a collect rule adds.
-    pub(crate) fn findings(
+    pub fn findings(
         &self,
         exported: &[&'static str],
         is_printed: bool,
@@ -222,13 +222,13 @@ impl SiteTemplate {
     }
 
     /// The value of the site that the template only passes on, as in `{{ vars.a }}`.
-    pub(crate) fn alias(&self) -> Option<Path<'_>> {
+    pub fn alias(&self) -> Option<Path<'_>> {
         lint::alias(&self.compiled)
     }
 
     /// The names after `fields`, which are fields of an export. `e.fields.any` and
     /// `join(",", "fields.any")` both give `any`.
-    pub(crate) fn export_fields(&self) -> BTreeSet<&str> {
+    pub fn export_fields(&self) -> BTreeSet<&str> {
         let mut parts = Vec::from_iter(&self.compiled.parts);
         let mut exprs = Vec::new();
         let mut names = BTreeSet::new();
@@ -256,7 +256,7 @@ impl SiteTemplate {
     }
 
     /// The fixed text at the start and at the end of every result.
-    pub(crate) fn ends(&self) -> [&str; 2] {
+    pub fn ends(&self) -> [&str; 2] {
         let Compiled { parts, final_breaks, .. } = &self.compiled;
         [parts.first(), parts.last().filter(|_| *final_breaks == 0)].map(|part| match part {
             Some((_, Part::Text(text))) => text.as_str(),
@@ -294,7 +294,7 @@ impl SiteTemplate {
     }
 
     /// Evaluates the template.
-    pub(crate) fn evaluate(
+    pub fn evaluate(
         &self,
         bound: Bound<'_>,
         wanted: Wanted,

@@ -6,11 +6,11 @@ use super::Value;
 use super::filters::{Argument, Pipe};
 
 /// A part of a template, with the line on which it starts.
-pub(super) type Line = (usize, Part);
+pub(crate) type Line = (usize, Part);
 
 /// A part of a template.
 #[derive(Clone, Debug)]
-pub(super) enum Part {
+pub(crate) enum Part {
     /// Fixed text.
     Text(String),
     /// `{{ … }}`
@@ -27,7 +27,7 @@ pub(super) enum Part {
 
 /// Which locals the statements of a [`Part::Scope`] see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sight {
+pub(crate) enum Sight {
     All,
     /// Only those at the top of the file, as in `block`.
     Top,
@@ -37,7 +37,7 @@ pub(super) enum Sight {
 
 /// The names that `set`, `for` or `import` assigns.
 #[derive(Clone, Debug)]
-pub(super) enum Target {
+pub(crate) enum Target {
     Name(String),
     /// `a, b`
     Several(Vec<Target>),
@@ -49,7 +49,7 @@ pub(super) enum Target {
 
 /// The definition of a macro.
 #[derive(Clone, Debug)]
-pub(super) struct Macro {
+pub(crate) struct Macro {
     /// The parameters with their defaults. The last is `caller`.
     pub(super) takes: Vec<(String, Option<Expr>)>,
     pub(super) body: Vec<Line>,
@@ -57,7 +57,7 @@ pub(super) struct Macro {
 
 /// A loop.
 #[derive(Clone, Debug)]
-pub(super) struct Loop {
+pub(crate) struct Loop {
     pub(super) target: Target,
     pub(super) list: Expr,
     /// The condition that selects the items to loop over. `None` means all items.
@@ -71,7 +71,7 @@ pub(super) struct Loop {
 
 /// An expression.
 #[derive(Clone, Debug)]
-pub(super) enum Expr {
+pub(crate) enum Expr {
     Is(Value),
     Name(String),
     /// A name that never reads the site.
@@ -149,7 +149,7 @@ impl Expr {
 
 /// An operation on two values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Op {
+pub(crate) enum Op {
     And,
     Or,
     Equal,

@@ -10,14 +10,14 @@ use indexmap::{Equivalent, IndexMap};
 
 use super::Dialect;
 use super::vars::{Scalar, Val};
-use crate::spec;
+use quorate_base::spec;
 
 /// Values by name. Hosts and declarations share them without copies.
-pub(crate) type Named = BTreeMap<String, Arc<Value>>;
+pub type Named = BTreeMap<String, Arc<Value>>;
 
 /// A value of a site. Two values are equal only if no template can tell them apart.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Value {
+pub enum Value {
     None,
     Bool(bool),
     /// A boolean that the file spells `yes`, `no`, `on` or `off`.
@@ -34,7 +34,7 @@ pub(crate) enum Value {
 impl Value {
     /// Reads a YAML scalar. A number keeps its spelling, or else stays a text. Returns `None` if
     /// the scalar gives no value.
-    pub(crate) fn of_scalar(text: &str, plain: bool, dialect: Dialect) -> Option<Value> {
+    pub fn of_scalar(text: &str, plain: bool, dialect: Dialect) -> Option<Value> {
         let is_new = dialect == Dialect::Site3;
         let whole = || text.parse::<i64>().ok().filter(|number| number.to_string() == text);
         let fraction = || text.parse().ok().map(Float).filter(|it| it.to_string() == text);
@@ -63,12 +63,12 @@ impl Value {
     }
 
     /// The value of a key, if this is a map.
-    pub(crate) fn get(&self, key: &str) -> Option<&Value> {
+    pub fn get(&self, key: &str) -> Option<&Value> {
         if let Value::Map(map) = self { map.get(Scalar::Text(key)) } else { None }
     }
 
     /// A single value as YAML spells it. Empty for any other value.
-    pub(crate) fn into_text(self) -> String {
+    pub fn into_text(self) -> String {
         match self {
             Value::Bool(value) | Value::Word(value) => value.to_string(),
             Value::Int(number) => number.to_string(),
@@ -139,7 +139,7 @@ impl Equivalent<Value> for Scalar<'_> {
 
 /// A fraction, which prints as in Python.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Float(pub(super) f64);
+pub struct Float(pub(super) f64);
 
 impl PartialEq for Float {
     fn eq(&self, other: &Self) -> bool {
@@ -156,7 +156,7 @@ impl fmt::Display for Float {
 }
 
 /// Turns Rust's `1e5` into Python's `1e+05`.
-pub(super) fn with_long_exponent(number: String) -> String {
+pub(crate) fn with_long_exponent(number: String) -> String {
     match number.split_once('e').map(|(digits, power)| (digits, power.parse::<i32>())) {
         Some((digits, Ok(power))) => format!("{digits}e{power:+03}"),
         _ => number,
@@ -165,19 +165,19 @@ pub(super) fn with_long_exponent(number: String) -> String {
 
 /// A map that keeps its order. Its keys are texts, whole numbers or booleans.
 #[derive(Clone, Debug, Eq)]
-pub(crate) struct Dict(Box<IndexMap<Value, Value>>);
+pub struct Dict(Box<IndexMap<Value, Value>>);
 
 impl Dict {
     pub(super) fn get(&self, key: Scalar<'_>) -> Option<&Value> {
         self.0.get(&key)
     }
 
-    pub(crate) fn iter(&self) -> indexmap::map::Iter<'_, Value, Value> {
+    pub fn iter(&self) -> indexmap::map::Iter<'_, Value, Value> {
         self.0.iter()
     }
 
     /// Sorts the keys, as all maps before language 3 have them.
-    pub(crate) fn sorted(mut self) -> Self {
+    pub fn sorted(mut self) -> Self {
         self.0.sort_by(|a, _, b, _| Val::from(a).scalar().cmp(&Val::from(b).scalar()));
         self
     }

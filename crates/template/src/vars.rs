@@ -10,9 +10,9 @@ use indexmap::{Equivalent, IndexMap};
 
 use super::tree::Macro;
 use super::{Dict, Named};
-use crate::ident::HostName;
-use crate::seal::PrivateKey;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::HostName;
+use quorate_base::seal::PrivateKey;
+use quorate_base::spec::{Fields, Value};
 
 /// The host on which a rule is evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,7 +61,7 @@ pub struct Vars<'a> {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Exports<'a> {
+pub(crate) enum Exports<'a> {
     None,
     One(Subject<'a>),
     All(Vec<Subject<'a>>),
@@ -89,7 +89,7 @@ impl<'a> Vars<'a> {
 
 /// A value during evaluation. Cloning does not copy the content.
 #[derive(Clone, Debug)]
-pub(super) enum Val<'v> {
+pub(crate) enum Val<'v> {
     None,
     Bool(bool),
     /// See [`super::Value::Word`].
@@ -129,11 +129,11 @@ pub(super) enum Val<'v> {
     Macro(&'v Macro, usize),
 }
 
-pub(super) type Entries<'v> = IndexMap<Key<'v>, Val<'v>>;
+pub(crate) type Entries<'v> = IndexMap<Key<'v>, Val<'v>>;
 
 /// The key of a map. It is a [`Scalar`].
 #[derive(Clone, Debug)]
-pub(super) struct Key<'v>(pub(super) Val<'v>);
+pub(crate) struct Key<'v>(pub(super) Val<'v>);
 
 impl PartialEq for Key<'_> {
     fn eq(&self, other: &Self) -> bool {
@@ -174,7 +174,7 @@ impl<'v> From<&'v super::Value> for Val<'v> {
 
 /// A borrowed map.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Map<'v> {
+pub(crate) enum Map<'v> {
     Values(&'v BTreeMap<String, Value>),
     Named(&'v Named),
     Dict(&'v Dict),
@@ -188,7 +188,7 @@ pub(super) enum Map<'v> {
 
 /// A string, a number or a boolean. Before language 3, only these can be compared and printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) enum Scalar<'v> {
+pub(crate) enum Scalar<'v> {
     Bool(bool),
     Int(i64),
     Text(&'v str),

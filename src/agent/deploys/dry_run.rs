@@ -17,24 +17,23 @@ use crate::agent::executor::runs::Runs;
 use crate::agent::graph_file::read::ParsedFile;
 use crate::agent::puppet::exports_for;
 use crate::agent::undo::{Preview, in_source, owners};
-use crate::deploy::Directory;
-use crate::desired::{Input, Overrides, Planner};
-use crate::diag::Diagnostic;
-use crate::engine::{RunId, State, VertexId, timeout_message};
-use crate::exchange::Site;
-use crate::exchange::collector::KnownExports;
-use crate::expand::OUTPUT;
-use crate::expand::mcl::{Answers, Mode};
-use crate::facts::Facts;
-use crate::graph::{Graph, Vertex, ranks};
-use crate::ident::ResourceId;
-use crate::kind::ledger::{Fate, Ledger, UNDO};
-use crate::kind::{Context, Outcome, PathsInGraph};
-use crate::matching::ThisHost;
-use crate::questions::{Difference, WaitingUndo};
-use crate::spec::{Fields, Value};
-use crate::store::read_only::ReadOnlyStore;
-use crate::undo::{self, Certainty, History, Situation};
+use quorate_base::diag::Diagnostic;
+use quorate_base::facts::Facts;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
+use quorate_exchange::deploy::Directory;
+use quorate_exchange::desired::{Input, Overrides, Planner};
+use quorate_exchange::exchange::Site;
+use quorate_exchange::exchange::collector::KnownExports;
+use quorate_exchange::questions::{Difference, WaitingUndo};
+use quorate_resources::engine::{RunId, VertexId, timeout_message};
+use quorate_resources::graph::{Graph, Vertex, ranks};
+use quorate_resources::kind::ledger::{Fate, Ledger, UNDO};
+use quorate_resources::kind::{Context, Outcome, PathsInGraph};
+use quorate_resources::undo::{self, Certainty, History, Situation};
+use quorate_site::expand::OUTPUT;
+use quorate_site::expand::mcl::{Answers, Mode};
+use quorate_template::matching::ThisHost;
 
 /// How often the site is expanded, at most. An output can read the value of another one.
 const EXPANSIONS: usize = 8;
@@ -51,7 +50,7 @@ pub(in crate::agent) struct DryRun {
     pub(in crate::agent) unsettled: BTreeSet<ResourceId>,
     pub(in crate::agent) around: RunSurroundings,
     pub(in crate::agent) ledger: Arc<Ledger>,
-    pub(in crate::agent) puppet: crate::kind::puppet::catalog::Installation,
+    pub(in crate::agent) puppet: quorate_resources::kind::puppet::catalog::Installation,
 }
 
 /// The directory with the files of a dry run. It is removed even if the asker gives up.
@@ -88,7 +87,7 @@ impl DryRun {
             findings.into_iter().find(Diagnostic::is_error).map(|it| it.message).unwrap_or_default()
         };
         let (mut outputs, mut graph) = (BTreeMap::new(), Arc::default());
-        let compiler = crate::graph::catalog::compiler();
+        let compiler = quorate_resources::graph::catalog::compiler();
         let mut uncompiled = Vec::new();
         for _ in 0..EXPANSIONS {
             source

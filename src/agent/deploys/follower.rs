@@ -15,16 +15,16 @@ use tokio::time::Instant;
 
 use super::reader::Reader;
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
-use crate::cluster::runtime::fault;
-use crate::cluster::{ClusterStatus, Role};
-use crate::deadline::until;
-use crate::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};
-use crate::events::Action;
-use crate::exchange::convergence::Pause;
-use crate::kind::ledger::Deploy;
-use crate::store::Change;
-use crate::store::follow::{FollowEvent, follow};
-use crate::undo::History;
+use quorate_base::deadline::until;
+use quorate_base::events::Action;
+use quorate_base::store::Change;
+use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_cluster::runtime::fault;
+use quorate_cluster::{ClusterStatus, Role};
+use quorate_exchange::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};
+use quorate_exchange::exchange::convergence::Pause;
+use quorate_resources::kind::ledger::Deploy;
+use quorate_resources::undo::History;
 
 /// How long a starting agent waits for the store to deliver the newest deploy. After that, the
 /// agent falls back to the deploy that it saved on disk earlier.
@@ -347,7 +347,7 @@ fn record_change(known: &Deploys, change: &Change) {
         None if old.is_none_or(|old| old.on != new.on) => {
             let (step, what) = (new.step.zip(new.steps), format!("stored by {}", new.by));
             let stored = super::event(Action::Stored, (id, step), &what);
-            crate::events::journal::record(stored.with_message(new.message.as_deref()));
+            quorate_base::events::journal::record(stored.with_message(new.message.as_deref()));
         }
         _ => {}
     }

@@ -20,14 +20,13 @@ use self::reader::Reader;
 use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
-use crate::cluster::ClusterStatus;
-use crate::cluster::runtime::fault;
-use crate::deploy::RunningDeploy;
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::exchange::convergence::{Pause, RejectedDeploy};
-use crate::spec::CollectRule;
-use crate::store::Store;
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::spec::CollectRule;
+use quorate_base::store::Store;
+use quorate_cluster::ClusterStatus;
+use quorate_cluster::runtime::fault;
+use quorate_exchange::deploy::RunningDeploy;
+use quorate_exchange::exchange::convergence::{Pause, RejectedDeploy};
 
 /// The result of loading a deploy. Holds either the parsed graph file or an error.
 pub(super) struct Prepared {

@@ -8,13 +8,13 @@ use super::Prepared;
 use super::storage::Storage;
 use crate::agent::graph_file::read::{self, FileRefused, ParsedFile};
 use crate::agent::graph_file::site::{self, LoadedSite, Secrets};
-use crate::cluster::runtime::fault;
-use crate::deploy::sealed::Sealed;
-use crate::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
-use crate::expand::{Roles, Source};
-use crate::ident::HostName;
-use crate::spec::CollectRule;
-use crate::store::Store;
+use quorate_base::ident::HostName;
+use quorate_base::spec::CollectRule;
+use quorate_base::store::Store;
+use quorate_cluster::runtime::fault;
+use quorate_exchange::deploy::sealed::Sealed;
+use quorate_exchange::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
+use quorate_site::expand::{Roles, Source};
 
 /// A parsed graph file with its warnings, or the reason why it is rejected.
 type Loaded = Result<(ParsedFile, String), FileRefused>;
@@ -67,7 +67,7 @@ impl Reader {
         let record = record.ok_or_else(|| {
             format!("deploy {} is neither in the state directory nor in the store", deploy.id)
         })?;
-        let fetched = crate::deploy::fetch(&*self.store, &deploy, &record).await;
+        let fetched = quorate_exchange::deploy::fetch(&*self.store, &deploy, &record).await;
         match fetched.map_err(|error| error.to_string())? {
             Ok(directory) => {
                 fault::point("deploy-fetched");

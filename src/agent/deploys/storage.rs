@@ -14,8 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
-use crate::deploy::{Directory, Input, RunningDeploy};
-use crate::state_file::{self, Survives};
+use quorate_base::state_file::{self, Survives};
+use quorate_exchange::deploy::{Directory, Input, RunningDeploy};
 
 /// Deploys are kept in this subdirectory of the state directory.
 const FOLDER: &str = "deploy";
@@ -211,7 +211,8 @@ impl Storage {
             let name = entry.file_name();
             let used = |one: &Stored| name.to_str().is_some_and(|name| one.inputs.contains(name));
             // A catalog keeps running if newer code does not compile.
-            let environment = || File::open(entry.path().join(crate::kind::puppet::PUPPET));
+            let environment =
+                || File::open(entry.path().join(quorate_resources::kind::puppet::PUPPET));
             if !all().any(used) && !environment().is_ok_and(|files| files.try_lock().is_err()) {
                 remove(&entry.path())?;
             }
@@ -275,7 +276,7 @@ fn remove(path: &Path) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::deploy::SourceFile;
+    use quorate_exchange::deploy::SourceFile;
 
     fn directory(files: &[(&str, &str)]) -> Directory {
         let file = |(path, text): &(&str, &str)| SourceFile {

@@ -7,8 +7,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Activity;
-use crate::deploy::{self, RunningDeploy};
-use crate::store::{Store, StoreError};
+use quorate_base::store::{Store, StoreError};
+use quorate_exchange::deploy::{self, RunningDeploy};
 
 /// The pause after a failed request.
 const RETRY: Duration = Duration::from_secs(1);

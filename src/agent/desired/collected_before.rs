@@ -10,9 +10,9 @@
 
 use std::path::Path;
 
-use crate::graph::Collected;
-use crate::ident::HostName;
-use crate::state_file::{Survives, write_from_task};
+use quorate_base::ident::HostName;
+use quorate_base::state_file::{Survives, write_from_task};
+use quorate_resources::graph::Collected;
 
 /// The file in the state directory that records whether this host has ever collected exports.
 const FILE: &str = "heard";

@@ -7,10 +7,10 @@ use std::collections::BTreeSet;
 use tokio::time::{Duration, Instant};
 
 use crate::agent::exchange::ExportsView;
-use crate::exchange::ExportTopic;
-use crate::exchange::roster::interest::Interest;
-use crate::graph::Program;
 use crate::protocol::status::StoreState;
+use quorate_exchange::exchange::ExportTopic;
+use quorate_exchange::exchange::roster::interest::Interest;
+use quorate_resources::graph::Program;
 
 /// How long the agent waits for more exports to arrive from the store. The wait begins when the
 /// agent starts, loads a new graph file, or reconnects to the store.
@@ -97,9 +97,9 @@ impl Completeness {
 
 /// Whether a rule of the program makes one resource from many exports.
 pub(in crate::agent) fn gathers(program: &Program) -> bool {
-    let gathers = |rule: &crate::spec::CollectRule| match rule {
-        crate::spec::CollectRule::Full(rule) => rule.gather.is_some(),
-        crate::spec::CollectRule::Legacy { .. } => false,
+    let gathers = |rule: &quorate_base::spec::CollectRule| match rule {
+        quorate_base::spec::CollectRule::Full(rule) => rule.gather.is_some(),
+        quorate_base::spec::CollectRule::Legacy { .. } => false,
     };
     program.collect.iter().any(gathers)
 }

@@ -11,12 +11,12 @@ use tokio::time::Instant;
 
 use self::collected_before::CollectedBefore;
 use self::completeness::Completeness;
-use crate::desired::Planner;
-use crate::exchange::collector::Problems;
-use crate::graph::{Collected, Program};
-use crate::ident::ResourceId;
 use crate::protocol::status::StoreState;
-use crate::store::Store;
+use quorate_base::ident::ResourceId;
+use quorate_base::store::Store;
+use quorate_exchange::desired::Planner;
+use quorate_exchange::exchange::collector::Problems;
+use quorate_resources::graph::{Collected, Program};
 
 /// The data that the running graph was made from.
 pub(super) struct DesiredState {

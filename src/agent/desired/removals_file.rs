@@ -6,11 +6,11 @@
 
 use std::path::Path;
 
-use crate::disk::CHANGES;
-use crate::exchange::collector::{read_removals, write_removals};
-use crate::graph::Collected;
-use crate::state_file::write_durably;
-use crate::store::Store;
+use quorate_base::disk::CHANGES;
+use quorate_base::state_file::write_durably;
+use quorate_base::store::Store;
+use quorate_exchange::exchange::collector::{read_removals, write_removals};
+use quorate_resources::graph::Collected;
 
 /// The file in the state directory that lists the pending removals.
 const FILE: &str = "removes.json";

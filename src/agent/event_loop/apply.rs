@@ -13,14 +13,13 @@ use crate::agent::exchange::site::{depends_on_labels, writable_store};
 use crate::agent::exchange::{Exchange, ExportsView};
 use crate::agent::graph_file::read::FileChange;
 use crate::agent::graph_file::{AfterRead, Before, Change, GraphFile, Loaded, warn_each};
-use crate::desired::{self, Input, Plan};
-use crate::diag::Diagnostic;
-use crate::engine::Event;
-use crate::exchange::collector::KnownExports;
-use crate::exchange::collector::Problems;
-use crate::graph::{Collected, Graph, Program};
 use crate::protocol::status::StoreState;
-use crate::yaml::Edit;
+use quorate_base::diag::Diagnostic;
+use quorate_exchange::desired::{self, Input, Plan};
+use quorate_exchange::exchange::collector::{KnownExports, Problems};
+use quorate_resources::engine::Event;
+use quorate_resources::graph::{Collected, Graph, Program};
+use quorate_site::yaml::Edit;
 
 impl Agent {
     /// Compiles the program (the parsed graph file) together with the exports of other hosts, and

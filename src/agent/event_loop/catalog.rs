@@ -6,11 +6,11 @@ use super::Agent;
 use crate::agent::executor::runs::RunEnd;
 use crate::agent::puppet::exports_for;
 use crate::agent::settings::Input;
-use crate::engine::Event;
-use crate::events::Cause;
-use crate::graph::{Vertex, catalog};
-use crate::kind::puppet::{PUPPET, Recheck};
 use crate::protocol::EXIT_FAILED;
+use quorate_base::events::Cause;
+use quorate_resources::engine::Event;
+use quorate_resources::graph::{Vertex, catalog};
+use quorate_resources::kind::puppet::{PUPPET, Recheck};
 
 impl Agent {
     pub(super) fn splice_catalog(&mut self) {

@@ -9,11 +9,11 @@ use crate::agent::deploys::DryRun;
 use crate::agent::executor::RunSurroundings;
 use crate::agent::pause::Switched;
 use crate::agent::requests::operator::Control;
-use crate::engine::State;
-use crate::events::Action;
-use crate::exchange::convergence::Pause;
-use crate::ident::counted;
-use crate::store::read_only::ReadOnlyStore;
+use quorate_base::events::Action;
+use quorate_base::ident::counted;
+use quorate_base::store::read_only::ReadOnlyStore;
+use quorate_exchange::exchange::convergence::Pause;
+use quorate_resources::engine::State;
 
 impl Agent {
     /// Ignores errors of the replies, because the asker may have gone.
@@ -46,7 +46,7 @@ impl Agent {
         self.executor.set_paused(self.pause.ends.is_some()).await;
         self.publish_turns();
 
-        let mut done = crate::events::word(&action);
+        let mut done = quorate_base::events::word(&action);
         let running = self.executor.engine.count(State::Running);
         if action == Action::Paused && running > 0 {
             done += &format!("; {} will still finish", counted(running, "running resource"));

@@ -11,12 +11,14 @@ use tokio::time::Instant;
 use super::Agent;
 use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::own_service::fallback;
-use crate::engine::{Event, State, VertexView};
-use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX};
-use crate::ident::{counted, shown, shown_up_to};
 use crate::protocol::status::StoreState;
 use crate::protocol::{EXIT_DONE, EXIT_PARTIAL};
-use crate::questions::Willingness;
+use quorate_base::ident::{counted, shown, shown_up_to};
+use quorate_exchange::exchange::convergence::{
+    ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX,
+};
+use quorate_exchange::questions::Willingness;
+use quorate_resources::engine::{Event, State, VertexView};
 
 /// A busy host reports what it waits for after this delay. Finding the reason takes a look at all
 /// resources, which would be too slow after every event.

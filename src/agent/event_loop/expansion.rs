@@ -11,14 +11,14 @@ use super::Agent;
 use crate::agent::executor::runs::RunEnd;
 use crate::agent::graph_file::GraphFile;
 use crate::agent::graph_file::read::ParsedFile;
-use crate::diag::Diagnostic;
-use crate::expand::OUTPUT;
-use crate::expand::mcl::Mode;
-use crate::ident::ResourceId;
-use crate::kind::Outcome;
 use crate::protocol::EXIT_FAILED;
-use crate::secrets;
-use crate::spec::Value;
+use quorate_base::diag::Diagnostic;
+use quorate_base::ident::ResourceId;
+use quorate_base::secrets;
+use quorate_base::spec::Value;
+use quorate_resources::kind::Outcome;
+use quorate_site::expand::OUTPUT;
+use quorate_site::expand::mcl::Mode;
 
 /// An output of this length may be a password, unless it looks like a path or an address.
 const FOREIGN_BYTES_MIN: usize = 8;

@@ -39,14 +39,14 @@ use super::shutdown::stages::ShutdownStage;
 use super::shutdown::{Shutdown, TimeLimit};
 use super::systemd;
 use super::undo::Undos;
-use crate::cluster::ClusterStatus;
-use crate::cluster::runtime::AgentOrder;
-use crate::deadline::until;
-use crate::engine::Event;
-use crate::events::Cause;
-use crate::facts::Facts;
 use crate::protocol::EXIT_FAILED;
-use crate::store::Store;
+use quorate_base::deadline::until;
+use quorate_base::events::Cause;
+use quorate_base::facts::Facts;
+use quorate_base::store::Store;
+use quorate_cluster::ClusterStatus;
+use quorate_cluster::runtime::AgentOrder;
+use quorate_resources::engine::Event;
 
 /// How many events the loop handles before it yields. The loop must yield because its thread may
 /// also have to run resources.
@@ -214,7 +214,7 @@ impl Agent {
             LoopEvent::Signal(SignalMeaning::End(signal)) => {
                 if systemd::is_service() {
                     systemd::ask_for_time();
-                    tokio::spawn(crate::kind::end_waits_for_the_agent());
+                    tokio::spawn(quorate_resources::kind::end_waits_for_the_agent());
                     self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
                 }
                 let event = self.shutdown.signal(signal);

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::Agent;
-use crate::exchange::{Content, sealing};
-use crate::secrets;
-use crate::spec::Value;
+use quorate_base::secrets;
+use quorate_base::spec::Value;
+use quorate_exchange::exchange::{Content, sealing};
 
 fn keep(owner: &impl std::fmt::Debug, field: &str, value: Option<&Value>) {
     if let Some(Value::Str(text)) = value {

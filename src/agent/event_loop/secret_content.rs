@@ -1,20 +1,14 @@
 //! Keeps the old content of files with a secret out of the copies.
 
-use std::hash::{Hash as _, Hasher as _};
-use std::io::Read as _;
-use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::PathBuf;
-
-use base64::Engine as _;
-use sha2::Digest as _;
 
 use super::Agent;
 use crate::agent::copies::{mark_of, set_mark};
 use crate::agent::executor::runs::RunEnd;
-use crate::exchange::Content;
-use crate::graph::Origin;
-use crate::ident::ResourceId;
-use crate::kind::Outcome;
+use quorate_base::ident::ResourceId;
+use quorate_exchange::exchange::Content;
+use quorate_resources::graph::Origin;
+use quorate_resources::kind::Outcome;
 
 impl Agent {
     /// Forgets the replaced content of the files that may hold a secret, so that it gets no copy.
@@ -22,9 +16,9 @@ impl Agent {
         for run in ended {
             let has_written = matches!(run.result, Ok(Outcome::Changed(_)));
             // A later `file` must keep no copy of what Puppet has written.
-            if run.vertex.resource.kind() == crate::kind::puppet::PUPPET
+            if run.vertex.resource.kind() == quorate_resources::kind::puppet::PUPPET
                 && let Some(vertex) = self.executor.running.graph.vertices.get(&run.vertex.resource)
-                && vertex.fields.contains_key(crate::kind::puppet::SENSITIVE)
+                && vertex.fields.contains_key(quorate_resources::kind::puppet::SENSITIVE)
                 && let Some(path) = run.resource.hints().path.or(run.resource.second_path())
             {
                 set_mark(&self.state_dir, &path, true);

@@ -16,8 +16,8 @@ use crate::agent::desired::DesiredState;
 use crate::agent::exchange::{self, Exchange, ExchangeTasks, site};
 use crate::agent::executor::threads::relay::Relay;
 use crate::agent::executor::{EventSources, Executor, RunSurroundings};
-use crate::agent::graph_file::read::{Extras, ParsedFile};
-use crate::agent::graph_file::{GraphFile, read};
+use crate::agent::graph_file::GraphFile;
+use crate::agent::graph_file::read::{self, Extras, ParsedFile};
 use crate::agent::live::{self, Live};
 use crate::agent::own_service::{self, OwnService, check, fallback};
 use crate::agent::pause::Pausing;
@@ -34,21 +34,21 @@ use crate::agent::temporary_state::TemporaryState;
 use crate::agent::watch::vertices::Watches;
 use crate::agent::watch::{CommandEvents, Commands, FileWatcher, WatchEvent};
 use crate::agent::{FULL_DISK_RETRY, systemd};
-use crate::cluster::leader::writes::NameClaim;
-use crate::cluster::runtime::{StopMode, state_folder};
-use crate::cluster::{ClusterStatus, runtime as cluster};
-use crate::events::journal;
-use crate::exchange::Site;
-use crate::exchange::convergence::ConvergenceRecord;
-use crate::exchange::site::hosts::{HostRecord, host_key};
-use crate::ident::HostName;
-use crate::kind::ledger::Ledger;
-use crate::kind::process::environment;
 use crate::protocol::{EXIT_DONE, EXIT_FAILED, EXIT_REFUSED};
 use crate::stderr::tell;
-use crate::store::follow::{self, FollowEvent};
-use crate::store::memory::MemoryStore;
-use crate::store::{self, Store};
+use quorate_base::events::journal;
+use quorate_base::ident::HostName;
+use quorate_base::store::follow::{self, FollowEvent};
+use quorate_base::store::memory::MemoryStore;
+use quorate_base::store::{self, Store};
+use quorate_cluster::leader::writes::NameClaim;
+use quorate_cluster::runtime::{StopMode, state_folder};
+use quorate_cluster::{ClusterStatus, runtime as cluster};
+use quorate_exchange::exchange::Site;
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
+use quorate_resources::kind::ledger::Ledger;
+use quorate_resources::kind::process::environment;
 
 /// How an agent ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -163,8 +163,8 @@ struct Refusal {
     sentence: String,
 }
 
-impl From<crate::cluster::StartError> for Refusal {
-    fn from(error: crate::cluster::StartError) -> Self {
+impl From<quorate_cluster::StartError> for Refusal {
+    fn from(error: quorate_cluster::StartError) -> Self {
         Refusal { code: error.exit_code(), sentence: error.to_string() }
     }
 }
@@ -254,10 +254,10 @@ fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
     if settings.noop {
         return Ok(Ledger::empty(state_dir));
     }
-    crate::kind::remove_leftovers_from_now_on();
+    quorate_resources::kind::remove_leftovers_from_now_on();
     // This comes first, because its notes are named like the temporary files that they point to.
-    crate::kind::validate::recover(state_dir);
-    crate::state_file::remove_leftovers(state_dir);
+    quorate_resources::kind::validate::recover(state_dir);
+    quorate_base::state_file::remove_leftovers(state_dir);
     Ledger::read(state_dir).map_err(|why| {
         let folder = state_dir.display();
         Refusal::failed(format!("cannot archive the damaged ledger: {why}; remove {folder}/undo"))
@@ -511,7 +511,7 @@ fn reject_new_name(
     }
     let Some((folder, before)) = state_folder::of_former_name(&root) else { return Ok(()) };
     let host = settings.host.to_string();
-    Err(crate::cluster::StartError::Renamed { folder, before, host }.into())
+    Err(quorate_cluster::StartError::Renamed { folder, before, host }.into())
 }
 
 async fn membership(
@@ -566,9 +566,9 @@ async fn keep_later(folder: Weak<state_folder::StateFolder>) {
 /// If the user chose the host name with `--hostname`, the error stays unchanged.
 fn explain_new_name(
     settings: &Settings,
-    refusal: crate::cluster::StartError,
-) -> crate::cluster::StartError {
-    use crate::cluster::StartError::{FolderOfOther, Renamed};
+    refusal: quorate_cluster::StartError,
+) -> quorate_cluster::StartError {
+    use quorate_cluster::StartError::{FolderOfOther, Renamed};
     match refusal {
         FolderOfOther { folder, owner, host } if !settings.named => {
             Renamed { folder, before: owner, host }
@@ -596,7 +596,7 @@ fn reject_public_metrics(wanted: Option<MetricsSettings>) -> Result<(), Refusal>
     match wanted {
         Some(one) if !one.insecure_network && !one.address.ip().is_loopback() => {
             let url = format!("http://{}/metrics", one.address);
-            Err(crate::cluster::StartError::InsecureNetwork { url }.into())
+            Err(quorate_cluster::StartError::InsecureNetwork { url }.into())
         }
         _ => Ok(()),
     }

@@ -14,20 +14,20 @@ use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::own_service::fallback;
 use crate::agent::requests::socket::Request;
 use crate::agent::settings::Input;
-use crate::cluster::{ClusterStatus, Role};
-use crate::engine::{Timestamp, VertexView};
-use crate::exchange::requests::document;
-use crate::graph::Origin;
-use crate::ident::ResourceId;
-use crate::kind::Outcome;
-use crate::metrics;
-use crate::metrics::{Cluster, Reading};
 use crate::protocol::socket::{Accepted, Topic};
-use crate::protocol::status::StoreState;
 use crate::protocol::status::{
-    self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreStatus,
+    self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreState, StoreStatus,
 };
-use crate::{desired, picture, secrets};
+use quorate_base::ident::ResourceId;
+use quorate_base::metrics::{self, Cluster, Reading};
+use quorate_base::secrets;
+use quorate_cluster::{ClusterStatus, Role};
+use quorate_exchange::desired;
+use quorate_exchange::exchange::requests::document;
+use quorate_resources::engine::{Timestamp, VertexView};
+use quorate_resources::graph::Origin;
+use quorate_resources::kind::Outcome;
+use quorate_resources::picture;
 
 /// The time limit for reading all exports. After a timeout, the answer contains only the exports
 /// that this host already knows.
@@ -185,7 +185,7 @@ impl Agent {
         let id = &view.id.resource;
         ResourceStatus {
             id: id.to_string(),
-            border: id.kind() == crate::kind::puppet::PUPPET
+            border: id.kind() == quorate_resources::kind::puppet::PUPPET
                 && self
                     .executor
                     .running
@@ -242,7 +242,7 @@ impl Agent {
             refused: self.graph_file.error.is_some(),
             converged: self.has_settled(),
             paused: self.pause.ends.is_some(),
-            drift: self.executor.engine.count(crate::engine::State::WouldChange),
+            drift: self.executor.engine.count(quorate_resources::engine::State::WouldChange),
             exports: self.exchange.tasks.published.borrow().exports,
             collected: self.desired.planner.collected().len(),
             ..Reading::default()

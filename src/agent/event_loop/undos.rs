@@ -7,19 +7,18 @@ use super::Agent;
 use crate::agent::executor::Executor;
 use crate::agent::undo::requests::Preview;
 use crate::agent::undo::{Seen, held, in_source, originals, owners, record, released};
-use crate::engine::Event;
-use crate::engine::State;
-use crate::expand::{Host, Memo};
-use crate::facts::Facts;
-use crate::graph::Graph;
-use crate::ident::ResourceId;
-use crate::kind::ledger::{
+use quorate_base::facts::Facts;
+use quorate_base::ident::ResourceId;
+use quorate_exchange::questions::Decision;
+use quorate_resources::engine::{Event, State};
+use quorate_resources::graph::Graph;
+use quorate_resources::kind;
+use quorate_resources::kind::ledger::{
     Basis, Deploy, Entries, Entry, Fate, Hold, Owner, Part, Reason, Report, Revision, UNDO, Verdict,
 };
-use crate::matching::ThisHost;
-use crate::questions::Decision;
-use crate::undo::{Arrangement, Certainty, Coverage, Plan, Situation, Work};
-use crate::{kind, undo};
+use quorate_resources::undo::{self, Arrangement, Certainty, Coverage, Plan, Situation, Work};
+use quorate_site::expand::{Host, Memo};
+use quorate_template::matching::ThisHost;
 
 impl Agent {
     /// The running graph without its undos.
@@ -250,7 +249,7 @@ impl Agent {
             && !Arc::ptr_eq(&old.policy, &new.policy)
             && !old.graph.vertices.is_empty()
         {
-            let enters = |it: &crate::graph::Vertex| {
+            let enters = |it: &quorate_resources::graph::Vertex| {
                 old.graph
                     .vertices
                     .get(&it.id)

@@ -9,11 +9,11 @@ use std::time::Duration;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
-use crate::exchange::Content;
-use crate::exchange::records::keys;
-use crate::exchange::records::record::{Body, content_of};
-use crate::ident::HostName;
-use crate::store::{Store, StoreError};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Store, StoreError};
+use quorate_exchange::exchange::Content;
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::records::record::{Body, content_of};
 
 /// How many exports are fetched at the same time. Each fetch can need up to 2 × 16 MiB of memory.
 const AT_ONCE: usize = 4;

@@ -17,12 +17,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::ExportsView;
 use super::trust::StoreVersion;
-use crate::exchange::records::record;
-use crate::exchange::records::record::{Life, Record};
-use crate::exchange::{Address, Content, Export, ExportTopic};
-use crate::ident::HostName;
 use crate::protocol::status::StoreState;
-use crate::state_file::{Survives, write_from_task};
+use quorate_base::ident::HostName;
+use quorate_base::state_file::{Survives, write_from_task};
+use quorate_exchange::exchange::records::record::{self, Life, Record};
+use quorate_exchange::exchange::{Address, Content, Export, ExportTopic};
 
 /// The name of the cache file in the state directory.
 const FILE: &str = "collected.json";
@@ -144,7 +143,7 @@ fn written(view: &ExportsView, store: Option<u64>) -> CacheFile {
 /// Writes the cache file when the exports have changed, and once more when the task is cancelled.
 pub(super) async fn run(
     state_dir: PathBuf,
-    store: Arc<dyn crate::store::Store>,
+    store: Arc<dyn quorate_base::store::Store>,
     mut views: watch::Receiver<ExportsView>,
     cancel: CancellationToken,
 ) {
@@ -183,7 +182,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     use super::*;
-    use crate::spec::{Fields, HostSelector, Value};
+    use quorate_base::spec::{Fields, HostSelector, Value};
 
     fn view() -> ExportsView {
         let address = Address {

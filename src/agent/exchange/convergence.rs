@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::exchange::convergence::ConvergenceRecord;
-use crate::exchange::records::keys;
-use crate::ident::HostName;
-use crate::store::{Store, StoreError};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Store, StoreError};
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::records::keys;
 
 /// Reads the convergence record of each host. Records in an unknown format are skipped.
 pub(in crate::agent) async fn read_records(

@@ -13,23 +13,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::body_fetcher::Fetching;
 use super::trust::{StoreVersion, Trust};
 use super::{ExportsView, unix_now};
-use crate::deadline::until;
-use crate::exchange::publish::plan::{StoredExports, WantedExport};
-use crate::exchange::records::keys;
-use crate::exchange::records::keys::Key;
-use crate::exchange::roster::interest::Interest;
-use crate::exchange::roster::{Present, Roster};
-use crate::exchange::{ExportTopic, Site};
-use crate::ident::HostName;
 use crate::protocol::status::StoreState;
-use crate::store::follow::{FollowEvent, follow};
-use crate::store::{Change, LeaseId, Store};
+use quorate_base::deadline::until;
+use quorate_base::ident::HostName;
+use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::{Change, LeaseId, Store};
+use quorate_exchange::exchange::publish::plan::{StoredExports, WantedExport};
+use quorate_exchange::exchange::records::keys::{self, Key};
+use quorate_exchange::exchange::roster::interest::Interest;
+use quorate_exchange::exchange::roster::{Present, Roster};
+use quorate_exchange::exchange::{ExportTopic, Site};
 
 /// The capacity of the shared message queue. Each followed prefix also has its own queue.
 const QUEUE: usize = 16;

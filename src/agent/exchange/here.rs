@@ -10,14 +10,14 @@ use tokio::sync::watch;
 
 use super::site::depends_on_labels;
 use super::{ExchangeTasks, ExportsView};
-use crate::exchange::Site;
-use crate::exchange::convergence::ConvergenceRecord;
-use crate::exchange::publish::plan::WantedExport;
-use crate::exchange::roster::interest::Interest;
-use crate::graph::Program;
-use crate::ident::{HostName, ResourceId};
-use crate::matching::ThisHost;
-use crate::spec::CollectRule;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::CollectRule;
+use quorate_exchange::exchange::Site;
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::publish::plan::WantedExport;
+use quorate_exchange::exchange::roster::interest::Interest;
+use quorate_resources::graph::Program;
+use quorate_template::matching::ThisHost;
 
 /// Connects the agent's loop to the tasks that publish and follow exports.
 pub(in crate::agent) struct Exchange {

@@ -10,7 +10,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use crate::state_file::{Survives, write_from_task};
+use quorate_base::state_file::{Survives, write_from_task};
 
 /// The agent's random ID is saved under this file name in the state directory.
 const FILE: &str = "exchange.json";

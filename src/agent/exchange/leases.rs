@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::publisher::with_timeout;
-use crate::exchange::records::keys;
-use crate::ident::HostName;
-use crate::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Compare, LeaseId, Op, Store, StoreError, Txn};
+use quorate_exchange::exchange::records::keys;
 
 /// The longest time between two refreshes of a lease. etcd counts a lease's TTL from the last
 /// refresh. When a host stops, its last refresh may be up to a minute old. So an export with a TTL

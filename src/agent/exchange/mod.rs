@@ -8,7 +8,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -17,17 +16,15 @@ use uuid::Uuid;
 use self::follower::{Follower, FollowerChannels, OwnRecords};
 use self::publisher::Publisher;
 use self::sealer::Sealer;
-use crate::cluster::leader::writes::NameClaim;
-use crate::exchange::convergence::ConvergenceRecord;
-use crate::exchange::publish::plan::WantedExport;
-use crate::exchange::publish::presence::AgentInstance;
-use crate::exchange::records::keys as names;
-use crate::exchange::roster::Roster;
-use crate::exchange::roster::interest::Interest;
-use crate::exchange::{ExportTopic, Exports, Site};
-use crate::ident::HostName;
-use crate::seal::PrivateKey;
-use crate::store::{Snapshot, Store, StoreError};
+use quorate_base::ident::HostName;
+use quorate_base::seal::PrivateKey;
+use quorate_base::store::{Store, StoreError};
+use quorate_cluster::leader::writes::NameClaim;
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::publish::plan::WantedExport;
+use quorate_exchange::exchange::publish::presence::AgentInstance;
+use quorate_exchange::exchange::roster::interest::Interest;
+use quorate_exchange::exchange::{ExportTopic, Exports, Site};
 
 pub(super) mod body_fetcher;
 mod cache;
@@ -45,8 +42,8 @@ mod trust;
 
 pub(super) use self::here::{Exchange, ExchangeEvent};
 pub use self::trust::Trust;
-use crate::exchange::roster::{export_prefixes, roster_of};
 use crate::protocol::status::StoreState;
+use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
 
 /// The exports of all hosts, as this host sees them.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use zeroize::Zeroizing;
 
-use crate::seal::PrivateKey;
-use crate::secrets::new_key;
-use crate::state_file::{self, Survives};
+use quorate_base::seal::PrivateKey;
+use quorate_base::secrets::new_key;
+use quorate_base::state_file::{self, Survives};
 
 /// The name of the key file in the state directory.
 const FILE: &str = "seal.key";

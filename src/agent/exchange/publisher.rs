@@ -22,17 +22,21 @@ use super::follower::OwnRecords;
 use super::leases::Leases;
 use super::sealer::Sealer;
 use super::{PublishView, unix_now};
-use crate::cluster::leader::writes::NameClaim;
-use crate::events::{Action, Event, Kind, word};
-use crate::exchange::convergence::ConvergenceRecord;
-use crate::exchange::publish::plan::{PublishPlan, Session, StoredExports, WantedExport, plan};
-use crate::exchange::publish::presence::{AgentInstance, PresenceState, Rival, standing};
-use crate::exchange::records::host::Presence;
-use crate::exchange::records::keys;
-use crate::exchange::records::record::{Life, shown};
-use crate::exchange::{ExportTopic, Site};
-use crate::ident::{HostName, counted};
-use crate::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
+use quorate_base::events::{Action, Event, Kind, word};
+use quorate_base::ident::{HostName, counted};
+use quorate_base::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
+use quorate_cluster::leader::writes::NameClaim;
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::publish::plan::{
+    PublishPlan, Session, StoredExports, WantedExport, plan,
+};
+use quorate_exchange::exchange::publish::presence::{
+    AgentInstance, PresenceState, Rival, standing,
+};
+use quorate_exchange::exchange::records::host::Presence;
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::records::record::{Life, shown};
+use quorate_exchange::exchange::{ExportTopic, Site};
 
 /// How long the store keeps a host's exports after the host's agent has stopped. This is enough
 /// time to restart or upgrade the agent.
@@ -618,7 +622,7 @@ impl Publisher {
                 ));
             }
             state.note(&self.host, &ops, committed.revision);
-            ops.iter().filter_map(export_event).for_each(crate::events::journal::record);
+            ops.iter().filter_map(export_event).for_each(quorate_base::events::journal::record);
         }
         if put + deleted > 0 {
             tracing::info!(

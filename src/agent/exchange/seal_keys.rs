@@ -9,11 +9,11 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-use crate::exchange::records::keys;
-use crate::exchange::sealing::Keys;
-use crate::ident::HostName;
-use crate::store::Store;
-use crate::store::follow::{FollowEvent, follow};
+use quorate_base::ident::HostName;
+use quorate_base::store::Store;
+use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::sealing::Keys;
 
 /// The public encryption keys that this host has read from the store. Each field is `None` until
 /// its keys have been read.

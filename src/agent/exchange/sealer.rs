@@ -10,14 +10,13 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::seal_keys::SealKeys;
-use crate::exchange::publish::plan::{Sealing, WantedExport};
-use crate::exchange::records::keys;
-use crate::exchange::sealing;
-use crate::exchange::sealing::Keys;
-use crate::ident::HostName;
-use crate::seal::{PrivateKey, PublicKey};
-use crate::spec::HostSelector;
-use crate::store::Op;
+use quorate_base::ident::HostName;
+use quorate_base::seal::{PrivateKey, PublicKey};
+use quorate_base::spec::HostSelector;
+use quorate_base::store::Op;
+use quorate_exchange::exchange::publish::plan::{Sealing, WantedExport};
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::sealing::{self, Keys};
 
 /// The shortest time between two writes of this host's public key to the store. This limit matters
 /// if another process keeps changing the key.

@@ -12,19 +12,18 @@ use tokio::sync::{mpsc, watch};
 
 use super::Trust;
 use crate::agent::requests::site::SiteRequests;
-use crate::cluster::etcd::users;
-use crate::cluster::etcd::users::AuthRecord;
-use crate::cluster::runtime::Operator;
-use crate::exchange::Site;
-use crate::exchange::site::hosts::{SiteRecords, hosts_prefix};
-use crate::exchange::site::policy;
-use crate::graph::{Program, ResourceSpec};
-use crate::ident::HostName;
-use crate::spec::{CollectRule, HostSelector};
-use crate::state_file::{Survives, write_from_task};
-use crate::store::follow::{FollowEvent, follow};
-use crate::store::read_only::ReadOnlyStore;
-use crate::store::{Change, Entry, PREFIX, Store};
+use quorate_base::ident::HostName;
+use quorate_base::spec::{CollectRule, HostSelector};
+use quorate_base::state_file::{Survives, write_from_task};
+use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::read_only::ReadOnlyStore;
+use quorate_base::store::{Change, Entry, PREFIX, Store};
+use quorate_cluster::etcd::users::{self, AuthRecord};
+use quorate_cluster::runtime::Operator;
+use quorate_exchange::exchange::Site;
+use quorate_exchange::exchange::site::hosts::{SiteRecords, hosts_prefix};
+use quorate_exchange::exchange::site::policy;
+use quorate_resources::graph::{Program, ResourceSpec};
 
 /// The file in the state directory that caches host labels, decommissioned hosts and the policy.
 const FILE: &str = "site.json";

@@ -10,15 +10,17 @@ use async_trait::async_trait;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
-use crate::exchange::convergence::DeployStatus;
-use crate::exchange::publish::plan::Sealing;
-use crate::exchange::records::keys;
-use crate::exchange::records::record::Life;
-use crate::exchange::{Address, Content, Export, ExportTopic};
-use crate::matching::ThisHost;
-use crate::spec::{CollectRule, Fields, HostSelector, Value};
-use crate::store::memory::MemoryStore;
-use crate::store::{Committed, LeaseId, Op, Rejection, Snapshot, StoreError, Txn, WatchReceiver};
+use quorate_base::spec::{CollectRule, Fields, HostSelector, Value};
+use quorate_base::store::memory::MemoryStore;
+use quorate_base::store::{
+    Committed, LeaseId, Op, Rejection, Snapshot, StoreError, Txn, WatchReceiver,
+};
+use quorate_exchange::exchange::convergence::DeployStatus;
+use quorate_exchange::exchange::publish::plan::Sealing;
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::records::record::Life;
+use quorate_exchange::exchange::{Address, Content, Export, ExportTopic};
+use quorate_template::matching::ThisHost;
 
 /// How long a test waits for an expected state. This is longer than the lease of a host's presence
 /// record.
@@ -216,7 +218,7 @@ impl Site {
 }
 
 fn names(view: &ExportsView) -> Vec<String> {
-    let name = |export: &Arc<crate::exchange::Export>| {
+    let name = |export: &Arc<quorate_exchange::exchange::Export>| {
         let Address { from, name, .. } = &export.address;
         let content = match &export.content {
             Content::Fields(fields) => match fields.get("content") {
@@ -543,7 +545,7 @@ async fn removed_or_damaged_records_are_restored() {
     sleep(Duration::from_secs(10)).await;
     shows(&one, &["h1 a 1", "h1 b 1"]).await;
     let repaired = site.store.inner.range("/quorate/1/x/").await.unwrap().entries;
-    let keys = |entries: &[crate::store::Entry]| {
+    let keys = |entries: &[quorate_base::store::Entry]| {
         entries.iter().map(|entry| entry.key.clone()).collect::<Vec<_>>()
     };
     assert_eq!(keys(&repaired), keys(&records));
@@ -819,10 +821,10 @@ async fn forged_record_with_too_much_data_is_not_fetched() {
     // the host as online.
     let lives = Op::Put {
         key: keys::presence(&host("evil")),
-        value: crate::exchange::records::host::Presence::new("i", "s").encode(),
+        value: quorate_exchange::exchange::records::host::Presence::new("i", "s").encode(),
         lease: None,
     };
-    let session = crate::exchange::publish::plan::Session {
+    let session = quorate_exchange::exchange::publish::plan::Session {
         instance: "i".into(),
         run: "r".into(),
         session: "s".into(),
@@ -830,7 +832,7 @@ async fn forged_record_with_too_much_data_is_not_fetched() {
     };
     let publisher = Op::Put {
         key: keys::publisher(&host("evil")),
-        value: crate::exchange::records::host::Publisher::new(&session, 1).encode(),
+        value: quorate_exchange::exchange::records::host::Publisher::new(&session, 1).encode(),
         lease: None,
     };
     let then = vec![lives, publisher];
@@ -867,7 +869,7 @@ async fn exports_of_a_decommissioned_host_disappear_at_once() {
 async fn export_with_a_duration_outlives_its_host() {
     let site = Site::new();
     let mut long = published("long", "1");
-    long.life = crate::exchange::records::record::Life::For(600);
+    long.life = quorate_exchange::exchange::records::record::Life::For(600);
     let one = site.start("h1", &[long.clone(), published("short", "1")]);
     let two = site.start("h2", &[]);
     shows(&two, &["h1 long 1", "h1 short 1"]).await;
@@ -961,7 +963,7 @@ fn sealed_for(hosts: &[&str], content: &str) -> WantedExport {
 async fn sealed(site: &Site, hosts: &[&str]) -> Option<Vec<u8>> {
     let found = site.store.inner.range(&keys::records_prefix()).await.unwrap().entries;
     let [entry] = found.as_slice() else { return None };
-    let seal = crate::exchange::records::record::decode("file", &entry.value).seal?;
+    let seal = quorate_exchange::exchange::records::record::decode("file", &entry.value).seal?;
     seal.keys.keys().eq(hosts).then(|| entry.value.clone())
 }
 
@@ -1040,7 +1042,7 @@ async fn changed_public_key_is_restored_with_a_limited_rate() {
         let found = site.store.inner.range(&key).await.unwrap().entries;
         found.first().map(|entry| entry.value.clone())
     };
-    let ours = crate::exchange::sealing::encode(&one.key.as_ref().unwrap().public());
+    let ours = quorate_exchange::exchange::sealing::encode(&one.key.as_ref().unwrap().public());
     sleep(Duration::from_secs(5)).await;
     assert_eq!(stored().await, Some(ours.clone()));
     let before = site.store.tried.lock().unwrap().len();
@@ -1082,7 +1084,7 @@ async fn large_sealed_export_stays_while_a_key_is_missing() {
         let export = view.exports.first()?;
         let Content::Sealed(content) = &export.content else { return None };
         let me = ThisHost { key: two.key.clone(), ..ThisHost::new(host("h2")) };
-        let fields = crate::exchange::sealing::open(export, content, &me).ok()?;
+        let fields = quorate_exchange::exchange::sealing::open(export, content, &me).ok()?;
         fields.get("content").cloned()
     };
     let mut seen = two.exports.clone();

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
-use crate::store::Store;
-use crate::store::follow::{FollowEvent, follow};
+use quorate_base::store::Store;
+use quorate_base::store::follow::{FollowEvent, follow};
 
 /// The identity and revision of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -125,7 +125,7 @@ impl Trust {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryStore;
+    use quorate_base::store::memory::MemoryStore;
 
     #[tokio::test]
     async fn emptied_store_is_read_only_after_it_is_accepted() {

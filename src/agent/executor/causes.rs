@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, VecDeque};
 
 use super::Executor;
 use super::outcome::describe;
-use crate::engine::{Past, VertexId};
-use crate::events::journal;
-use crate::events::{Action, Cause, Event, Kind};
-use crate::ident::ResourceId;
-use crate::kind::ledger::UNDO;
-use crate::kind::{Outcome, Replaced, VALIDATE};
+use quorate_base::events::{Action, Cause, Event, Kind, journal};
+use quorate_base::ident::ResourceId;
+use quorate_resources::engine::{Past, VertexId};
+use quorate_resources::kind::ledger::UNDO;
+use quorate_resources::kind::{Outcome, Replaced, VALIDATE};
 
 /// How many changes of the cause are remembered. A resource that first runs even later gets the
 /// oldest of them.

@@ -12,8 +12,8 @@ use tokio::task::JoinHandle;
 
 use super::Executor;
 use crate::agent::settings::Settings;
-use crate::disk::nearest_directory;
-use crate::kind::{Hints, Outcome};
+use quorate_base::disk::nearest_directory;
+use quorate_resources::kind::{Hints, Outcome};
 
 /// The result of a sync. The error is a full sentence.
 pub(crate) type Synced = Result<(), String>;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::engine::VertexId;
-use crate::kind::Resource;
+use quorate_resources::engine::VertexId;
+use quorate_resources::kind::Resource;
 
 /// The resources with a digest that are running, or whose last run failed.
 #[derive(Default)]
@@ -71,8 +71,8 @@ mod tests {
     use std::sync::atomic::{AtomicU64, Ordering};
 
     use super::*;
-    use crate::ident::ResourceId;
-    use crate::kind::{Context, Outcome, Watch};
+    use quorate_base::ident::ResourceId;
+    use quorate_resources::kind::{Context, Outcome, Watch};
 
     #[derive(Debug, Default)]
     struct Observed(AtomicU64);

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use tokio::time::{Duration, Instant};
 
-use crate::engine::VertexId;
-use crate::ident::ResourceId;
+use quorate_base::ident::ResourceId;
+use quorate_resources::engine::VertexId;
 
 /// Two runs of a resource are "in quick succession" if the first changes something and the second
 /// starts within this time. The second run suggests that another program has undone the change.

@@ -1,9 +1,9 @@
 //! Tests what a resource remembers when a new graph replaces the running one.
 
 use crate::agent::test_run::context;
-use crate::graph::{Graph, compile};
-use crate::ident::ResourceId;
-use crate::kind::{Context, Outcome};
+use quorate_base::ident::ResourceId;
+use quorate_resources::graph::{Graph, compile};
+use quorate_resources::kind::{Context, Outcome};
 
 /// Runs the `msg`, `password` and `exec` resources of the graph. Returns whether each resource
 /// still had state from an earlier run.
@@ -30,7 +30,7 @@ async fn only_kept_vertices_remember_earlier_runs() {
         password: [{name: x, saved: false}],
         exec: [{name: x, cmd: "true", refreshonly: true, send_stdout: none}],
     }}"#;
-    let program = crate::yaml::parse(text).0.unwrap();
+    let program = quorate_site::yaml::parse(text).0.unwrap();
     let graph = || compile(&program, &[]).unwrap().graph;
     let first = graph();
     assert_eq!(remember_runs(&first).await, [false; 3], "at the start");

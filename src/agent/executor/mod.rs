@@ -40,19 +40,19 @@ use super::copies::Copies;
 use super::settings::Settings;
 use super::watch::vertices::{WatchNews, Watches};
 use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
-use crate::engine::{Command, Engine, Event, Options, State, Timestamp, VertexId};
-use crate::events::Cause;
-use crate::exchange::{Address, Export};
-use crate::graph::{Graph, Vertex};
-use crate::ident::{HostName, ResourceId};
-use crate::kind::ledger::Ledger;
-use crate::kind::{
+use quorate_base::events::Cause;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::metrics::Counters;
+use quorate_base::spec::Fields;
+use quorate_base::store::follow::FollowEvent;
+use quorate_base::store::{Change, Store};
+use quorate_exchange::exchange::{Address, Export};
+use quorate_resources::engine::{Command, Engine, Event, Options, State, Timestamp, VertexId};
+use quorate_resources::graph::{Graph, Vertex};
+use quorate_resources::kind::ledger::Ledger;
+use quorate_resources::kind::{
     Context, InGraph, KernelFile, Notes, OpenDirectories, PathsInGraph, SentValues, Watch,
 };
-use crate::metrics::Counters;
-use crate::spec::Fields;
-use crate::store::follow::FollowEvent;
-use crate::store::{Change, Store};
 
 /// How many file events are handled in one batch, and how many watches are added in one batch.
 /// Batches keep the cost per path small. After each batch of events, the agent's loop checks its
@@ -673,7 +673,7 @@ impl Executor {
     async fn rearm(
         &mut self,
         vertex: &VertexId,
-        resource: &dyn crate::kind::Resource,
+        resource: &dyn quorate_resources::kind::Resource,
     ) -> Option<Event> {
         let lost = self.watches.error_of(vertex).is_some();
         self.watches.remove(vertex).await;

@@ -10,15 +10,15 @@ use super::causes::NotableRun;
 use super::flapping::Ended;
 use super::log_once::ResultChange;
 use super::runs::RunEnd;
-use crate::engine::{self, Event, State, VertexId};
-use crate::graph::Origin;
-use crate::ident::ResourceId;
-use crate::kind::ledger::UNDO;
-use crate::kind::{
+use quorate_base::ident::ResourceId;
+use quorate_base::secrets;
+use quorate_base::spec::Fields;
+use quorate_resources::engine::{self, Event, State, VertexId};
+use quorate_resources::graph::Origin;
+use quorate_resources::kind::ledger::UNDO;
+use quorate_resources::kind::{
     self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
 };
-use crate::secrets;
-use crate::spec::Fields;
 
 /// Whether `word` can end the description of a step, as in `content written`.
 fn is_participle(word: &str) -> bool {

@@ -6,13 +6,12 @@ use std::sync::Arc;
 
 use super::Executor;
 use super::runs::RunEnd;
-use crate::disk::CHANGES;
-use crate::engine::Engine;
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::graph::Graph;
-use crate::ident::ResourceId;
-use crate::kind::{GraphView, Notes, Outcome, Refreshes};
+use quorate_base::disk::CHANGES;
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::ident::ResourceId;
+use quorate_resources::engine::Engine;
+use quorate_resources::graph::Graph;
+use quorate_resources::kind::{GraphView, Notes, Outcome, Refreshes};
 
 /// Gives the engine the refreshes that the last agent owed, and reports those that it had begun.
 pub(super) fn inherit(engine: &mut Engine, notes: &Notes, state_dir: &Path) {

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::Executor;
 use super::run_queue::QueuedRun;
 use super::runs::RunEnd;
-use crate::engine::{Event, RunId, VertexId};
-use crate::graph::Vertex;
-use crate::kind::{AwaitedMounts, KernelFile, MOUNTINFO, Outcome, Resource};
+use quorate_resources::engine::{Event, RunId, VertexId};
+use quorate_resources::graph::Vertex;
+use quorate_resources::kind::{AwaitedMounts, KernelFile, MOUNTINFO, Outcome, Resource};
 
 const PACKAGE: &str = "pkg";
 const MOUNT: &str = "mount";

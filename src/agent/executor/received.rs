@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use crate::diag::without_details;
-use crate::engine::VertexId;
-use crate::graph::Vertex;
-use crate::ident::{ResourceId, listed};
-use crate::kind::{self, FieldError, Kind, Resource, Withheld};
-use crate::secrets;
-use crate::spec::{Fields, Value};
+use quorate_base::diag::without_details;
+use quorate_base::ident::{ResourceId, listed};
+use quorate_base::secrets;
+use quorate_base::spec::{Fields, Value};
+use quorate_resources::engine::VertexId;
+use quorate_resources::graph::Vertex;
+use quorate_resources::kind::{self, FieldError, Kind, Resource, Withheld};
 
 /// A resource whose fields were filled in through `recv`.
 struct Built {
@@ -174,8 +174,8 @@ fn texts(received: &Fields) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::graph::Origin;
-    use crate::spec::Receive;
+    use quorate_base::spec::Receive;
+    use quorate_resources::graph::Origin;
 
     fn vertex(interval: i64) -> (VertexId, Vertex) {
         let id = ResourceId::new("timer", "t");

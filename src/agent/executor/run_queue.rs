@@ -7,9 +7,9 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use super::Executor;
-use crate::engine::{self, Event, RunId, VertexId};
-use crate::kind::Outcome;
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
+use quorate_resources::engine::{self, Event, RunId, VertexId};
+use quorate_resources::kind::Outcome;
 
 /// The maximum number of runs that are submitted to the thread pool at a time. This number is large
 /// enough to keep all threads busy until the event loop submits more runs.
@@ -122,7 +122,7 @@ fn result_of_unstarted(late: Option<Duration>) -> (Result<Outcome, String>, bool
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ident::ResourceId;
+    use quorate_base::ident::ResourceId;
 
     fn waiting(number: u64) -> QueuedRun {
         let resource = ResourceId::new("noop", format!("n{number}"));

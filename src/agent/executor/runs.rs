@@ -16,12 +16,12 @@ use super::flapping::Flapping;
 use super::run_queue::{READY, RunQueue};
 use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
-use crate::engine::{RunId, VertexId};
-use crate::ident::ResourceId;
-use crate::kind::{
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
+use quorate_resources::engine::{RunId, VertexId};
+use quorate_resources::kind::{
     Context, DirectoryTurns, OpenDirectories, Outcome, Replaced, Resource, Withheld,
 };
-use crate::spec::Fields;
 
 /// The result of a run.
 #[derive(Debug)]
@@ -287,7 +287,7 @@ fn finish(
     let mut result = result
         .unwrap_or_else(|_| Err("internal error: the code of this resource panicked".to_owned()));
     if let Some(text) = Outcome::text_of(&mut result) {
-        crate::secrets::hide_in(text);
+        quorate_base::secrets::hide_in(text);
     }
     let ((sent, withheld, replaced), took) = (context.outbox.take_all(), start.elapsed());
     let (refreshed, span) = (context.refresh, tracing::Span::current());
@@ -317,7 +317,7 @@ mod tests {
     use super::*;
     use crate::agent::executor::flapping::Ended;
     use crate::agent::test_run::context;
-    use crate::kind::Watch;
+    use quorate_resources::kind::Watch;
 
     #[derive(Debug)]
     struct Panics;

@@ -3,11 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::graph::{Graph, Origin, Vertex};
-use crate::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET};
-use crate::kind::validate::Sets;
-use crate::kind::{Recorder, Resource, VALIDATE};
-use crate::undo::{History, Owners, Replacements};
+use quorate_resources::graph::{Graph, Origin, Vertex};
+use quorate_resources::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET};
+use quorate_resources::kind::validate::Sets;
+use quorate_resources::kind::{Recorder, Resource, VALIDATE};
+use quorate_resources::undo::{History, Owners, Replacements};
 
 pub(in crate::agent) struct Safeguards {
     pub(in crate::agent) ledger: Arc<Ledger>,

@@ -7,10 +7,10 @@ use tokio::sync::watch;
 
 use self::netlink::Changes;
 use super::watch::{Aside, FileWatcherHandle};
-use crate::exchange::Site;
-use crate::facts::{Facts, Limits, Machine, Network, OsRelease};
-use crate::ident::HostName;
-use crate::store::Store;
+use quorate_base::facts::{Facts, Limits, Machine, Network, OsRelease};
+use quorate_base::ident::HostName;
+use quorate_base::store::Store;
+use quorate_exchange::exchange::Site;
 
 mod netlink;
 mod publisher;
@@ -136,7 +136,7 @@ fn read_text(path: &str) -> Option<String> {
 mod tests {
     use super::*;
     use crate::agent::watch::FileWatcher;
-    use crate::store::memory::MemoryStore;
+    use quorate_base::store::memory::MemoryStore;
 
     #[tokio::test]
     async fn facts_are_there_at_once_and_noop_stores_none() {
@@ -146,7 +146,7 @@ mod tests {
         let begin = |host, noop| {
             start(store.clone(), HostName::parse(host).unwrap(), noop, site.clone(), files.clone())
         };
-        let mut written = store.watch(&crate::facts::prefix(), 1).await.unwrap();
+        let mut written = store.watch(&quorate_base::facts::prefix(), 1).await.unwrap();
         let (dry, real) = (begin("dry", true), begin("real", false));
         for name in ["arch", "kernel", "cpus", "memory_mb"] {
             assert_eq!(dry.borrow().values()[name], read().values()[name]);
@@ -155,7 +155,7 @@ mod tests {
         drop((dry, real, site));
         // The publisher holds the last receiver of the site until it ends.
         sites.closed().await;
-        let stored = store.range(&crate::facts::prefix()).await.unwrap().entries;
+        let stored = store.range(&quorate_base::facts::prefix()).await.unwrap().entries;
         assert_eq!(stored.iter().map(|one| &one.key).collect::<Vec<_>>(), ["/quorate/1/f/real"]);
     }
 }

@@ -12,7 +12,7 @@ use rustix::net::{self, AddressFamily, RecvFlags, SendFlags, SocketFlags, Socket
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-use crate::facts::{Address, DefaultRoute, Interface};
+use quorate_base::facts::{Address, DefaultRoute, Interface};
 
 /// The kernel puts at most this many bytes into one datagram of a listing.
 const DATAGRAM_MAX: usize = 32 << 10;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::exchange::Site;
-use crate::exchange::site::hosts::{HostRecord, host_key};
-use crate::facts::{self, Ability, Facts, FactsRecord, NEWEST_LANGUAGE};
-use crate::ident::HostName;
-use crate::store::follow::{FollowEvent, follow};
-use crate::store::{Change, Compare, Entry, Op, Store, StoreError, Txn};
+use quorate_base::facts::{self, Ability, Facts, FactsRecord, NEWEST_LANGUAGE};
+use quorate_base::ident::HostName;
+use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::{Change, Compare, Entry, Op, Store, StoreError, Txn};
+use quorate_exchange::exchange::Site;
+use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
 
 /// The least time between two attempts to write.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -114,7 +114,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::store::memory::MemoryStore;
+    use quorate_base::store::memory::MemoryStore;
 
     #[tokio::test(start_paused = true)]
     async fn record_is_written_only_if_it_differs_and_may_be() {

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::read;
-use crate::expand::{Files, Reading, Roles, Source};
-use crate::mcl::METADATA;
+use quorate_site::expand::{Files, Reading, Roles, Source};
+use quorate_site::mcl::METADATA;
 
 /// The paths that a site has asked for, including missing ones. A change of any of them can change
 /// the site.

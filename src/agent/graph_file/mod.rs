@@ -15,10 +15,10 @@ use tokio::time::Instant;
 
 use self::read::{Extras, FileChange, FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
-use crate::diag::{self, Diagnostic};
-use crate::graph::Program;
-use crate::ident::ResourceId;
-use crate::yaml::Edit;
+use quorate_base::diag::{self, Diagnostic};
+use quorate_base::ident::ResourceId;
+use quorate_resources::graph::Program;
+use quorate_site::yaml::Edit;
 
 /// The result of reading the graph file again.
 pub(super) type Loaded = Result<FileChange, FileRefused>;

@@ -7,8 +7,8 @@ use std::num::NonZero;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread;
 
-use crate::graph::{PathOf, Program};
-use crate::yaml::{self, Part, Piece, Seams};
+use quorate_resources::graph::{PathOf, Program};
+use quorate_site::yaml::{self, Part, Piece, Seams};
 
 /// The size of the pieces into which the text is split. Larger pieces cost memory, since a parsed
 /// piece is ten times as large as its text. With smaller pieces, the overhead exceeds the time that

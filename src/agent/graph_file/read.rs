@@ -15,13 +15,13 @@ use nix::fcntl::OFlag;
 use super::directory::{AskedPaths, read_mcl, read_site};
 use super::parallel;
 use super::site::{self, LoadedSite, Secrets};
-use crate::deploy::{Directory, RunningDeploy};
-use crate::diag::{self, Diagnostic, Severity, Sources};
-use crate::expand::{self, Reading, Roles};
-use crate::graph::{PathOf, Program, ResourceSpec};
-use crate::ident::HostName;
-use crate::spec::CollectRule;
-use crate::yaml::{self, Edit, Seams, TEXT_BYTES_MAX};
+use quorate_base::diag::{self, Diagnostic, Severity, Sources};
+use quorate_base::ident::HostName;
+use quorate_base::spec::CollectRule;
+use quorate_exchange::deploy::{Directory, RunningDeploy};
+use quorate_resources::graph::{PathOf, Program, ResourceSpec};
+use quorate_site::expand::{self, Reading, Roles};
+use quorate_site::yaml::{self, Edit, Seams, TEXT_BYTES_MAX};
 
 /// A parsed graph file.
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub(crate) struct ParsedFile {
     /// The deploy that the file comes from.
     pub(crate) deploy: Option<RunningDeploy>,
     /// What the host knew about its deploys when it took the file.
-    pub(crate) history: Arc<crate::undo::History>,
+    pub(crate) history: Arc<quorate_resources::undo::History>,
     /// Set if the file is a site. The program is then the site's last expansion.
     pub(crate) site: Option<LoadedSite>,
     /// Set once the program has a place for a catalog of Puppet.
@@ -50,7 +50,7 @@ pub(crate) struct Extras {
     /// The private key for the age files of a site.
     pub(crate) identity: Option<PathBuf>,
     /// The texts of age files that need no key, by path.
-    pub(crate) secrets: std::collections::BTreeMap<String, crate::cluster::tls::Secret>,
+    pub(crate) secrets: std::collections::BTreeMap<String, quorate_cluster::tls::Secret>,
     /// Gets the paths that a site reads.
     pub(crate) asked: AskedPaths,
 }

@@ -9,17 +9,19 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use super::read::{Destination, Extras, FileRefused, ParsedFile, duplicate_name};
 use super::warn_each;
 use crate::agent::private_files;
-use crate::deploy::sealed::Sealed;
-use crate::diag::{Diagnostic, Sources, Span};
-use crate::expand::mcl::{Answers, Mode, Queries};
-use crate::expand::{Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolders, Source};
-use crate::facts::Facts;
-use crate::graph::{Graph, Program};
-use crate::ident::ResourceId;
-use crate::kind::ledger::digest;
-use crate::matching::ThisHost;
-use crate::secrets::age;
-use crate::spec::{CollectRule, UndoPolicy};
+use quorate_base::diag::{Diagnostic, Sources, Span};
+use quorate_base::facts::Facts;
+use quorate_base::ident::ResourceId;
+use quorate_base::secrets::age;
+use quorate_base::spec::{CollectRule, UndoPolicy};
+use quorate_exchange::deploy::sealed::Sealed;
+use quorate_resources::graph::{Graph, Program};
+use quorate_resources::kind::ledger::digest;
+use quorate_site::expand::mcl::{Answers, Mode, Queries};
+use quorate_site::expand::{
+    Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolders, Source,
+};
+use quorate_template::matching::ThisHost;
 
 /// A compiled site, and the result of its last expansion. Clones share the site.
 #[derive(Clone)]
@@ -277,7 +279,7 @@ impl ParsedFile {
             site.source.secrets().filter_map(|it| Some((it, secrets.get(&it.path)?.as_ref().ok()?)))
         {
             // Each version of the file is its own owner, so that previews cannot push one out.
-            crate::secrets::keep(&String::from_utf8_lossy(&secret.encrypted), text);
+            quorate_base::secrets::keep(&String::from_utf8_lossy(&secret.encrypted), text);
         }
         let private = Private { secrets, outputs: outputs.clone() };
         let host = Host { me, facts, private: Some(&private) };

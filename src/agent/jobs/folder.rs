@@ -8,8 +8,8 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 
-use crate::jobs::{End, Job, JobId, JobState, KEPT_SECONDS, Outcome, VERSION};
-use crate::state_file::{Survives, write};
+use quorate_base::state_file::{Survives, write};
+use quorate_exchange::jobs::{End, Job, JobId, JobState, KEPT_SECONDS, Outcome, VERSION};
 
 const JOBS: &str = "jobs";
 const JOB: &str = "job.json";
@@ -100,7 +100,7 @@ impl JobFolder {
 
     pub(super) fn finish(&self, outcome: &Outcome) -> io::Result<()> {
         drop(fs::remove_dir_all(self.path().join("work")));
-        crate::disk::sync_after_command();
+        quorate_base::disk::sync_after_command();
         write(&self.path().join(RESULT), &serde_json::to_vec(outcome)?, Survives::PowerFailure)
     }
 

@@ -16,14 +16,16 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 pub(crate) use self::folder::JobFolder;
-use crate::cluster::tls::token::digest;
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::exchange::convergence::Pause;
-use crate::ident::{HostName, shown};
-use crate::jobs::{COMMAND_BYTES_MAX, Job, JobId, JobState, PACKAGE_BYTES_MAX, SealedJob, Task};
-use crate::store::{Store, StoreError};
-use crate::{questions, secrets};
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::ident::{HostName, shown};
+use quorate_base::secrets;
+use quorate_base::store::{Store, StoreError};
+use quorate_cluster::tls::token::digest;
+use quorate_exchange::exchange::convergence::Pause;
+use quorate_exchange::jobs::{
+    COMMAND_BYTES_MAX, Job, JobId, JobState, PACKAGE_BYTES_MAX, SealedJob, Task,
+};
+use quorate_exchange::questions;
 
 /// A command that ends within this time needs no second question for its result.
 const QUICK: Duration = Duration::from_secs(1);
@@ -162,7 +164,7 @@ impl Jobs {
 /// The log gets no arguments, because more people can read it.
 fn record(job: &Job, action: Action, what: &str) {
     let by = shown(&job.by);
-    tracing::info!(id = %job.id, by, "job {}", crate::events::word(&action));
+    tracing::info!(id = %job.id, by, "job {}", quorate_base::events::word(&action));
     let text = format!("{} of {by} {what}: {}", job.id, job.task);
     journal::record(Event { text, ..Event::new(Kind::Job, action, &job.id, String::new()) });
 }

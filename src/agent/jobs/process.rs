@@ -16,8 +16,8 @@ use tokio::time::timeout;
 use super::JobFolder;
 use crate::agent::restart;
 use crate::installation::{INSTALL, PROGRAM, controls_systemd};
-use crate::jobs::{End, Outcome, Task};
 use crate::protocol::status;
+use quorate_exchange::jobs::{End, Outcome, Task};
 
 /// How much of each stream is kept. Both must fit into one answer.
 const TAIL_BYTES: usize = 64 << 10;

@@ -1,8 +1,8 @@
 //! Tests the guards of a host. A caller checks some of them too, but its view can be out of date.
 
 use super::*;
-use crate::jobs::{End, Outcome, VERSION};
-use crate::store::memory::MemoryStore;
+use quorate_base::store::memory::MemoryStore;
+use quorate_exchange::jobs::{End, Outcome, VERSION};
 
 /// The jobs of a host that takes any job.
 fn jobs(state_dir: &Path) -> Jobs {

@@ -5,15 +5,15 @@ use std::sync::Arc;
 
 use super::{ANSWER_BYTES_MAX, Slot, Sources, optional, too_large};
 use crate::agent::exchange::ExportsView;
-use crate::exchange::site::policy::Ruling;
-use crate::exchange::{DEFAULT_CHANNEL, Export, ExportTopic, Site};
-use crate::ident::{HostName, decode_segment};
-use crate::kind;
-use crate::matching::is_among;
-use crate::mcl::{Answer, Value};
 use crate::protocol::status::StoreState;
-use crate::store::follow::{FollowEvent, follow_quietly};
-use crate::store::{Change, Store};
+use quorate_base::ident::{HostName, decode_segment};
+use quorate_base::store::follow::{FollowEvent, follow_quietly};
+use quorate_base::store::{Change, Store};
+use quorate_exchange::exchange::site::policy::Ruling;
+use quorate_exchange::exchange::{DEFAULT_CHANNEL, Export, ExportTopic, Site};
+use quorate_resources::kind;
+use quorate_site::mcl::{Answer, Value};
+use quorate_template::matching::is_among;
 
 pub(super) async fn follow_key(
     slot: &Slot,

@@ -14,9 +14,9 @@ use tokio::time::sleep;
 
 use super::{ANSWER_BYTES_MAX, Slot, Sources, text};
 use crate::agent::watch::Aside;
-use crate::kind::file::clean;
-use crate::kind::led_to;
-use crate::mcl::{Answer, Query, Value};
+use quorate_resources::kind::file::clean;
+use quorate_resources::kind::led_to;
+use quorate_site::mcl::{Answer, Query, Value};
 
 /// How often the load and the uptime are read. The kernel reports no changes of them.
 const SAMPLE: Duration = Duration::from_secs(5);

@@ -18,11 +18,11 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::exchange::ExportsView;
 use super::watch::FileWatcherHandle;
-use crate::exchange::Site;
-use crate::expand::mcl::{Answers, Queries};
-use crate::ident::HostName;
-use crate::mcl::{Answer, Query, Value};
-use crate::store::Store;
+use quorate_base::ident::HostName;
+use quorate_base::store::Store;
+use quorate_exchange::exchange::Site;
+use quorate_site::expand::mcl::{Answers, Queries};
+use quorate_site::mcl::{Answer, Query, Value};
 
 /// The size limit of one answer.
 const ANSWER_BYTES_MAX: usize = 1 << 20;

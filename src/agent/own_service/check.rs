@@ -7,8 +7,8 @@ use std::path::Path;
 
 use tokio::process::Command;
 
-use crate::ident::shown_up_to;
-use crate::state_file::{self, Survives};
+use quorate_base::ident::shown_up_to;
+use quorate_base::state_file::{self, Survives};
 
 /// With this variable, `quorate run` only checks. It has the user ID of the agent that asks.
 pub(crate) const VARIABLE: &str = "QUORATE_CHECK_SETTINGS";

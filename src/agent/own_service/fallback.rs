@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::agent::systemd;
 use crate::agent::temporary_state::STATE_DIR_VARIABLE;
-use crate::ident::shown_up_to;
-use crate::state_file::{self, Survives};
 use crate::stderr::tell;
+use quorate_base::ident::shown_up_to;
+use quorate_base::state_file::{self, Survives};
 
 /// An agent that runs with the saved settings has the cause in this variable.
 pub(crate) const VARIABLE: &str = "QUORATE_FALLBACK";

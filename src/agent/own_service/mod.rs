@@ -17,12 +17,12 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use super::systemd;
-use crate::cluster::runtime::Operator;
-use crate::cluster::{ClusterStatus, Role};
-use crate::ident::HostName;
-use crate::kind::{InGraph, OwnRestart};
 use crate::protocol::EXIT_FAILED;
-use crate::store::Store;
+use quorate_base::ident::HostName;
+use quorate_base::store::Store;
+use quorate_cluster::runtime::Operator;
+use quorate_cluster::{ClusterStatus, Role};
+use quorate_resources::kind::{InGraph, OwnRestart};
 
 /// How long an agent with new settings may take to be back in its cluster. With the next start,
 /// this stays below the time after which a voter counts as dead.

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use super::ASK_AGAIN;
-use crate::cluster::requests::{Answer, Request, roll};
-use crate::cluster::runtime::Operator;
-use crate::ident::{HostName, shown};
-use crate::kind::InGraph;
-use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
+use quorate_base::ident::{HostName, shown};
+use quorate_base::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
+use quorate_cluster::requests::{Answer, Request, roll};
+use quorate_cluster::runtime::Operator;
+use quorate_resources::kind::InGraph;
 
 /// A turn ends by itself after this time, in case its host never returns.
 const LEASE: Duration = Duration::from_secs(600);

@@ -19,8 +19,8 @@ use tokio::sync::{Semaphore, mpsc};
 use tokio::task::AbortHandle;
 
 use super::socket;
-use crate::metrics::{self, Cluster, Reading};
 use crate::protocol::socket::Topic;
+use quorate_base::metrics;
 
 /// How many clients are served at the same time. Further ones wait.
 const CONNECTIONS_MAX: usize = 16;

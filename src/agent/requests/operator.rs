@@ -12,15 +12,14 @@ use crate::agent::deploys::DryRun;
 use crate::agent::executor::since_1970;
 use crate::agent::undo::Preview;
 use crate::agent::{copies, pause};
-use crate::deploy::Directory;
-use crate::engine::State;
-use crate::events::journal;
-use crate::exchange::convergence::{Pause, WHY_MAX};
-use crate::ident::{counted, shown, shown_up_to};
-use crate::kind::ledger::Entry;
 use crate::protocol::socket::Topic;
 use crate::protocol::status::Status;
-use crate::questions::{Decision, Query, Reply};
+use quorate_base::events::journal;
+use quorate_base::ident::{shown, shown_up_to};
+use quorate_exchange::deploy::Directory;
+use quorate_exchange::exchange::convergence::{Pause, WHY_MAX};
+use quorate_exchange::questions::{Decision, Query, Reply};
+use quorate_resources::kind::ledger::Entry;
 
 const STOPPING: &str = "the agent is stopping";
 

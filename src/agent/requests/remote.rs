@@ -1,4 +1,4 @@
-//! Answers the questions that operators put into the store; see [`crate::questions`].
+//! Answers the questions that operators put into the store; see [`quorate_exchange::questions`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -11,19 +11,18 @@ use tokio::time::{Instant, timeout};
 
 use super::operator::Answerer;
 use crate::agent::jobs::Jobs;
-use crate::cluster::leader::writes::NameClaim;
-use crate::cluster::runtime::Operator;
-use crate::deploy::Directory;
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::exchange::requests::{Answer, Request};
-use crate::exchange::site::hosts::check_label;
-use crate::ident::{HostName, counted, shown};
-use crate::questions::{self, Query, Question, Reply};
-use crate::seal::{PrivateKey, PublicKey};
-use crate::secrets::new_key;
-use crate::store::follow::{FollowEvent, follow_quietly};
-use crate::store::{Change, Entry, Op, Store, StoreError, Txn};
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::ident::{HostName, counted, shown};
+use quorate_base::seal::{PrivateKey, PublicKey};
+use quorate_base::secrets::new_key;
+use quorate_base::store::follow::{FollowEvent, follow_quietly};
+use quorate_base::store::{Change, Entry, Op, Store, StoreError, Txn};
+use quorate_cluster::leader::writes::NameClaim;
+use quorate_cluster::runtime::Operator;
+use quorate_exchange::deploy::Directory;
+use quorate_exchange::exchange::requests::{Answer, Request};
+use quorate_exchange::exchange::site::hosts::check_label;
+use quorate_exchange::questions::{self, Query, Question, Reply};
 
 /// An answer stays in the store for this time. The asker watches, so it needs much less.
 const LEASE: Duration = Duration::from_secs(10);

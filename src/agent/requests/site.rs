@@ -14,22 +14,22 @@ use tokio::time::timeout;
 
 use crate::agent::exchange::body_fetcher;
 use crate::agent::exchange::convergence::read_records;
-use crate::cluster::runtime::requests::expel::Revoked;
-use crate::cluster::runtime::{self as cluster, Operator};
-use crate::cluster::tls::names;
-use crate::exchange::convergence::ConvergenceRecord;
-use crate::exchange::records::keys;
-use crate::exchange::requests::listing::{ListFilter, Row, StoredSite};
-use crate::exchange::requests::{
-    Answer, AuthRow, AuthVerb, PATIENCE, PolicyView, Request, listing, purge,
+use quorate_base::facts;
+use quorate_base::ident::{HostName, counted, encode_segment};
+use quorate_base::store::{Compare, Op, PREFIX, Rejection, Snapshot, Store, StoreError, Txn};
+use quorate_cluster::runtime::requests::expel::Revoked;
+use quorate_cluster::runtime::{self as cluster, Operator};
+use quorate_cluster::tls::names;
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::requests::listing::{self, ListFilter, Row, StoredSite};
+use quorate_exchange::exchange::requests::{
+    Answer, AuthRow, AuthVerb, PATIENCE, PolicyView, Request, purge,
 };
-use crate::exchange::site::hosts::{HostRecord, host_key};
-use crate::exchange::site::policy::Policy;
-use crate::exchange::site::{policy, rights};
-use crate::exchange::{Address, Site};
-use crate::facts;
-use crate::ident::{HostName, counted, encode_segment};
-use crate::store::{Compare, Op, PREFIX, Rejection, Snapshot, Store, StoreError, Txn};
+use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
+use quorate_exchange::exchange::site::policy::{self, Policy};
+use quorate_exchange::exchange::site::rights;
+use quorate_exchange::exchange::{Address, Site};
 
 /// The maximum number of attempts to update a record in the store. An attempt fails if another
 /// agent writes the record at the same time.
@@ -596,11 +596,11 @@ fn exact(snapshot: Snapshot, key: &str) -> Option<(Vec<u8>, i64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
-    use crate::exchange::records::record::Life;
-    use crate::exchange::roster::Roster;
-    use crate::spec::{Fields, Value};
-    use crate::store::memory::MemoryStore;
+    use quorate_base::spec::{Fields, Value};
+    use quorate_base::store::memory::MemoryStore;
+    use quorate_exchange::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
+    use quorate_exchange::exchange::records::record::Life;
+    use quorate_exchange::exchange::roster::Roster;
 
     fn requests() -> SiteRequests {
         let convergence = watch::Sender::default();

@@ -3,14 +3,10 @@
 //!
 //! The number of simultaneous `watch` requests is limited.
 
-use std::io::{Read, Write};
-use std::os::fd::AsRawFd;
-use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -19,14 +15,10 @@ use tokio::task::AbortHandle;
 
 use super::operator::{Answerer, Control};
 use super::site::SiteRequests as Site;
-use crate::cluster::is_disk_full;
-use crate::cluster::requests;
-use crate::cluster::runtime::Operator;
-use crate::events::journal;
-use crate::events::{Listing, Selection};
-use crate::exchange::requests as site;
 use crate::protocol::socket::{Accept, NAME, PATIENCE, Question, Topic, with_short_name};
-use crate::questions::{Query, Reply};
+use quorate_base::events::{Listing, Selection, journal};
+use quorate_cluster::runtime::Operator;
+use quorate_cluster::{is_disk_full, requests};
 
 /// How many requests fit into the queue of the agent's loop. If the queue is full, a new request
 /// waits until there is room.
@@ -342,11 +334,12 @@ async fn with_time_limit<T>(act: impl Future<Output = std::io::Result<T>>) -> st
 
 #[cfg(test)]
 mod tests {
-    use std::io::{BufRead, BufReader};
+    use std::io::{BufRead, BufReader, Read, Write};
+    use std::os::unix::net::UnixStream;
 
     use super::*;
-    use crate::protocol::socket::{ask, connect, exchange, question};
-    use crate::store::memory::MemoryStore;
+    use crate::protocol::socket::{ask, connect, question};
+    use quorate_base::store::memory::MemoryStore;
 
     fn site() -> Site {
         let granted = watch::channel(Arc::default()).1;

@@ -10,10 +10,10 @@ use tokio::time::Instant;
 
 use self::stages::{ShutdownStage, StopSignal};
 use super::settings::Settings;
-use crate::cluster::runtime::AgentOrder;
-use crate::engine::{Event, VertexId};
-use crate::ident::listed;
 use crate::protocol::{EXIT_DONE, EXIT_TIME};
+use quorate_base::ident::listed;
+use quorate_cluster::runtime::AgentOrder;
+use quorate_resources::engine::{Event, VertexId};
 
 /// When `--max-runtime` expires, the agent cancels all runs and waits at most this long for them to
 /// end. The limit is needed because a run can hang on a dead disk and ignore the cancellation.

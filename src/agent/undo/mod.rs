@@ -1,32 +1,21 @@
-//! Compares the ledger with each new graph, and runs that graph with the undos that are due.
+//! The state of a host's undos, and what the loop and a dry run need to plan them.
 
 pub(super) mod originals;
 pub(super) mod requests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::ErrorKind;
 use std::path::Path;
 use std::sync::Arc;
 
 pub(super) use self::requests::Preview;
-use super::executor::Executor;
 use super::graph_file::read::ParsedFile;
-use crate::engine::State;
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::expand::{Host, Memo};
-use crate::facts::Facts;
-use crate::graph::Graph;
-use crate::ident::{ResourceId, counted};
-use crate::kind;
-use crate::kind::ledger::{
-    Basis, Deploy, Entries, Entry, Fate, Hold, Owner, Part, Reason, Report, Revision, UNDO, Verdict,
-};
-use crate::matching::ThisHost;
-use crate::undo::{
-    self, Arrangement, Certainty, Coverage, History, InSource, Owners, Plan, Progress, Situation,
-    Work,
-};
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::facts::Facts;
+use quorate_base::ident::{ResourceId, counted};
+use quorate_resources::graph::Graph;
+use quorate_resources::kind::ledger::{Entry, Fate, Hold, Reason, Report, Revision, Verdict};
+use quorate_resources::undo::{Certainty, History, InSource, Owners, Progress};
 
 /// The state of the undos of a host.
 #[derive(Default)]

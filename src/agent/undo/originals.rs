@@ -5,12 +5,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::agent::copies::Copies;
-use crate::disk::RECORDS;
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::kind::ledger::{Entries, Entry, digest};
-use crate::kind::{COPY_BYTES_MAX, unrestored_original};
-use crate::state_file;
+use quorate_base::disk::RECORDS;
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::state_file;
+use quorate_resources::kind::ledger::{Entries, Entry, digest};
+use quorate_resources::kind::{COPY_BYTES_MAX, unrestored_original};
 
 const ARCHIVE: &str = "archive/originals";
 

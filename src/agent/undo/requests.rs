@@ -1,17 +1,16 @@
-//! Answers `quorate undo`, and says what an undo would do.
+//! Says what an undo would do, for `quorate undo` and for a plan.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use super::{record, released};
 use crate::agent::executor::RunSurroundings;
-use crate::engine::Event;
-use crate::graph::Graph;
-use crate::ident::ResourceId;
-use crate::kind::PathsInGraph;
-use crate::kind::ledger::{Entry, Fate, Ledger, Reason, Report, Revision, UNDO, Verdict};
-use crate::questions::{Decision, WaitingUndo};
-use crate::{secrets, undo};
+use quorate_base::ident::ResourceId;
+use quorate_base::secrets;
+use quorate_exchange::questions::WaitingUndo;
+use quorate_resources::graph::Graph;
+use quorate_resources::kind::PathsInGraph;
+use quorate_resources::kind::ledger::{Entry, Fate, Ledger, Reason, UNDO};
+use quorate_resources::undo;
 
 /// Entries, and what a dry run of their undos needs.
 pub(in crate::agent) struct Preview {

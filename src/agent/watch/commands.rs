@@ -22,8 +22,8 @@ use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::WatchEvent;
-use crate::kind::process::{Ended, Line, Running, Tail};
-use crate::kind::{Reporter, Source};
+use quorate_resources::kind::process::{Ended, Line, Running, Tail};
+use quorate_resources::kind::{Reporter, Source};
 
 /// While a command keeps printing lines, its task waits at least this long between two events.
 const REPORT_PAUSE: Duration = Duration::from_millis(100);

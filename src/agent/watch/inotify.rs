@@ -18,7 +18,7 @@ use nix::fcntl::{AtFlags, OFlag};
 use nix::sys::stat::{Mode, SFlag, fstatat};
 use thiserror::Error;
 use tokio::sync::{mpsc, oneshot};
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::aside::{ASIDE_IDS, Listeners};
 use super::error::{Refusal, WatchError};
@@ -27,8 +27,8 @@ use super::paths::{Happened, PathRegistry, Scope, WatchCommand, Wd};
 use super::polling::{POLL, Polled};
 use super::queue::{Event, InotifyQueue, Moved};
 use super::unclosed::Unclosed;
-use crate::deadline::until;
-use crate::kind::{MoveAnnouncer, OwnMoves};
+use quorate_base::deadline::until;
+use quorate_resources::kind::{MoveAnnouncer, OwnMoves};
 
 /// The capacity of the event channel: large enough to deliver events in batches. Further events
 /// wait in [`Pending`].

@@ -10,7 +10,7 @@ use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use super::paths::Wd;
-use crate::kind::{KernelFile, MOUNTINFO, unescape_mount_field};
+use quorate_resources::kind::{KernelFile, MOUNTINFO, unescape_mount_field};
 
 /// For each mount point, a description of its mounts. The paths are stored as text, which is far
 /// cheaper to compare than their components.

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use super::error::{Refusal, WatchError};
 use super::id_map::IdMap;
 use super::id_set::IdSet;
-use crate::disk::TEMPORARY;
+use quorate_base::disk::TEMPORARY;
 
 /// The kernel's number for a watch. The kernel does not reuse it.
 pub(super) type Wd = i32;

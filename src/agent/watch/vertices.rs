@@ -13,8 +13,8 @@ use tokio::time::{Duration, Instant};
 
 use super::id_map::IdMap;
 use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, WatchRequest};
-use crate::engine::VertexId;
-use crate::kind::{MoveAnnouncer, Watch, led_to};
+use quorate_resources::engine::VertexId;
+use quorate_resources::kind::{MoveAnnouncer, Watch, led_to};
 
 /// How many watch IDs are reserved for each source file (the graph file and the `--collect` file).
 /// One ID is for the file itself. If the file is reached through symbolic links, the other IDs are

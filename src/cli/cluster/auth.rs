@@ -8,8 +8,8 @@ use clap::Subcommand;
 use super::{CommandError, EXIT_CODES, print, print_json};
 use crate::cli::agents::Which;
 use crate::cli::request;
-use crate::cluster::time;
-use crate::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
+use quorate_cluster::time;
+use quorate_exchange::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
 
 const EXAMPLES: &str = "\
 Examples:

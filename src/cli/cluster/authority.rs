@@ -7,10 +7,10 @@ use clap::Subcommand;
 use super::roll::{self, Pace};
 use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
 use crate::cli::agents::Which;
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::tls::succession::{Stage, Step, View};
 use crate::protocol::EXIT_TIME;
 use crate::stderr::tell;
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::tls::succession::{Stage, Step, View};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -8,13 +8,13 @@ use std::time::Duration;
 use super::follow::{self, Waited};
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
 use crate::cli::agents::Which;
-use crate::cluster::leader::plan;
-use crate::cluster::report::Report;
-use crate::cluster::requests::{Answer, Planned, Request};
-use crate::cluster::state_folder::{Phase, StateIdentity};
-use crate::cluster::time;
-use crate::ident::counted;
 use crate::protocol::EXIT_TIME;
+use quorate_base::ident::counted;
+use quorate_cluster::leader::plan;
+use quorate_cluster::report::Report;
+use quorate_cluster::requests::{Answer, Planned, Request};
+use quorate_cluster::state_folder::{Phase, StateIdentity};
+use quorate_cluster::time;
 
 const SIZE: &str = "\
 Examples:
@@ -155,8 +155,8 @@ pub(super) fn size(args: &Size) -> Result<u8, CommandError> {
     print_done(&args.wait, &planned, &counted(to, "voter"))
 }
 
-fn is_learner(host: &crate::cluster::report::HostReport) -> bool {
-    host.role == Some(crate::cluster::Role::Learner)
+fn is_learner(host: &quorate_cluster::report::HostReport) -> bool {
+    host.role == Some(quorate_cluster::Role::Learner)
 }
 
 /// `cluster leave`

@@ -3,7 +3,7 @@
 use super::{CommandError, EXIT_CODES, print};
 use crate::cli::agents::Which;
 use crate::cli::request;
-use crate::exchange::requests::Request;
+use quorate_exchange::exchange::requests::Request;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -5,9 +5,8 @@ use std::path::{Path, PathBuf};
 
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
 use crate::cli::agents::Which;
-use crate::cluster::leader::explanation;
-use crate::cluster::leader::explanation::Explanation;
-use crate::cluster::requests::{Answer, Request};
+use quorate_cluster::leader::explanation::{self, Explanation};
+use quorate_cluster::requests::{Answer, Request};
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,12 +6,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use super::{CommandError, ask_in};
-use crate::cluster::report::Report;
-use crate::cluster::requests::{Answer, Request};
-use crate::ident::counted;
 use crate::protocol::EXIT_TIME;
-use crate::protocol::socket;
-use crate::protocol::socket::Topic;
+use crate::protocol::socket::{self, Topic};
+use quorate_base::ident::counted;
+use quorate_cluster::report::Report;
+use quorate_cluster::requests::{Answer, Request};
 
 /// How a wait ended.
 pub(super) enum Waited {

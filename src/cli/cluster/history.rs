@@ -2,9 +2,9 @@
 
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
 use crate::cli::agents::Which;
-use crate::cluster::records::keys::HistoryRecord;
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::time;
+use quorate_cluster::records::keys::HistoryRecord;
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::time;
 
 const EXAMPLES: &str = "\
 Examples:

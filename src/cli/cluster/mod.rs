@@ -10,9 +10,8 @@ use serde::Serialize;
 
 use super::agents::Which;
 use super::request::CommandError;
-use crate::cluster::requests::{Answer, Request};
-use crate::protocol::EXIT_DONE;
-use crate::protocol::socket;
+use crate::protocol::{EXIT_DONE, socket};
+use quorate_cluster::requests::{Answer, Request};
 
 mod auth;
 mod authority;

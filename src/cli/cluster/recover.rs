@@ -6,14 +6,13 @@ use std::time::{Duration, Instant};
 
 use super::{CommandError, EXIT_CODES, ask_in, print, print_json};
 use crate::cli::agents::Which;
-use crate::cluster::recovery::{Failure, Outcome, Recovery};
-use crate::cluster::requests::Request;
-use crate::cluster::runtime::recovery;
-use crate::cluster::runtime::state_folder::reset;
 use crate::protocol::EXIT_TIME;
-use crate::protocol::socket;
-use crate::protocol::socket::Topic;
+use crate::protocol::socket::{self, Topic};
 use crate::protocol::status::Status;
+use quorate_cluster::recovery::{Failure, Outcome, Recovery};
+use quorate_cluster::requests::Request;
+use quorate_cluster::runtime::recovery;
+use quorate_cluster::runtime::state_folder::reset;
 
 const EXAMPLES: &str = "\
 Examples:

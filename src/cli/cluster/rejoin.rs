@@ -3,7 +3,7 @@
 use super::{CommandError, EXIT_CODES, print, print_json};
 use crate::cli::agents::Which;
 use crate::cli::state::reset;
-use crate::cluster::runtime::state_folder::reset::Keep;
+use quorate_cluster::runtime::state_folder::reset::Keep;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -1,8 +1,7 @@
 //! `quorate cluster roll` restarts all agents one at a time, without interrupting writes.
 
-use std::collections::BTreeMap;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
@@ -10,15 +9,12 @@ use tokio::task::spawn_blocking;
 use super::{CommandError, EXIT_CODES, ask_in, plain, print, print_json, tell_line};
 use crate::cli::agents::Which;
 use crate::cli::connection::Connection;
-use crate::cluster::report::Report;
-use crate::cluster::requests::roll::NextRestart;
-use crate::cluster::requests::{Answer, Request, roll};
-use crate::cluster::runtime::store_access;
 use crate::fleet::connection::block_on;
 use crate::fleet::lock;
 use crate::fleet::progress::interruptible;
 use crate::fleet::roll::restart::Restart;
-use crate::protocol::EXIT_TIME;
+use quorate_cluster::report::Report;
+use quorate_cluster::requests::{Answer, Request, roll};
 
 const EXAMPLES: &str = "\
 Examples:

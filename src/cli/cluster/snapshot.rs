@@ -7,12 +7,12 @@ use clap::Subcommand;
 use super::recover::{self, Patience};
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
 use crate::cli::agents::Which;
-use crate::cluster::etcd::snapshot::{ASKED, Snapshot};
-use crate::cluster::recovery::Recovery;
-use crate::cluster::report::text::bytes;
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::runtime::etcd::snapshots;
-use crate::cluster::time;
+use quorate_cluster::etcd::snapshot::{ASKED, Snapshot};
+use quorate_cluster::recovery::Recovery;
+use quorate_cluster::report::text::bytes;
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::runtime::etcd::snapshots;
+use quorate_cluster::time;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -3,11 +3,11 @@
 use super::{CommandError, ask_in, print, print_json, unexpected};
 use crate::cli::connection::Connection;
 use crate::cli::request;
-use crate::cluster::report::{Report, text};
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::runtime::store_access;
 use crate::fleet::connection::{Target, block_on};
 use crate::protocol::EXIT_FAILED;
+use quorate_cluster::report::{Report, text};
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::runtime::store_access;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
 use crate::cli::connection::Connection;
-use crate::cluster::address::Url;
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::time;
-use crate::cluster::tls::token::NewToken;
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
-use crate::questions::Query;
+use quorate_cluster::address::Url;
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::time;
+use quorate_cluster::tls::token::NewToken;
+use quorate_exchange::questions::Query;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -107,7 +107,7 @@ impl HostToken {
         let HostToken { seconds, uses, shared, labels } = self;
         let query = Query::HostToken { seconds, uses, shared, labels, by: connected.by.clone() };
         let made: NewToken = voter::ask(&connected.access, &query).await?;
-        crate::cluster::tls::token::Token::parse(made.token.expose()).map_err(|_| unexpected())?;
+        quorate_cluster::tls::token::Token::parse(made.token.expose()).map_err(|_| unexpected())?;
         Ok(made)
     }
 }
@@ -175,7 +175,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
 
 pub(in crate::cli) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as role=web")?;
-    crate::exchange::site::hosts::check_label(key, value)?;
+    quorate_exchange::exchange::site::hosts::check_label(key, value)?;
     Ok((key.to_owned(), value.to_owned()))
 }
 

@@ -6,14 +6,14 @@ use std::path::Path;
 
 use super::{Answer, show};
 use crate::cli::request::CommandError;
-use crate::deploy::Directory;
-use crate::deploy::contents::is_repository;
-use crate::deploy::sealed::Sealed;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::failed;
 use crate::fleet::deploy::source::shown_path;
 use crate::fleet::known::{read_deploys, read_directory};
 use crate::stderr::tell;
+use quorate_exchange::deploy::Directory;
+use quorate_exchange::deploy::contents::is_repository;
+use quorate_exchange::deploy::sealed::Sealed;
 
 /// Linux's limit on the length of a file name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
@@ -78,7 +78,7 @@ fn write<'a>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::deploy::SourceFile;
+    use quorate_exchange::deploy::SourceFile;
 
     #[test]
     fn repository_data_and_impossible_names_are_skipped() {

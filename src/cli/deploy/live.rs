@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use super::{Answer, show};
 use crate::cli::{EXIT_FAILED, remote};
-use crate::deploy::Directory;
-use crate::deploy::progress::KnownHost;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::failed;
-use crate::ident::{HostName, counted};
-use crate::questions::{Difference, Query};
+use quorate_base::ident::{HostName, counted};
+use quorate_exchange::deploy::Directory;
+use quorate_exchange::deploy::progress::KnownHost;
+use quorate_exchange::questions::{Difference, Query};
 
 /// Adds the results of the dry runs to the output `plan`. The exit code is 1 if one is missing.
 pub(super) async fn add_to(

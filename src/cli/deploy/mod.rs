@@ -21,19 +21,18 @@ use clap::Subcommand;
 use super::agents::Which;
 use super::request::CommandError;
 use crate::cli::connection::Connection;
-use crate::deploy::progress::{HostState, KnownHost};
-use crate::deploy::{DeployRecord, Deploys, Directory, Step};
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check, host_named};
-use crate::fleet::deploy::names;
 use crate::fleet::deploy::secrets::Secrets;
 use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names};
 use crate::fleet::known::{Known, read_deploys};
 use crate::fleet::select::patterns;
 use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, lock};
-use crate::ident::{HostName, counted};
 use crate::stderr::tell;
+use quorate_base::ident::{HostName, counted};
+use quorate_exchange::deploy::progress::{HostState, KnownHost};
+use quorate_exchange::deploy::{DeployRecord, Deploys, Directory, Step};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -420,7 +419,7 @@ fn with_new(
     let record = DeployRecord::new(directory.sha256(), size, files, by, now_seconds());
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let has = follows.map(|(name, host)| (name.clone(), host.has(name, &known.deploys)));
-    let files_sha256 = Some(crate::deploy::sealed::Sealed::files_sha256(directory));
+    let files_sha256 = Some(quorate_exchange::deploy::sealed::Sealed::files_sha256(directory));
     let record =
         DeployRecord { on, files_sha256, before: Some(known.deploys.before(has)), ..record };
     let after = known.deploys.with([(id, record.clone())]);
@@ -490,7 +489,7 @@ async fn plan(
         on.iter().map(|on| format!(" --on {}", show::word(&on.join(",")))).collect();
     flags += if allow_incomplete { " --allow-incomplete" } else { "" };
     if let Some((count, _)) =
-        checked.most_undone.as_ref().filter(|(count, _)| *count > crate::undo::LIMIT)
+        checked.most_undone.as_ref().filter(|(count, _)| *count > quorate_resources::undo::LIMIT)
     {
         flags += &format!(" --allow-undo {count}");
     }

@@ -8,15 +8,14 @@ use super::wait::wait;
 use super::writer::{Writer, note_failures};
 use super::{Answer, Output, exit_code, now_seconds, show};
 use crate::cli::request::CommandError;
-use crate::deploy::progress::HostState;
-use crate::deploy::{DeployRecord, Deploys, RolledBack};
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check};
-use crate::fleet::deploy::failed;
-use crate::fleet::deploy::secrets;
+use crate::fleet::deploy::{failed, secrets};
 use crate::fleet::known::{Known, read_deploys};
-use crate::ident::{HostName, shown};
 use crate::stderr::tell;
+use quorate_base::ident::{HostName, shown};
+use quorate_exchange::deploy::progress::HostState;
+use quorate_exchange::deploy::{DeployRecord, Deploys, RolledBack};
 
 pub(super) async fn run(to: Option<u64>, output: &Output, connected: &Connected) -> Answer {
     connected.announce();

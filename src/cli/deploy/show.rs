@@ -8,16 +8,15 @@ use serde_json::{Value as Json, json};
 
 use super::now_seconds;
 use crate::cli::request::table;
-use crate::cluster::time;
-use crate::deploy::preview::{Difference, ResourceChange};
-use crate::deploy::progress::{self, HostState, grouped};
 use crate::fleet::deploy::check::Checked;
-use crate::fleet::deploy::names;
 use crate::fleet::deploy::secrets::NewReaders;
 use crate::fleet::known::Known;
-use crate::ident::{HostName, counted, shown, shown_up_to};
 use crate::protocol::status;
 use crate::stderr::tell;
+use quorate_base::ident::{HostName, counted, shown, shown_up_to};
+use quorate_cluster::time;
+use quorate_exchange::deploy::preview::{Difference, ResourceChange};
+use quorate_exchange::deploy::progress::{self, HostState, grouped};
 
 /// The width of the first column.
 const COLUMN: usize = 8;

@@ -14,22 +14,22 @@ use super::{
 };
 use crate::cli::request::CommandError;
 use crate::cli::{remote, status};
-use crate::deploy::progress::HostState;
-use crate::deploy::{self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout};
-use crate::exchange::convergence::FAILED_MAX;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check};
-use crate::fleet::deploy::failed;
-use crate::fleet::deploy::names;
 use crate::fleet::deploy::secrets::Secrets;
-use crate::fleet::deploy::source;
-use crate::fleet::deploy::source::Source;
+use crate::fleet::deploy::source::{self, Source};
+use crate::fleet::deploy::{failed, names};
 use crate::fleet::known::{Known, read_deploys};
-use crate::ident::{HostName, ResourceId, shown};
 use crate::protocol::status::Status;
-use crate::questions::Query;
 use crate::stderr::tell;
-use crate::undo;
+use quorate_base::ident::{HostName, ResourceId, shown};
+use quorate_exchange::deploy::progress::HostState;
+use quorate_exchange::deploy::{
+    self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout,
+};
+use quorate_exchange::exchange::convergence::FAILED_MAX;
+use quorate_exchange::questions::Query;
+use quorate_resources::undo;
 
 /// How long a deploy waits for the errors of its failed hosts. This delays a rollback.
 const ERRORS_LIMIT: std::time::Duration = std::time::Duration::from_secs(3);
@@ -212,7 +212,7 @@ impl NewDeploy<'_> {
             return Err(failed(format!(
                 "this deploy undoes {} on {host}, and the limit is {limit}; read `quorate deploy \
                  plan`, then pass --allow-undo {count}",
-                crate::ident::counted(*count, "resource")
+                quorate_base::ident::counted(*count, "resource")
             )));
         }
         Ok(checked)

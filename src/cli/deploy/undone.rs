@@ -6,11 +6,11 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 
 use crate::cli::remote;
-use crate::events::{Action, Event, Listing, Selection};
 use crate::fleet::connection::Connected;
 use crate::fleet::known::Known;
-use crate::ident::HostName;
-use crate::questions::Query;
+use quorate_base::events::{Action, Event, Listing, Selection};
+use quorate_base::ident::HostName;
+use quorate_exchange::questions::Query;
 
 /// How long to wait for the answers. The rollback is over, so they are not worth more.
 const LIMIT: Duration = Duration::from_secs(3);

@@ -7,15 +7,15 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::cluster::records::keys::PerHost;
-use crate::deploy::progress::{self, HostState, KnownHost};
-use crate::deploy::{self, Deploys, rollout};
-use crate::exchange::records::keys;
 use crate::fleet::known::{Known, read_deploys, update_host};
-use crate::ident::HostName;
 use crate::stderr::tell;
-use crate::store::follow::{FollowEvent, follow};
-use crate::store::{Change, Store};
+use quorate_base::ident::HostName;
+use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::{Change, Store};
+use quorate_cluster::records::keys::PerHost;
+use quorate_exchange::deploy::progress::{self, HostState, KnownHost};
+use quorate_exchange::deploy::{self, Deploys, rollout};
+use quorate_exchange::exchange::records::keys;
 
 /// The interval between progress lines, which list the hosts that have not finished.
 const PROGRESS: Duration = Duration::from_secs(1);

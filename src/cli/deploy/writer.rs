@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::cli::request::CommandError;
-use crate::deploy::progress::{self, HostState};
-use crate::deploy::{self, DeployRecord, Deploys, PIECE_BYTES};
 use crate::fleet::known::{Known, read_deploys, silent};
 use crate::fleet::lock::Lock;
-use crate::ident::HostName;
-use crate::store::{Compare, Op, Store, StoreError, Txn};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Compare, Op, Store, StoreError, Txn};
+use quorate_exchange::deploy::progress::{self, HostState};
+use quorate_exchange::deploy::{self, DeployRecord, Deploys, PIECE_BYTES};
 
 /// How long a command tries to note the failures of a deploy.
 const NOTE: Duration = Duration::from_secs(2);

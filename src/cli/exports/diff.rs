@@ -11,15 +11,14 @@ use crate::cli::agents::Which;
 use crate::cli::check;
 use crate::cli::inventory::Listed;
 use crate::cli::request::{CommandError, ask, document};
-use crate::exchange::Policy;
-use crate::exchange::publish::plan;
-use crate::exchange::publish::plan::{Sealing, WantedExport};
-use crate::exchange::records::record::{json_fields, sealed_to, shown};
-use crate::exchange::requests::{Answer, Request, listing};
-use crate::ident::HostName;
-use crate::matching::ThisHost;
 use crate::protocol::socket::Topic;
 use crate::protocol::status::Status;
+use quorate_base::ident::HostName;
+use quorate_exchange::exchange::Policy;
+use quorate_exchange::exchange::publish::plan::{self, Sealing, WantedExport};
+use quorate_exchange::exchange::records::record::{json_fields, sealed_to, shown};
+use quorate_exchange::exchange::requests::{Answer, Request, listing};
+use quorate_template::matching::ThisHost;
 
 /// One export of this host that differs between the given graph file and the store.
 #[derive(Debug, PartialEq, Eq, Serialize)]
@@ -132,8 +131,8 @@ fn render(found: &[Difference], there: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::exchange::requests::listing::Row;
-    use crate::spec::{Fields, HostSelector, Value};
+    use quorate_base::spec::{Fields, HostSelector, Value};
+    use quorate_exchange::exchange::requests::listing::Row;
 
     #[test]
     fn diff_shows_new_changed_rejected_and_withdrawn_exports() {

@@ -9,10 +9,10 @@ use super::agents::Which;
 use super::listing::{now_ms, span};
 use super::request::{CommandError, EXIT_CODES, ask, document, finish, table};
 use crate::cli::connection::Connection;
-use crate::exchange::records::record::{sealed_to, shown};
-use crate::exchange::requests::listing::Row;
-use crate::exchange::requests::{Answer, Listing, Request};
-use crate::ident::counted;
+use quorate_base::ident::counted;
+use quorate_exchange::exchange::records::record::{sealed_to, shown};
+use quorate_exchange::exchange::requests::listing::Row;
+use quorate_exchange::exchange::requests::{Answer, Listing, Request};
 
 mod diff;
 mod policy;

@@ -9,16 +9,15 @@ use super::counted;
 use crate::cli::agents::Which;
 use crate::cli::check;
 use crate::cli::request::{CommandError, EXIT_CODES, ask, document, request_change};
-use crate::exchange::records::record::shown;
-use crate::exchange::requests::listing::Row;
-use crate::exchange::requests::{Answer, PolicyView, Request};
-use crate::exchange::site::policy;
-use crate::exchange::site::policy::Policy;
-use crate::exchange::{Address, HostInfo};
-use crate::ident::HostName;
-use crate::kind::{self, Power};
-use crate::spec::rule::PolicyRule;
-use crate::yaml;
+use quorate_base::ident::HostName;
+use quorate_base::spec::rule::PolicyRule;
+use quorate_exchange::exchange::records::record::shown;
+use quorate_exchange::exchange::requests::listing::Row;
+use quorate_exchange::exchange::requests::{Answer, PolicyView, Request};
+use quorate_exchange::exchange::site::policy::{self, Policy};
+use quorate_exchange::exchange::{Address, HostInfo};
+use quorate_resources::kind::{self, Power};
+use quorate_site::yaml;
 
 const EXAMPLES: &str = "\
 Examples:

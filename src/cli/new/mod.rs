@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::request::{CommandError, document, finish};
 use super::schema::Subject;
-use crate::deploy::SITE_FILE;
-use crate::ident::shown_up_to;
+use quorate_base::ident::shown_up_to;
+use quorate_exchange::deploy::SITE_FILE;
 
 const FILES: [(&str, &str); 5] = [
     (SITE_FILE, include_str!("site/site.yaml")),

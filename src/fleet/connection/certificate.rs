@@ -7,11 +7,11 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use crate::agent::Surroundings;
-use crate::cluster::runtime::Deployer;
-use crate::cluster::tls::Secret;
-use crate::cluster::tls::token::digest;
 use crate::fleet::CommandError;
-use crate::state_file::{Survives, write};
+use quorate_base::state_file::{Survives, write};
+use quorate_cluster::runtime::Deployer;
+use quorate_cluster::tls::Secret;
+use quorate_cluster::tls::token::digest;
 
 /// The name of the directory that holds the certificates. Its parent directory also holds this
 /// user's state directories, which are named after hosts. No host can be named `.deployer`, so the

@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use self::certificate::{Remembered, Saved};
 pub(crate) use self::certificate::{choose, parse_name};
-use crate::cluster::requests::{Answer, Request, StoreAccess};
-use crate::cluster::runtime::store_access::connect;
-use crate::cluster::runtime::{Deployer, Standing};
-use crate::cluster::time::date_to_minute;
-use crate::cluster::tls::Secret;
 use crate::fleet::CommandError;
 use crate::fleet::invitation::{Invitation, voter_urls};
-use crate::ident::listed;
 use crate::protocol::socket;
 use crate::stderr::tell;
-use crate::store::Store;
+use quorate_base::ident::listed;
+use quorate_base::store::Store;
+use quorate_cluster::requests::{Answer, Request, StoreAccess};
+use quorate_cluster::runtime::store_access::connect;
+use quorate_cluster::runtime::{Deployer, Standing};
+use quorate_cluster::time::date_to_minute;
+use quorate_cluster::tls::Secret;
 
 /// How long a command waits for an agent that does not know the address of its store yet.
 const STARTING: Duration = Duration::from_secs(10);

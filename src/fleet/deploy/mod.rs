@@ -1,10 +1,8 @@
 //! Decides what a deploy contains: reads its directory, checks it for every host, and seals its
 //! secrets.
 
-use std::io::IsTerminal as _;
-
 use crate::fleet::CommandError;
-use crate::ident::HostName;
+use quorate_base::ident::HostName;
 
 pub(crate) mod check;
 pub(crate) mod secrets;

@@ -8,20 +8,19 @@ use serde::Serialize;
 use zeroize::Zeroizing;
 
 use super::source::{Source, shown_path};
-use crate::deploy::accepted::AcceptedKeys;
-use crate::deploy::sealed::{Sealed, Wanted};
-use crate::deploy::{DeployRecord, Deploys, Directory};
-use crate::exchange::records::keys;
-use crate::exchange::sealing::Keys;
 use crate::fleet::CommandError;
-use crate::fleet::deploy::names;
-use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names};
 use crate::fleet::known::{Known, read_directory, silent};
-use crate::ident::HostName;
-use crate::seal::PrivateKey;
-use crate::secrets::age;
 use crate::stderr::tell;
-use crate::store::{Compare, Op, Store, Txn};
+use quorate_base::ident::HostName;
+use quorate_base::seal::PrivateKey;
+use quorate_base::secrets::age;
+use quorate_base::store::{Compare, Op, Store, Txn};
+use quorate_exchange::deploy::accepted::AcceptedKeys;
+use quorate_exchange::deploy::sealed::{Sealed, Wanted};
+use quorate_exchange::deploy::{DeployRecord, Deploys, Directory};
+use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::sealing::Keys;
 
 /// The secrets of a new deploy, before they are sealed.
 #[derive(Default)]

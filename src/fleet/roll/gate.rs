@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::cluster::report::Report;
-use crate::cluster::requests::roll;
-use crate::ident::HostName;
+use quorate_base::ident::HostName;
+use quorate_cluster::report::Report;
+use quorate_cluster::requests::roll;
 
 /// The rules of one roll over the hosts.
 #[derive(Clone, Debug, Default)]

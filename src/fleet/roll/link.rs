@@ -11,13 +11,13 @@ use crate::fleet::CommandError;
 use crate::fleet::ask::{Answers, Asking, NoAnswer};
 use crate::fleet::lock::Lock;
 use crate::fleet::ssh::{Destination, Input, Package, Session};
-use crate::ident::HostName;
-use crate::jobs::{Job, JobId, JobState, Task};
 use crate::protocol::status::Status;
-use crate::questions::Query;
-use crate::seal::PublicKey;
-use crate::secrets::new_key;
-use crate::store::Store;
+use quorate_base::ident::HostName;
+use quorate_base::seal::PublicKey;
+use quorate_base::secrets::new_key;
+use quorate_base::store::Store;
+use quorate_exchange::jobs::{Job, JobId, JobState, Task};
+use quorate_exchange::questions::Query;
 
 /// How long a host may take to answer.
 const PATIENCE: Duration = Duration::from_secs(10);

@@ -24,16 +24,16 @@ use super::ask::{self, Answers, NoAnswer, plain};
 use super::known::{Known, silent};
 use super::progress::{Waiting, say};
 use super::summary::converged;
-use crate::cluster::report::Report;
-use crate::cluster::requests::{StoreAccess, roll};
-use crate::cluster::runtime::store_access;
-use crate::exchange::records::keys::seal_keys_prefix;
-use crate::exchange::sealing::Keys;
 use crate::fleet::roll::gate::{Gate, Next, View};
-use crate::ident::{HostName, counted, listed};
-use crate::jobs::{Job, JobState, Outcome, Task};
 use crate::protocol::status::{State, Status};
-use crate::seal::PublicKey;
+use quorate_base::ident::{HostName, counted, listed};
+use quorate_base::seal::PublicKey;
+use quorate_cluster::report::Report;
+use quorate_cluster::requests::{StoreAccess, roll};
+use quorate_cluster::runtime::store_access;
+use quorate_exchange::exchange::records::keys::seal_keys_prefix;
+use quorate_exchange::exchange::sealing::Keys;
+use quorate_exchange::jobs::{Job, JobState, Outcome, Task};
 
 /// How long a host waits for the end of a job, before it answers that the job still runs.
 const POLL_SECONDS: u64 = 3;

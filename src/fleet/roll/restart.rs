@@ -7,12 +7,12 @@ use std::time::{Duration, Instant};
 use super::link::Link;
 use super::turn::Turn;
 use super::wait::{Look, until_open};
-use crate::cluster::report::Report;
-use crate::cluster::requests::roll::{self, NextRestart};
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::runtime::store_access;
 use crate::fleet::connection::Connected;
 use crate::fleet::{CommandError, lock};
+use quorate_cluster::report::Report;
+use quorate_cluster::requests::roll::{self, NextRestart};
+use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::runtime::store_access;
 
 /// How often to poll the cluster. Polling is needed because there is no event that signals when the
 /// members are healthy and in sync with the leader.
@@ -33,7 +33,7 @@ pub(crate) struct Restart<'a> {
 }
 
 impl Restart<'_> {
-    /// Returns the host names in the order of the restarts.
+    /// Returns the host names in the order of the restarts. Blocks its thread meanwhile.
     pub(crate) async fn run(&self, connected: &Connected) -> Result<Vec<String>, CommandError> {
         let store = store_access::connect(connected.with_all_voters().await?);
         let link = Link { store, ssh: BTreeMap::new() };
@@ -80,7 +80,8 @@ impl Restart<'_> {
                 (self.tell)(&why);
                 *told = why;
             }
-            tokio::time::sleep(CHECK_INTERVAL).await;
+            // This thread is the roll's own. A timer would panic once Ctrl-C has ended the runtime.
+            std::thread::sleep(CHECK_INTERVAL);
             Ok(())
         };
         until_open(async |calm| Ok(self.look(before, done.last(), calm)), again).await

@@ -8,9 +8,9 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::gate::{Gate, Next, View};
-use crate::cluster::Role;
-use crate::cluster::report::{AgentReport, Cluster, Health, HostReport, MemberReport, Report};
-use crate::ident::HostName;
+use quorate_base::ident::HostName;
+use quorate_cluster::Role;
+use quorate_cluster::report::{AgentReport, Cluster, Health, HostReport, MemberReport, Report};
 
 const HOSTS: usize = 8;
 

@@ -13,10 +13,10 @@ use crate::fleet::CommandError;
 use crate::fleet::known::silent;
 use crate::fleet::lock::Lock;
 use crate::fleet::progress::Waiting;
-use crate::ident::{HostName, listed};
-use crate::jobs::{JobId, JobState};
-use crate::questions::data_prefix;
-use crate::store::{Op, PREFIX, Txn};
+use quorate_base::ident::{HostName, listed};
+use quorate_base::store::{Op, PREFIX, Txn};
+use quorate_exchange::jobs::{JobId, JobState};
+use quorate_exchange::questions::data_prefix;
 
 /// The most writes in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use tokio::net::TcpStream;
 
-use crate::cluster::StartError;
-use crate::cluster::address::Url;
-use crate::cluster::runtime::check_port;
 use crate::fleet::CommandError;
 use crate::fleet::progress::Waiting;
+use quorate_cluster::StartError;
+use quorate_cluster::address::Url;
+use quorate_cluster::runtime::check_port;
 
 /// A firewall may drop packets without an answer.
 const CONNECT: Duration = Duration::from_secs(3);

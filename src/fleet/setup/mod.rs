@@ -16,12 +16,12 @@ use super::ssh::{Input, Package, Session};
 use super::summary::{Summary, converged};
 use super::{CommandError, EXIT_HOSTS};
 use crate::agent::Surroundings;
-use crate::cluster::runtime::{state_folder, trusts};
-use crate::cluster::state_folder::StateIdentity;
-use crate::ident::HostName;
 use crate::installation::{PROGRAM, controls_systemd};
 use crate::protocol::status::{self, Role, State, Status, StoreState};
-use crate::state_file::{Survives, write};
+use quorate_base::ident::HostName;
+use quorate_base::state_file::{Survives, write};
+use quorate_cluster::runtime::{state_folder, trusts};
+use quorate_cluster::state_folder::StateIdentity;
 
 /// Holds the token until the host has its certificate.
 const TOKEN: &str = "/run/quorate-token";

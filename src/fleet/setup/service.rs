@@ -8,12 +8,12 @@ use std::path::Path;
 use tokio::process::Command;
 
 use crate::agent::own_service::fallback;
-use crate::cluster::runtime::etcd::process::{self, Found, THIS_PROGRAM};
 use crate::fleet::CommandError;
 use crate::fleet::ask::plain;
 use crate::fleet::progress::say;
 use crate::installation::PROGRAM;
-use crate::state_file::{Survives, write};
+use quorate_base::state_file::{Survives, write};
+use quorate_cluster::runtime::etcd::process::{self, Found, THIS_PROGRAM};
 
 const UNIT: &str = "/usr/lib/systemd/system/quorate.service";
 const SETTINGS: &str = "/etc/systemd/system/quorate.service.d/cluster.conf";
@@ -65,7 +65,8 @@ pub(super) async fn own_graph() -> Result<Option<String>, CommandError> {
         return Ok(Some(format!("{file} sets the command of the service")));
     }
     let Ok(text) = fs::read_to_string(GRAPH) else { return Ok(None) };
-    let program = crate::yaml::parse(&text).0.filter(|_| !crate::expand::is_site(&text));
+    let program =
+        quorate_site::yaml::parse(&text).0.filter(|_| !quorate_site::expand::is_site(&text));
     let is_empty =
         program.is_some_and(|program| program.resources.is_empty() && program.collect.is_empty());
     Ok((!is_empty).then(|| format!("{GRAPH} has resources")))

@@ -11,14 +11,13 @@ use std::path::Path;
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-pub use crate::cluster::{ClusterView, MemberView, Role};
-pub use crate::engine::State;
-use crate::exchange::convergence::{self, ConvergenceRecord};
-pub use crate::exchange::convergence::{DeployStatus, Missing, Obstacle, Pause};
-use crate::ident::HostName;
-pub use crate::ident::Lenient;
-use crate::protocol::socket;
-use crate::protocol::socket::Topic;
+use crate::protocol::socket::{self, Topic};
+use quorate_base::ident::HostName;
+pub use quorate_base::ident::Lenient;
+pub use quorate_cluster::{ClusterView, MemberView, Role};
+use quorate_exchange::exchange::convergence::{self, ConvergenceRecord};
+pub use quorate_exchange::exchange::convergence::{DeployStatus, Missing, Obstacle, Pause};
+pub use quorate_resources::engine::State;
 
 /// Whether this host has up-to-date exports from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ mod sources;
 use std::collections::BTreeMap;
 
 pub use render::{render, render_for_log};
-pub(crate) use secret::without_details;
+pub use secret::without_details;
 pub use sources::Sources;
 
 /// A range in a text. Lines and columns count from 1.

@@ -63,7 +63,7 @@ const ABOVE_BYTES: usize = 64 * 1024;
 
 /// The message that stands in for a mistake in a field that is made from `secret`. The real message
 /// could quote the value in a form that no search finds.
-pub(crate) fn without_details(field: Option<&str>, secret: &str) -> String {
+pub fn without_details(field: Option<&str>, secret: &str) -> String {
     let subject = field.map_or_else(|| "a field".to_owned(), |name| format!("`{name}`"));
     format!("{subject} is not valid; the details could reveal {secret}")
 }

@@ -39,7 +39,8 @@ impl Sources {
     }
 
     /// The texts of all files.
-    pub(crate) fn texts(&self) -> impl Iterator<Item = &str> {
+    #[doc(hidden)]
+    pub fn texts(&self) -> impl Iterator<Item = &str> {
         self.0.iter().map(|file| file.text.as_str())
     }
 
@@ -49,7 +50,8 @@ impl Sources {
     }
 
     /// The span of `needle` inside the span `within`, after `skipped` other matches.
-    pub(crate) fn find(&self, within: Span, needle: &str, skipped: usize) -> Option<Span> {
+    #[doc(hidden)]
+    pub fn find(&self, within: Span, needle: &str, skipped: usize) -> Option<Span> {
         let (_, text, local) = self.locate(within);
         let text = text.get(local.start..local.end)?;
         let (at, _) = text.match_indices(needle).nth(skipped)?;

@@ -11,13 +11,13 @@ mod names;
 mod sync;
 mod temporary;
 
-pub(crate) use self::names::{TEMPORARY, is_leftover, remove_leftovers};
-pub(crate) use self::sync::{CHANGES, Places, RECORDS, nearest_directory, sync_after_command};
-pub(crate) use self::temporary::{Temporary, unnamed};
+pub use self::names::{TEMPORARY, is_leftover, remove_leftovers};
+pub use self::sync::{CHANGES, Places, RECORDS, nearest_directory, sync_after_command};
+pub use self::temporary::{Temporary, unnamed};
 
 /// What a write must survive. After less than that, the file has its old content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Survives {
+pub enum Survives {
     /// A restart of the agent. After a power loss, a new file may be empty.
     Restart,
     /// A power loss too. The write waits for the disk.

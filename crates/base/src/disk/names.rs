@@ -17,7 +17,7 @@ use nix::sys::stat::Mode;
 use nix::unistd::{UnlinkatFlags, unlinkat};
 
 /// The start of every temporary name.
-pub(crate) const TEMPORARY: &str = ".quorate-";
+pub const TEMPORARY: &str = ".quorate-";
 
 /// The digits that stand for this process.
 static OWN: LazyLock<String> =
@@ -32,7 +32,7 @@ pub(super) fn fresh() -> PathBuf {
 }
 
 /// Whether this is the name of a temporary file whose process has ended.
-pub(crate) fn is_leftover(name: &OsStr) -> bool {
+pub fn is_leftover(name: &OsStr) -> bool {
     let Some(rest) = name.as_bytes().strip_prefix(TEMPORARY.as_bytes()) else { return false };
     // While `validate` judges a file, the name of its target follows.
     let digits = rest.split(|byte| *byte == b'-').next().unwrap_or_default();
@@ -59,7 +59,7 @@ fn runs_this_program(pid: u32) -> bool {
 }
 
 /// Removes the leftovers in the open directory `path`, unless this process has done that before.
-pub(crate) fn remove_leftovers(dir: BorrowedFd<'_>, path: &Path) {
+pub fn remove_leftovers(dir: BorrowedFd<'_>, path: &Path) {
     static SEEN: Mutex<BTreeSet<u64>> = Mutex::new(BTreeSet::new());
     let mut hasher = DefaultHasher::new();
     path.as_os_str().hash(&mut hasher);

@@ -17,13 +17,13 @@ use nix::unistd::syncfs;
 const FEW: usize = 32;
 
 /// The records that must be on the disk before the next change that they describe.
-pub(crate) static RECORDS: Unsynced = Unsynced::new();
+pub static RECORDS: Unsynced = Unsynced::new();
 /// The changes that must be on the disk before the next record that says so.
-pub(crate) static CHANGES: Unsynced = Unsynced::new();
+pub static CHANGES: Unsynced = Unsynced::new();
 
 /// What a sync has to cover.
 #[derive(Debug, Default)]
-pub(crate) struct Places {
+pub struct Places {
     paths: BTreeSet<PathBuf>,
     /// Directories that stand for their whole file system.
     trees: BTreeSet<PathBuf>,
@@ -31,25 +31,25 @@ pub(crate) struct Places {
 
 impl Places {
     /// Adds the content and the attributes of a file, or the names in a directory.
-    pub(crate) fn add_content(&mut self, path: &Path) {
+    pub fn add_content(&mut self, path: &Path) {
         if !self.paths.contains(path) {
             self.paths.insert(path.to_owned());
         }
     }
 
     /// Adds a path with its name, or its removal.
-    pub(crate) fn add_entry(&mut self, path: &Path) {
+    pub fn add_entry(&mut self, path: &Path) {
         self.add_content(path);
         self.add_content(path.parent().unwrap_or(path));
     }
 
     /// Adds all that is below a directory, apart from other file systems.
-    pub(crate) fn add_tree(&mut self, directory: &Path) {
+    pub fn add_tree(&mut self, directory: &Path) {
         self.trees.insert(directory.to_owned());
     }
 
     /// Waits until all places are on the disk.
-    pub(crate) fn sync(&self) -> io::Result<()> {
+    pub fn sync(&self) -> io::Result<()> {
         let mut whole: BTreeSet<&Path> = self.trees.iter().map(PathBuf::as_path).collect();
         for path in &self.paths {
             if self.paths.len() > FEW || !sync_one(path)? {
@@ -107,7 +107,7 @@ pub(super) fn sync_file(file: &File) -> io::Result<()> {
 }
 
 /// Opens a directory for `syncfs`, or its nearest ancestor if it was removed.
-pub(crate) fn nearest_directory(directory: &Path) -> nix::Result<OwnedFd> {
+pub fn nearest_directory(directory: &Path) -> nix::Result<OwnedFd> {
     let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
     let mut opened = directory.ancestors().map(|at| open(at, flags, Mode::empty()));
     let there = |one: &nix::Result<_>| !matches!(one, Err(Errno::ENOENT | Errno::ENOTDIR));
@@ -116,7 +116,7 @@ pub(crate) fn nearest_directory(directory: &Path) -> nix::Result<OwnedFd> {
 
 /// Places that wait for a sync. All threads that flush at the same time share one.
 #[derive(Debug)]
-pub(crate) struct Unsynced {
+pub struct Unsynced {
     noted: Mutex<Places>,
     syncing: Mutex<()>,
 }
@@ -128,12 +128,12 @@ impl Unsynced {
     }
 
     /// The places for the next sync. Add a place after it has changed.
-    pub(crate) fn places(&self) -> MutexGuard<'_, Places> {
+    pub fn places(&self) -> MutexGuard<'_, Places> {
         self.noted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits until all places that were added so far are on the disk.
-    pub(crate) fn flush(&self) -> io::Result<()> {
+    pub fn flush(&self) -> io::Result<()> {
         let _alone = self.syncing.lock().unwrap_or_else(PoisonError::into_inner);
         let mut taken = std::mem::take(&mut *self.places());
         let synced = taken.sync();
@@ -149,7 +149,7 @@ impl Unsynced {
 
 /// Waits for all local disks, because a command may have written anywhere. A broken disk is no
 /// error here: most likely the command has not used it.
-pub(crate) fn sync_after_command() {
+pub fn sync_after_command() {
     let mounts = fs::read("/proc/self/mounts").unwrap_or_default();
     let mut devices = BTreeSet::new();
     for point in local_disks(&String::from_utf8_lossy(&mounts)) {

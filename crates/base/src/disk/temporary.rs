@@ -22,9 +22,9 @@ const READING: OFlag =
     OFlag::O_RDONLY.union(OFlag::O_NOFOLLOW).union(OFlag::O_NONBLOCK).union(OFlag::O_CLOEXEC);
 
 /// A temporary file. It is removed if this value is dropped before [`Temporary::put`].
-pub(crate) struct Temporary<'a> {
+pub struct Temporary<'a> {
     dir: BorrowedFd<'a>,
-    pub(crate) name: PathBuf,
+    pub name: PathBuf,
     is_synced: bool,
     stays: bool,
 }
@@ -48,38 +48,38 @@ impl<'a> Temporary<'a> {
     }
 
     /// Creates an empty file with this mode.
-    pub(crate) fn file(dir: BorrowedFd<'a>, mode: Mode) -> io::Result<(Self, File)> {
+    pub fn file(dir: BorrowedFd<'a>, mode: Mode) -> io::Result<(Self, File)> {
         let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
         Self::make(dir, |name| openat(dir, name, flags, mode).map(File::from))
     }
 
     /// Creates a symbolic link. It has no content that could lag behind its name.
-    pub(crate) fn link(dir: BorrowedFd<'a>, target: &Path) -> io::Result<Self> {
+    pub fn link(dir: BorrowedFd<'a>, target: &Path) -> io::Result<Self> {
         let (mut link, ()) = Self::make(dir, |name| symlinkat(target, dir, name))?;
         link.is_synced = true;
         Ok(link)
     }
 
     /// Gives a temporary name to a file that was created with [`unnamed`].
-    pub(crate) fn of(dir: BorrowedFd<'a>, file: &File) -> io::Result<Self> {
+    pub fn of(dir: BorrowedFd<'a>, file: &File) -> io::Result<Self> {
         let inode = format!("/proc/self/fd/{}", file.as_raw_fd());
         let follow = AtFlags::AT_SYMLINK_FOLLOW;
         Ok(Self::make(dir, |name| linkat(AT_FDCWD, &*inode, dir, name, follow))?.0)
     }
 
     /// Leaves the file to a batch, and returns its name.
-    pub(crate) fn leave(mut self) -> PathBuf {
+    pub fn leave(mut self) -> PathBuf {
         self.stays = true;
         std::mem::take(&mut self.name)
     }
 
     /// Takes a file back from a batch, which has synced it.
-    pub(crate) fn of_batch(dir: BorrowedFd<'a>, name: PathBuf) -> Self {
+    pub fn of_batch(dir: BorrowedFd<'a>, name: PathBuf) -> Self {
         Temporary { dir, name, is_synced: true, stays: false }
     }
 
     /// Waits until the content is on the disk. `file` is this file.
-    pub(crate) fn sync(&mut self, file: &File) -> io::Result<()> {
+    pub fn sync(&mut self, file: &File) -> io::Result<()> {
         sync_file(file)?;
         self.is_synced = true;
         Ok(())
@@ -87,7 +87,7 @@ impl<'a> Temporary<'a> {
 
     /// Renames the file to `name`. It replaces an existing entry only when its content is on the
     /// disk. If `name` is a mount point, a rename is impossible, so that is overwritten instead.
-    pub(crate) fn put(mut self, name: &Path) -> io::Result<()> {
+    pub fn put(mut self, name: &Path) -> io::Result<()> {
         if !self.is_synced {
             if renameat_with(self.dir, &self.name, self.dir, name, RenameFlags::NOREPLACE).is_ok() {
                 self.stays = true;
@@ -147,7 +147,7 @@ impl Drop for Temporary<'_> {
 
 /// Creates a file without a name, so that nothing remains if the agent is killed. `None` if the
 /// file system does not support this.
-pub(crate) fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
+pub fn unnamed(dir: BorrowedFd<'_>, mode: Mode) -> Option<File> {
     let flags = OFlag::O_TMPFILE | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
     openat(dir, ".", flags, mode).map(File::from).ok()
 }

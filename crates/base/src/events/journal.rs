@@ -48,19 +48,19 @@ fn now_ms() -> u64 {
 }
 
 /// Adds an event. Never waits for a reader or for the disk.
-pub(crate) fn record(mut event: Event) {
+pub fn record(mut event: Event) {
     crate::secrets::hide_in(&mut event.text);
     lock(&HISTORY).push(event, now_ms());
     NEWS.send_replace(());
 }
 
 /// Reports each new event.
-pub(crate) fn subscribe() -> watch::Receiver<()> {
+pub fn subscribe() -> watch::Receiver<()> {
     NEWS.subscribe()
 }
 
 /// Returns the selected events.
-pub(crate) async fn read(selection: Selection) -> Listing {
+pub async fn read(selection: Selection) -> Listing {
     let read = move || {
         if let Some(saved) = &mut *lock(&SAVED) {
             saved.read_earlier();
@@ -71,7 +71,7 @@ pub(crate) async fn read(selection: Selection) -> Listing {
 }
 
 /// Continues the file in `state_dir`, and starts the task that writes it.
-pub(crate) fn open(state_dir: &Path) {
+pub fn open(state_dir: &Path) {
     let path = state_dir.join(FILE);
     let newest = last_number(&path).unwrap_or_default();
     *lock(&SAVED) = Some(Saved { path, newest, unread: newest, rewritten_bytes: 0 });
@@ -89,7 +89,7 @@ pub(crate) fn open(state_dir: &Path) {
 }
 
 /// Writes the remaining events. Later events are not saved.
-pub(crate) fn close() {
+pub fn close() {
     lock(&SAVED).take().iter_mut().for_each(Saved::save);
 }
 

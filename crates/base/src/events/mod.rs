@@ -2,7 +2,7 @@
 //!
 //! Within format version 1, keys and words may be added, but are never changed or removed.
 
-pub(crate) mod journal;
+pub mod journal;
 
 use std::collections::VecDeque;
 

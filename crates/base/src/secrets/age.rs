@@ -12,7 +12,7 @@ pub const SECRET_BYTES_MAX: usize = 64 << 10;
 const MESSAGE_MAX: usize = 300;
 
 /// Decrypts the content of an age file with the private key in the file `identity`.
-pub(crate) fn decrypt(encrypted: &[u8], identity: &Path) -> Result<String, String> {
+pub fn decrypt(encrypted: &[u8], identity: &Path) -> Result<String, String> {
     // An absolute path keeps `age` from taking the name `-` for its standard input.
     let identity = std::path::absolute(identity).map_err(|why| format!("--age-identity: {why}"))?;
     let mut command = Command::new("age");

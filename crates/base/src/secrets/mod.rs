@@ -2,14 +2,13 @@
 //!
 //! Any resource can print a secret of another one. So, like the log, the set is global.
 
-pub(crate) mod age;
+pub mod age;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
@@ -19,7 +18,7 @@ use zeroize::Zeroizing;
 use crate::seal::PrivateKey;
 
 /// What stands in for a secret.
-pub(crate) const HIDDEN: &str = "***";
+pub const HIDDEN: &str = "***";
 /// A shorter value is not hidden. It would also match exit codes and the message's own words.
 const VALUE_MIN: usize = 4;
 /// A shorter part of a value is not hidden by itself.
@@ -35,17 +34,17 @@ static ALL: RwLock<Secrets> = RwLock::new(Secrets::new());
 static HAS_ANY: AtomicBool = AtomicBool::new(false);
 
 /// Hides `value` from now on. `owner` names its source, such as a resource.
-pub(crate) fn keep(owner: &str, value: &str) {
+pub fn keep(owner: &str, value: &str) {
     ALL.write().unwrap_or_else(PoisonError::into_inner).keep(owner, value);
     HAS_ANY.store(true, Ordering::Release);
 }
 
-pub(crate) fn is_empty() -> bool {
+pub fn is_empty() -> bool {
     !HAS_ANY.load(Ordering::Acquire)
 }
 
 /// Replaces all secrets in a text.
-pub(crate) fn hide(text: &str) -> Cow<'_, str> {
+pub fn hide(text: &str) -> Cow<'_, str> {
     if is_empty() {
         return Cow::Borrowed(text);
     }
@@ -53,7 +52,7 @@ pub(crate) fn hide(text: &str) -> Cow<'_, str> {
 }
 
 /// Like [`hide`], in place.
-pub(crate) fn hide_in(text: &mut String) {
+pub fn hide_in(text: &mut String) {
     if let Cow::Owned(hidden) = hide(text) {
         *text = hidden;
     }
@@ -61,7 +60,7 @@ pub(crate) fn hide_in(text: &mut String) {
 
 /// Hides an input of a resource in a message of that resource, whether it is secret or not. A
 /// template or a command can cut the value, so each word that is a part of it goes too.
-pub(crate) fn hide_input(message: &str, value: &str) -> String {
+pub fn hide_input(message: &str, value: &str) -> String {
     let mut own = Secrets::new();
     own.keep("", value);
     let ends_word = |c: char| !c.is_alphanumeric();
@@ -75,7 +74,7 @@ pub(crate) fn hide_input(message: &str, value: &str) -> String {
 }
 
 /// The parts of a text that look like a key or a password, unlike names, paths and versions.
-pub(crate) fn tokens(text: &str) -> impl Iterator<Item = &str> {
+pub fn tokens(text: &str) -> impl Iterator<Item = &str> {
     text.split(|c: char| !c.is_ascii_alphanumeric() && !"-_+".contains(c)).filter(|word| {
         let has = |is: fn(&u8) -> bool| word.as_bytes().iter().any(is);
         let has_both_cases = has(u8::is_ascii_lowercase) && has(u8::is_ascii_uppercase);
@@ -194,7 +193,7 @@ impl Secrets {
 }
 
 /// Creates a random key.
-pub(crate) fn new_key() -> Option<Arc<PrivateKey>> {
+pub fn new_key() -> Option<Arc<PrivateKey>> {
     let mut seed = Zeroizing::new([0; 32]);
     match getrandom::fill(&mut *seed) {
         Ok(()) => Some(Arc::new(PrivateKey::new(seed))),

@@ -179,7 +179,8 @@ impl Semaphore {
     }
 
     /// The lock of all vertices of Puppet's catalog. No file can name it.
-    pub(crate) fn of_catalog() -> Self {
+    #[doc(hidden)]
+    pub fn of_catalog() -> Self {
         Semaphore { name: ":puppet".into(), count: 1 }
     }
 

@@ -18,7 +18,7 @@ mod undo_policy;
 pub use fields::Fields;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 pub use rule::{FullRule, HostSelector, Terms};
-pub(crate) use undo_policy::{UndoPolicy, UndoTerms, UndoWhen};
+pub use undo_policy::{UndoPolicy, UndoTerms, UndoWhen};
 
 /// The value of one field. The value already has the type that the resource kind declares for this
 /// field.
@@ -37,7 +37,8 @@ pub enum Value {
 }
 
 impl Value {
-    pub(crate) fn to_json(&self) -> serde_json::Value {
+    #[doc(hidden)]
+    pub fn to_json(&self) -> serde_json::Value {
         match self {
             Value::Bool(flag) => (*flag).into(),
             Value::Int(number) => (*number).into(),

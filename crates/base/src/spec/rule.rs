@@ -69,10 +69,12 @@ pub struct FullRule {
 impl FullRule {
     /// The key in [`FullRule::set`] that holds the values of a site. No kind has such a field, so
     /// no file can set it. A field of `FullRule` would break programs that use a struct literal.
-    pub(crate) const BINDINGS: &'static str = "(site)";
+    #[doc(hidden)]
+    pub const BINDINGS: &'static str = "(site)";
 
     /// The fields that the rule sets, without the values of its site.
-    pub(crate) fn settings(&self) -> BTreeMap<String, Value> {
+    #[doc(hidden)]
+    pub fn settings(&self) -> BTreeMap<String, Value> {
         let fields = self.set.iter().filter(|(name, _)| *name != FullRule::BINDINGS);
         fields.map(|(name, value)| (name.clone(), value.clone())).collect()
     }

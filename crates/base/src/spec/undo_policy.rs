@@ -7,7 +7,7 @@ use crate::ident::ResourceId;
 
 /// When the changes of a resource are undone. A later variant undoes more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum UndoWhen {
+pub enum UndoWhen {
     Never,
     /// After the rollback of the deploy that has made them.
     RolledBack,
@@ -17,35 +17,35 @@ pub(crate) enum UndoWhen {
 
 /// The terms of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct UndoTerms {
-    pub(crate) when: UndoWhen,
+pub struct UndoTerms {
+    pub when: UndoWhen,
     /// The roles around the resource, as `role:ROLE` and `role:ROLE/NAME`.
-    pub(crate) roles: Arc<[String]>,
+    pub roles: Arc<[String]>,
 }
 
 /// The terms of all resources of a host.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct UndoPolicy {
+pub struct UndoPolicy {
     /// A resource is missing here if no key says anything about it.
-    pub(crate) resources: HashMap<ResourceId, UndoTerms>,
+    pub resources: HashMap<ResourceId, UndoTerms>,
     /// The entries of `forget`.
-    pub(crate) forget: BTreeSet<String>,
+    pub forget: BTreeSet<String>,
     /// The roles of the host whose file is empty, as `role:ROLE`.
-    pub(crate) empty_roles: BTreeSet<String>,
+    pub empty_roles: BTreeSet<String>,
 }
 
 impl UndoPolicy {
-    pub(crate) fn when(&self, id: &ResourceId) -> UndoWhen {
+    pub fn when(&self, id: &ResourceId) -> UndoWhen {
         self.resources.get(id).map_or(UndoWhen::Never, |terms| terms.when)
     }
 
     /// Whether the file of one of these roles is empty. An editor or a full disk can cause that.
-    pub(crate) fn is_emptied(&self, roles: &[String]) -> bool {
+    pub fn is_emptied(&self, roles: &[String]) -> bool {
         roles.iter().any(|role| self.empty_roles.contains(role))
     }
 
     /// Whether `forget` names this resource, or one of its roles.
-    pub(crate) fn forgets(&self, resource: &str, roles: &[String]) -> bool {
+    pub fn forgets(&self, resource: &str, roles: &[String]) -> bool {
         self.forget.contains(resource) || roles.iter().any(|role| self.forget.contains(role))
     }
 }

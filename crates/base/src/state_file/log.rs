@@ -12,20 +12,20 @@ const SLACK: usize = 100;
 
 /// The default value writes its file anew at the next change.
 #[derive(Debug, Default)]
-pub(crate) struct Log {
+pub struct Log {
     file: Option<File>,
     lines: usize,
 }
 
 /// Whether a power loss has cut this line short, or has left a hole in it. Such a line was never
 /// synced, so the change that it announces has not begun.
-pub(crate) fn is_torn(line: &[u8]) -> bool {
+pub fn is_torn(line: &[u8]) -> bool {
     line.contains(&0) || (line.starts_with(b"{") && !line.ends_with(b"\n"))
 }
 
 impl Log {
     /// Goes on with a file that has the content `read`. A killed agent may not have synced that.
-    pub(crate) fn resume(path: &Path, read: &[u8]) -> Log {
+    pub fn resume(path: &Path, read: &[u8]) -> Log {
         RECORDS.places().add_content(path);
         let lines = read.split_inclusive(|byte| *byte == b'\n');
         if lines.clone().any(is_torn) {
@@ -36,7 +36,7 @@ impl Log {
 
     /// Adds the `new` lines. They are on the disk after the next flush of [`RECORDS`]. `all` gives
     /// the whole present state, which has about `live` lines.
-    pub(crate) fn append(
+    pub fn append(
         &mut self,
         path: &Path,
         new: &[u8],

@@ -10,8 +10,8 @@ use std::path::Path;
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
 
-pub(crate) use self::log::{Log, is_torn};
-pub(crate) use crate::disk::Survives;
+pub use self::log::{Log, is_torn};
+pub use crate::disk::Survives;
 use crate::disk::{self, Places, Temporary};
 
 /// Writes the file. Its directory has to exist.
@@ -19,7 +19,7 @@ use crate::disk::{self, Places, Temporary};
 /// # Errors
 /// Fails if the file system returns an error. After an error, the file normally keeps its old
 /// content. But if the final sync of the directory fails, the file already has the new content.
-pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
+pub fn write(path: &Path, content: &[u8], survives: Survives) -> io::Result<()> {
     let path = std::path::absolute(path)?;
     let Some((folder, name)) = path.parent().zip(path.file_name()) else {
         return Err(io::ErrorKind::IsADirectory.into());
@@ -40,12 +40,12 @@ pub(crate) fn write(path: &Path, content: &[u8], survives: Survives) -> io::Resu
 }
 
 /// [`write()`] for content that must survive a power loss.
-pub(crate) fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
+pub fn write_durably(path: &Path, content: &[u8]) -> io::Result<()> {
     write(path, content, Survives::PowerFailure)
 }
 
 /// Removes a file if it exists, so that no power loss brings it back.
-pub(crate) fn remove(path: &Path) -> io::Result<()> {
+pub fn remove(path: &Path) -> io::Result<()> {
     match std::fs::remove_file(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         removed => removed?,
@@ -56,7 +56,7 @@ pub(crate) fn remove(path: &Path) -> io::Result<()> {
 }
 
 /// Removes the temporary files of earlier agents from the state directory and two levels below.
-pub(crate) fn remove_leftovers(state_dir: &Path) {
+pub fn remove_leftovers(state_dir: &Path) {
     let mut open = vec![(state_dir.to_owned(), 0)];
     while let Some((folder, depth)) = open.pop() {
         for entry in folder.read_dir().into_iter().flatten().flatten() {
@@ -73,11 +73,7 @@ pub(crate) fn remove_leftovers(state_dir: &Path) {
 ///
 /// # Errors
 /// Fails in the same cases as [`write()`].
-pub(crate) async fn write_from_task(
-    path: &Path,
-    content: Vec<u8>,
-    survives: Survives,
-) -> io::Result<()> {
+pub async fn write_from_task(path: &Path, content: Vec<u8>, survives: Survives) -> io::Result<()> {
     let path = path.to_owned();
     let written = tokio::task::spawn_blocking(move || write(&path, &content, survives));
     written.await.unwrap_or_else(|failure| Err(io::Error::other(failure)))

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-use crate::cluster::StartError;
+use crate::StartError;
 
 /// A parsed URL.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,9 +6,9 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::records::timers::Timers;
-use crate::cluster::state_folder::StateIdentity;
-use crate::cluster::tls::{Files, names};
+use crate::records::timers::Timers;
+use crate::state_folder::StateIdentity;
+use crate::tls::{Files, names};
 
 /// How many characters of the instance ID are in a member's name.
 const INSTANCE: usize = 8;
@@ -283,8 +283,7 @@ pub fn initial_cluster<'a>(
 ) -> Vec<String> {
     let mut list = Vec::new();
     for (id, urls) in members {
-        let name =
-            if id == own.0 { own.1.to_owned() } else { crate::cluster::member_id::show_id(id) };
+        let name = if id == own.0 { own.1.to_owned() } else { crate::member_id::show_id(id) };
         list.extend(urls.iter().map(|url| format!("{name}={url}")));
     }
     list

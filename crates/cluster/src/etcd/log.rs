@@ -4,8 +4,8 @@
 
 use serde::Deserialize;
 
-use crate::cluster::member_id::show_id;
-use crate::events::{Action, Event, Kind};
+use crate::member_id::show_id;
+use quorate_base::events::{Action, Event, Kind};
 
 /// The kind of problem that etcd reports in a log line, or in its last lines before it exits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::cluster::time;
+use crate::time;
 
 /// How many snapshots are kept in a state directory. The limit applies separately to manual and to
 /// automatic snapshots.

@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::records::keys::{PerHost, VERSION};
-use crate::ident::encode_segment;
-use crate::store::PREFIX;
+use crate::records::keys::{PerHost, VERSION};
+use quorate_base::ident::encode_segment;
+use quorate_base::store::PREFIX;
 
 /// The name of etcd's superuser, and also of that user's role.
 pub const ROOT: &str = "root";

@@ -16,7 +16,7 @@ use tokio::time::{Instant, timeout};
 use super::connections::Connections;
 use super::error::{Cause, requires_root};
 use super::{Access, ChannelOptions};
-use crate::store::PREFIX;
+use quorate_base::store::PREFIX;
 
 /// How long a member may take to report its state.
 const PROBE_TIMEOUT: Duration = Duration::from_millis(500);

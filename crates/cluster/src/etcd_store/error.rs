@@ -4,7 +4,7 @@
 use etcd_client::Error as EtcdError;
 use thiserror::Error;
 
-use crate::store::{Rejection, StoreError};
+use quorate_base::store::{Rejection, StoreError};
 
 // The status codes of gRPC.
 const INVALID_ARGUMENT: i32 = 3;

@@ -15,7 +15,7 @@ use futures_util::future::try_join_all;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
-use crate::store::{
+use quorate_base::store::{
     Committed, Compare, Entry, LeaseId, Op, Rejection, Snapshot, Store, StoreError, Txn,
     WatchReceiver,
 };

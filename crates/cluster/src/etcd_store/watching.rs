@@ -13,7 +13,7 @@ use tokio::time::timeout;
 
 use super::endpoints::{Bound, Endpoints};
 use super::{Failure, MAX_MESSAGE_BYTES, classify, entry};
-use crate::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
+use quorate_base::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
 
 /// How long etcd may take to confirm a watch.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(2);

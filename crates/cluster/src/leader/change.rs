@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use super::decide::{self, Action, DecisionInput, RemovalReason};
 use super::writes::Closing;
-use crate::cluster::etcd::flags;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{
-    ChangeKind, ChangeRecord, HistoryRecord, MemberRecord, NominateRecord, QuarantineRecord,
+use crate::etcd::flags;
+use crate::records::keys::{
+    self, ChangeKind, ChangeRecord, HistoryRecord, MemberRecord, NominateRecord, QuarantineRecord,
 };
-use crate::cluster::topology::{Member, Topology, key_of};
+use crate::topology::{Member, Topology, key_of};
 
 /// How many seconds a host must wait after a failed join: the initial value and the maximum. The
 /// wait doubles with each failure.
@@ -187,10 +186,10 @@ pub fn ended(ticket: &ChangeRecord, outcome: &str, now_seconds: u64) -> HistoryR
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::leader::clocks::tests::{learner, look, offer, voter};
-    use crate::cluster::leader::decide::{Learner, SpareHost, Voter};
-    use crate::cluster::records::keys::PerHost;
-    use crate::cluster::topology::records::Versioned;
+    use crate::leader::clocks::tests::{learner, look, offer, voter};
+    use crate::leader::decide::{Learner, SpareHost, Voter};
+    use crate::records::keys::PerHost;
+    use crate::topology::records::Versioned;
 
     fn change(kind: ChangeKind, host: &str, member: u64) -> ChangeRecord {
         let action = match kind {

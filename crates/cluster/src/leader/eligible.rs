@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::records::keys::SiteRecord;
-use crate::cluster::topology::records::{ByHost, Versioned};
+use crate::records::keys::SiteRecord;
+use crate::topology::records::{ByHost, Versioned};
 
 /// The label that controls which hosts may vote. A host labelled `no` cannot be a voter. If at
 /// least one host is labelled `yes`, only hosts labelled `yes` can become new voters. Existing

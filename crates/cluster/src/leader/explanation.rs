@@ -5,20 +5,20 @@
 use serde::{Deserialize, Serialize};
 
 use super::decide::{Action, Decision, DecisionInput, decide};
-use crate::cluster::quorum::quorum;
-use crate::cluster::records::keys;
-use crate::cluster::time;
-use crate::cluster::topology::records::Records;
+use crate::quorum::quorum;
+use crate::records::keys;
+use crate::time;
+use crate::topology::records::Records;
 
 /// The controller's view of the cluster. It also explains why hosts are waiting, for example why a
 /// learner has no vote yet.
 ///
-/// The record is stored at [`crate::cluster::records::keys::decision`]. The controller writes the
+/// The record is stored at [`crate::records::keys::decision`]. The controller writes the
 /// record only when it has no membership change to make. It skips the write if the content is
 /// unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Explanation {
-    /// The format version ([`crate::cluster::records::keys::VERSION`]).
+    /// The format version ([`crate::records::keys::VERSION`]).
     pub v: u32,
     /// The host whose controller wrote this explanation.
     pub by: String,
@@ -109,7 +109,7 @@ pub fn sentence(seen: &DecisionInput, action: &Action) -> String {
         voters.chain(seen.learners.iter().map(|one| (one.id, &one.host))).collect();
     let name = |id: &u64| {
         let found = members.iter().find(|(known, _)| known == id);
-        found.map_or_else(|| crate::cluster::member_id::show_id(*id), |(_, host)| (*host).clone())
+        found.map_or_else(|| crate::member_id::show_id(*id), |(_, host)| (*host).clone())
     };
     match action {
         Action::AddLearner { host } => format!("adds {host} as a learner"),

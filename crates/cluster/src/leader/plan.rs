@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::decide::{Action, DecisionInput, Learner, RemovalReason, SpareHost, decide};
 use super::explanation;
-use crate::cluster::quorum::Votes;
-use crate::ident::counted;
+use crate::quorum::Votes;
+use quorate_base::ident::counted;
 
 /// The maximum number of steps in a plan. This is only a safeguard: real plans are shorter, and the
 /// decisions never form a cycle.
@@ -153,7 +153,7 @@ pub fn short(seen: &DecisionInput) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::leader::decide::Voter;
+    use crate::leader::decide::Voter;
 
     fn seen(voters: u64, spares: u64, desired: u16) -> DecisionInput {
         let voter = |id: u64| Voter { id, host: format!("h{id}"), up: true, ..Voter::default() };

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::cluster::topology::Member;
+use crate::topology::Member;
 
 /// A warning is logged when the store's size reaches this percentage of the quota.
 const WARN_PERCENT: u64 = 80;
@@ -247,7 +247,7 @@ fn leader_last(sight: &SpaceUsage) -> Vec<Usage> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::topology::MemberStatus;
+    use crate::topology::MemberStatus;
 
     const MIB: u64 = 1 << 20;
 

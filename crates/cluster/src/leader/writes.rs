@@ -5,13 +5,12 @@
 //! controller from writing.
 
 use super::explanation::Explanation;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{
-    AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord, HistoryRecord,
-    HostRecord, LeaveRecord, MemberRecord, NominateRecord, OrderRecord, PerHost, QuarantineRecord,
-    SizeRecord, VolunteerRecord,
+use crate::records::keys::{
+    self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord,
+    HistoryRecord, HostRecord, LeaveRecord, MemberRecord, NominateRecord, OrderRecord, PerHost,
+    QuarantineRecord, SizeRecord, VolunteerRecord,
 };
-use crate::store::{Compare, LeaseId, Op, Txn};
+use quorate_base::store::{Compare, LeaseId, Op, Txn};
 
 /// How many keys one transaction removes at most. etcd allows 512 operations.
 pub const SWEEP: usize = 64;
@@ -273,7 +272,7 @@ fn unchanged(key: String, seen: Option<i64>) -> Compare {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::records::keys::ChangeKind;
+    use crate::records::keys::ChangeKind;
 
     const FENCE: LeaderClaim = LeaderClaim { revision: 9 };
 
@@ -301,7 +300,7 @@ mod tests {
             Op::Put { key, .. } => format!("+{key}"),
             Op::Delete { key } => format!("-{key}"),
         };
-        txn.then.iter().map(key).map(|key| key.replace(crate::store::PREFIX, "")).collect()
+        txn.then.iter().map(key).map(|key| key.replace(quorate_base::store::PREFIX, "")).collect()
     }
 
     #[test]

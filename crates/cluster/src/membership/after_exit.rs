@@ -2,8 +2,8 @@
 //! data is unusable and the other members have a copy, the host joins again as a new member. If the
 //! problem needs an operator, the agent keeps restarting etcd, with long pauses.
 
-use crate::cluster::etcd::log::Class;
-use crate::cluster::state_folder::Phase;
+use crate::etcd::log::Class;
+use crate::state_folder::Phase;
 
 /// The limit on consecutive etcd exits that have the same cause. Below the limit, the agent usually
 /// restarts etcd after a short pause. At the limit, the agent either waits much longer, or archives

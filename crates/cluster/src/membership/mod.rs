@@ -1,7 +1,7 @@
 //! The membership of one host as a state machine: find the cluster, offer to join, start etcd, run
 //! as a member, and start over after a removal.
 //!
-//! The I/O layer (`shell`) reports events and carries out commands. The state machine waits for the
+//! The `runtime` reports events and carries out commands. The state machine waits for the
 //! result of at most one command at a time. The result arrives as an event. A command that is
 //! replaced by a newer command never reports a result.
 
@@ -43,7 +43,7 @@ pub struct Nomination {
 
 /// An input of the state machine.
 ///
-/// Some events come with a message for the operator. The I/O layer (`shell`) keeps the message; it
+/// Some events come with a message for the operator. The `runtime` keeps the message; it
 /// is not part of this enum. To show the message, the state machine returns a [`Command`] with
 /// [`Wording::Heard`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -51,7 +51,7 @@ pub enum Event {
     /// The agent has started and has chosen its first action, such as creating or joining a
     /// cluster.
     Begin {
-        /// The first thing to do, as chosen by [`crate::cluster::startup::decide`].
+        /// The first thing to do, as chosen by [`crate::startup::decide`].
         start: Start,
         /// The membership phase that is stored in the state directory.
         phase: Phase,
@@ -114,7 +114,7 @@ pub enum Wording {
     /// problem.
     Mend {
         /// The reason that etcd has logged.
-        class: Option<crate::cluster::etcd::log::Class>,
+        class: Option<crate::etcd::log::Class>,
         /// How many times in a row etcd exited for this reason.
         times: u32,
     },
@@ -134,7 +134,7 @@ pub enum Follows {
     GiveUp,
 }
 
-/// A command for the I/O layer (`shell`).
+/// A command for the `runtime`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Show this role in this host's status from now on.

@@ -9,7 +9,7 @@ use Wording::{Heard, NoEtcd, Nothing, Text};
 
 use super::after_exit::TRIES;
 use super::*;
-use crate::cluster::etcd::log::Class;
+use crate::etcd::log::Class;
 
 const ALL_PHASES: [Phase; 4] =
     [Phase::Bootstrapping, Phase::Joining, Phase::Member, Phase::Leaving];

@@ -1,5 +1,5 @@
 //! The store keys that describe the cluster, and the JSON records under these keys.
-//! [`crate::cluster::leader::writes`] shows which host writes which record.
+//! [`crate::leader::writes`] shows which host writes which record.
 //!
 //! Hosts may run different quorate versions. Parsing returns `None` for a record that this version
 //! cannot read. Use `#[serde(default)]` only for fields that older versions did not write.
@@ -13,10 +13,10 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::timers::Timers;
-use crate::cluster::member_id::{hex, show_id};
-use crate::cluster::tls::succession::Trust;
-use crate::ident::encode_segment;
-use crate::store::PREFIX;
+use crate::member_id::{hex, show_id};
+use crate::tls::succession::Trust;
+use quorate_base::ident::encode_segment;
+use quorate_base::store::PREFIX;
 
 /// The format version of the records.
 pub const VERSION: u32 = 1;
@@ -147,7 +147,7 @@ impl PerHost {
     /// The host that a key belongs to. Returns `None` for a name with control characters, which no
     /// host can have.
     pub fn host(self, key: &str) -> Option<String> {
-        let host = crate::ident::decode_segment(key.strip_prefix(&self.all())?)?;
+        let host = quorate_base::ident::decode_segment(key.strip_prefix(&self.all())?)?;
         (!host.contains(char::is_control)).then_some(host)
     }
 }

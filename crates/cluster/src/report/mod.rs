@@ -8,13 +8,12 @@ use serde::{Deserialize, Serialize};
 use super::etcd::flags::Version;
 use super::leader::explanation::{Explanation, WaitingHost};
 use super::member_id::{parse_id, show_id};
-use super::records::keys;
-use super::records::keys::ChangeRecord;
+use super::records::keys::{self, ChangeRecord};
 use super::time;
 use super::topology::MemberStatus;
 use super::topology::records::Records;
 use super::topology::status::{ClusterStatus, ClusterView, MemberView, Role};
-use crate::ident::counted;
+use quorate_base::ident::counted;
 
 pub mod text;
 

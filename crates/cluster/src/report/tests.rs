@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use super::*;
-use crate::cluster::etcd::flags::Version;
-use crate::cluster::records::keys::*;
-use crate::cluster::topology::records::Versioned;
-use crate::store::Entry;
+use crate::etcd::flags::Version;
+use crate::records::keys::*;
+use crate::topology::records::Versioned;
+use quorate_base::store::Entry;
 
 /// 2026-11-22 10:40:00 UTC.
 const NOW: u64 = 1_795_344_000;
@@ -25,7 +25,7 @@ fn versioned<T>(record: T) -> Versioned<T> {
 }
 
 fn id(n: u64) -> String {
-    crate::cluster::member_id::show_id(0x10 + n)
+    crate::member_id::show_id(0x10 + n)
 }
 
 fn host_record(n: u64) -> HostRecord {
@@ -126,7 +126,7 @@ impl Scene {
             reason: (*reason).into(),
         };
         let held = held.iter().map(one).collect();
-        let seen = crate::cluster::leader::decide::DecisionInput::default();
+        let seen = crate::leader::decide::DecisionInput::default();
         let explanation = Explanation { v: 1, by: "h1".into(), term: 4, at: NOW, seen, held };
         let (key, value) = (decision(), write(&explanation));
         self.records().decision = Some(Entry { key, value, revision: 1, lease: None });
@@ -176,7 +176,7 @@ impl Scene {
         let json = serde_json::to_string(&report).unwrap();
         assert_eq!(serde_json::from_str::<Report>(&json).unwrap(), report, "{name}");
         let file = PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-            .join("src/cluster/report/golden")
+            .join("src/report/golden")
             .join(format!("{name}.txt"));
         if std::env::var_os("QUORATE_BLESS").is_some() {
             std::fs::write(&file, &text).unwrap();
@@ -325,7 +325,7 @@ fn text_from_other_hosts_cannot_control_the_terminal() {
 fn protection_is_claimed_only_if_every_etcd_is_fixed() {
     let mut scene = three();
     scene.volunteer(4);
-    let auth = crate::cluster::etcd::users::AuthRecord::new(true, "h1", NOW, [].into());
+    let auth = crate::etcd::users::AuthRecord::new(true, "h1", NOW, [].into());
     assert!(scene.report().cluster.unwrap().unfixed.is_empty(), "authentication is disabled");
     scene.records().auth = Some(auth);
     scene.members.get_mut(&id(1)).unwrap().version = Version::parse("3.5.30");

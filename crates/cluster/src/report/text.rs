@@ -2,9 +2,9 @@
 //! have to wait for a membership change.
 
 use super::{Cluster, HostReport, Report};
-use crate::cluster::time;
-use crate::cluster::topology::status::Role;
-use crate::ident::counted;
+use crate::time;
+use crate::topology::status::Role;
+use quorate_base::ident::counted;
 
 /// Formats the report, with a final line break.
 pub fn render(report: &Report) -> String {

@@ -17,7 +17,7 @@ use super::report::Report;
 use super::tls::Secret;
 use super::tls::succession::{Step, View};
 use super::tls::token::NewToken;
-use crate::ident::counted;
+use quorate_base::ident::counted;
 
 /// A request. The agent sends exactly one answer, within [`Request::patience`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

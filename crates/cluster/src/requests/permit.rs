@@ -4,13 +4,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::cluster::leader::decide::{DecisionInput, Voter};
-use crate::cluster::leader::plan;
-use crate::cluster::leader::plan::Plan;
-use crate::cluster::leader::writes::NameClaim;
-use crate::cluster::quorum::quorum;
-use crate::cluster::topology::records::Records;
-use crate::ident::counted;
+use crate::leader::decide::{DecisionInput, Voter};
+use crate::leader::plan::{self, Plan};
+use crate::leader::writes::NameClaim;
+use crate::quorum::quorum;
+use crate::topology::records::Records;
+use quorate_base::ident::counted;
 
 /// The cluster state against which requests are checked.
 pub struct RequestContext {
@@ -158,7 +157,7 @@ pub fn remove(known: &RequestContext, host: &str, force: bool) -> Result<Permitt
             return Err(format!("{host} is not an etcd member: there is nothing to remove"));
         }
         HostPosition::Learner(id) if !force => {
-            let id = crate::cluster::member_id::show_id(id);
+            let id = crate::member_id::show_id(id);
             return Err(format!(
                 "{host} is a learner (member {id}), which is removed automatically if it fails; \
                  pass `--force` to remove it now"
@@ -237,8 +236,8 @@ pub fn move_leader(known: &RequestContext, host: &str) -> Result<Option<u64>, St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::leader::clocks::tests::agent;
-    use crate::cluster::leader::decide::{Learner, SpareHost};
+    use crate::leader::clocks::tests::agent;
+    use crate::leader::decide::{Learner, SpareHost};
 
     /// A cluster with one voter (`h1`, `h2`, …) per letter of `states`: `u` is up, `d` is down, and
     /// `x` is dead.

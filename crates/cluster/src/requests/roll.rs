@@ -5,9 +5,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::cluster::report::{Cluster, HostReport, Report};
-use crate::cluster::topology::status::Role;
-use crate::ident::counted;
+use crate::report::{Cluster, HostReport, Report};
+use crate::topology::status::Role;
+use quorate_base::ident::counted;
 
 /// The next step of a rolling restart.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,7 +160,7 @@ fn order(host: &HostReport) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::report::{AgentReport, Health, MemberReport};
+    use crate::report::{AgentReport, Health, MemberReport};
 
     fn host(name: &str, role: Role, leader: bool) -> HostReport {
         let member = MemberReport {

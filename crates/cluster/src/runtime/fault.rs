@@ -1,7 +1,7 @@
 //! Fault points, at which a test can kill this agent or one of its tasks. Fault points work only in
 //! debug builds.
 
-use crate::cluster::records::keys::ChangeKind;
+use crate::records::keys::ChangeKind;
 
 /// Marks a place where a test can inject a crash. The parameter `step` gives the place a name. A
 /// test puts that name in the environment variable `QUORATE_FAULT`. For example, `point("spawned")`
@@ -11,7 +11,7 @@ use crate::cluster::records::keys::ChangeKind;
 /// - `spawned@FILE`: the agent is killed if it can delete `FILE`. Only one agent can delete the
 ///   file, so a test can kill just one of several agents.
 /// - `spawned!`: the calling task panics.
-pub(crate) fn point(step: &str) {
+pub fn point(step: &str) {
     if !cfg!(debug_assertions) {
         return;
     }

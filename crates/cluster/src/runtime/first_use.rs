@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::Context;
-use crate::cluster::leader::explanation::Explanation;
-use crate::cluster::records::keys;
-use crate::store::{Change, Entry, Store, StoreError};
+use crate::leader::explanation::Explanation;
+use crate::records::keys;
+use quorate_base::store::{Change, Entry, Store, StoreError};
 
 /// The longest time that a new host waits for the cluster to form. Seven hosts can form a
 /// cluster in this time. After the wait, tasks outside the cluster module start to use the store.

@@ -1,4 +1,4 @@
-//! Runs the shutdown steps that [`crate::cluster::leave`] selects, and reports their results. The
+//! Runs the shutdown steps that [`crate::leave`] selects, and reports their results. The
 //! shutdown is complete only after etcd has exited.
 
 use std::sync::Arc;
@@ -13,17 +13,16 @@ use super::etcd::rpc::{Member, MemberStatus};
 use super::membership::outcome_of;
 use super::tasks::Tasks;
 use super::{Context, Serving, StopMode, leader, topology};
-use crate::cluster::etcd::log::Class;
-use crate::cluster::leader::{plan, writes};
-use crate::cluster::leave::{Command, Event, Leave, LeaveReport, RoleAtLeave};
-use crate::cluster::membership::after_exit::Cause;
-use crate::cluster::quorum::quorum;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{AwayRecord, LeaveRecord, PerHost};
-use crate::cluster::state_folder::Phase;
-use crate::cluster::topology::status::Role;
-use crate::deadline::until;
-use crate::store::Store;
+use crate::etcd::log::Class;
+use crate::leader::{plan, writes};
+use crate::leave::{Command, Event, Leave, LeaveReport, RoleAtLeave};
+use crate::membership::after_exit::Cause;
+use crate::quorum::quorum;
+use crate::records::keys::{self, AwayRecord, LeaveRecord, PerHost};
+use crate::state_folder::Phase;
+use crate::topology::status::Role;
+use quorate_base::deadline::until;
+use quorate_base::store::Store;
 
 /// After a clean stop, a host may be absent for this long before it counts as dead.
 const AWAY: Duration = Duration::from_secs(600);

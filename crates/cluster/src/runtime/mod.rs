@@ -1,4 +1,4 @@
-//! Does the I/O for [`crate::cluster`]. The other modules in `cluster` only make decisions. This
+//! Does the I/O for [`crate`]. The other modules in `cluster` only make decisions. This
 //! module owns the state directory, the etcd process and the tasks that keep this host in the
 //! cluster.
 
@@ -18,14 +18,13 @@ use super::records::timers::Timers;
 use super::recovery::Recovery;
 use super::tls::TlsFlags;
 use super::{ClusterStatus, Role};
-use crate::cluster::etcd_store::{Endpoints, EtcdStore};
-use crate::events::journal;
-use crate::events::{Action, Event, Kind};
-use crate::ident::HostName;
-use crate::store::Store;
+use crate::etcd_store::{Endpoints, EtcdStore};
+use quorate_base::events::{Action, Event, Kind, journal};
+use quorate_base::ident::HostName;
+use quorate_base::store::Store;
 
 pub mod etcd;
-pub(crate) mod fault;
+pub mod fault;
 mod first_use;
 mod leader;
 mod leave;
@@ -43,11 +42,11 @@ mod topology;
 
 pub use tls::deployer::{Deployer, Standing};
 pub use tls::mint;
-pub(crate) use tls::{secret_line, trusts};
+pub use tls::{secret_line, trusts};
 
 pub use self::requests::Operator;
-pub(crate) use self::startup::check;
-pub(crate) use self::startup::ports::check as check_port;
+pub use self::startup::check;
+pub use self::startup::ports::check as check_port;
 pub use self::startup::start;
 pub use super::leave::Mode as StopMode;
 

@@ -6,14 +6,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::{Context, fault};
-use crate::cluster::leader::writes;
-use crate::cluster::leader::writes::NameClaim;
-use crate::cluster::name_claim::Asking;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{HostRecord, PerHost};
-use crate::cluster::topology::status::Role;
-use crate::cluster::{StartError, name_claim};
-use crate::store::{Store, StoreError};
+use crate::StartError;
+use crate::leader::writes::{self, NameClaim};
+use crate::name_claim::{self, Asking};
+use crate::records::keys::{self, HostRecord, PerHost};
+use crate::topology::status::Role;
+use quorate_base::store::{Store, StoreError};
 
 /// How long a name stays taken after its agent last refreshed the lease.
 pub(super) const TTL: Duration = Duration::from_secs(10);

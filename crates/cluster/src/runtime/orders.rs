@@ -6,9 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{AgentOrder, Context};
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{OrderRecord, PerHost};
-use crate::store::{Compare, Entry, Op, Store, Txn};
+use crate::records::keys::{self, OrderRecord, PerHost};
+use quorate_base::store::{Compare, Entry, Op, Store, Txn};
 
 /// How long to wait before retrying a failed request to the store.
 const AGAIN: Duration = Duration::from_secs(1);
@@ -76,7 +75,7 @@ async fn obey(agent: &Context, record: &OrderRecord) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryStore;
+    use quorate_base::store::memory::MemoryStore;
 
     async fn send(store: &MemoryStore, command: &str) -> Entry {
         let put = Op::Put { key: "/order/h1".into(), value: command.into(), lease: None };

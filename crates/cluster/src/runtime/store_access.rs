@@ -8,14 +8,14 @@ use zeroize::Zeroizing;
 use super::etcd::rpc::Rpc;
 use super::requests::READ;
 use super::{Context, now_seconds, topology};
-use crate::cluster::etcd_store::{Access, Endpoints, EtcdStore, Exported};
-use crate::cluster::member_id::show_id;
-use crate::cluster::report::{self, Facts, Report};
-use crate::cluster::requests::StoreAccess;
-use crate::cluster::tls::Secret;
-use crate::cluster::topology::records::Records;
-use crate::cluster::{ClusterStatus, ClusterView, Role};
-use crate::store::Store;
+use crate::etcd_store::{Access, Endpoints, EtcdStore, Exported};
+use crate::member_id::show_id;
+use crate::report::{self, Facts, Report};
+use crate::requests::StoreAccess;
+use crate::tls::Secret;
+use crate::topology::records::Records;
+use crate::{ClusterStatus, ClusterView, Role};
+use quorate_base::store::Store;
 
 /// Returns this agent's store URLs and credentials, for use by a CLI command.
 pub(super) fn of(agent: &Context) -> StoreAccess {

@@ -6,9 +6,9 @@ use serde::{Deserialize, Serialize};
 
 use super::names;
 use super::token::{JoinRefusal, Token};
-use crate::cluster::StartError;
-use crate::cluster::address::{Addresses, Url};
-use crate::ident::HostName;
+use crate::StartError;
+use crate::address::{Addresses, Url};
+use quorate_base::ident::HostName;
 
 /// The flag that sets the join port.
 pub const FLAG: &str = "--join-port";

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-use crate::cluster::time::date_to_minute;
+use crate::time::date_to_minute;
 
 /// Why certificates, tokens or requests were rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

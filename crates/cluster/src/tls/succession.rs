@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::store::PREFIX;
+use quorate_base::store::PREFIX;
 
 /// When a CA is replaced, the old CA approves the new CA by issuing a certificate for the new key.
 /// This constant is the DNS name in that certificate. No host can request a certificate with this

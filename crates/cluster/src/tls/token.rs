@@ -9,8 +9,8 @@ use sha2::{Digest, Sha256};
 use thiserror::Error;
 
 use super::{Secret, TlsError, names};
-use crate::cluster::time::date_to_minute;
-use crate::ident::shown;
+use crate::time::date_to_minute;
+use quorate_base::ident::shown;
 
 /// The format version of a [`TokenRecord`].
 const VERSION: u32 = 1;

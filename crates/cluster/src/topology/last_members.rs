@@ -3,8 +3,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::member_id::{hex, parse_id};
-use crate::cluster::topology::status::{ClusterView, Role};
+use crate::member_id::{hex, parse_id};
+use crate::topology::status::{ClusterView, Role};
 
 /// The format version of the file.
 const VERSION: u32 = 1;
@@ -33,7 +33,7 @@ struct Record {
 
 /// Converts the members in `view` to entries for `members.json`.
 pub fn of(view: &ClusterView) -> Vec<KnownMember> {
-    let member = |one: &crate::cluster::MemberView| {
+    let member = |one: &crate::MemberView| {
         Some(KnownMember {
             id: parse_id(&one.id)?,
             host: one.host.clone(),

@@ -7,11 +7,9 @@ pub mod records;
 pub mod status;
 
 use self::records::{Records, Versioned};
-use super::etcd::flags;
-use super::etcd::flags::Version;
-use super::records::keys;
+use super::etcd::flags::{self, Version};
 use super::records::keys::{
-    Endpoint, EndpointsRecord, HostRecord, LeaveRecord, MemberRecord, PerHost,
+    self, Endpoint, EndpointsRecord, HostRecord, LeaveRecord, MemberRecord, PerHost,
 };
 
 /// How many log entries a member may lag behind the leader. A member that lags further does not
@@ -212,7 +210,7 @@ pub fn key_of(host: &str, agent: &HostRecord) -> Option<MemberRecord> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::leader::clocks::tests::{agent, learner, look, voter};
+    use crate::leader::clocks::tests::{agent, learner, look, voter};
 
     #[test]
     fn endpoints_are_those_of_all_voters_and_never_empty() {

@@ -4,16 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::de::DeserializeOwned;
 
-use crate::cluster::etcd::users;
-use crate::cluster::etcd::users::AuthRecord;
-use crate::cluster::member_id::parse_id;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{
-    AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord, HostRecord,
+use crate::etcd::users::{self, AuthRecord};
+use crate::member_id::parse_id;
+use crate::records::keys::{
+    self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord, HostRecord,
     LeaveRecord, NominateRecord, PerHost, QuarantineRecord, SiteRecord, SizeRecord,
     VolunteerRecord,
 };
-use crate::store::{Entry, LeaseId};
+use quorate_base::store::{Entry, LeaseId};
 
 /// A record as the store keeps it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::records::Records;
 use super::{Member, SOMEBODY};
-use crate::cluster::etcd::flags::host_of;
-use crate::cluster::member_id::show_id;
-use crate::cluster::quorum::{Votes, quorum};
-use crate::cluster::time;
-use crate::ident::{Lenient, counted};
+use crate::etcd::flags::host_of;
+use crate::member_id::show_id;
+use crate::quorum::{Votes, quorum};
+use crate::time;
+use quorate_base::ident::{Lenient, counted};
 
 /// The present role of this host in the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

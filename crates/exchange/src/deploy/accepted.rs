@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::Deploys;
-use crate::ident::HostName;
-use crate::seal::PublicKey;
+use quorate_base::ident::HostName;
+use quorate_base::seal::PublicKey;
 
 /// The format version of the record.
 const VERSION: u32 = 1;

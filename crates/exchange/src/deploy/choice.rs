@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use thiserror::Error;
 
 use super::record::{self, Before, DeployRecord, RunningDeploy};
-use crate::ident::{HostName, shown};
-use crate::matching::Globs;
-use crate::store::{Change, Entry};
+use quorate_base::ident::{HostName, shown};
+use quorate_base::store::{Change, Entry};
+use quorate_template::matching::Globs;
 
 /// How many of the newest deploys the store keeps.
 const KEPT: usize = 50;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
-use crate::ident::{HostName, counted, shown};
+use quorate_base::ident::{HostName, counted, shown};
 
 /// The maximum number of files in a deploy.
 pub const FILES_MAX: usize = 10_000;

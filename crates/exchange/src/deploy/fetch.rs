@@ -1,12 +1,12 @@
 //! Reads the data of a deploy from the store.
 
 use crate::deploy::{DeployRecord, Directory, RunningDeploy, data_key};
-use crate::store::{Store, StoreError};
+use quorate_base::store::{Store, StoreError};
 
 /// Reads the data of a deploy in pieces, since one large request could time out on a slow
 /// connection. Returns `Err` if a request fails, and `Ok(Err(reason))` if the data is incomplete or
 /// damaged.
-pub(crate) async fn fetch(
+pub async fn fetch(
     store: &dyn Store,
     deploy: &RunningDeploy,
     record: &DeployRecord,

@@ -24,7 +24,7 @@ pub use self::directory::{
     BYTES_MAX, Directory, DirectoryError, FILES_MAX, PATH_BYTES_MAX, SITE_FILE, SourceFile,
     check_limits,
 };
-pub(crate) use self::fetch::fetch;
+pub use self::fetch::fetch;
 pub use self::inputs::Input;
 pub use self::record::{
     Before, Checkout, DeployRecord, PIECE_BYTES, RolledBack, RunningDeploy, data_key, data_of,

@@ -15,15 +15,15 @@ use self::purge::{Deleted, below_files, deleted};
 use super::Changes;
 use super::directory::digest;
 use crate::desired::{self, Input, Overrides, Planner};
-use crate::diag::Diagnostic;
 use crate::exchange::collector::KnownExports;
 use crate::exchange::publish::plan::WantedExport;
 use crate::exchange::{Content, Export, Exports, Site};
-use crate::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
-use crate::ident::{HostName, ResourceId};
-use crate::kind::file::template;
-use crate::matching::ThisHost;
-use crate::spec::{Fields, Value};
+use quorate_base::diag::Diagnostic;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Fields, Value};
+use quorate_resources::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
+use quorate_resources::kind::file::template;
+use quorate_template::matching::ThisHost;
 
 /// After computing a host's old graph, the preview advances its clock by this much, and then
 /// computes the new graph. One year is long enough for the timers of all collect rules to expire.
@@ -137,25 +137,25 @@ pub fn problems(scene: &Scene) -> BTreeMap<HostName, HostChanges> {
 }
 
 /// A scene with the exports of all its hosts. The hosts can then be previewed independently.
-pub(crate) struct Preview<'s> {
+pub struct Preview<'s> {
     scene: &'s Scene,
     before: Vec<Arc<Export>>,
     after: Vec<Arc<Export>>,
 }
 
 impl<'s> Preview<'s> {
-    pub(crate) fn of(scene: &'s Scene) -> Self {
+    pub fn of(scene: &'s Scene) -> Self {
         let before = exports(scene, |programs| &programs.before);
         Preview { scene, before, after: exports(scene, |programs| &programs.after) }
     }
 
     /// Like [`changes`], for one host of the scene.
-    pub(crate) fn changes(&self, host: &HostName) -> HostChanges {
+    pub fn changes(&self, host: &HostName) -> HostChanges {
         host_changes(self.scene, host, &self.scene.hosts[host], [&self.before, &self.after])
     }
 
     /// Like [`problems`], for one host of the scene.
-    pub(crate) fn problems(&self, host: &HostName) -> HostChanges {
+    pub fn problems(&self, host: &HostName) -> HostChanges {
         let (planner, program) = (&mut Planner::default(), &self.scene.hosts[host].after);
         let new = settled(planner, self.scene, host, program, &self.after, Duration::ZERO);
         new.map(|(_, problems)| HostPreview { problems, ..HostPreview::default() })
@@ -354,7 +354,7 @@ fn differences(
     let mut changes: Vec<ResourceChange> = ids.into_iter().filter_map(change).collect();
     changes.extend(copied);
     changes.extend(refreshes(old, new, &changes));
-    changes.retain(|change| change.id.kind() != crate::kind::VALIDATE);
+    changes.retain(|change| change.id.kind() != quorate_resources::kind::VALIDATE);
     changes.sort_by(|a, b| a.id.cmp(&b.id));
     changes
 }
@@ -434,7 +434,7 @@ mod random;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::yaml;
+    use quorate_site::yaml;
 
     fn host(name: &str) -> HostName {
         HostName::parse(name).unwrap()

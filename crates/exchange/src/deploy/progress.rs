@@ -6,7 +6,7 @@ use super::choice::Deploys;
 use crate::exchange::convergence::{
     ConvergenceRecord, DeployStatus, Problem, RejectedDeploy, WHY_MAX,
 };
-use crate::ident::{HostName, Lenient, counted, shown, shown_up_to};
+use quorate_base::ident::{HostName, Lenient, counted, shown, shown_up_to};
 
 /// A host's state according to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -339,7 +339,7 @@ pub fn grouped(rows: impl IntoIterator<Item = (String, String)>) -> Vec<(String,
 mod tests {
     use super::*;
     use crate::deploy::{DeployRecord, key};
-    use crate::store::Entry;
+    use quorate_base::store::Entry;
 
     fn deploys(count: u64) -> Deploys {
         let entry = |id| Entry {

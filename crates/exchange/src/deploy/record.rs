@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::store::PREFIX;
+use quorate_base::store::PREFIX;
 
 /// The format version of a record.
 const VERSION: u32 = 1;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::progress::{HostState, KnownHost};
 use super::{Changes, DeployRecord, Deploys, Refused, Submission};
-use crate::ident::HostName;
+use quorate_base::ident::HostName;
 
 type Hosts = BTreeMap<HostName, KnownHost>;
 type States = BTreeMap<HostName, HostState>;

@@ -9,9 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::digest;
 use super::{Directory, DirectoryError, SourceFile};
-use crate::expand::Secret;
-use crate::ident::HostName;
-use crate::seal::{PrivateKey, PublicKey};
+use quorate_base::ident::HostName;
+use quorate_base::seal::{PrivateKey, PublicKey};
+use quorate_site::expand::Secret;
 
 /// The path of the file in a deploy.
 pub const SEALED_FILE: &str = ".quorate/sealed.json";

@@ -5,7 +5,7 @@ use std::sync::{Mutex, PoisonError};
 
 use super::directory::parents;
 use super::{Directory, Input};
-use crate::expand::{Files, is_site};
+use quorate_site::expand::{Files, is_site};
 
 /// Makes an input available, and returns its absolute path without a slash at the end. The second
 /// argument is the input's path in the deploy.

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use thiserror::Error;
 
 use super::DeployRecord;
-use crate::ident::HostName;
+use quorate_base::ident::HostName;
 
 /// One step of a gradual rollout. A step says how many hosts have the deploy afterwards, including
 /// the hosts of earlier steps.

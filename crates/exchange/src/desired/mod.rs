@@ -5,25 +5,24 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::diag::Diagnostic;
 use crate::exchange::collector::{self, Collector, KnownExports, Problems, trace};
-use crate::exchange::publish::plan;
-use crate::exchange::publish::plan::WantedExport;
+use crate::exchange::publish::plan::{self, WantedExport};
 use crate::exchange::{Collection, Export, Policy, Site};
-use crate::graph::{self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec};
-use crate::ident::ResourceId;
-use crate::matching::ThisHost;
-use crate::spec::{CollectRule, Meta, Semaphore};
+use quorate_base::diag::Diagnostic;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{CollectRule, Meta, Semaphore};
+use quorate_resources::graph::{self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec};
+use quorate_template::matching::ThisHost;
 
 /// Command-line settings that apply to every resource.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct Overrides {
+pub struct Overrides {
     /// Whether resources are only checked and never changed.
-    pub(crate) noop: bool,
+    pub noop: bool,
     /// The same for the resources of these kinds.
-    pub(crate) noop_kinds: Vec<String>,
+    pub noop_kinds: Vec<String>,
     /// One semaphore that all resources share. It limits how many of them run at the same time.
-    pub(crate) lock: Option<Semaphore>,
+    pub lock: Option<Semaphore>,
 }
 
 impl Overrides {
@@ -41,49 +40,49 @@ impl Overrides {
 
 /// The input from which the planner computes a graph.
 #[derive(Clone, Copy)]
-pub(crate) struct Input<'a> {
+pub struct Input<'a> {
     /// The graph file.
-    pub(crate) program: &'a Arc<Program>,
+    pub program: &'a Arc<Program>,
     /// This host, with its labels.
-    pub(crate) me: &'a ThisHost,
+    pub me: &'a ThisHost,
     /// The site data: host labels, decommissioned hosts and the export policy.
-    pub(crate) site: &'a Arc<Site>,
+    pub site: &'a Arc<Site>,
     /// The exports of all hosts.
-    pub(crate) exports: &'a [Arc<Export>],
+    pub exports: &'a [Arc<Export>],
     /// Whether the agent has read all exports from the store.
-    pub(crate) known: KnownExports,
+    pub known: KnownExports,
     /// Command-line settings that apply to every resource.
-    pub(crate) overrides: &'a Overrides,
+    pub overrides: &'a Overrides,
 }
 
 /// The desired graph, and messages about anything that was left out.
-pub(crate) struct Plan {
+pub struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
-    pub(crate) graph: Arc<Graph>,
+    pub graph: Arc<Graph>,
     /// Whether the graph is complete enough for a purge, which deletes unmanaged files. False if a
     /// problem, such as a conflict, keeps an export out of the graph. This host may still have
     /// files from that export, and a purge would delete them.
-    pub(crate) is_whole: bool,
+    pub is_whole: bool,
     /// True if the planner updated the previous graph instead of compiling a new one. In that case,
     /// only the fields and meta parameters of collected resources can have changed. The graph file
     /// is unchanged, and so are the resources that this host exports.
-    pub(crate) is_amended: bool,
+    pub is_amended: bool,
     /// One line for each warning, and one for each export that is not applied.
-    pub(crate) messages: Vec<String>,
+    pub messages: Vec<String>,
     /// The problems that `messages` reports.
-    pub(crate) problems: Problems,
+    pub problems: Problems,
     /// Automatic edges that were omitted, with the reasons.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// The collected resources that must be removed when their exports are withdrawn. An export may
     /// be withdrawn while the agent is stopped. So the agent saves this list on disk, and uses it
     /// after a restart to remove such resources.
-    pub(crate) pending_removals: Vec<Collected>,
+    pub pending_removals: Vec<Collected>,
 }
 
 /// Computes each [`Plan`]. It reuses the results of the previous plan to avoid repeating work for
 /// unchanged input.
 #[derive(Clone, Default)]
-pub(crate) struct Planner {
+pub struct Planner {
     collector: Collector,
     made_of: Option<MadeOf>,
     graph: Arc<Graph>,
@@ -139,17 +138,13 @@ impl Planner {
     /// Creates a planner. The agent saves [`Plan::pending_removals`] on disk, and passes that list
     /// here after a restart. Each listed resource is removed from this host once its export has
     /// been withdrawn.
-    pub(crate) fn new(pending_removals: Vec<Collected>) -> Self {
+    pub fn new(pending_removals: Vec<Collected>) -> Self {
         Planner { collector: Collector::new(pending_removals), ..Planner::default() }
     }
 
     /// Plans the graph that should run now. If the program has mistakes, the planner returns them
     /// and keeps its previous graph and collected resources.
-    pub(crate) fn step(
-        &mut self,
-        now: Duration,
-        input: Input<'_>,
-    ) -> Result<Plan, Vec<Diagnostic>> {
+    pub fn step(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {
         let Input { program, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
@@ -210,7 +205,7 @@ impl Planner {
         let same = collected.iter().map(|one| &one.id).eq(self.collected.iter().map(|one| &one.id));
         if !same
             || program.collect.iter().any(asks_for_order)
-            || crate::graph::catalog::collects(program)
+            || quorate_resources::graph::catalog::collects(program)
         {
             return None;
         }
@@ -228,7 +223,7 @@ impl Planner {
     /// the edit may affect other resources; the caller must then use [`Planner::step`]. Do not call
     /// this method if the graph file has collect rules. Editing a local resource can change what
     /// those rules collect.
-    pub(crate) fn amend(
+    pub fn amend(
         &mut self,
         resources: &[ResourceSpec],
         overrides: &Overrides,
@@ -248,7 +243,7 @@ impl Planner {
 
     /// Records that the agent has removed a collected resource because no host exports it any more.
     /// The next plan then does not remove the resource again.
-    pub(crate) fn removed(&mut self, id: &ResourceId) {
+    pub fn removed(&mut self, id: &ResourceId) {
         self.collected.retain(|one| one.id != *id);
         self.removed.push(id.clone());
         // The resource is gone from `collected`, but is still in the graph. Force the next call to
@@ -258,7 +253,7 @@ impl Planner {
 
     /// Whether the last plan was computed from `program` and `me`. `program` is compared by
     /// pointer, and `me` by value.
-    pub(crate) fn is_of(&self, program: &Arc<Program>, me: &ThisHost) -> bool {
+    pub fn is_of(&self, program: &Arc<Program>, me: &ThisHost) -> bool {
         let same = |of: &MadeOf| std::ptr::eq(of.program.as_ptr(), Arc::as_ptr(program));
         self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
     }
@@ -268,7 +263,7 @@ impl Planner {
     ///
     /// Call this after parsing an unchanged graph file into a new `Arc`. The planner compares
     /// programs by pointer, so the new `Arc` would otherwise count as a change.
-    pub(crate) fn is_now(&mut self, program: &Arc<Program>) {
+    pub fn is_now(&mut self, program: &Arc<Program>) {
         self.collector.program_is_now(program);
         if let Some(of) = &mut self.made_of {
             of.program = Arc::downgrade(program);
@@ -280,37 +275,37 @@ impl Planner {
     /// `max_drop` limits how many exports may disappear at once. If more disappear, the rule keeps
     /// using its previous exports. After this call, the rule uses the current exports again.
     /// Returns true if `max_drop` was blocking the rule.
-    pub(crate) fn accept(&mut self, rule: &str) -> bool {
+    pub fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
         holds
     }
 
     /// The resources that this host has collected from other hosts and now applies.
-    pub(crate) fn collected(&self) -> &[Collected] {
+    pub fn collected(&self) -> &[Collected] {
         &self.collected
     }
 
     /// The time at which [`Planner::step`] must be called again, even if the input is unchanged.
     /// The time is on the same clock as the parameter `now` of `step`.
-    pub(crate) fn next_look(&self) -> Option<Duration> {
+    pub fn next_look(&self) -> Option<Duration> {
         self.next_look
     }
 
     /// Whether the agent still has to read some exports that its rules could select.
-    pub(crate) fn is_unread(&self) -> bool {
+    pub fn is_unread(&self) -> bool {
         self.is_unread
     }
 
     /// Whether a collect rule with `wait` is delaying an update. After an export has changed, such
     /// a rule waits in case more exports change.
-    pub(crate) fn is_waiting(&self) -> bool {
+    pub fn is_waiting(&self) -> bool {
         self.is_waiting
     }
 
     /// The number of exports that were checked against the rules in the last step. Unchanged
     /// exports are not checked again.
-    pub(crate) fn judged(&self) -> usize {
+    pub fn judged(&self) -> usize {
         self.judged
     }
 }
@@ -339,13 +334,13 @@ fn compile(
 }
 
 /// Returns the exports that this host should publish.
-pub(crate) fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
+pub fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
     plan::wanted(program, me, policy)
 }
 
 /// Explains for each export whether this host collects it, and why. `collected` lists the collected
 /// resources that this host currently applies.
-pub(crate) fn explain(
+pub fn explain(
     program: &Arc<Program>,
     exports: &[Arc<Export>],
     collected: &[Collected],

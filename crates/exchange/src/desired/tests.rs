@@ -13,11 +13,11 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt as _};
 use crate::desired::{Input, Overrides, Plan, Planner};
 use crate::exchange::collector::KnownExports;
 use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, Site};
-use crate::graph::{Program, compile};
-use crate::ident::{HostName, ResourceId};
-use crate::matching::ThisHost;
-use crate::spec::{Fields, Semaphore, Value};
-use crate::yaml;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Fields, Semaphore, Value};
+use quorate_resources::graph::{Program, compile};
+use quorate_site::yaml;
+use quorate_template::matching::ThisHost;
 
 const SITE: &str = "\
 graph: g
@@ -47,7 +47,7 @@ fn export(from: &str, name: &str, content: &str) -> Arc<Export> {
         content: Content::Fields(Fields::from(pairs)),
         revision: 1,
         labels: Default::default(),
-        to: crate::spec::HostSelector::everybody(),
+        to: quorate_base::spec::HostSelector::everybody(),
     })
 }
 

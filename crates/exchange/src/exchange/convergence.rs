@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::records::set_sum::Sum;
-use crate::ident::{HostName, Lenient, shown, shown_up_to};
 use crate::questions::Answers;
+use quorate_base::ident::{HostName, Lenient, shown, shown_up_to};
 
 /// The version of the record format.
 const VERSION: u64 = 1;
@@ -128,7 +128,7 @@ pub struct RejectedDeploy {
 /// The maximum number of failed resources that a host lists in its record.
 pub const FAILED_MAX: usize = 10;
 /// The maximum length of the reason for a rejected deploy, in characters.
-pub(crate) const WHY_MAX: usize = 300;
+pub const WHY_MAX: usize = 300;
 
 fn is_zero(count: &usize) -> bool {
     *count == 0

@@ -6,8 +6,8 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::records;
-use crate::ident::{HostName, ResourceId};
-use crate::spec::{Fields, HostSelector};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Fields, HostSelector};
 
 /// The default channel of an export. A channel is a namespace for exports.
 pub const DEFAULT_CHANNEL: &str = "default";

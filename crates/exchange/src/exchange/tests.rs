@@ -12,11 +12,11 @@ use super::records::keys;
 use super::records::record::{self, Life, Record};
 use super::roster::Roster;
 use super::*;
-use crate::diag::Span;
-use crate::graph::Program;
-use crate::ident::{HostName, ResourceId};
-use crate::spec::{CollectRule, Fields, Value};
-use crate::store::{Change, Entry, Op};
+use quorate_base::diag::Span;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{CollectRule, Fields, Value};
+use quorate_base::store::{Change, Entry, Op};
+use quorate_resources::graph::Program;
 
 fn host(name: &str) -> HostName {
     HostName::parse(name).unwrap()
@@ -95,7 +95,7 @@ fn any_garbage() -> impl Strategy<Value = Change> {
                     life,
                     fields,
                     labels: BTreeMap::new(),
-                    to: crate::spec::HostSelector::everybody(),
+                    to: quorate_base::spec::HostSelector::everybody(),
                     seal: None,
                 },
             )

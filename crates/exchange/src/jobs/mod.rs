@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::seal::{PrivateKey, PublicKey};
+use quorate_base::seal::{PrivateKey, PublicKey};
 
 /// The format version of a [`Job`] and of an [`Outcome`].
 pub const VERSION: u32 = 1;
@@ -109,7 +109,7 @@ pub enum Task {
 }
 
 impl Task {
-    pub(crate) fn is_upgrade(&self) -> bool {
+    pub fn is_upgrade(&self) -> bool {
         matches!(self, Task::Package(_) | Task::Version(_))
     }
 }

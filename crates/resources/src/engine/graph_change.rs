@@ -9,7 +9,7 @@ use super::vertex::{Successor, VertexState};
 use super::view::Tally;
 use super::{Command, Engine, Mode, State, Timestamp, VertexId};
 use crate::graph::{self, Graph};
-use crate::ident::ResourceId;
+use quorate_base::ident::ResourceId;
 
 impl Engine {
     /// Makes `new` the running graph. Does nothing if the engine is stopping or has stopped.

@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::spec::Semaphore;
+use quorate_base::spec::Semaphore;
 
 /// A number that gives a waiting vertex its place in the queue for a lock. The vertex with the
 /// lowest number is first in line.

@@ -39,7 +39,7 @@ use self::vertex::{Successor, VertexState, Watch};
 use self::view::Tally;
 pub use self::view::{Attempt, Blockage, Failure, Past, State, Summary, VertexView};
 use crate::graph::{Graph, Vertex};
-use crate::ident::ResourceId;
+use quorate_base::ident::ResourceId;
 
 /// Whether runs may start, and how far a shutdown has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 //! `limit` and `burst` settings.
 
 use super::Timestamp;
-use crate::spec::Limit;
+use quorate_base::spec::Limit;
 
 /// The token bucket that limits how often one vertex runs. Instead of a number of tokens, it stores
 /// the time at which it will be full again.

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::Timestamp;
-use crate::spec::{Meta, Retry};
+use quorate_base::spec::{Meta, Retry};
 
 /// The shortest delay before a retry with exponential backoff. The engine uses backoff if `delay`
 /// is unset or the number of retries is unlimited.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::phase::{Phase, Run};
 use super::{Engine, RunId, Timestamp, VertexId};
 use crate::kind::Outcome;
-use crate::spec::{Fields, Semaphore};
+use quorate_base::spec::{Fields, Semaphore};
 
 /// A vertex that was removed or replaced while it was running.
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::Timestamp;
-use crate::ident::ResourceId;
+use quorate_base::ident::ResourceId;
 
 /// All timers, and the next wake-up that was requested.
 #[derive(Clone, Debug, Default)]

@@ -11,9 +11,9 @@ use super::retry::Retries;
 use super::view::{State, SuccessorGate};
 use super::{RunId, Timestamp, VertexId};
 use crate::graph::Vertex;
-use crate::ident::ResourceId;
 use crate::kind::Outcome;
-use crate::spec::{Fields, Meta, Retry};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Meta, Retry};
 
 /// After this many consecutive failures with the same error, the engine treats the failure as
 /// expected. Further failures with that error do not delay convergence.

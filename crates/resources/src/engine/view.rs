@@ -10,8 +10,8 @@ use super::phase::Phase;
 use super::vertex::{VertexState, Watch};
 use super::{Engine, Timestamp, VertexId};
 use crate::graph::Vertex;
-use crate::ident::ResourceId;
 use crate::kind::Outcome;
+use quorate_base::ident::ResourceId;
 
 /// The state of a vertex.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -11,8 +11,8 @@ use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 
 use super::{Edge, EdgeOrigin, Graph, Origin, related};
-use crate::ident::ResourceId;
 use crate::kind::{Hints, Relations};
+use quorate_base::ident::ResourceId;
 
 /// Adds the automatic edges. An edge that would create a cycle is skipped. Returns one message for
 /// each skipped edge. The same graph always gets the same edges.

@@ -12,17 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
-use crate::diag::{Diagnostic, Span};
 use crate::graph::{self, Built, EdgeSpec, Program, ResourceSpec};
-use crate::ident::{ResourceId, listed};
 use crate::kind::puppet::catalog::{Catalog, Declared, Exported, Inputs, Setup, Vertex, Work};
 use crate::kind::puppet::{
     Applied, Compiler, DATA, Idle, OBJECT, PUPPET, SENSITIVE, TWIN, Worker, id, native, texts,
     twin_field,
 };
 use crate::kind::{self, Resource, ledger, str_field};
-use crate::spec::rule::{Reference, Terms};
-use crate::spec::{CollectRule, Export, Fields, Meta, Semaphore, Value};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::{ResourceId, listed};
+use quorate_base::spec::rule::{Reference, Terms};
+use quorate_base::spec::{CollectRule, Export, Fields, Meta, Semaphore, Value};
 
 /// The fields of a use.
 const CLASS: &str = "class";
@@ -31,7 +31,7 @@ pub(crate) const ENVIRONMENT: &str = "environment";
 const MANIFEST: &str = "manifest";
 
 /// The resource that compiles the catalog.
-pub(crate) fn compiler() -> ResourceId {
+pub fn compiler() -> ResourceId {
     id("catalog")
 }
 
@@ -62,7 +62,7 @@ fn edge(from: &ResourceId, to: &ResourceId, notify: bool) -> EdgeSpec {
 }
 
 /// The use of a class with a valid name. `params` is JSON.
-pub(crate) fn use_of_class(
+pub fn use_of_class(
     class: &str,
     params: &str,
     environment: Option<&str>,
@@ -77,7 +77,7 @@ pub(crate) fn use_of_class(
 }
 
 /// The program for a manifest or an environment. `path` is absolute.
-pub(crate) fn program_of(path: &str, is_environment: bool) -> Program {
+pub fn program_of(path: &str, is_environment: bool) -> Program {
     let fields = texts([(if is_environment { ENVIRONMENT } else { MANIFEST }, path)]);
     let resources = vec![spec(id("Stage[main]"), fields, Arc::new(Idle::Border))];
     Program { name: PUPPET.to_owned(), resources, ..Program::default() }
@@ -88,7 +88,7 @@ fn uses(declared: &Program) -> impl Iterator<Item = &ResourceSpec> {
 }
 
 /// What Puppet must compile for a program, if that has a use.
-pub(crate) fn inputs(declared: &Program, setup: Setup) -> Option<Inputs> {
+pub fn inputs(declared: &Program, setup: Setup) -> Option<Inputs> {
     let text = |spec: &ResourceSpec, name| str_field(&spec.fields, name).map(str::to_owned);
     let first = uses(declared).next()?;
     let setup =
@@ -103,12 +103,12 @@ pub(crate) fn inputs(declared: &Program, setup: Setup) -> Option<Inputs> {
 }
 
 /// Whether a rule collects exported resources of Puppet.
-pub(crate) fn collects(program: &Program) -> bool {
+pub fn collects(program: &Program) -> bool {
     program.collect.iter().any(|rule| matches!(rule, CollectRule::Full(it) if it.kinds == [PUPPET]))
 }
 
 /// The largest `expect.min` of these rules.
-pub(crate) fn expected(program: &Program) -> usize {
+pub fn expected(program: &Program) -> usize {
     let least = program.collect.iter().filter_map(|rule| match rule {
         CollectRule::Full(it) if it.kinds == [PUPPET] => Some(it.expect.min),
         _ => None,
@@ -118,7 +118,7 @@ pub(crate) fn expected(program: &Program) -> usize {
 
 /// The state of the compilation for the newest inputs.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Compilation {
+pub enum Compilation {
     /// The uses and their successors wait for it.
     Pending,
     /// The old catalog goes on, and the successors wait.
@@ -129,17 +129,17 @@ pub(crate) enum Compilation {
 
 /// A program with uses, and what the vertices of a catalog need.
 #[derive(Clone)]
-pub(crate) struct Splice {
-    pub(crate) declared: Arc<Program>,
-    pub(crate) inputs: Inputs,
-    pub(crate) worker: Arc<Worker>,
-    pub(crate) terms: Arc<Terms>,
-    pub(crate) compilation: Compilation,
+pub struct Splice {
+    pub declared: Arc<Program>,
+    pub inputs: Inputs,
+    pub worker: Arc<Worker>,
+    pub terms: Arc<Terms>,
+    pub compilation: Compilation,
 }
 
 impl Splice {
     /// The program while there is no catalog. All that follows a use waits for the compilation.
-    pub(crate) fn without_catalog(&self) -> Program {
+    pub fn without_catalog(&self) -> Program {
         let mut program = Program::clone(&self.declared);
         let mut hasher = DefaultHasher::new();
         self.inputs.hash(&mut hasher);
@@ -179,7 +179,7 @@ impl Splice {
     }
 
     /// Fails if the catalog and another role manage the same thing, or form a cycle.
-    pub(crate) fn with(&self, catalog: &Catalog) -> Result<Program, Diagnostic> {
+    pub fn with(&self, catalog: &Catalog) -> Result<Program, Diagnostic> {
         self.clash(catalog).map_or(Ok(()), Err)?;
         let mut program = self.without_catalog();
         let mut specs: Vec<_> = catalog.vertices.iter().map(|it| self.vertex(it)).collect();
@@ -254,7 +254,7 @@ impl Splice {
     }
 
     /// The warnings about a catalog: those of Puppet, and those about its place in the program.
-    pub(crate) fn warnings(&self, catalog: &Catalog) -> Vec<String> {
+    pub fn warnings(&self, catalog: &Catalog) -> Vec<String> {
         let mut all: Vec<String> = catalog.warnings.iter().map(ToString::to_string).collect();
         for used in uses(&self.declared) {
             let has_edge =

@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 use super::program::{Collected, EdgeSpec, Program, ResourceSpec};
 use super::{Edge, EdgeOrigin, Graph, Origin, Vertex, automatic_edges, cycle, sets};
-use crate::diag::{self, Diagnostic};
-use crate::ident::ResourceId;
 use crate::kind::{self, FieldError, Kind, Resource};
-use crate::spec::ReceiveSpec;
+use quorate_base::diag::{self, Diagnostic};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::ReceiveSpec;
 
 /// A compiled graph, with messages about the resources and edges that the compiler left out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ pub fn compile_with(
 
 /// Like [`compile`], but also returns how many of the messages report an invalid resource. The
 /// other messages report a resource that is ignored on purpose.
-pub(crate) fn compile_counting(
+pub fn compile_counting(
     program: &Program,
     collected: &[Collected],
 ) -> Result<(Compiled, usize), Vec<Diagnostic>> {

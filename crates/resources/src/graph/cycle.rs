@@ -9,8 +9,8 @@ use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 
 use super::EdgeSpec;
-use crate::diag::Diagnostic;
-use crate::ident::ResourceId;
+use quorate_base::diag::Diagnostic;
+use quorate_base::ident::ResourceId;
 
 type Edges<'a> = DiGraph<&'a ResourceId, &'a EdgeSpec>;
 

@@ -4,10 +4,10 @@
 //! The parser does not know the directory of the graph file, so it keeps these paths relative.
 //! [`ResourceSpec::locate`] makes them absolute before the resources are used.
 
-use crate::diag::Diagnostic;
 use crate::graph::ResourceSpec;
 use crate::kind::{self, Kind};
-use crate::spec::{Fields, Value};
+use quorate_base::diag::Diagnostic;
+use quorate_base::spec::{Fields, Value};
 
 /// A function that turns the normalised relative path of an input file into an absolute path. If
 /// the user wrote the path with a trailing slash, the normalised path has one too. The error says

@@ -5,13 +5,13 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::ident::{HostName, ResourceId};
 use crate::kind::{GraphView, Name, Resource, str_field};
-use crate::spec::{Fields, Meta, Receive};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Fields, Meta, Receive};
 
 mod amend;
 mod automatic_edges;
-pub(crate) mod catalog;
+pub mod catalog;
 mod compile;
 mod cycle;
 mod inputs;
@@ -22,7 +22,7 @@ mod sets;
 
 pub use amend::{amend, amend_collected};
 pub(crate) use automatic_edges::add_unless_cyclic;
-pub(crate) use compile::compile_counting;
+pub use compile::compile_counting;
 pub use compile::{Compiled, compile, compile_with, stated_edges};
 pub use cycle::declared_cycles;
 pub use inputs::PathOf;
@@ -141,15 +141,17 @@ pub(crate) fn order_holder() -> ResourceId {
 
 impl Vertex {
     /// Whether Puppet has compiled the resource.
-    pub(crate) fn is_of_catalog(&self) -> bool {
-        !self.meta.sema.is_empty() && self.meta.sema.contains(&crate::spec::Semaphore::of_catalog())
+    #[doc(hidden)]
+    pub fn is_of_catalog(&self) -> bool {
+        !self.meta.sema.is_empty()
+            && self.meta.sema.contains(&quorate_base::spec::Semaphore::of_catalog())
     }
 }
 
 impl Graph {
     /// The vertices of Puppet's catalog, in the order in which they get their lock.
     pub(crate) fn ordered(&self) -> impl Iterator<Item = ResourceId> {
-        use crate::spec::Value::{List, Str};
+        use quorate_base::spec::Value::{List, Str};
         let order = self.vertices.get(&order_holder()).and_then(|first| first.fields.get(ORDER));
         let order = if let Some(List(order)) = order { &order[..] } else { &[] };
         order.iter().filter_map(|id| {
@@ -183,7 +185,8 @@ impl Graph {
     }
 
     /// The directories whose content is copied from a source.
-    pub(crate) fn copied_directories(&self) -> BTreeSet<PathBuf> {
+    #[doc(hidden)]
+    pub fn copied_directories(&self) -> BTreeSet<PathBuf> {
         let copying = self.vertices.values().filter(|vertex| vertex.resource.copies_directory());
         copying.filter_map(|vertex| vertex.resource.hints().path).collect()
     }

@@ -7,11 +7,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::inputs;
-use crate::diag::{Diagnostic, Severity, Span};
-use crate::ident::{HostName, ResourceId};
 use crate::kind::{self, FieldError, Kind, Resource};
-use crate::matching::{Scope, Template, ThisHost, Vars, is_among};
-use crate::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec, Value};
+use quorate_base::diag::{Diagnostic, Severity, Span};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec, Value};
+use quorate_template::matching::{Scope, Template, ThisHost, Vars, is_among};
 
 /// A cache for the runnable [`Resource`] that is built from a resource's fields.
 ///
@@ -154,14 +154,16 @@ impl ResourceSpec {
 
     /// Like [`ResourceSpec::warnings`], for a resource of a site. Its braces were templates, so
     /// they get no warning.
-    pub(crate) fn expanded_warnings(&self, kind: &Kind) -> Vec<Diagnostic> {
+    #[doc(hidden)]
+    pub fn expanded_warnings(&self, kind: &Kind) -> Vec<Diagnostic> {
         let export = self.export.as_ref().and_then(|it| kind.warning_about(it, &self.fields));
         let found = (kind.warnings)(&self.id, &self.fields).into_iter().chain(export);
         found.map(|found| self.warning(found)).collect()
     }
 
     /// Warns where the templates of the export give this host a result that cannot be meant.
-    pub(crate) fn export_surprises(&self, me: &ThisHost) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn export_surprises(&self, me: &ThisHost) -> Vec<String> {
         let Some(terms) = self.export.as_ref().map(|export| &export.terms) else {
             return Vec::new();
         };
@@ -182,16 +184,15 @@ impl ResourceSpec {
     }
 
     /// The path of a file whose declared mode keeps other users out.
-    pub(crate) fn private_path(&self) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn private_path(&self) -> Option<&str> {
         kind::str_field(&self.fields, "mode").filter(|mode| !kind::lets_all_read(mode))?;
         Some(kind::str_field(&self.fields, "path").unwrap_or(self.id.name()))
     }
 
     /// Warns if the resource edits a generated password into a file that is not private.
-    pub(crate) fn open_password(
-        &self,
-        is_private: impl FnOnce(&str) -> bool,
-    ) -> Option<Diagnostic> {
+    #[doc(hidden)]
+    pub fn open_password(&self, is_private: impl FnOnce(&str) -> bool) -> Option<Diagnostic> {
         self.receives.values().find(|it| it.receive.from.kind() == "password")?;
         let path = kind::str_field(&self.fields, "file").unwrap_or(self.id.name());
         let message = format!("all users may be able to read the password in {path}");
@@ -201,7 +202,8 @@ impl ResourceSpec {
     }
 
     /// Whether the resource only stands in for one whose fields are not known.
-    pub(crate) fn is_stand_in(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_stand_in(&self) -> bool {
         self.fields.contains_key(kind::WAITS)
     }
 
@@ -212,7 +214,8 @@ impl ResourceSpec {
     }
 
     /// Returns the warnings about exporting this resource.
-    pub(crate) fn export_warnings(&self, kinds: &[&Kind], export: &Export) -> Vec<Diagnostic> {
+    #[doc(hidden)]
+    pub fn export_warnings(&self, kinds: &[&Kind], export: &Export) -> Vec<Diagnostic> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         let found = kind.export_warnings(&self.id, &self.fields, export);
         found.into_iter().map(|found| self.warning(found)).collect()
@@ -292,7 +295,8 @@ impl Program {
 
     /// The resources that differ from those of `old`, if both programs have the same resources,
     /// edges and exports, and no rules.
-    pub(crate) fn edited_since(&self, old: &Program) -> Option<Vec<ResourceSpec>> {
+    #[doc(hidden)]
+    pub fn edited_since(&self, old: &Program) -> Option<Vec<ResourceSpec>> {
         let is_alike = (&self.name, self.resources.len(), &self.edges)
             == (&old.name, old.resources.len(), &old.edges);
         (is_alike && self.collect.is_empty() && old.collect.is_empty()).then_some(())?;

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use super::automatic_edges::add_unless_cyclic;
 use super::{Edge, EdgeOrigin, Graph, Origin, Program, Vertex, ranks};
-use crate::diag::Diagnostic;
-use crate::ident::ResourceId;
 use crate::kind::validate::{MEMBERS, set_of};
 use crate::kind::{self, VALIDATE};
-use crate::spec::{Fields, Value};
+use quorate_base::diag::Diagnostic;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// Adds the resources of the sets, or replaces them. Returns each resource that cannot wait for a
 /// set, because the set waits for it. The set comes first in each pair.

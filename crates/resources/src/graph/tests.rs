@@ -7,9 +7,9 @@ use async_trait::async_trait;
 use proptest::prelude::*;
 
 use super::*;
-use crate::diag::{Diagnostic, Span};
 use crate::kind::{Context, FieldError, Hints, Kind, Outcome, Watch};
-use crate::spec::{Export, Value};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::spec::{Export, Value};
 
 /// A kind that treats the resource name as the managed path. It rejects resources with a field
 /// `bad`.

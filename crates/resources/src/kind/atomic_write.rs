@@ -21,9 +21,9 @@ use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, reading, umask};
 use super::obstacle::remedy;
 use super::{Context, Outcome};
-use crate::disk::{CHANGES, Temporary};
-use crate::ident::ResourceId;
-use crate::state_file;
+use quorate_base::disk::{CHANGES, Temporary};
+use quorate_base::ident::ResourceId;
+use quorate_base::state_file;
 
 /// The bits of a mode that are permissions.
 const MODE_MASK: u32 = 0o7777;

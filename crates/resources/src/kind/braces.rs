@@ -1,8 +1,8 @@
 //! Warns about `{{ me.… }}` in a place that is no template. The text would stay as it is.
 
 use super::{FieldError, Kind};
-use crate::ident::ResourceId;
-use crate::spec::{Export, Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Export, Fields, Value};
 
 const NOT_REPLACED: &str = "`{{ me.… }}` is not replaced in";
 

@@ -16,8 +16,7 @@ use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat, openat2};
 use nix::sys::stat::Mode;
 use thiserror::Error;
 
-use super::directory;
-use super::directory::{LINKS_MAX, link_at, parts, passage};
+use super::directory::{self, LINKS_MAX, link_at, parts, passage};
 
 /// A path, and optionally a directory that the path must stay inside. Both are normalized and
 /// absolute.

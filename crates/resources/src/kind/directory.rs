@@ -26,7 +26,7 @@ use thiserror::Error;
 use super::confine::ConfinedPath;
 use super::directory_turn::{DirectoryTurns, Ours};
 use super::file::staged::Staged;
-use crate::disk;
+use quorate_base::disk;
 
 /// Whether the process may remove what an earlier agent has left. A dry run may not.
 static REMOVES_LEFTOVERS: AtomicBool = AtomicBool::new(false);
@@ -139,7 +139,7 @@ impl OpenDirectories {
     }
 
     /// The place for a file that waits for a batch. Only a thread of the agent's pool has one.
-    pub(crate) fn staged(&self) -> Option<MutexGuard<'_, Option<Staged>>> {
+    pub fn staged(&self) -> Option<MutexGuard<'_, Option<Staged>>> {
         Some(self.0.as_ref()?.staged.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -214,7 +214,7 @@ impl<'a> OpenDirectory<'a> {
 }
 
 /// From now on, the first look into a directory removes the temporary files of earlier agents.
-pub(crate) fn remove_leftovers_from_now_on() {
+pub fn remove_leftovers_from_now_on() {
     REMOVES_LEFTOVERS.store(true, Ordering::Relaxed);
 }
 
@@ -365,7 +365,7 @@ pub(super) fn umask() -> u32 {
 /// Resolves the symbolic links in `path` one by one. Returns a list of paths, one for each resolved
 /// link. For example, if `/a` links to `/b`, and `/b` links to `/c`, then `/a/f` gives `/b/f` and
 /// `/c/f`. A caller that watches `path` must watch these results too.
-pub(crate) fn led_to(path: &Path) -> Vec<PathBuf> {
+pub fn led_to(path: &Path) -> Vec<PathBuf> {
     let (mut all, mut path) = (Vec::new(), path.to_path_buf());
     while all.len() < LINKS_MAX {
         let mut parts: Vec<&Path> = path.ancestors().collect();

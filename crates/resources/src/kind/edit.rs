@@ -18,7 +18,7 @@ use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, missing};
 use super::ledger::{Effect, Job, Notes, Part, Verb, digest};
 use super::{Context, Outcome, Validation, line_end, lines};
-use crate::disk::CHANGES;
+use quorate_base::disk::CHANGES;
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
 const FILE_MAX: u64 = 16 << 20;

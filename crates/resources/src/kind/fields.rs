@@ -10,7 +10,7 @@ use std::path::PathBuf;
 
 use super::file::clean;
 use super::{FieldError, str_field};
-use crate::spec::{Fields, Value};
+use quorate_base::spec::{Fields, Value};
 
 /// The longest path that the kernel accepts, in bytes, without the final NUL byte.
 const PATH_BYTES_MAX: usize = 4095;

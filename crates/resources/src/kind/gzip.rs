@@ -17,9 +17,9 @@ use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
     directory,
 };
-use crate::ident::ResourceId;
 use crate::kind::ledger;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef {
@@ -181,7 +181,7 @@ mod tests {
     use crate::kind::test_run::{
         Given, build, build_values, changed, context, mistakes, would_change,
     };
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     fn unpacked(path: &std::path::Path) -> Vec<u8> {
         let mut bytes = Vec::new();

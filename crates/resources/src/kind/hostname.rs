@@ -19,8 +19,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Source, Watch,
     needs_root,
 };
-use crate::ident::{HostName, ResourceId};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Fields, Value};
 
 const STATIC_FILE: &str = "/etc/hostname";
 const PRETTY_FILE: &str = "/etc/machine-info";
@@ -58,7 +58,7 @@ pub(super) static KIND: Kind = Kind {
 static AGENT_HAS_MACHINE_NAME: AtomicBool = AtomicBool::new(false);
 
 /// Records that the agent has taken its own name from the machine, and not from `--hostname`.
-pub(crate) fn note_agent_has_machine_name() {
+pub fn note_agent_has_machine_name() {
     AGENT_HAS_MACHINE_NAME.store(true, Ordering::Relaxed);
 }
 
@@ -257,7 +257,7 @@ impl Undo for OldNames {
 mod tests {
     use super::*;
     use crate::kind::test_run::mistakes;
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     #[test]
     fn invalid_name_is_reported_once() {

@@ -13,7 +13,7 @@ use super::{Reporter, Source};
 
 /// An open file in `/proc` that signals its changes.
 #[derive(Debug)]
-pub(crate) struct KernelFile(AsyncFd<File>);
+pub struct KernelFile(AsyncFd<File>);
 
 impl KernelFile {
     #[expect(
@@ -21,12 +21,12 @@ impl KernelFile {
         reason = "the new API is an unsafe function, since a type may lie about its descriptor; \
                   `File` owns one descriptor and keeps it until it is dropped"
     )]
-    pub(crate) fn open(path: &str) -> io::Result<Self> {
+    pub fn open(path: &str) -> io::Result<Self> {
         AsyncFd::with_interest(File::open(path)?, Interest::PRIORITY).map(KernelFile)
     }
 
     /// Waits for the next change. Dropping the future loses no change.
-    pub(crate) async fn changed(&self) {
+    pub async fn changed(&self) {
         match self.0.ready(Interest::PRIORITY).await {
             Ok(mut ready) => ready.clear_ready(),
             // The runtime is shutting down.

@@ -14,11 +14,11 @@ use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
     str_field,
 };
-use crate::ident::{ResourceId, encode_segment};
 use crate::kind::ledger;
-use crate::spec::Fields;
-use crate::spec::rule::Consent;
-use crate::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
+use quorate_base::ident::{ResourceId, encode_segment};
+use quorate_base::spec::Fields;
+use quorate_base::spec::rule::Consent;
+use quorate_base::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 
 /// The timeout for reading and writing the key. It is the same as in mgmt.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -120,7 +120,7 @@ fn place(reader: &Reader, id: &ResourceId) -> (String, bool) {
     (key_in_store(key), reader.flag("mapped"))
 }
 
-pub(crate) fn key_in_store(key: &str) -> String {
+pub fn key_in_store(key: &str) -> String {
     format!("{PREFIX}kv/{}", encode_segment(key))
 }
 
@@ -311,10 +311,10 @@ impl Resource for Kv {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ident::HostName;
     use crate::kind::test_run::{build, build_values, changed, context, context_on, would_change};
-    use crate::spec::Value;
-    use crate::store::memory::MemoryStore;
+    use quorate_base::ident::HostName;
+    use quorate_base::spec::Value;
+    use quorate_base::store::memory::MemoryStore;
 
     async fn stored(cx: &Context) -> Vec<(String, String)> {
         let entries = cx.store.range(PREFIX).await.unwrap().entries;
@@ -460,7 +460,7 @@ mod tests {
 
     #[async_trait]
     impl Store for Forgetful {
-        async fn range(&self, prefix: &str) -> Result<crate::store::Snapshot, StoreError> {
+        async fn range(&self, prefix: &str) -> Result<quorate_base::store::Snapshot, StoreError> {
             self.0.range(prefix).await
         }
 
@@ -468,25 +468,25 @@ mod tests {
             &self,
             p: &str,
             from: i64,
-        ) -> Result<crate::store::WatchReceiver, StoreError> {
+        ) -> Result<quorate_base::store::WatchReceiver, StoreError> {
             self.0.watch(p, from).await
         }
 
-        async fn txn(&self, txn: Txn) -> Result<crate::store::Committed, StoreError> {
+        async fn txn(&self, txn: Txn) -> Result<quorate_base::store::Committed, StoreError> {
             self.0.txn(txn.clone()).await?;
             let committed = self.0.txn(txn).await?;
-            Ok(crate::store::Committed { repeated: true, ..committed })
+            Ok(quorate_base::store::Committed { repeated: true, ..committed })
         }
 
-        async fn grant(&self, ttl: Duration) -> Result<crate::store::LeaseId, StoreError> {
+        async fn grant(&self, ttl: Duration) -> Result<quorate_base::store::LeaseId, StoreError> {
             self.0.grant(ttl).await
         }
 
-        async fn refresh(&self, lease: crate::store::LeaseId) -> Result<(), StoreError> {
+        async fn refresh(&self, lease: quorate_base::store::LeaseId) -> Result<(), StoreError> {
             self.0.refresh(lease).await
         }
 
-        async fn revoke(&self, lease: crate::store::LeaseId) -> Result<(), StoreError> {
+        async fn revoke(&self, lease: quorate_base::store::LeaseId) -> Result<(), StoreError> {
             self.0.revoke(lease).await
         }
     }

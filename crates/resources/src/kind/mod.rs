@@ -15,10 +15,10 @@ use async_trait::async_trait;
 use process::Line;
 use tokio_util::sync::CancellationToken;
 
-use crate::ident::{HostName, ResourceId};
-use crate::spec::rule::Consent;
-use crate::spec::{Export, Fields, Value};
-use crate::store::Store;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::rule::Consent;
+use quorate_base::spec::{Export, Fields, Value};
+use quorate_base::store::Store;
 
 mod account;
 mod atomic_write;
@@ -37,7 +37,7 @@ mod gzip;
 mod hostname;
 mod kernel_file;
 mod kv;
-pub(crate) mod ledger;
+pub mod ledger;
 mod line;
 mod line_end;
 mod lines;
@@ -67,41 +67,42 @@ mod test;
 pub(crate) mod test_run;
 mod timer;
 mod unfilled;
-pub(crate) mod validate;
+pub mod validate;
 mod value;
 
-pub(crate) use unfilled::{WAITS, stand_in};
+pub use unfilled::{WAITS, stand_in};
 pub use unfilled::{unfilled, withheld};
 
 pub use self::authorized_key::KeyEntry;
 pub use self::directory::OpenDirectories;
-pub(crate) use self::directory::led_to;
-pub(crate) use self::directory::remove_leftovers_from_now_on;
+pub use self::directory::led_to;
+pub use self::directory::remove_leftovers_from_now_on;
 pub use self::directory_turn::DirectoryTurns;
-pub(crate) use self::file::staged::{self, Staged};
-pub(crate) use self::file::undo::unrestored_original;
-pub(crate) use self::hostname::note_agent_has_machine_name;
-pub(crate) use self::kernel_file::KernelFile;
-pub(crate) use self::kv::key_in_store;
+pub use self::file::staged;
+pub use self::file::staged::Staged;
+pub use self::file::undo::unrestored_original;
+pub use self::hostname::note_agent_has_machine_name;
+pub use self::kernel_file::KernelFile;
+pub use self::kv::key_in_store;
 pub use self::ledger::Recorder;
 pub use self::managed_object::{Aspect, Conflict, conflict};
-pub(crate) use self::mount::awaited::AwaitedMounts;
-pub(crate) use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
+pub use self::mount::awaited::AwaitedMounts;
+pub use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub(crate) use self::noop::idle;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
-pub(crate) use self::refreshes::Refreshes;
-pub(crate) use self::relations::OwnRestart;
+pub use self::refreshes::Refreshes;
+pub use self::relations::OwnRestart;
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
-pub(crate) use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
+pub use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
-pub(crate) use self::systemd::end_waits_for_the_agent;
+pub use self::systemd::end_waits_for_the_agent;
 pub use self::validate::Validation;
 
 /// The fields that only an agent with the ability `undo` knows.
-pub(crate) const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
+pub const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
 /// The field with the command that judges a change, and the kind of the resource that runs it.
-pub(crate) const VALIDATE: &str = "validate";
+pub const VALIDATE: &str = "validate";
 
 /// The type of a field. It decides how the field's value in the graph file is parsed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -190,38 +191,38 @@ pub type Build = fn(&ResourceId, &Fields) -> Result<Arc<dyn Resource>, Vec<Field
 /// A resource kind: its field tables, and the functions that build and inspect its resources.
 #[derive(Debug)]
 pub struct Kind {
-    pub(crate) name: &'static str,
-    pub(crate) fields: &'static [FieldDef],
-    pub(crate) sends: &'static [FieldDef],
-    pub(crate) places: &'static [&'static str],
-    pub(crate) inputs: fn(&Fields) -> &'static [&'static str],
-    pub(crate) sealable: &'static [&'static str],
-    pub(crate) power: Power,
-    pub(crate) inverse: fn(&Fields) -> Option<Fields>,
-    pub(crate) subject: fn(&ResourceId, &Fields) -> Option<String>,
-    pub(crate) managed_object: fn(&ResourceId, &Fields) -> Option<String>,
-    pub(crate) aspects: fn(&ResourceId, &Fields) -> Vec<Aspect>,
-    pub(crate) flapping_cause: fn(&Fields) -> Option<&'static str>,
-    pub(crate) warnings: fn(&ResourceId, &Fields) -> Vec<FieldError>,
+    pub name: &'static str,
+    pub fields: &'static [FieldDef],
+    pub sends: &'static [FieldDef],
+    pub places: &'static [&'static str],
+    pub inputs: fn(&Fields) -> &'static [&'static str],
+    pub sealable: &'static [&'static str],
+    pub power: Power,
+    pub inverse: fn(&Fields) -> Option<Fields>,
+    pub subject: fn(&ResourceId, &Fields) -> Option<String>,
+    pub managed_object: fn(&ResourceId, &Fields) -> Option<String>,
+    pub aspects: fn(&ResourceId, &Fields) -> Vec<Aspect>,
+    pub flapping_cause: fn(&Fields) -> Option<&'static str>,
+    pub warnings: fn(&ResourceId, &Fields) -> Vec<FieldError>,
     /// The consents that a collect rule needs besides `power`. The first argument holds the fields
     /// that the exporting host chose, and the second holds all fields.
-    pub(crate) consents: fn(&Fields, &Fields) -> Consents,
+    pub consents: fn(&Fields, &Fields) -> Consents,
     /// Whether a change can remove the cause of other failures, as a package does that brings the
     /// owner of a file. Failed resources then run again, if their kind `checks_first`.
-    pub(crate) unblocks: bool,
+    pub unblocks: bool,
     /// Whether a run changes nothing if all is right, so that one more run does no harm.
-    pub(crate) checks_first: bool,
+    pub checks_first: bool,
     /// A warning for every export of this kind, and the advice that goes with it.
-    pub(crate) export_warning: Option<(&'static str, &'static str)>,
+    pub export_warning: Option<(&'static str, &'static str)>,
     /// `None` if the kind leaves nothing on the host.
-    pub(crate) undo: Option<&'static dyn ledger::Undo>,
-    pub(crate) build: Build,
+    pub undo: Option<&'static dyn ledger::Undo>,
+    pub build: Build,
 }
 
 impl Kind {
     /// Creates a kind with default properties: it changes nothing on the machine and sends no
     /// values.
-    pub(crate) const fn new(name: &'static str, fields: &'static [FieldDef], build: Build) -> Self {
+    pub const fn new(name: &'static str, fields: &'static [FieldDef], build: Build) -> Self {
         Kind {
             name,
             fields,
@@ -438,7 +439,7 @@ impl Outcome {
     }
 
     /// The text of the result of a run.
-    pub(crate) fn text_of(result: &mut Result<Outcome, String>) -> Option<&mut String> {
+    pub fn text_of(result: &mut Result<Outcome, String>) -> Option<&mut String> {
         match result {
             Ok(Outcome::Unchanged) => None,
             Ok(Outcome::Changed(text) | Outcome::WouldChange(text) | Outcome::NotYet(text))
@@ -447,7 +448,7 @@ impl Outcome {
     }
 
     /// Returns the text for the key `outcome` of the status.
-    pub(crate) fn status_text(&self) -> Option<String> {
+    pub fn status_text(&self) -> Option<String> {
         match self {
             Outcome::Unchanged => None,
             Outcome::Changed(what) | Outcome::WouldChange(what) => Some(what.clone()),
@@ -457,7 +458,7 @@ impl Outcome {
 
     /// Reverses [`Outcome::status_text`] for a dry run. Only clients need this: the status has one
     /// state for both outcomes of a dry run, and its format must not change.
-    pub(crate) fn of_dry_run(status_text: &str) -> Outcome {
+    pub fn of_dry_run(status_text: &str) -> Outcome {
         match status_text.strip_prefix(NOT_YET) {
             Some(problem) => Outcome::NotYet(problem.to_owned()),
             None => Outcome::WouldChange(status_text.to_owned()),
@@ -509,7 +510,7 @@ pub struct Context {
 
 impl Context {
     /// The context of a dry run that knows no labels and no managed paths.
-    pub(crate) fn dry(
+    pub fn dry(
         store: Arc<dyn Store>,
         host: HostName,
         state_dir: Arc<Path>,
@@ -578,7 +579,7 @@ impl SentValues {
     }
 
     /// Removes and returns the sent values, the withheld values and the replaced files.
-    pub(crate) fn take_all(&self) -> (Fields, Withheld, Vec<Replaced>) {
+    pub fn take_all(&self) -> (Fields, Withheld, Vec<Replaced>) {
         let (sent, withheld, (replaced, _)) = std::mem::take(&mut *self.lock());
         (sent, withheld, replaced)
     }
@@ -615,10 +616,7 @@ impl PathsInGraph {
 
     /// Sets [`PathsInGraph::copies`] to the directories that `make` returns.
     #[must_use]
-    pub(crate) fn with_copies(
-        self,
-        make: impl FnOnce() -> BTreeSet<PathBuf> + Send + 'static,
-    ) -> Self {
+    pub fn with_copies(self, make: impl FnOnce() -> BTreeSet<PathBuf> + Send + 'static) -> Self {
         PathsInGraph { copies: Arc::new(LazyLock::new(Box::new(make))), ..self }
     }
 
@@ -780,12 +778,12 @@ pub fn needs_root(action: &str) -> Result<(), String> {
 }
 
 /// Whether a value of the field `mode` lets all users read.
-pub(crate) fn lets_all_read(mode: &str) -> bool {
+pub fn lets_all_read(mode: &str) -> bool {
     mode.ends_with(['4', '5', '6', '7'])
 }
 
 /// The next step after a warning about a secret in a file that all can read.
-pub(crate) const RESTRICT_FILE: &str = "set its `mode` and `owner` with a `file` resource";
+pub const RESTRICT_FILE: &str = "set its `mode` and `owner` with a `file` resource";
 
 /// Reads a field as text.
 pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
@@ -827,7 +825,7 @@ pub fn all() -> &'static [&'static Kind] {
 }
 
 /// All kinds that an export can have.
-pub(crate) fn exportable() -> impl Iterator<Item = &'static Kind> {
+pub fn exportable() -> impl Iterator<Item = &'static Kind> {
     all().iter().copied().chain([&puppet::KIND])
 }
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[FieldDef {
     name: "comment",

@@ -17,9 +17,9 @@ use super::process::{self, Limits, Line, OUTPUT_MAX};
 use super::{
     Context, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource, Watch, exec, led_to,
 };
-use crate::ident::ResourceId;
-use crate::secrets;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::secrets;
+use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("file", "the absolute path of a regular file to read and watch"),

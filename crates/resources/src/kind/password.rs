@@ -15,10 +15,10 @@ use async_trait::async_trait;
 use super::atomic_write::{blocking, open, reason, state_file, write_state};
 use super::fields::Reader;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
-use crate::ident::ResourceId;
 use crate::kind::ledger;
-use crate::secrets;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::secrets;
+use quorate_base::spec::{Fields, Value};
 
 /// The characters that passwords are generated from. Letters and digits are safe in every shell and
 /// file format, and on every keyboard.

@@ -10,8 +10,8 @@ use async_trait::async_trait;
 
 use super::fields::flag;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch, str_field};
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef { name: "msg", ty: FieldType::Str, doc: "the message; default: the resource's name" },
@@ -63,7 +63,7 @@ impl Resource for Print {
             return Ok(Outcome::Unchanged);
         };
         tracing::info!(resource = %self.id, "{}", self.message);
-        let line = crate::secrets::hide(&line).into_owned() + "\n";
+        let line = quorate_base::secrets::hide(&line).into_owned() + "\n";
         // Write on the blocking pool. Standard output may be a full pipe, and waiting for it must
         // not block the event loop.
         tokio::task::spawn_blocking(move || {

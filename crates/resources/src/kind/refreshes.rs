@@ -13,9 +13,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Context;
 use super::atomic_write::{blocking, reason};
-use crate::disk::{self, CHANGES, RECORDS};
-use crate::ident::ResourceId;
-use crate::state_file::{self, Log, is_torn};
+use quorate_base::disk::{self, CHANGES, RECORDS};
+use quorate_base::ident::ResourceId;
+use quorate_base::state_file::{self, Log, is_torn};
 
 const FILE: &str = "refreshes.jsonl";
 const VERSION: u32 = 2;
@@ -127,7 +127,7 @@ fn dropped(from: &ResourceId, to: &ResourceId) -> Record {
 
 /// The owed refreshes of an agent. All its runs share them.
 #[derive(Debug)]
-pub(crate) struct Refreshes {
+pub struct Refreshes {
     path: PathBuf,
     book: Mutex<Book>,
 }
@@ -151,7 +151,7 @@ struct Book {
 impl Refreshes {
     /// Reads the file, and also returns the resources whose refresh was interrupted. A damaged line
     /// is skipped.
-    pub(crate) fn read(state_dir: &Path) -> (Refreshes, BTreeSet<ResourceId>) {
+    pub fn read(state_dir: &Path) -> (Refreshes, BTreeSet<ResourceId>) {
         let path = state_dir.join(FILE);
         let mut state = State::default();
         for line in fs::read(&path).unwrap_or_default().split_inclusive(|byte| *byte == b'\n') {
@@ -217,7 +217,7 @@ impl Refreshes {
     }
 
     /// The owed refreshes, as pairs of a sender and its target.
-    pub(crate) fn pairs(&self) -> Vec<(ResourceId, ResourceId)> {
+    pub fn pairs(&self) -> Vec<(ResourceId, ResourceId)> {
         self.lock().state.pairs().map(|(from, to)| (from.clone(), to.clone())).collect()
     }
 
@@ -230,7 +230,7 @@ impl Refreshes {
     }
 
     /// Ends the run of a sender. `targets` is empty unless it has changed something.
-    pub(crate) fn sent(&self, from: &ResourceId, targets: &[ResourceId]) {
+    pub fn sent(&self, from: &ResourceId, targets: &[ResourceId]) {
         let mut book = self.lock();
         if targets.is_empty() && book.announced.is_empty() {
             return;
@@ -245,7 +245,7 @@ impl Refreshes {
     }
 
     /// Notes that a refresh begins, after the changes that have caused it. This blocks.
-    pub(crate) fn begin(&self, to: &ResourceId) {
+    pub fn begin(&self, to: &ResourceId) {
         if !self.lock().state.owed.contains_key(to) {
             return;
         }
@@ -261,7 +261,7 @@ impl Refreshes {
 
     /// Ends the run of a target, to which only `senders` still owe a refresh. `awaits_disks` says
     /// that the refresh is over only when all disks are synced.
-    pub(crate) fn end(&self, to: &ResourceId, senders: &BTreeSet<&ResourceId>, awaits_disks: bool) {
+    pub fn end(&self, to: &ResourceId, senders: &BTreeSet<&ResourceId>, awaits_disks: bool) {
         let mut book = self.lock();
         let before = book.state.owed.get(to).into_iter().flatten();
         let served = before.filter(|it| !senders.contains(it) && !book.announced.contains_key(it));
@@ -278,7 +278,7 @@ impl Refreshes {
     }
 
     /// Owes the `pending` refreshes, and of the others only those that `stays` accepts.
-    pub(crate) fn revise(
+    pub fn revise(
         &self,
         pending: &BTreeSet<(ResourceId, ResourceId)>,
         stays: impl Fn(&(ResourceId, ResourceId)) -> bool,
@@ -291,7 +291,7 @@ impl Refreshes {
     }
 
     /// Lets another thread bring the disk up to date, if that is needed.
-    pub(crate) fn sync_soon(self: &Arc<Self>) {
+    pub fn sync_soon(self: &Arc<Self>) {
         let mut book = self.lock();
         if !book.is_behind || std::mem::replace(&mut book.is_catching_up, true) {
             return;
@@ -329,7 +329,7 @@ impl Refreshes {
     }
 
     /// Brings the disk up to date when the agent ends. This blocks.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.catch_up();
         self.rewrite(&mut self.lock());
     }

@@ -9,7 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Refreshes;
 use super::authorized_key::KeyEntry;
-use crate::ident::ResourceId;
+use quorate_base::ident::ResourceId;
 
 /// Something on a host that one resource provides and others need.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -93,7 +93,7 @@ pub trait GraphView: Send + Sync {
 
 /// What the agent does before a resource restarts the agent's own service.
 #[async_trait]
-pub(crate) trait OwnRestart: Send + Sync + std::fmt::Debug {
+pub trait OwnRestart: Send + Sync + std::fmt::Debug {
     /// Waits until the restart is safe, or says why it is not. `unit` is `None` for that of a user.
     async fn prepare(&self, unit: Option<&str>, resource: &InGraph) -> Result<(), String>;
 }
@@ -119,20 +119,20 @@ struct SharedNotes {
 const WARNINGS_KEPT: usize = 8;
 
 impl Notes {
-    pub(crate) fn set_own_restart(&self, own: Arc<dyn OwnRestart>) {
+    pub fn set_own_restart(&self, own: Arc<dyn OwnRestart>) {
         self.0.own_restart.get_or_init(|| own);
     }
 
-    pub(crate) fn set_refreshes(&self, refreshes: Arc<Refreshes>) {
+    pub fn set_refreshes(&self, refreshes: Arc<Refreshes>) {
         self.0.refreshes.get_or_init(|| refreshes);
     }
 
     /// `None` in a dry run.
-    pub(crate) fn refreshes(&self) -> Option<&Arc<Refreshes>> {
+    pub fn refreshes(&self) -> Option<&Arc<Refreshes>> {
         self.0.refreshes.get()
     }
 
-    pub(crate) fn set_private_files(&self, paths: BTreeSet<PathBuf>) {
+    pub fn set_private_files(&self, paths: BTreeSet<PathBuf>) {
         *self.0.private_files.lock().unwrap_or_else(PoisonError::into_inner) = paths;
     }
 
@@ -182,9 +182,9 @@ impl Notes {
 /// The place of a running resource in its graph.
 #[derive(Clone)]
 pub struct InGraph {
-    pub(crate) id: ResourceId,
-    pub(crate) graph: Arc<dyn GraphView>,
-    pub(crate) notes: Notes,
+    pub id: ResourceId,
+    pub graph: Arc<dyn GraphView>,
+    pub notes: Notes,
 }
 
 impl InGraph {

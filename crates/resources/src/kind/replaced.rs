@@ -6,9 +6,9 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 /// The largest content that is kept, in bytes.
-pub(crate) const COPY_BYTES_MAX: u64 = 1 << 20;
+pub const COPY_BYTES_MAX: u64 = 1 << 20;
 /// The size of all copies together, in bytes.
-pub(crate) const COPIES_BYTES_MAX: u64 = 64 << 20;
+pub const COPIES_BYTES_MAX: u64 = 64 << 20;
 
 /// A file whose content a run has replaced, or would replace.
 #[derive(Clone, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub struct Replaced {
 }
 
 impl Replaced {
-    pub(crate) fn new(path: PathBuf, content: Vec<u8>) -> Replaced {
+    pub fn new(path: PathBuf, content: Vec<u8>) -> Replaced {
         Replaced { path, content, is_outdated: false, sources: Vec::new() }
     }
 }

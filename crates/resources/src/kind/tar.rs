@@ -13,9 +13,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ::tar::{Builder, EntryType, Header};
 use async_trait::async_trait;
 use nix::errno::Errno;
+use tar::{Builder, EntryType, Header};
 
 use super::atomic_write::{blocking, converge, reason};
 use super::directory::OpenDirectory;
@@ -26,10 +26,10 @@ use super::file::root::Root;
 use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
 };
-use crate::disk::TEMPORARY;
-use crate::ident::ResourceId;
 use crate::kind::ledger;
-use crate::spec::Fields;
+use quorate_base::disk::TEMPORARY;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// The timestamp of every entry in the archive, in seconds since the Unix epoch. It is 1 because
 /// some programs warn about a timestamp of 0.
@@ -279,7 +279,7 @@ mod tests {
     use crate::kind::test_run::{
         Given, build, build_values, changed, context, mistakes, would_change,
     };
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     fn list(paths: &[&Path]) -> (&'static str, Value) {
         let text = |path: &&Path| Value::Str(path.display().to_string());

@@ -9,8 +9,8 @@ use async_trait::async_trait;
 
 use super::fields::Reader;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
-use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// The value that the resource sends under the key `answer`.
 const ANSWER: i64 = 42;

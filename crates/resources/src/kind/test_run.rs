@@ -4,10 +4,10 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::{Context, FieldError, Outcome, Resource, find};
-use crate::ident::{HostName, ResourceId};
-use crate::spec::Value;
-use crate::store::Store;
-use crate::store::memory::MemoryStore;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::Value;
+use quorate_base::store::Store;
+use quorate_base::store::memory::MemoryStore;
 
 /// Pairs of a field name and its value.
 pub(super) type Given<'a> = &'a [(&'a str, Value)];

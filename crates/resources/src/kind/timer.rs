@@ -11,8 +11,8 @@ use async_trait::async_trait;
 
 use super::fields::{int, mistake};
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// The longest interval in seconds, about 136 years. As in mgmt, it must fit in 32 bits.
 const INTERVAL_MAX: i64 = u32::MAX as i64;
@@ -68,7 +68,7 @@ impl Resource for Timer {
 mod tests {
     use super::*;
     use crate::kind::test_run::{build_values, changed, context};
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     fn build(interval: Option<i64>) -> Result<Vec<Watch>, Vec<FieldError>> {
         let fields = interval.map(|i| ("interval".to_owned(), Value::Int(i))).into_iter().collect();

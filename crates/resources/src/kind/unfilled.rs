@@ -9,7 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::{Context, Hints, Outcome, Relations, Resource, Watch};
-use crate::ident::ResourceId;
+use quorate_base::ident::ResourceId;
 
 /// Creates the substitute for a resource whose `recv` value has not arrived yet.
 ///
@@ -35,16 +35,12 @@ pub fn withheld(field: &str, from: &ResourceId, key: &str, why: &str) -> Arc<dyn
 
 /// The field that marks a [`stand_in`], and holds its reason. No file can set it. It makes the
 /// graph see a change when the stand-in comes or goes.
-pub(crate) const WAITS: &str = "(waits)";
+pub const WAITS: &str = "(waits)";
 
 /// Creates the substitute for a resource of a site whose fields are not known. It fails with `why`.
 /// If it only `waits` for an output, a dry run does not fail. It takes the place of `like` in the
 /// automatic order.
-pub(crate) fn stand_in(
-    why: &str,
-    waits: bool,
-    like: Option<Arc<dyn Resource>>,
-) -> Arc<dyn Resource> {
+pub fn stand_in(why: &str, waits: bool, like: Option<Arc<dyn Resource>>) -> Arc<dyn Resource> {
     let planned = waits.then(|| Outcome::NotYet(why.to_owned()));
     Arc::new(Unfilled { why: why.to_owned(), planned, like })
 }

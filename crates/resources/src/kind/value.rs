@@ -10,8 +10,8 @@ use async_trait::async_trait;
 
 use super::fields::Reader;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
-use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[FieldDef {
     name: "any",

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::graph::{self, EdgeOrigin, Graph, Origin, Program};
-use crate::ident::ResourceId;
+use quorate_base::ident::ResourceId;
 
 mod dot;
 mod layout;

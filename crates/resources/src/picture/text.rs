@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::{Picture, plain};
-use crate::ident::counted;
+use quorate_base::ident::counted;
 
 /// The maximum width of the name column. A longer name pushes the rest of its line to the right.
 const NAMES_WIDTH_MAX: usize = 60;

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
 
 use crate::graph::{Graph, Program, ResourceSpec};
-use crate::ident::ResourceId;
 use crate::kind::WAITS;
 use crate::kind::ledger::{self, Claim, Part};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// The claims of all resources of a host.
 #[derive(Default)]
-pub(crate) struct Coverage<'a> {
+pub struct Coverage<'a> {
     /// The objects of Puppet's catalog. It covers all their parts.
     of_catalog: HashMap<String, &'a ResourceId>,
     /// Its resources by the names of their twins.
@@ -79,7 +79,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// Without a graph, the collected resources are missing.
-    pub(crate) fn of_program(program: &'a Program) -> Self {
+    pub fn of_program(program: &'a Program) -> Self {
         let mut coverage = Coverage::default();
         applied(program).for_each(|it| coverage.add(&it.id, &it.fields, !it.receives.is_empty()));
         coverage
@@ -172,7 +172,7 @@ impl<'a> Coverage<'a> {
     }
 
     /// The resources of `program` with a part that nothing here claims.
-    pub(crate) fn left_of<'p>(&self, program: &'p Program) -> Vec<&'p ResourceSpec> {
+    pub fn left_of<'p>(&self, program: &'p Program) -> Vec<&'p ResourceSpec> {
         let leaves = |ResourceSpec { id, fields, .. }: &&ResourceSpec| {
             let claims = ledger::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
             let mut claims = claims.iter().filter(|claim| !matches!(claim.aspect, Part::Tree(_)));

@@ -15,35 +15,35 @@ use std::collections::{BTreeSet, HashSet};
 use std::path::Path;
 
 use self::coverage::Cover;
-pub(crate) use self::coverage::Coverage;
-pub(crate) use self::order::{Arrangement, Replacements, Work, arrange};
-pub(crate) use self::owners::Owners;
-pub(crate) use self::progress::{Progress, failing};
-pub(crate) use self::steps::steps;
+pub use self::coverage::Coverage;
+pub use self::order::{Arrangement, Replacements, Work, arrange};
+pub use self::owners::Owners;
+pub use self::progress::{Progress, failing};
+pub use self::steps::steps;
 use crate::graph::Origin;
-use crate::ident::ResourceId;
 use crate::kind::WAITS;
 use crate::kind::ledger::{
     self, Claim, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision,
 };
-use crate::spec::{Fields, UndoWhen};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, UndoWhen};
 
 /// How many resources a host undoes at once without a permission.
-pub(crate) const LIMIT: usize = 10;
+pub const LIMIT: usize = 10;
 /// An entry that only a rollback can undo ends after this many deploys. The store keeps as many.
 const DEPLOYS_KEPT: u64 = 50;
 
 /// What a host knows about its deploys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct History {
-    pub(crate) running: Option<Deploy>,
+pub struct History {
+    pub running: Option<Deploy>,
     /// The deploys that were rolled back, or that have cut this host off.
-    pub(crate) rolled_back: BTreeSet<Deploy>,
+    pub rolled_back: BTreeSet<Deploy>,
     /// Whether the host has started without its store. A newer deploy than the running one has then
     /// not passed its trial.
-    pub(crate) is_fallback: bool,
+    pub is_fallback: bool,
     /// The value of `--allow-undo`.
-    pub(crate) allowed: usize,
+    pub allowed: usize,
 }
 
 impl History {
@@ -54,13 +54,13 @@ impl History {
     }
 
     /// Whether the host runs its deploy because a later one was rolled back.
-    pub(crate) fn has_returned(&self) -> bool {
+    pub fn has_returned(&self) -> bool {
         let id = |deploy: &Deploy| deploy.id;
         self.rolled_back.last().map(id) > self.running.as_ref().map(id)
     }
 
     /// Whether the host has gone back from the deploy `last` without a rollback.
-    pub(crate) fn has_lost(&self, last: Option<&Deploy>) -> bool {
+    pub fn has_lost(&self, last: Option<&Deploy>) -> bool {
         last.map(|it| it.id) > self.running.as_ref().map(|it| it.id) && !self.is_rolled_back(last)
     }
 
@@ -72,7 +72,7 @@ impl History {
 
 /// How far a host can trust that a part without a claim is no longer wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Certainty {
+pub enum Certainty {
     /// A declaration has failed or waits, or the host is paused.
     None,
     /// The site is whole, but exports are missing, or a newer graph is rejected. A host that a
@@ -83,7 +83,7 @@ pub(crate) enum Certainty {
 
 impl Certainty {
     /// Whether an entry with this fate has a step in the graph.
-    pub(crate) fn admits(self, fate: Fate) -> bool {
+    pub fn admits(self, fate: Fate) -> bool {
         match fate {
             Fate::Done { .. } => true,
             Fate::Due(Reason::Rollback) => self >= Certainty::Rollback,
@@ -94,22 +94,22 @@ impl Certainty {
 }
 
 /// The input of [`plan`], besides the entries.
-pub(crate) struct Situation<'a> {
-    pub(crate) owners: &'a Owners,
-    pub(crate) history: &'a History,
-    pub(crate) certainty: Certainty,
+pub struct Situation<'a> {
+    pub owners: &'a Owners,
+    pub history: &'a History,
+    pub certainty: Certainty,
     /// Why resources may have left, if a changed site is not the only cause.
-    pub(crate) doubt: Option<Hold>,
+    pub doubt: Option<Hold>,
     /// The resources that the site would still declare with the labels and facts of the last plan.
-    pub(crate) deselected: &'a BTreeSet<String>,
+    pub deselected: &'a BTreeSet<String>,
     /// The resources of earlier graphs that are still running.
-    pub(crate) running: &'a [ResourceId],
+    pub running: &'a [ResourceId],
     /// What the source of a copied directory has at a relative path.
-    pub(crate) in_source: &'a dyn Fn(&Path, &Path) -> InSource,
+    pub in_source: &'a dyn Fn(&Path, &Path) -> InSource,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum InSource {
+pub enum InSource {
     /// The source is not deployed, so others may have changed it.
     Unknown,
     Nothing,
@@ -120,18 +120,18 @@ pub(crate) enum InSource {
 
 /// The result of [`plan`].
 #[derive(Default)]
-pub(crate) struct Plan {
-    pub(crate) revision: Revision,
+pub struct Plan {
+    pub revision: Revision,
     /// Whether an undo waits for more certainty.
-    pub(crate) is_undecided: bool,
+    pub is_undecided: bool,
     /// The entries whose undo waits for that, or is held.
-    pub(crate) held: Vec<u64>,
+    pub held: Vec<u64>,
     /// The entries of files at whose path a resource wants a directory, or the reverse.
-    pub(crate) clashing: BTreeSet<u64>,
+    pub clashing: BTreeSet<u64>,
 }
 
 /// Compares the ledger with the graph.
-pub(crate) fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
+pub fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
     let mut plan = Plan::default();
     if entries.is_empty() {
         return plan;

@@ -4,10 +4,10 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use crate::graph::{Graph, Origin, Vertex};
-use crate::ident::ResourceId;
 use crate::kind::ledger::{self, Owner, Part};
 use crate::kind::{VALIDATE, WAITS};
-use crate::spec::{UndoPolicy, UndoWhen};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{UndoPolicy, UndoWhen};
 
 /// How many indirect predecessors an entry names. They keep the order if a resource in between
 /// stays, or has nothing to undo.
@@ -15,9 +15,9 @@ const INDIRECT_MAX: usize = 32;
 
 /// A graph without undos, and what its site says about each resource.
 #[derive(Default)]
-pub(crate) struct Owners {
-    pub(crate) graph: Arc<Graph>,
-    pub(crate) policy: Arc<UndoPolicy>,
+pub struct Owners {
+    pub graph: Arc<Graph>,
+    pub policy: Arc<UndoPolicy>,
     /// The resources that read a secret.
     secret: BTreeSet<ResourceId>,
     neighbours: OnceLock<HashMap<ResourceId, Neighbours>>,
@@ -30,20 +30,16 @@ struct Neighbours {
 }
 
 impl Owners {
-    pub(crate) fn new(
-        graph: Arc<Graph>,
-        policy: Arc<UndoPolicy>,
-        secret: BTreeSet<ResourceId>,
-    ) -> Self {
+    pub fn new(graph: Arc<Graph>, policy: Arc<UndoPolicy>, secret: BTreeSet<ResourceId>) -> Self {
         Owners { graph, policy, secret, neighbours: OnceLock::new() }
     }
 
-    pub(crate) fn has_secret(&self, vertex: &Vertex) -> bool {
+    pub fn has_secret(&self, vertex: &Vertex) -> bool {
         !vertex.receives.is_empty() || self.secret.contains(&vertex.id)
     }
 
     /// Whether the runs of a resource write to the ledger.
-    pub(crate) fn records(&self, vertex: &Vertex, is_deployed: bool) -> bool {
+    pub fn records(&self, vertex: &Vertex, is_deployed: bool) -> bool {
         let least = if is_deployed { UndoWhen::RolledBack } else { UndoWhen::Gone };
         self.policy.when(&vertex.id) >= least
             && vertex.origin == Origin::Local
@@ -86,7 +82,7 @@ impl Owners {
             .collect()
     }
 
-    pub(crate) fn of(&self, vertex: &Vertex, part: &Part) -> Owner {
+    pub fn of(&self, vertex: &Vertex, part: &Part) -> Owner {
         let Vertex { id, fields, .. } = vertex;
         let terms = self.policy.resources.get(id);
         let names = ledger::of(id.kind())

@@ -3,27 +3,27 @@
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::graph::{Graph, Vertex};
-use crate::ident::ResourceId;
 use crate::kind::VALIDATE;
 use crate::kind::ledger::{self, Entries, Fate, Part};
 use crate::kind::validate::set_of;
+use quorate_base::ident::ResourceId;
 
 /// How many failed resources the ledger remembers.
 const FAILING_MAX: usize = 1000;
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress {
+pub struct Progress {
     /// The resources that have come or changed, and have not succeeded since.
-    pub(crate) changed: BTreeSet<ResourceId>,
+    pub changed: BTreeSet<ResourceId>,
     /// Those of them whose object had no entry.
-    pub(crate) new: BTreeSet<ResourceId>,
+    pub new: BTreeSet<ResourceId>,
     /// The resources and steps that had failed or were blocked when the engine was last idle.
-    pub(crate) failed: BTreeSet<ResourceId>,
-    pub(crate) blocked: BTreeSet<ResourceId>,
+    pub failed: BTreeSet<ResourceId>,
+    pub blocked: BTreeSet<ResourceId>,
     /// The resources that had failed before any undo was due; see [`failing`].
-    pub(crate) failing: BTreeMap<String, String>,
+    pub failing: BTreeMap<String, String>,
     /// How often the objects of each resource have come back, because a new one has failed.
-    pub(crate) returns: BTreeMap<String, u32>,
+    pub returns: BTreeMap<String, u32>,
 }
 
 fn digest(vertex: &Vertex) -> String {
@@ -35,7 +35,7 @@ fn digest(vertex: &Vertex) -> String {
 /// Describes failed and blocked resources for the ledger, so that no later undo waits for them.
 ///
 /// A rejected change is left out. The files that have come back may need what leaves later.
-pub(crate) fn failing<'a>(vertices: impl Iterator<Item = &'a Vertex>) -> BTreeMap<String, String> {
+pub fn failing<'a>(vertices: impl Iterator<Item = &'a Vertex>) -> BTreeMap<String, String> {
     let is_validated = |it: &&Vertex| it.id.kind() == VALIDATE || it.fields.contains_key(VALIDATE);
     let plain = vertices.filter(|vertex| !is_validated(vertex)).take(FAILING_MAX);
     plain.map(|vertex| (vertex.id.to_string(), digest(vertex))).collect()
@@ -49,7 +49,7 @@ impl Progress {
     }
 
     /// Finds the new resources among the changed ones. Call this before they run.
-    pub(crate) fn find_new(&mut self, graph: &Graph, entries: &Entries) {
+    pub fn find_new(&mut self, graph: &Graph, entries: &Entries) {
         let mut known = HashSet::new();
         for entry in entries.values().filter(|entry| entry.fate == Fate::Managed) {
             let id = entry.owner.id();
@@ -71,7 +71,7 @@ impl Progress {
     }
 
     /// Takes the results of an idle engine.
-    pub(crate) fn settle(
+    pub fn settle(
         &mut self,
         graph: &Graph,
         failed: BTreeSet<ResourceId>,

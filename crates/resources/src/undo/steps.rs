@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use super::Work;
 use crate::graph::{Graph, Vertex};
-use crate::ident::ResourceId;
 use crate::kind::ledger::{self, Entry, Ledger, Needs, Owner, Part, Step, UNDO};
 use crate::kind::puppet::twin;
 use crate::kind::validate::set_of;
 use crate::kind::{VALIDATE, str_field};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 pub(super) fn id_of(resource: &str) -> ResourceId {
     ResourceId::new(UNDO, resource)
@@ -52,7 +52,7 @@ fn services(graph: &Graph) -> Vec<(ResourceId, String)> {
 }
 
 /// One step for each resource, with its entries. `graph` is what stays.
-pub(crate) fn steps<'e>(
+pub fn steps<'e>(
     entries: &[&'e Entry],
     graph: &Graph,
     ledger: &Arc<Ledger>,

@@ -10,16 +10,16 @@ use super::declaration::{Declaration, Relation};
 use super::ends::{Index, Pattern, Target, patterns, patterns_here, rule_id};
 use super::fill::{Item, Link, Made, RESOURCES_MAX, is_hidden};
 use super::walk::{Frame, Placed, Walk};
-use crate::diag::{Diagnostic, Span};
-use crate::graph::{EdgeSpec, Program, ResourceSpec};
-use crate::ident::ResourceId;
-use crate::kind;
-use crate::spec::rule::Reference;
-use crate::spec::{CollectRule, FullRule};
-use crate::template::Work;
 use crate::yaml::findings::Findings;
 use crate::yaml::program::checks;
 use crate::yaml::rules::shadowed;
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::Reference;
+use quorate_base::spec::{CollectRule, FullRule};
+use quorate_resources::graph::{EdgeSpec, Program, ResourceSpec};
+use quorate_resources::kind;
+use quorate_template::Work;
 
 /// How many collect rules a host can have. Each export is compared with each rule.
 pub(super) const RULES_MAX: usize = 1_000;

@@ -11,13 +11,13 @@ use super::evaluate::{Failure, Scope, Taint};
 use super::fill::{Expanded, Item, Link, Made};
 use super::form::entry;
 use super::read::{Reader, Role, find};
-use crate::diag::{Diagnostic, Span};
-use crate::kind::puppet::{KIND, PUPPET};
-use crate::spec::rule::Terms;
-use crate::template::{Value, Work};
 use crate::yaml::program::export;
 use crate::yaml::tree::node::{Entry, Node};
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::spec::rule::Terms;
+use quorate_resources::kind::puppet::{KIND, PUPPET};
+use quorate_template::{Value, Work};
 
 /// What holds for all classes of a site.
 #[derive(Default)]
@@ -30,12 +30,14 @@ pub(super) struct SitePuppet {
 }
 
 impl Source {
-    pub(crate) fn uses_puppet(&self) -> bool {
+    #[doc(hidden)]
+    pub fn uses_puppet(&self) -> bool {
         self.puppet.is_used
     }
 
     /// The terms of all exported resources.
-    pub(crate) fn puppet_terms(&self) -> Arc<Terms> {
+    #[doc(hidden)]
+    pub fn puppet_terms(&self) -> Arc<Terms> {
         self.puppet.terms.clone()
     }
 }
@@ -133,7 +135,7 @@ pub(super) fn expand(
         return Err(Failure::Other(found.with_help("use a fact of Puppet, or `Deferred`")));
     }
     let params = if all.is_unknown { all.stamped(&params) } else { params };
-    let spec = crate::graph::catalog::use_of_class(
+    let spec = quorate_resources::graph::catalog::use_of_class(
         class,
         &params,
         source.puppet.environment.as_deref(),

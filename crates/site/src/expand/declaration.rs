@@ -13,16 +13,16 @@ use super::form::{
 use super::hosts::Selector;
 use super::mcl::Script;
 use super::read::{Reader, find};
-use crate::diag::{Diagnostic, Span};
-use crate::kind::puppet::PUPPET;
-use crate::kind::{self, Kind};
-use crate::spec::UndoWhen;
-use crate::template::{Origin, Read, Scope, Value};
 use crate::yaml::program::resource::SITE_KEYS;
 use crate::yaml::program::{edges, export};
 use crate::yaml::rules::{rule, select};
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar as yaml_scalar};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::spec::UndoWhen;
+use quorate_resources::kind::puppet::PUPPET;
+use quorate_resources::kind::{self, Kind};
+use quorate_template::{Origin, Read, Scope, Value};
 
 /// The keys of the use of a role, besides those of every declaration.
 pub const USE_KEYS: [&str; 3] = ["role", "name", "params"];
@@ -479,7 +479,7 @@ impl Reader<'_> {
         for Entry { key, .. } in unknown {
             let message = format!("unknown key `{}` in the use of a role", key.text);
             let found = Diagnostic::error(key.span, message);
-            let near = crate::diag::nearest(&key.text, known.clone());
+            let near = quorate_base::diag::nearest(&key.text, known.clone());
             let help = near.map(|near| format!("did you mean `{near}`?"));
             self.sink.add(found.with_help(help.unwrap_or("put values under `params`".to_owned())));
         }

@@ -10,12 +10,12 @@ use super::fill::{Link, Made, items_of};
 use super::form::{Form, Shape};
 use super::read::Role;
 use super::values::{brief, one_line};
-use crate::diag::{Diagnostic, Span, nearest};
-use crate::ident::ResourceId;
-use crate::kind;
-use crate::template::{Bound, Value, Wanted, Work};
 use crate::yaml::expect;
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span, nearest};
+use quorate_base::ident::ResourceId;
+use quorate_resources::kind;
+use quorate_template::{Bound, Value, Wanted, Work};
 
 /// The kind under which the index lists the names of rules.
 const RULE: &str = "rule:";

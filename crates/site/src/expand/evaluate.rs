@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::form::{Form, Shape, Text, hash};
-use crate::diag::{Diagnostic, Sources};
-use crate::ident::{ResourceId, listed};
-use crate::template::{
+use quorate_base::diag::{Diagnostic, Sources};
+use quorate_base::ident::{ResourceId, listed};
+use quorate_template::{
     AtLine, Bound, Dialect, Named, Read, SiteTemplate, TemplateError, Use, Value, Wanted, Work,
 };
 

@@ -12,10 +12,10 @@ use super::form::Form;
 use super::values::{Action, Applied, Override, one_line};
 use super::walk::{Placed, Walk};
 use super::{Host, Memo, Source};
-use crate::diag::{Diagnostic, Span};
-use crate::ident::{ResourceId, listed};
 use crate::mcl::Input;
-use crate::template::{Read, Value, Work, known};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::{ResourceId, listed};
+use quorate_template::{Read, Value, Work, known};
 
 /// The answer to a question about one host. All values are in YAML's flow style.
 #[derive(Debug, Serialize)]
@@ -144,8 +144,9 @@ impl Walk<'_> {
 
     fn story(&self, id: String, placed: &Placed<'_>, item: &Item) -> ResourceStory {
         let Placed { declaration, frame, .. } = placed;
-        let field =
-            |(key, value): (&str, &crate::spec::Value)| (key.to_owned(), one_line(&value.into()));
+        let field = |(key, value): (&str, &quorate_base::spec::Value)| {
+            (key.to_owned(), one_line(&value.into()))
+        };
         let fields = match &item.made {
             Made::Resource(spec) | Made::Failure(spec) => spec.fields.iter().map(field).collect(),
             Made::Rule(rule) => {

@@ -7,9 +7,9 @@ use super::fill::Made;
 use super::form::{Form, Shape};
 use super::values::{Action, Change};
 use super::{Private, Secret, Source};
-use crate::diag::Diagnostic;
-use crate::kind::{RESTRICT_FILE, lets_all_read};
-use crate::template::{Dialect, Read};
+use quorate_base::diag::Diagnostic;
+use quorate_resources::kind::{RESTRICT_FILE, lets_all_read};
+use quorate_template::{Dialect, Read};
 
 /// Where a value can come from.
 #[derive(Clone, Copy, PartialEq, Eq)]

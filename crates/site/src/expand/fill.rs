@@ -13,17 +13,17 @@ use super::form::{Consumer, Field, Form, Shape, Text, Usage, entry, hash, node, 
 use super::read::Role;
 use super::values::brief;
 use super::{Files, Source};
-use crate::diag::{Diagnostic, Sources, Span, without_details};
-use crate::graph::{Built, EdgeSpec, ResourceSpec};
-use crate::ident::ResourceId;
-use crate::kind::{self, FieldType, Kind};
-use crate::spec::{Fields, FullRule};
-use crate::template::{Bindings, Dialect, Template, Value, Wanted, Work};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::edges;
 use crate::yaml::program::resource::{self, ReadSoFar};
 use crate::yaml::rules::rule;
 use crate::yaml::tree::node::{Data, Node};
+use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, FullRule};
+use quorate_resources::graph::{Built, EdgeSpec, ResourceSpec};
+use quorate_resources::kind::{self, FieldType, Kind};
+use quorate_template::{Bindings, Dialect, Template, Value, Wanted, Work};
 
 /// How many resources a host can have. A loop can have as many items.
 pub(super) const RESOURCES_MAX: usize = 100_000;
@@ -313,7 +313,7 @@ pub(super) fn bare_noop(name: String, span: Span) -> ResourceSpec {
 pub(super) fn stand_in(spec: &mut ResourceSpec, why: Option<&str>, waits: bool) {
     let like = spec.built.of(&spec.fields).cloned();
     if let Some(why) = why {
-        spec.fields.insert(kind::WAITS, crate::spec::Value::Str(why.to_owned()));
+        spec.fields.insert(kind::WAITS, quorate_base::spec::Value::Str(why.to_owned()));
         spec.receives.clear();
     }
     spec.built = Built::new(&spec.fields, kind::stand_in(why.unwrap_or_default(), waits, like));
@@ -549,11 +549,11 @@ impl<'a> Filler<'a> {
         let (id, fields, scope) = match &rule.gather {
             Some(gather) => {
                 rule.last &= open.field("final").is_some();
-                (gather.id.clone(), &gather.fields, crate::matching::Scope::Gather)
+                (gather.id.clone(), &gather.fields, quorate_template::matching::Scope::Gather)
             }
             None => {
                 let id = ResourceId::new(rule.kinds.first()?.as_str(), &*rule.id);
-                (id, &rule.set, crate::matching::Scope::Export)
+                (id, &rule.set, quorate_template::matching::Scope::Export)
             }
         };
         let has_mode = fields.contains_key("mode") && !rule.unset.iter().any(|it| it == "mode");

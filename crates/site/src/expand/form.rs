@@ -7,14 +7,14 @@ use std::sync::Arc;
 
 use super::evaluate::Taint;
 use super::read::Reader;
-use crate::diag::{Diagnostic, Sources, Span};
-use crate::facts;
-use crate::kind::{FieldDef, FieldType, Kind};
-use crate::template::{
+use crate::yaml::tree::node::{Data, Entry, Key, Node, Weight};
+use quorate_base::diag::{Diagnostic, Sources, Span};
+use quorate_base::facts;
+use quorate_resources::kind::{FieldDef, FieldType, Kind};
+use quorate_template::{
     AtLine, CompileError, Declared, Dialect, Dict, Origin, RAW, Read, Scope, SiteTemplate, Texts,
     Value, Wanted, is_template,
 };
-use crate::yaml::tree::node::{Data, Entry, Key, Node, Weight};
 
 /// Like a [`Node`], but threads can share it.
 pub(super) struct Form {

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use super::form::{Purpose, Usage, entry, has_templates, node, scalar};
 use super::read::Reader;
 use super::values::one_line;
-use crate::diag::{Diagnostic, Span};
-use crate::matching::{Globs, Hosts, ThisHost};
-use crate::spec::HostSelector;
 use crate::yaml::rules::select;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar as yaml_scalar};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::spec::HostSelector;
+use quorate_template::matching::{Globs, Hosts, ThisHost};
 
 pub(super) type Groups = BTreeMap<String, Group>;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use super::Source;
 use super::exposure::Place;
 use super::form::{Form, Shape};
-use crate::diag::Diagnostic;
-use crate::template::{Dialect, Use, Value};
+use quorate_base::diag::Diagnostic;
+use quorate_template::{Dialect, Use, Value};
 
 /// How many values the search visits in all, and how deep it goes. Each host reports the rest.
 const STEPS_MAX: usize = 1 << 20;

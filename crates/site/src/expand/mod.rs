@@ -29,7 +29,7 @@ mod fill;
 mod form;
 mod hosts;
 mod lint;
-pub(crate) mod mcl;
+pub mod mcl;
 mod read;
 mod undo_keys;
 mod values;
@@ -42,19 +42,19 @@ use std::sync::{Arc, LazyLock};
 pub use self::declaration::USE_KEYS;
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
-pub(crate) use self::read::role_of_path;
+pub use self::read::role_of_path;
 pub use self::read::{OVERRIDE_KEYS, ROLE_KEYS, SITE_KEYS};
 pub use self::walk::Memo;
-use crate::diag::{Diagnostic, Sources, Span};
-use crate::facts::{Ability, Facts, Needs};
-use crate::graph::Program;
-use crate::ident::ResourceId;
-use crate::matching::ThisHost;
-pub use crate::secrets::age::SECRET_BYTES_MAX;
-use crate::template::Dialect;
+use quorate_base::diag::{Diagnostic, Sources, Span};
+use quorate_base::facts::{Ability, Facts, Needs};
+use quorate_base::ident::ResourceId;
+pub use quorate_base::secrets::age::SECRET_BYTES_MAX;
+use quorate_resources::graph::Program;
+use quorate_template::Dialect;
+use quorate_template::matching::ThisHost;
 
 /// The kind whose resources provide `outputs.NAME`.
-pub(crate) const OUTPUT: &str = "output";
+pub const OUTPUT: &str = "output";
 
 /// Whether the first key of a graph file is `language`. Reads only the start of the text.
 pub fn is_site(text: &str) -> bool {
@@ -213,12 +213,14 @@ impl Source {
         &self.paths
     }
 
-    pub(crate) fn has_role(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn has_role(&self, name: &str) -> bool {
         self.roles.iter().any(|role| role.name == name)
     }
 
     /// What an agent must be able to do for this site.
-    pub(crate) fn needs(&self) -> Needs {
+    #[doc(hidden)]
+    pub fn needs(&self) -> Needs {
         Needs {
             language: self.language(),
             abilities: self

@@ -11,15 +11,15 @@ use super::hosts::Groups;
 use super::undo_keys::{self, GONE, SiteUndo};
 use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
 use super::{Files, OUTPUT, Reading, Roles, Secret, Source};
-use crate::diag::{self, Diagnostic, Sources, Span};
-use crate::facts::NEWEST_LANGUAGE;
-use crate::kind::file::clean;
-use crate::spec::UndoWhen;
-use crate::template::{Dialect, Includes, Value, known};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, scalar};
+use quorate_base::diag::{self, Diagnostic, Sources, Span};
+use quorate_base::facts::NEWEST_LANGUAGE;
+use quorate_base::spec::UndoWhen;
+use quorate_resources::kind::file::clean;
+use quorate_template::{Dialect, Includes, Value, known};
 
 /// The keys of the graph file of a site, besides `gone`, `rollback`, `forget` and `puppet`.
 pub const SITE_KEYS: [&str; 10] = [
@@ -599,7 +599,7 @@ fn role_files(name: &str) -> [String; 2] {
 }
 
 /// The role whose first file has this path.
-pub(crate) fn role_of_path(path: &str) -> Option<&str> {
+pub fn role_of_path(path: &str) -> Option<&str> {
     let (role, file) = path.strip_prefix("roles/")?.rsplit_once('/')?;
     ROLE_FILES.contains(&file).then_some(role)
 }

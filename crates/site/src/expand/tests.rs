@@ -14,8 +14,8 @@ use std::path::Path;
 use serde_json::json;
 
 use super::*;
-use crate::ident::HostName;
-use crate::spec::Value;
+use quorate_base::ident::HostName;
+use quorate_base::spec::Value;
 
 /// The start of an age file. The expansion never decrypts one.
 const AGE: &str = "age-encryption.org/v1\n";
@@ -111,7 +111,7 @@ fn program_of(source: &Source, host: Host<'_>) -> Arc<Program> {
     let expansion = source.for_host(host, &mut Memo::default());
     let report = source.sources().render(&expansion.findings, false);
     assert!(!expansion.findings.iter().any(Diagnostic::is_error), "{report}");
-    crate::graph::compile(expansion.program.as_ref().unwrap(), &[]).unwrap();
+    quorate_resources::graph::compile(expansion.program.as_ref().unwrap(), &[]).unwrap();
     expansion.program.unwrap()
 }
 
@@ -126,12 +126,15 @@ fn ids(program: &Program) -> Vec<String> {
 
 /// The edges, sorted. `~>` sends a refresh.
 fn edges(program: &Program) -> Vec<String> {
-    let graph = crate::graph::compile(program, &[]).unwrap().graph;
-    let declared =
-        graph.edges.iter().filter(|(_, it)| it.origin == crate::graph::EdgeOrigin::Declared);
-    let line = |((from, to), edge): (&(ResourceId, ResourceId), &crate::graph::Edge)| {
-        format!("{} {} {}", from.name(), if edge.notify { "~>" } else { "->" }, to.name())
-    };
+    let graph = quorate_resources::graph::compile(program, &[]).unwrap().graph;
+    let declared = graph
+        .edges
+        .iter()
+        .filter(|(_, it)| it.origin == quorate_resources::graph::EdgeOrigin::Declared);
+    let line =
+        |((from, to), edge): (&(ResourceId, ResourceId), &quorate_resources::graph::Edge)| {
+            format!("{} {} {}", from.name(), if edge.notify { "~>" } else { "->" }, to.name())
+        };
     declared.map(line).collect()
 }
 
@@ -181,7 +184,7 @@ fn only_the_first_key_makes_a_site() {
 
 #[test]
 fn plain_resources_mean_the_same_in_a_site() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/yaml");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/yaml");
     let mut compared = 0;
     for path in std::fs::read_dir(root).unwrap().map(|entry| entry.unwrap().path()) {
         let text = std::fs::read_to_string(&path).unwrap_or_default();
@@ -190,13 +193,14 @@ fn plain_resources_mean_the_same_in_a_site() {
         };
         let rest = text.lines().filter(|line| !line.starts_with("graph:") && *line != "---");
         let rest: String = rest.map(|line| format!("{line}\n")).collect();
-        let Some(source) = reading(&rest).source.filter(|_| !crate::template::is_template(&text))
+        let Some(source) = reading(&rest).source.filter(|_| !quorate_template::is_template(&text))
         else {
             continue;
         };
         let host = Machine::new("h1");
         let graph = |program: &Program| {
-            let graph = crate::graph::compile(&program.on_host(&host.me), &[]).unwrap().graph;
+            let graph =
+                quorate_resources::graph::compile(&program.on_host(&host.me), &[]).unwrap().graph;
             (graph.vertices, graph.edges)
         };
         assert_eq!(graph(&program_of(&source, host.preview())), graph(&old), "{}", path.display());

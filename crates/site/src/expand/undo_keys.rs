@@ -9,12 +9,12 @@ use super::fill::{Made, is_hidden};
 use super::form::node;
 use super::read::{Reader, find};
 use super::walk::Walk;
-use crate::diag::Diagnostic;
-use crate::kind;
-use crate::spec::{UndoPolicy, UndoTerms, UndoWhen};
-use crate::template::Value;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::Diagnostic;
+use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
+use quorate_resources::kind;
+use quorate_template::Value;
 
 pub(super) const GONE: &str = "gone";
 /// The keys of a site that this module reads.

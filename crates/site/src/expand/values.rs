@@ -8,9 +8,9 @@ use super::evaluate::{Failure, Names, Outcome, Scope, Taint};
 use super::form::{Form, hash};
 use super::hosts::{Selector, groups_of};
 use super::{Host, Private, Secret, Source};
-use crate::diag::{Diagnostic, Span};
-use crate::ident::shown;
-use crate::template::{Dialect, Dict, Named, Value, Work};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::shown;
+use quorate_template::{Dialect, Dict, Named, Value, Work};
 
 /// How long a chain of variables can be in which each reads the next.
 const CHAIN_MAX: usize = 100;

@@ -11,11 +11,11 @@ use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
 use super::form::hash;
 use super::values::{HostValues, with_defaults};
 use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
-use crate::diag::{self, Diagnostic, Span};
-use crate::graph::ResourceSpec;
-use crate::ident::ResourceId;
-use crate::spec::UndoPolicy;
-use crate::template::{Value, Work};
+use quorate_base::diag::{self, Diagnostic, Span};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::UndoPolicy;
+use quorate_resources::graph::ResourceSpec;
+use quorate_template::{Value, Work};
 
 /// The results of the last expansion. Use a memo with one [`Source`] only. Hosts can share it, and
 /// then share the resources that they have in common.
@@ -25,8 +25,10 @@ pub struct Memo {
     entries: HashMap<String, Vec<Option<Entry>>>,
     last: Option<(Vec<Arc<Expanded>>, Expansion)>,
     /// What the last expansion says about undoing.
-    pub(crate) undo: Arc<UndoPolicy>,
-    pub(crate) mcl: super::mcl::Uses,
+    #[doc(hidden)]
+    pub undo: Arc<UndoPolicy>,
+    #[doc(hidden)]
+    pub mcl: super::mcl::Uses,
 }
 
 struct Entry {

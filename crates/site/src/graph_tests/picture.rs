@@ -1,7 +1,8 @@
 //! Tests each output format with a graph that uses all features.
 
-use crate::picture::*;
-use crate::{graph, yaml};
+use crate::yaml;
+use quorate_resources::graph;
+use quorate_resources::picture::*;
 
 const SITE: &str = "\
 graph: site

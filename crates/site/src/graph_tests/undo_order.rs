@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::ident::ResourceId;
-use crate::spec::{UndoPolicy, UndoTerms, UndoWhen};
-use crate::graph::Graph;
-use crate::kind::ledger::{
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
+use quorate_resources::graph::Graph;
+use quorate_resources::kind::ledger::{
     self, Deploy, Entries, Entry, Fate, Ledger, Owner, Part, UNDO,
 };
-use crate::undo::{
+use quorate_resources::undo::{
     Arrangement, Certainty, History, InSource, Owners, Plan, Progress, Situation, Work, arrange,
     plan,
 };
@@ -55,7 +55,7 @@ fn owners(site: &str) -> Owners {
     let text = format!("graph: g\nresources: {{{resources}}}\nedges: [{}]", edges.join(", "));
     let (program, findings) = crate::yaml::parse(&text);
     let program = program.unwrap_or_else(|| panic!("{text}: {findings:?}"));
-    let graph = crate::graph::compile(&program, &[]).unwrap().graph;
+    let graph = quorate_resources::graph::compile(&program, &[]).unwrap().graph;
     let mut policy = UndoPolicy::default();
     for id in graph.vertices.keys() {
         // The name `r-a` puts a resource into the role `r`.
@@ -316,7 +316,7 @@ fn undocmd_waits_for_its_role_unless_it_names_the_same() {
 
 #[test]
 fn failure_from_before_the_change_delays_nothing() {
-    let failing = crate::undo::failing(
+    let failing = quorate_resources::undo::failing(
         owners("exec: [{name: e}]").graph.vertices.values().map(|it| &**it),
     );
     for (new, claim) in [

@@ -3,8 +3,8 @@
 
 use super::scope::{Meaning, Route};
 use super::syntax::{DefinitionId, Tree};
-use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span};
 
 /// How many places of a cycle an error shows.
 const PLACES_MAX: usize = 32;

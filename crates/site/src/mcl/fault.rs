@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::value::{Origins, Value};
-use crate::diag::{Diagnostic, Span};
+use quorate_base::diag::{Diagnostic, Span};
 
 pub(super) const TOO_MUCH: &str = "the program needs too much time or memory";
 

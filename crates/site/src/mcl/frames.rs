@@ -3,7 +3,7 @@
 
 use super::syntax::{BlockId, DefinitionId, Tree};
 use super::{DEPTH_MAX, USES_MAX};
-use crate::diag::{Diagnostic, Span};
+use quorate_base::diag::{Diagnostic, Span};
 
 pub(super) type FrameId = usize;
 

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use super::syntax::{BlockId, Body, File, Import, Statement, Tree};
 use super::{LEVELS_MAX, functions, parse};
-use crate::diag::{Diagnostic, Span, suggest};
-use crate::kind::file::clean;
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span, suggest};
+use quorate_resources::kind::file::clean;
 
 /// The file that describes a module.
-pub(crate) const METADATA: &str = "metadata.yaml";
+pub const METADATA: &str = "metadata.yaml";
 const MODULES: &str = "modules/";
 
 /// Gives a program the files of its site. Paths start at the top of the site.

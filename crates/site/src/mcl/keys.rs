@@ -1,9 +1,9 @@
 //! The keys of a resource in mcl, and their types.
 
 use super::syntax::{Key, Type};
-use crate::diag::{Diagnostic, Span, suggest};
-use crate::kind::{FieldType, Kind};
 use crate::yaml::program::unsupported;
+use quorate_base::diag::{Diagnostic, Span, suggest};
+use quorate_resources::kind::{FieldType, Kind};
 
 /// The fields of the kind `test` that mcl calls otherwise.
 const OF_TEST: [(&str, &str); 6] = [

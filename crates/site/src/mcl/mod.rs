@@ -31,15 +31,18 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::eval::{Declared, Edge, End, Entry, Evaluation, Resource};
 pub(crate) use self::fault::Fault;
-pub(crate) use self::imports::{Loader, METADATA, Metadata, inside};
+pub use self::imports::METADATA;
+pub(crate) use self::imports::{Loader, Metadata, inside};
 pub(crate) use self::keys::field_name;
 use self::scope::Scopes;
 use self::syntax::{BlockId, NameId, Statement, Tree};
 pub(crate) use self::syntax::{Key, Type, Written};
-pub(crate) use self::value::{Data, Origin, Origins, Value};
-pub(crate) use self::world::{Answer, Input, Query, World};
-use crate::diag::Span;
+pub use self::value::Value;
+pub(crate) use self::value::{Data, Origin, Origins};
+pub use self::world::{Answer, Query};
+pub(crate) use self::world::{Input, World};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::Span;
 
 /// How many levels the syntax or a type can have.
 const LEVELS_MAX: usize = 128;

@@ -8,8 +8,8 @@ use super::syntax::{BlockId, Body, DefinitionId, Import, Name, NameId, STAR, Set
 use super::value::Value;
 use super::world::Input;
 use super::{USES_MAX, cycles};
-use crate::diag::{Diagnostic, nearest, suggest};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, nearest, suggest};
 
 /// How many blocks all searches together can visit. Only `as *` makes a search long.
 const VISITS_MAX: usize = 1 << 22;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::value::{Data, Value};
-use crate::diag::{Diagnostic, Span};
+use quorate_base::diag::{Diagnostic, Span};
 
 pub(super) type BlockId = usize;
 pub(super) type DefinitionId = usize;

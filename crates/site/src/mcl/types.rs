@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::LEVELS_MAX;
 use super::syntax::Type;
-use crate::template::Work;
+use quorate_template::Work;
 
 pub(super) type TypeId = usize;
 

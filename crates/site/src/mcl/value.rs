@@ -10,14 +10,14 @@ use serde_json::Value as Json;
 use super::fault::{Fault, Outcome};
 use super::frames::FrameId;
 use super::syntax::{LambdaId, Type};
-use crate::ident::shown;
+use quorate_base::ident::shown;
 
 /// The largest text or list, in bytes.
 pub(super) const BYTES_MAX: usize = 64 << 20;
 pub(super) const ITEM_BYTES: usize = size_of::<Value>();
 
 #[derive(Clone, PartialEq)]
-pub(crate) struct Value {
+pub struct Value {
     pub(crate) data: Data,
     /// The items of a list, a map or a struct can have more.
     pub(crate) origins: Origins,
@@ -111,14 +111,12 @@ impl Value {
         Value { data: Data::Unknown, origins }
     }
 
-    pub(crate) fn structure(
-        fields: impl IntoIterator<Item = (impl Into<Arc<str>>, Value)>,
-    ) -> Self {
+    pub fn structure(fields: impl IntoIterator<Item = (impl Into<Arc<str>>, Value)>) -> Self {
         Data::Struct(fields.into_iter().map(|(name, value)| (name.into(), value)).collect()).into()
     }
 
     /// Of equal keys, the last wins.
-    pub(crate) fn map(mut entries: Vec<(Value, Value)>) -> Self {
+    pub fn map(mut entries: Vec<(Value, Value)>) -> Self {
         entries.reverse();
         entries.sort_by(|a, b| a.0.order(&b.0));
         entries.dedup_by(|a, b| a.0.order(&b.0).is_eq());

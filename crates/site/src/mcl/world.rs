@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use super::fault::Fault;
 use super::syntax::Type;
 use super::value::{Origins, Value};
-use crate::diag::Span;
+use quorate_base::diag::Span;
 
 /// A value that the site gives to a program.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,7 +38,7 @@ impl Input {
 
 /// Something that can change while the agent runs.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Query {
+pub enum Query {
     Now,
     Zone,
     File(String),
@@ -59,7 +59,7 @@ pub(crate) enum Query {
 }
 
 #[derive(Clone, PartialEq)]
-pub(crate) enum Answer {
+pub enum Answer {
     Value(Value),
     Zone(TimeZone),
     Missing,

@@ -9,8 +9,8 @@ use super::findings::Findings;
 use super::program::unsupported;
 use super::scalar;
 use super::tree::node::{Data, Entry, Node};
-use crate::diag::{Diagnostic, Span, suggest};
-use crate::kind::{FieldDef, Kind};
+use quorate_base::diag::{Diagnostic, Span, suggest};
+use quorate_resources::kind::{FieldDef, Kind};
 
 /// The entries of a map. For any other node, reports the error `{subject} must be a map {shape}`.
 /// Example: "a graph file must be a map with `graph: NAME`".

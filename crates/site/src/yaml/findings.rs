@@ -2,8 +2,8 @@
 
 use super::tree::node::Key;
 use super::tree::syntax_errors;
-use crate::diag::{Diagnostic, Span, suggest};
-use crate::matching::Finding;
+use quorate_base::diag::{Diagnostic, Span, suggest};
+use quorate_template::matching::Finding;
 
 /// The maximum number of messages to keep. With this limit, a file with many mistakes cannot fill
 /// the memory.

@@ -5,17 +5,17 @@
 
 use std::rc::Rc;
 
-use crate::diag::{self, Diagnostic};
-use crate::graph::Program;
-use crate::kind::{self, Kind};
-use crate::spec::CollectRule;
+use quorate_base::diag::{self, Diagnostic};
+use quorate_base::spec::CollectRule;
+use quorate_resources::graph::Program;
+use quorate_resources::kind::{self, Kind};
 
 pub(crate) mod expect;
 pub(crate) mod findings;
 mod lines;
 mod partial;
 pub(crate) mod program;
-pub(crate) mod rules;
+pub mod rules;
 pub(crate) mod scalar;
 mod schema;
 pub(crate) mod tree;
@@ -61,7 +61,7 @@ pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnost
 }
 
 /// Like [`parse`], but a part of a template that can only fail is an error, not a warning.
-pub(crate) fn parse_strictly(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
+pub fn parse_strictly(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
     let (program, found, _) = read_with(kind::all(), text, Findings::strict(), |_| ());
     (program, found)
 }
@@ -107,7 +107,7 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
 }
 
 /// Like [`rules`], but a part of a template that can only fail is an error, not a warning.
-pub(crate) fn rules_strictly(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
+pub fn rules_strictly(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     read_rules(text, Findings::strict())
 }
 

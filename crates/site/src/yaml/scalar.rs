@@ -6,12 +6,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::tree::node::{Data, Node};
-use super::tree::syntax_errors;
-use super::tree::syntax_errors::brief;
-use crate::diag::Diagnostic;
-use crate::kind::{FieldDef, FieldType};
-use crate::spec::Value;
+use super::tree::syntax_errors::{self, brief};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::Diagnostic;
+use quorate_base::spec::Value;
+use quorate_resources::kind::{FieldDef, FieldType};
 
 /// Reads the value of the field `name`. Returns `None` if the value is null, so that the field gets
 /// its default. For an invalid value, reports an error and also returns `None`.

@@ -5,9 +5,9 @@ use proptest::prelude::*;
 
 use super::findings::{FOUND_MAX, MESSAGE_MAX};
 use super::*;
-use crate::diag::render;
-use crate::graph::compile;
-use crate::spec::{CollectRule, Export, Value};
+use quorate_base::diag::render;
+use quorate_base::spec::{CollectRule, Export, Value};
+use quorate_resources::graph::compile;
 
 /// Returns a graph that exports one file and collects all files. `letter` identifies the host, and
 /// appears in the name and path of the exported file.

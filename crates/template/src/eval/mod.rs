@@ -19,7 +19,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-pub(super) use self::operators::{Number, finite, overflow};
+pub(crate) use self::operators::{Number, finite, overflow};
 use self::statements::Frame;
 use super::tree::Expr;
 use super::value::Float;
@@ -28,16 +28,16 @@ use super::{Bound, Dialect, TemplateError, Use, Value, built_in};
 
 /// The limit on the work for evaluating one template or expression. One unit is the work of copying
 /// or comparing one byte.
-pub(super) const BUDGET: usize = 16 << 20;
+pub(crate) const BUDGET: usize = 16 << 20;
 /// How many units of [`BUDGET`] one evaluation step costs. Reading or creating one list item costs
 /// the same.
-pub(super) const STEP: usize = 32;
+pub(crate) const STEP: usize = 32;
 /// The cost of scanning one byte, for example in a substring search. The unit is the same as for
 /// [`BUDGET`].
-pub(super) const SLOW: usize = 4;
+pub(crate) const SLOW: usize = 4;
 
 /// The maximum size of a field value or of JSON output, in bytes.
-pub(super) const RESULT_BYTES_MAX: usize = 1 << 20;
+pub(crate) const RESULT_BYTES_MAX: usize = 1 << 20;
 /// The approximate memory overhead of each item in a list or map, in bytes. These bytes count
 /// towards the size limit of a result.
 const ITEM_BYTES: usize = 64;
@@ -48,14 +48,14 @@ const PARTLY_OMITTED: &str = "`omit` leaves a whole field unset, not a part of i
 const DEPTH_MAX: usize = 64;
 
 /// The value of an expression, or the reason why it has none.
-pub(super) type Found<'v> = Result<Val<'v>, TemplateError>;
+pub(crate) type Found<'v> = Result<Val<'v>, TemplateError>;
 
-pub(super) fn wrong(why: impl Into<String>) -> TemplateError {
+pub(crate) fn wrong(why: impl Into<String>) -> TemplateError {
     TemplateError::Other(why.into())
 }
 
 /// The error for a value of another type. It never shows the value, which may be secret.
-pub(super) fn expected(what: &str, found: &Val<'_>) -> TemplateError {
+pub(crate) fn expected(what: &str, found: &Val<'_>) -> TemplateError {
     match found {
         Val::Undefined(name) => TemplateError::Undefined(name.to_string()),
         Val::Omit => wrong(PARTLY_OMITTED),
@@ -64,17 +64,17 @@ pub(super) fn expected(what: &str, found: &Val<'_>) -> TemplateError {
 }
 
 /// Fails for a name without a value.
-pub(super) fn defined(value: &Val<'_>) -> Result<(), TemplateError> {
+pub(crate) fn defined(value: &Val<'_>) -> Result<(), TemplateError> {
     if let Val::Undefined(_) = value { Err(expected("a value", value)) } else { Ok(()) }
 }
 
 /// The error for an operation on values of these types.
-pub(super) fn mismatch(left: &str, right: &str) -> String {
+pub(crate) fn mismatch(left: &str, right: &str) -> String {
     format!("this comparison or calculation does not work with {left} and {right}")
 }
 
 /// One evaluation.
-pub(super) struct Run<'v> {
+pub(crate) struct Run<'v> {
     pub(super) left: usize,
     vars: Option<&'v Vars<'v>>,
     pub(super) dialect: Dialect,
@@ -421,11 +421,11 @@ impl<'v> Run<'v> {
 }
 
 /// Converts a value to a scalar, which can be compared and printed. Fails for lists and maps.
-pub(super) fn scalar<'s>(value: &'s Val<'_>) -> Result<Scalar<'s>, TemplateError> {
+pub(crate) fn scalar<'s>(value: &'s Val<'_>) -> Result<Scalar<'s>, TemplateError> {
     value.scalar().ok_or_else(|| expected("text or a number", value))
 }
 
-pub(super) fn written(value: Scalar<'_>) -> Cow<'_, str> {
+pub(crate) fn written(value: Scalar<'_>) -> Cow<'_, str> {
     match value {
         Scalar::Bool(value) => Cow::Borrowed(if value { "true" } else { "false" }),
         Scalar::Int(value) => Cow::Owned(value.to_string()),
@@ -434,11 +434,11 @@ pub(super) fn written(value: Scalar<'_>) -> Cow<'_, str> {
 }
 
 /// Whether a text is a single path segment other than `.` and `..`.
-pub(super) fn is_segment(text: &str) -> bool {
+pub(crate) fn is_segment(text: &str) -> bool {
     !matches!(text, "" | "." | "..") && !text.contains(['/', '\0'])
 }
 
 /// Text from another host, shortened for a one-line message.
-pub(super) fn short(text: &str) -> String {
+pub(crate) fn short(text: &str) -> String {
     text.chars().take(160).map(|c| if c.is_control() { '\u{fffd}' } else { c }).collect()
 }

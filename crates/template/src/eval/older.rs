@@ -1,9 +1,9 @@
 //! Evaluates the expressions of plain files and of language 2.
 
 use super::{Found, Run, SLOW, STEP, mismatch, scalar, written, wrong};
-use crate::template::tree::{Expr, Op};
-use crate::template::vars::{Scalar, Val};
-use crate::template::{Dialect, TemplateError};
+use crate::tree::{Expr, Op};
+use crate::vars::{Scalar, Val};
+use crate::{Dialect, TemplateError};
 
 impl<'v> Run<'v> {
     pub(super) fn older_value(&mut self, expr: &'v Expr) -> Found<'v> {
@@ -42,7 +42,7 @@ impl<'v> Run<'v> {
     }
 
     /// The result of an operation on two values.
-    pub(in crate::template) fn both(&mut self, op: Op, a: &Val<'v>, b: &Val<'v>) -> Found<'v> {
+    pub(crate) fn both(&mut self, op: Op, a: &Val<'v>, b: &Val<'v>) -> Found<'v> {
         let number = |made: Option<i64>| {
             made.map(Val::Int).ok_or_else(|| wrong("integer overflow or division by zero"))
         };

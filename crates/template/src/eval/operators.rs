@@ -4,18 +4,18 @@ use std::cmp::Ordering;
 use std::rc::Rc;
 
 use super::{Found, Run, SLOW, STEP, defined, expected, mismatch, wrong};
-use crate::template::tree::Op;
-use crate::template::vars::{Entries, Val};
-use crate::template::{TemplateError, filters};
+use crate::tree::Op;
+use crate::vars::{Entries, Val};
+use crate::{TemplateError, filters};
 
 #[derive(Clone, Copy)]
-pub(in crate::template) enum Number {
+pub(crate) enum Number {
     Whole(i64),
     Fraction(f64),
 }
 
 impl Number {
-    pub(in crate::template) fn fraction(self) -> f64 {
+    pub(crate) fn fraction(self) -> f64 {
         match self {
             Number::Whole(number) => number as f64,
             Number::Fraction(number) => number,
@@ -34,7 +34,7 @@ impl Number {
 
 impl<'v> Val<'v> {
     /// The value as a number. A boolean is 0 or 1.
-    pub(in crate::template) fn as_number(&self) -> Option<Number> {
+    pub(crate) fn as_number(&self) -> Option<Number> {
         match self {
             Val::Bool(value) | Val::Word(value) => Some(Number::Whole((*value).into())),
             Val::Int(number) => Some(Number::Whole(*number)),
@@ -43,11 +43,11 @@ impl<'v> Val<'v> {
         }
     }
 
-    pub(in crate::template) fn number(&self) -> Result<Number, TemplateError> {
+    pub(crate) fn number(&self) -> Result<Number, TemplateError> {
         self.as_number().ok_or_else(|| expected("a number, as `| float` gives it", self))
     }
 
-    pub(in crate::template) fn whole(&self) -> Result<i64, TemplateError> {
+    pub(crate) fn whole(&self) -> Result<i64, TemplateError> {
         let Some(Number::Whole(number)) = self.as_number() else {
             return Err(expected("a whole number, as `| int` gives it", self));
         };
@@ -55,16 +55,16 @@ impl<'v> Val<'v> {
     }
 
     /// A tuple if this is one, and a list otherwise.
-    pub(in crate::template) fn with_items(&self, items: Rc<[Val<'v>]>) -> Val<'v> {
+    pub(crate) fn with_items(&self, items: Rc<[Val<'v>]>) -> Val<'v> {
         if let Val::Tuple(_) = self { Val::Tuple(items) } else { Val::List(items) }
     }
 }
 
-pub(in crate::template) fn overflow() -> TemplateError {
+pub(crate) fn overflow() -> TemplateError {
     wrong("the number is too large, or divided by zero; check the values")
 }
 
-pub(in crate::template) fn finite<'v>(number: f64) -> Found<'v> {
+pub(crate) fn finite<'v>(number: f64) -> Found<'v> {
     number.is_finite().then_some(Val::Float(number)).ok_or_else(overflow)
 }
 
@@ -78,11 +78,7 @@ fn unfit(a: &Val<'_>, b: &Val<'_>) -> TemplateError {
 }
 
 impl<'v> Run<'v> {
-    pub(in crate::template) fn equal(
-        &mut self,
-        a: &Val<'v>,
-        b: &Val<'v>,
-    ) -> Result<bool, TemplateError> {
+    pub(crate) fn equal(&mut self, a: &Val<'v>, b: &Val<'v>) -> Result<bool, TemplateError> {
         self.pay(STEP / 4)?;
         defined(a).and(defined(b))?;
         let mut pairs = Vec::new();
@@ -113,11 +109,7 @@ impl<'v> Run<'v> {
         Ok(true)
     }
 
-    pub(in crate::template) fn order(
-        &mut self,
-        a: &Val<'v>,
-        b: &Val<'v>,
-    ) -> Result<Ordering, TemplateError> {
+    pub(crate) fn order(&mut self, a: &Val<'v>, b: &Val<'v>) -> Result<Ordering, TemplateError> {
         self.pay(STEP / 2)?;
         if let Some((a, b)) = a.as_number().zip(b.as_number()) {
             return Ok(a.order(b));
@@ -137,7 +129,7 @@ impl<'v> Run<'v> {
     }
 
     /// The index of the first item that equals `wanted`.
-    pub(in crate::template) fn index_of(
+    pub(crate) fn index_of(
         &mut self,
         items: &[Val<'v>],
         wanted: &Val<'v>,
@@ -159,14 +151,11 @@ impl<'v> Run<'v> {
         }
     }
 
-    pub(in crate::template) fn copy_of_map(
-        &mut self,
-        of: &Val<'v>,
-    ) -> Result<Entries<'v>, TemplateError> {
+    pub(crate) fn copy_of_map(&mut self, of: &Val<'v>) -> Result<Entries<'v>, TemplateError> {
         self.entries(of)?.into_iter().map(|[key, value]| Ok((self.key(key)?, value))).collect()
     }
 
-    pub(in crate::template) fn operate(&mut self, op: Op, a: &Val<'v>, b: &Val<'v>) -> Found<'v> {
+    pub(crate) fn operate(&mut self, op: Op, a: &Val<'v>, b: &Val<'v>) -> Found<'v> {
         let is_text = a.as_str().is_some();
         match (op, a.as_number(), b.as_number()) {
             (Op::Equal, ..) => self.equal(a, b).map(Val::Bool),

@@ -3,13 +3,13 @@
 use std::borrow::Cow;
 
 use super::{Found, Run, SLOW, STEP, expected, scalar, written};
-use crate::template::value::Float;
-use crate::template::vars::Val;
-use crate::template::{Dialect, TemplateError, Use};
+use crate::value::Float;
+use crate::vars::Val;
+use crate::{Dialect, TemplateError, Use};
 
 impl<'v> Run<'v> {
     /// The output of `{{ value }}`.
-    pub(in crate::template) fn printed<'s>(
+    pub(crate) fn printed<'s>(
         &mut self,
         value: &'s Val<'v>,
     ) -> Result<Cow<'s, str>, TemplateError> {
@@ -25,20 +25,14 @@ impl<'v> Run<'v> {
     }
 
     /// Checks that a value is a text, and pays for reading it.
-    pub(in crate::template) fn str<'s>(
-        &mut self,
-        value: &'s Val<'v>,
-    ) -> Result<&'s str, TemplateError> {
+    pub(crate) fn str<'s>(&mut self, value: &'s Val<'v>) -> Result<&'s str, TemplateError> {
         let text =
             value.as_str().ok_or_else(|| expected("a text, as `| string` gives it", value))?;
         self.pay(text.len().saturating_mul(SLOW)).map(|()| text)
     }
 
     /// Converts any value to a text, and pays for reading it.
-    pub(in crate::template) fn spelt<'s>(
-        &mut self,
-        value: &'s Val<'v>,
-    ) -> Result<Cow<'s, str>, TemplateError> {
+    pub(crate) fn spelt<'s>(&mut self, value: &'s Val<'v>) -> Result<Cow<'s, str>, TemplateError> {
         if Use::Printed.surprises(value) {
             self.surprise(Use::Printed.warning());
         }
@@ -50,15 +44,12 @@ impl<'v> Run<'v> {
     }
 
     /// Copies a text into a value.
-    pub(in crate::template) fn string(&mut self, text: &str) -> Found<'v> {
+    pub(crate) fn string(&mut self, text: &str) -> Found<'v> {
         self.pay(2 * (STEP + text.len())).map(|()| Val::Made(text.into()))
     }
 
     /// A value as Python's source would have it.
-    pub(in crate::template) fn literal(
-        &mut self,
-        value: &Val<'v>,
-    ) -> Result<String, TemplateError> {
+    pub(crate) fn literal(&mut self, value: &Val<'v>) -> Result<String, TemplateError> {
         let text = match value {
             Val::None => "None".to_owned(),
             Val::Bool(true) | Val::Word(true) => "True".to_owned(),

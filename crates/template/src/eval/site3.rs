@@ -3,10 +3,10 @@
 use std::rc::Rc;
 
 use super::{Found, Run, SLOW, STEP, defined, expected, short, wrong};
-use crate::template::filters::Pipe;
-use crate::template::tree::{Expr, Op};
-use crate::template::vars::{Scalar, Val};
-use crate::template::{TemplateError, Use, Value};
+use crate::filters::Pipe;
+use crate::tree::{Expr, Op};
+use crate::vars::{Scalar, Val};
+use crate::{TemplateError, Use, Value};
 
 /// Where a list or a map is stored: a frame, the index of a local in it, and the keys below that.
 type Place<'v> = (usize, usize, Vec<Val<'v>>);
@@ -51,7 +51,7 @@ impl<'v> Run<'v> {
     }
 
     /// The result of `of[key]`.
-    pub(in crate::template) fn lookup(
+    pub(crate) fn lookup(
         &mut self,
         of: &Val<'v>,
         key: &Val<'_>,
@@ -119,12 +119,12 @@ impl<'v> Run<'v> {
     }
 
     /// Records a choice that a filter makes in place of an `if`.
-    pub(in crate::template) fn record_branch(&mut self, holds: bool) {
+    pub(crate) fn record_branch(&mut self, holds: bool) {
         self.trail.insert((self.line, holds));
     }
 
     /// An argument of the current filter, for a message. One that is no constant may be secret.
-    pub(in crate::template) fn shown(&self, text: &str) -> String {
+    pub(crate) fn shown(&self, text: &str) -> String {
         let mut all =
             self.arguments.iter().flatten().flat_map(|it| it.operands().into_iter().chain([it]));
         let is_constant = all.any(|it| matches!(it, Expr::Is(Value::Str(own)) if own == text));

@@ -6,11 +6,11 @@ use super::{
     Found, PARTLY_OMITTED, RESULT_BYTES_MAX, Run, SLOW, STEP, TOO_MUCH, expected, is_segment,
     short, wrong,
 };
-use crate::template::compiled::Compiled;
-use crate::template::filters::Argument;
-use crate::template::tree::{Expr, Line, Loop, Part, Sight, Target};
-use crate::template::vars::{Map, Val};
-use crate::template::{Dialect, TemplateError};
+use crate::compiled::Compiled;
+use crate::filters::Argument;
+use crate::tree::{Expr, Line, Loop, Part, Sight, Target};
+use crate::vars::{Map, Val};
+use crate::{Dialect, TemplateError};
 
 /// How deeply macros can call one another.
 const CALLS_MAX: usize = 32;
@@ -34,7 +34,7 @@ impl Frame<'_> {
 
 impl<'v> Run<'v> {
     /// Renders a template. If `path` is set, each inserted value must be a single path segment.
-    pub(in crate::template) fn text(
+    pub(crate) fn text(
         &mut self,
         template: &'v Compiled,
         path: bool,
@@ -58,10 +58,7 @@ impl<'v> Run<'v> {
     }
 
     /// Runs a filter that another filter applies.
-    pub(in crate::template) fn nested(
-        &mut self,
-        work: impl FnOnce(&mut Self) -> Found<'v>,
-    ) -> Found<'v> {
+    pub(crate) fn nested(&mut self, work: impl FnOnce(&mut Self) -> Found<'v>) -> Found<'v> {
         self.pay(STEP)?;
         self.descend()?;
         let value = work(self);
@@ -146,7 +143,7 @@ impl<'v> Run<'v> {
         Ok(self.frame)
     }
 
-    pub(in crate::template) fn namespace(&mut self, names: Vec<(&'v str, Val<'v>)>) -> Found<'v> {
+    pub(crate) fn namespace(&mut self, names: Vec<(&'v str, Val<'v>)>) -> Found<'v> {
         self.scoped(self.frame, Sight::All, |run| {
             run.frames[run.frame].names = names;
             run.pin().map(Val::Namespace)

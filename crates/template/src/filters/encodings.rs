@@ -7,8 +7,8 @@ use ring::digest::{SHA1_FOR_LEGACY_USE_ONLY as SHA1, SHA256, SHA384, SHA512, dig
 use uuid::{Builder, Uuid};
 
 use super::{Given, Pipe, pipe, retext, site2, text};
-use crate::template::eval::{Found, Run, STEP, wrong};
-use crate::template::vars::Val;
+use crate::eval::{Found, Run, STEP, wrong};
+use crate::vars::Val;
 
 pub(super) static FILTERS: &[Pipe] = &[
     pipe("b64decode", &[], 0, |run, of, _| {

@@ -2,10 +2,10 @@
 
 use super::numbers::truncated;
 use super::{Given, Pipe, further, or_none, pipe};
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Run, SLOW, STEP, wrong};
-use crate::template::value::with_long_exponent;
-use crate::template::vars::Val;
+use crate::TemplateError;
+use crate::eval::{Found, Run, SLOW, STEP, wrong};
+use crate::value::with_long_exponent;
+use crate::vars::Val;
 
 pub(super) static FILTERS: &[Pipe] = &[pipe("format", &["*", "**"], 0, |run, of, given| {
     percent(run, of, &given[1].clone().unwrap_or_else(|| Val::Tuple(further(&given[0]).into())))
@@ -135,11 +135,7 @@ impl Layout {
     }
 }
 
-pub(in crate::template) fn percent<'v>(
-    run: &mut Run<'v>,
-    of: &Val<'v>,
-    values: &Val<'v>,
-) -> Found<'v> {
+pub(crate) fn percent<'v>(run: &mut Run<'v>, of: &Val<'v>, values: &Val<'v>) -> Found<'v> {
     let source = run.spelt(of)?;
     let mut rest = &*source;
     let (mut unused, must_use) = match values {

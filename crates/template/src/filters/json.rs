@@ -7,9 +7,9 @@ use serde::de::{Deserialize, Deserializer, Error, MapAccess, SeqAccess, Visitor}
 
 use super::maps::ordered;
 use super::{Given, Pipe, flag, pipe, present, retext, size};
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Run, SLOW, STEP, expected, written, wrong};
-use crate::template::vars::{Entries, Key, Val};
+use crate::TemplateError;
+use crate::eval::{Found, Run, SLOW, STEP, expected, written, wrong};
+use crate::vars::{Entries, Key, Val};
 
 const OPTIONS: &[&str] = &["indent", "sort_keys", "ensure_ascii", "separators"];
 

@@ -8,10 +8,10 @@ use super::{
     Given, Kind, Pipe, flag, further, maps, or_none, pipe, present, restring, site2, size, text,
     texts, unknown, whole,
 };
-use crate::template::eval::{Found, Number, Run, STEP, defined, expected, wrong};
-use crate::template::tree::Op;
-use crate::template::vars::{Key, Val};
-use crate::template::{TemplateError, Use};
+use crate::eval::{Found, Number, Run, STEP, defined, expected, wrong};
+use crate::tree::Op;
+use crate::vars::{Key, Val};
+use crate::{TemplateError, Use};
 
 type Items<'v> = Result<Vec<Val<'v>>, TemplateError>;
 
@@ -117,11 +117,10 @@ pub(super) static FUNCTIONS: &[Pipe] =
     })];
 
 /// `(a, b)`
-pub(in crate::template) static TUPLE: Pipe =
-    pipe("()", &[], 0, |run, of, _| run.items(of).map(Val::Tuple));
+pub(crate) static TUPLE: Pipe = pipe("()", &[], 0, |run, of, _| run.items(of).map(Val::Tuple));
 
 /// `list[start:stop:step]`
-pub(in crate::template) static SLICE: Pipe = pipe("[:]", &["start", "stop", "step"], 0, slice);
+pub(crate) static SLICE: Pipe = pipe("[:]", &["start", "stop", "step"], 0, slice);
 
 fn list(items: Vec<Val<'_>>) -> Val<'_> {
     Val::List(items.into())

@@ -4,10 +4,10 @@ use std::rc::Rc;
 
 use super::lists::{flatten, kept, key_of, missing, of_list, pair, sorted};
 use super::{Given, Pipe, flag, further, or_none, pipe, present, text};
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Run, STEP, defined, expected, wrong};
-use crate::template::tree::Op;
-use crate::template::vars::{Entries, Val};
+use crate::TemplateError;
+use crate::eval::{Found, Run, STEP, defined, expected, wrong};
+use crate::tree::Op;
+use crate::vars::{Entries, Val};
 
 /// These are both filters and methods.
 pub(super) static VIEWS: &[Pipe] = &[

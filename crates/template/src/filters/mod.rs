@@ -16,21 +16,21 @@ mod site2;
 mod texts;
 mod yaml;
 
-pub(super) use self::format::percent;
-pub(super) use self::lists::{SLICE, TUPLE};
-pub(super) use self::numbers::NEGATIVE;
-pub(super) use self::patterns::Pattern;
-pub(super) use self::plain::switch;
+pub(crate) use self::format::percent;
+pub(crate) use self::lists::{SLICE, TUPLE};
+pub(crate) use self::numbers::NEGATIVE;
+pub(crate) use self::patterns::Pattern;
+pub(crate) use self::plain::switch;
 use super::Dialect::{self, Plain, Site2, Site3};
 use super::eval::{Found, Run, STEP};
 use super::names::replacement;
 use super::vars::Val;
 use super::{TemplateError, Use};
-use crate::diag::nearest;
+use quorate_base::diag::nearest;
 
 /// How a template calls a [`Pipe`].
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
+pub(crate) enum Kind {
     Filter,
     Test,
     Method,
@@ -79,7 +79,7 @@ fn usual_name(kind: Kind, name: &str) -> &str {
 
 /// A filter, a test, a method or a function.
 #[derive(Debug)]
-pub(super) struct Pipe {
+pub(crate) struct Pipe {
     pub(super) name: &'static str,
     /// The names of the arguments. `*` gets a list of all further ones without a name, and `**`
     /// gets a map of those with other names.
@@ -90,7 +90,7 @@ pub(super) struct Pipe {
 }
 
 /// An argument, with its name if it has one.
-pub(super) type Argument<T> = (Option<String>, T);
+pub(crate) type Argument<T> = (Option<String>, T);
 type Given<'g, 'v> = &'g [Option<Val<'v>>];
 type Function = for<'v> fn(&mut Run<'v>, &Val<'v>, Given<'_, 'v>) -> Found<'v>;
 
@@ -175,7 +175,7 @@ impl Pipe {
 }
 
 /// The error for a name that language 3 lacks.
-pub(super) fn unknown(kind: Kind, name: &str) -> String {
+pub(crate) fn unknown(kind: Kind, name: &str) -> String {
     if let Some(help) = replacement(usual_name(kind, name)) {
         return format!("`{name}` is not supported; {help}");
     }

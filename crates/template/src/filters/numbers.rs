@@ -1,10 +1,10 @@
 //! The filters of language 3 for numbers.
 
 use super::{Given, Pipe, or_none, pipe, text, whole};
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Number, Run, expected, finite, overflow, wrong};
-use crate::template::tree::Op;
-use crate::template::vars::Val;
+use crate::TemplateError;
+use crate::eval::{Found, Number, Run, expected, finite, overflow, wrong};
+use crate::tree::Op;
+use crate::vars::Val;
 
 pub(super) static FILTERS: &[Pipe] = &[
     pipe("abs", &[], 0, |run, of, _| {
@@ -23,7 +23,7 @@ pub(super) static FILTERS: &[Pipe] = &[
 ];
 
 /// `-value`
-pub(in crate::template) static NEGATIVE: Pipe = pipe("-", &[], 0, |run, of, _| {
+pub(crate) static NEGATIVE: Pipe = pipe("-", &[], 0, |run, of, _| {
     of.number().and_then(|_| run.operate(Op::Times, of, &Val::Int(-1)))
 });
 

@@ -7,10 +7,10 @@ use regex::{Captures, Match, Regex, RegexBuilder};
 
 use super::predicates::is;
 use super::{Given, Pipe, flag, further, pipe, retext, strings, text, whole};
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Run, SLOW, STEP, wrong};
-use crate::template::parse::literal::control;
-use crate::template::vars::Val;
+use crate::TemplateError;
+use crate::eval::{Found, Run, SLOW, STEP, wrong};
+use crate::parse::literal::control;
+use crate::vars::Val;
 
 const FLAGS: &[&str] = &["pattern", "ignorecase", "multiline"];
 
@@ -45,7 +45,7 @@ const SIZES: [usize; 3] = [1 << 13, 1 << 17, 1 << 20];
 const GROUPS_MAX: usize = 32;
 
 /// A compiled regular expression.
-pub(in crate::template) struct Pattern {
+pub(crate) struct Pattern {
     regex: Regex,
     /// The cost of searching one byte.
     weight: usize,

@@ -9,12 +9,12 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::{Given, Kind, Pipe, pipe};
-use crate::template::eval::{
+use crate::eval::{
     Found, RESULT_BYTES_MAX, Run, SLOW, STEP, is_segment, scalar, short, written, wrong,
 };
-use crate::template::tree::Op;
-use crate::template::vars::{Scalar, Val};
-use crate::template::{Dialect, TemplateError, Use, Value};
+use crate::tree::Op;
+use crate::vars::{Scalar, Val};
+use crate::{Dialect, TemplateError, Use, Value};
 
 /// All filters except `default`. The parser treats `default` separately, because that filter
 /// accepts undefined values.

@@ -4,10 +4,10 @@ use std::cmp::Ordering;
 
 use super::texts::{has_end, is_in_case};
 use super::{Given, Pipe, flag, or_none, pipe, present, switch, text};
-use crate::template::eval::{Found, Run, STEP, defined, expected, wrong};
-use crate::template::tree::Op;
-use crate::template::vars::{Scalar, Val};
-use crate::template::{TemplateError, Use};
+use crate::eval::{Found, Run, STEP, defined, expected, wrong};
+use crate::tree::Op;
+use crate::vars::{Scalar, Val};
+use crate::{TemplateError, Use};
 
 pub(super) static FILTERS: &[Pipe] = &[
     pipe("bool", &[], 0, boolean),

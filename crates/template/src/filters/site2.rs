@@ -9,9 +9,9 @@ use serde::Serialize as _;
 
 use super::plain::{json, remade, text};
 use super::{Given, Pipe, flag, pipe};
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Run, SLOW, STEP, scalar, written, wrong};
-use crate::template::vars::{Scalar, Val};
+use crate::TemplateError;
+use crate::eval::{Found, Run, SLOW, STEP, scalar, written, wrong};
+use crate::vars::{Scalar, Val};
 
 pub(super) static FILTERS: &[Pipe] = &[
     pipe("b64encode", &[], 0, |run, of, _| {

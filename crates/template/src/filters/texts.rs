@@ -6,8 +6,8 @@ use super::{
     Given, Pipe, flag, lists, or_none, pipe, plain, present, restring, retext, size, strings, text,
     whole,
 };
-use crate::template::eval::{Found, Run, STEP, wrong};
-use crate::template::vars::Val;
+use crate::eval::{Found, Run, STEP, wrong};
+use crate::vars::Val;
 
 pub(super) static FILTERS: &[Pipe] = &[
     pipe("basename", &[], 0, |run, of, _| restring(run, of, plain::basename)),

@@ -7,9 +7,9 @@ use regex::Regex;
 
 use super::maps::ordered;
 use super::{Given, Pipe, flag, pipe, present, whole};
-use crate::template::TemplateError;
-use crate::template::eval::{Found, Run, STEP, expected, written, wrong};
-use crate::template::vars::Val;
+use crate::TemplateError;
+use crate::eval::{Found, Run, STEP, expected, written, wrong};
+use crate::vars::Val;
 
 const OPTIONS: &[&str] =
     &["indent", "sort_keys", "width", "default_flow_style", "explicit_start", "explicit_end"];

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use super::pattern::Test;
 use super::{Expression, Pattern, Subject, ThisHost, Vars};
-use crate::spec::Value;
-use crate::spec::rule::{LabelTest, Matcher, Where};
-use crate::template::Bindings;
+use crate::Bindings;
+use quorate_base::spec::Value;
+use quorate_base::spec::rule::{LabelTest, Matcher, Where};
 
 /// A [`Where`], compiled.
 #[derive(Debug)]
@@ -69,10 +69,7 @@ impl Filter {
     }
 
     /// Compiles the condition of a rule. The rule of a site has `bindings`.
-    pub(crate) fn of_rule(
-        filter: &Where,
-        bindings: Option<&Arc<Bindings>>,
-    ) -> Result<Self, String> {
+    pub fn of_rule(filter: &Where, bindings: Option<&Arc<Bindings>>) -> Result<Self, String> {
         let inner = |filter: &Where| Filter::of_rule(filter, bindings);
         let part = |part: Part, matcher: &Matcher| {
             let pattern = match &part {
@@ -109,7 +106,7 @@ impl Filter {
     }
 
     /// The first warning of an `if` for any export so far.
-    pub(crate) fn warning(&self) -> Option<&'static str> {
+    pub fn warning(&self) -> Option<&'static str> {
         match self {
             Filter::All(list) | Filter::Any(list) => list.iter().find_map(Filter::warning),
             Filter::Not(inner) => inner.warning(),

@@ -6,8 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::ident::HostName;
-use crate::spec::HostSelector;
+use quorate_base::ident::HostName;
+use quorate_base::spec::HostSelector;
 
 mod conditions;
 mod pattern;
@@ -15,7 +15,7 @@ mod pattern;
 pub use pattern::{Globs, Labels, Pattern};
 
 pub use self::conditions::{Filter, Miss};
-pub use crate::template::{
+pub use crate::{
     AtLine, CompileError, Expression, Finding, Rendered, Scope, Subject, Template, TemplateError,
     ThisHost, Vars, literal_prefix,
 };

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use globset::GlobBuilder;
 use regex::{Regex, RegexBuilder, bytes};
 
-use crate::spec::rule::{LabelTest, Matcher};
+use quorate_base::spec::rule::{LabelTest, Matcher};
 
 /// The maximum allowed length of a regular expression, in bytes.
 const REGEX_BYTES_MAX: usize = 256;
@@ -88,7 +88,7 @@ fn glob(text: &str, slashes: bool) -> Result<bytes::Regex, String> {
         .dot_matches_new_line(true)
         .size_limit(REGEX_SIZE_MAX)
         .build()
-        .map_err(|_| format!("the glob `{}` is too complex", crate::ident::shown(text)))
+        .map_err(|_| format!("the glob `{}` is too complex", quorate_base::ident::shown(text)))
 }
 
 fn regex(text: &str) -> Result<Regex, String> {

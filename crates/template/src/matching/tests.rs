@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proptest::prelude::*;
 
 use super::*;
-use crate::spec::rule::{LabelTest, Matcher};
-use crate::spec::{Fields, Value};
+use quorate_base::spec::rule::{LabelTest, Matcher};
+use quorate_base::spec::{Fields, Value};
 
 fn host(name: &str) -> HostName {
     HostName::parse(name).unwrap()

@@ -3,10 +3,10 @@
 use minijinja::machinery::ast;
 
 use super::{Reader, literal};
-use crate::diag::nearest;
-use crate::template::filters::{Kind, Pipe};
-use crate::template::tree::{Expr, Op};
-use crate::template::{CompileError, Dialect, Read, Value};
+use crate::filters::{Kind, Pipe};
+use crate::tree::{Expr, Op};
+use crate::{CompileError, Dialect, Read, Value};
+use quorate_base::diag::nearest;
 
 impl Reader<'_> {
     pub(super) fn two(

@@ -3,9 +3,9 @@
 use minijinja::machinery::{Token, ast, parse_expr, tokenize};
 use minijinja::value::ValueKind;
 
-use crate::template::value::Float;
-use crate::template::vars::Val;
-use crate::template::{CompileError, Dialect, Dict, Value};
+use crate::value::Float;
+use crate::vars::Val;
+use crate::{CompileError, Dialect, Dict, Value};
 
 /// Converts a constant, or a list or a map of constants.
 pub(super) fn value(expr: &ast::Expr<'_>, dialect: Dialect) -> Result<Value, CompileError> {
@@ -50,7 +50,7 @@ const TOO_LARGE: &str = "the number is too large; put it in quotes";
 const NO_CONSTANT: &str = "lists and maps can contain only constants";
 
 /// Reads a text that spells a list or a map in Python.
-pub(in crate::template) fn collection(text: &str) -> Option<Value> {
+pub(crate) fn collection(text: &str) -> Option<Value> {
     // Whether a value starts next, and whether it has a sign. No operator may reach the parser,
     // because a long chain of them would overflow the stack.
     let mut starts = true;
@@ -118,6 +118,6 @@ fn escape<'s>(source: &'s str, text: &mut String) -> Option<&'s str> {
 }
 
 /// The character that a backslash before `letter` stands for.
-pub(in crate::template) fn control(letter: char) -> Option<char> {
+pub(crate) fn control(letter: char) -> Option<char> {
     "\x07\x08\x0c\n\r\t\x0b\\".chars().nth("abfnrtv\\".find(letter)?)
 }

@@ -2,7 +2,7 @@
 //! dialect lacks.
 
 mod expressions;
-pub(super) mod literal;
+pub(crate) mod literal;
 mod site3;
 mod source;
 mod statements;
@@ -18,11 +18,11 @@ use super::filters::{self, Kind};
 use super::places::Text;
 use super::tree::{Expr, Line, Part};
 use super::{AtLine, CompileError, Dialect, Finding, Scope, Texts, lint};
-use crate::diag::Span;
+use quorate_base::diag::Span;
 
 /// Where the text of a template comes from.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Origin<'a> {
+pub enum Origin<'a> {
     /// A file, with its path in the site.
     File(&'a str),
     /// A string in a declaration.
@@ -34,7 +34,7 @@ pub(crate) enum Origin<'a> {
 }
 
 /// The files that a template can include.
-pub(crate) trait Includes {
+pub trait Includes {
     /// The role that has the template. Empty for the site itself.
     fn role(&self) -> &str;
 
@@ -43,7 +43,7 @@ pub(crate) trait Includes {
 }
 
 /// Whether a text has a tag.
-pub(crate) fn is_template(text: &str) -> bool {
+pub fn is_template(text: &str) -> bool {
     let starts = |(at, _)| matches!(text.as_bytes().get(at + 1), Some(b'{' | b'%' | b'#'));
     text.match_indices('{').any(starts)
 }

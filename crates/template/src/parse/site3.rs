@@ -3,10 +3,10 @@
 use minijinja::machinery::ast;
 
 use super::{Reader, literal};
-use crate::template::filters::{self, Argument, Kind, Pipe};
-use crate::template::names::{ROOTS, replacement};
-use crate::template::tree::{Expr, Op};
-use crate::template::{CompileError, Dialect, Value};
+use crate::filters::{self, Argument, Kind, Pipe};
+use crate::names::{ROOTS, replacement};
+use crate::tree::{Expr, Op};
+use crate::{CompileError, Dialect, Value};
 
 impl Reader<'_> {
     pub(super) fn site3_expr(&mut self, expr: &ast::Expr<'_>) -> Result<Expr, CompileError> {

@@ -7,8 +7,8 @@ use minijinja::machinery::{Token, tokenize};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::{Error, ErrorKind};
 
-use crate::template::eval::short;
-use crate::template::{AtLine, CompileError, Dialect};
+use crate::eval::short;
+use crate::{AtLine, CompileError, Dialect};
 
 /// The maximum number of names, constants and operators in an expression. This maximum also limits
 /// how deeply an expression can be nested.

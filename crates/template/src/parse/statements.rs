@@ -4,9 +4,9 @@ use minijinja::machinery::{Span, ast};
 
 use super::source::BRANCHES_MAX;
 use super::{Origin, Reader};
-use crate::template::names::ROOTS;
-use crate::template::tree::{Expr, Line, Loop, Macro, Part, Sight, Target};
-use crate::template::{CompileError, Dialect};
+use crate::names::ROOTS;
+use crate::tree::{Expr, Line, Loop, Macro, Part, Sight, Target};
+use crate::{CompileError, Dialect};
 
 const NO_STATEMENT: &str = "only the statements `if`, `for` and `set` are supported";
 

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 
 use super::*;
 use crate::agent::test_run::context;
-use crate::ident::ResourceId;
-use crate::kind::{self, Context, Resource};
-use crate::spec::Value;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Value;
+use quorate_resources::kind::{self, Context, Resource};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 

@@ -7,11 +7,11 @@ use similar::TextDiff;
 
 use super::Checked;
 use super::parts::PLACE;
-use crate::deploy::preview::{Difference, ResourceChange};
-use crate::expand::without_stamps;
 use crate::fleet::deploy::source::shown_path;
-use crate::ident::{HostName, ResourceId, shown, shown_up_to};
-use crate::spec::Value;
+use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
+use quorate_base::spec::Value;
+use quorate_exchange::deploy::preview::{Difference, ResourceChange};
+use quorate_site::expand::without_stamps;
 
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
 /// first.
@@ -29,7 +29,7 @@ impl Checked {
     /// difference.
     pub(crate) fn describe(&self, change: &ResourceChange) -> [String; 3] {
         let id = |id: &ResourceId| shown_path(&id.to_string());
-        let is_class = change.id.kind() == crate::kind::puppet::PUPPET;
+        let is_class = change.id.kind() == quorate_resources::kind::puppet::PUPPET;
         let (mark, what) = match &change.what {
             Difference::Added { .. } if is_class => ("+", "compiled on the host".to_owned()),
             Difference::Changed(_) if is_class => ("~", "compiled on the host".to_owned()),

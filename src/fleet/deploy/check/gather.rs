@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::deploy::preview::Scene;
-use crate::diag::Diagnostic;
-use crate::exchange::ReasonCode;
-use crate::expand::without_stamps;
-use crate::graph::{Program, ResourceSpec};
-use crate::spec::{CollectRule, Value};
-use crate::template::Bindings;
+use quorate_base::diag::Diagnostic;
+use quorate_base::spec::{CollectRule, Value};
+use quorate_exchange::deploy::preview::Scene;
+use quorate_exchange::exchange::ReasonCode;
+use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_site::expand::without_stamps;
+use quorate_template::Bindings;
 
 /// The kinds of the exports in which a placeholder stands for a secret or an output.
 pub(super) fn kinds_with_placeholders(scene: &Scene) -> BTreeSet<&str> {

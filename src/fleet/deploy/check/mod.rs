@@ -14,21 +14,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use self::parts::Parts;
 pub(crate) use self::warnings::host_named;
 use super::source::Source;
-use crate::deploy::preview::{
-    self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
-};
-use crate::deploy::progress::grouped;
-use crate::deploy::{Changes, Deploys};
-use crate::diag::Diagnostic;
-use crate::facts::Ability;
 use crate::fleet::CommandError;
 use crate::fleet::deploy::names;
 use crate::fleet::findings::{Findings, Mistake};
 use crate::fleet::known::{Known, read_directory};
-use crate::ident::{HostName, ResourceId, shown_up_to};
-use crate::matching::ThisHost;
-use crate::spec::Fields;
-use crate::store::Store;
+use quorate_base::diag::Diagnostic;
+use quorate_base::facts::Ability;
+use quorate_base::ident::{HostName, ResourceId, shown_up_to};
+use quorate_base::spec::Fields;
+use quorate_base::store::Store;
+use quorate_exchange::deploy::preview::{
+    self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
+};
+use quorate_exchange::deploy::progress::grouped;
+use quorate_exchange::deploy::{Changes, Deploys};
+use quorate_template::matching::ThisHost;
 
 /// The maximum length of a problem with an export, in characters. It can quote another host.
 const PROBLEM_MAX: usize = 400;

@@ -6,22 +6,22 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::parallel;
 use crate::agent::graph_file::read;
-use crate::deploy::preview::Inputs;
-use crate::deploy::{DeployedFiles, Directory, Input};
-use crate::diag::{Diagnostic, Sources, Span};
-use crate::expand::mcl::Mode;
-use crate::expand::{Expansion, Files, Memo, Roles, Source, is_site};
-use crate::facts::{Ability, Needs};
 use crate::fleet::deploy::source::shown_path;
 use crate::fleet::findings::{diagnostics, template_of};
 use crate::fleet::known::Known;
-use crate::graph::{Program, ResourceSpec};
-use crate::ident::{HostName, ResourceId};
-use crate::kind::UNDO_FIELDS;
-use crate::kind::file::template;
-use crate::matching::ThisHost;
-use crate::spec::{CollectRule, UndoPolicy, Value};
-use crate::yaml;
+use quorate_base::diag::{Diagnostic, Sources, Span};
+use quorate_base::facts::{Ability, Needs};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{CollectRule, UndoPolicy, Value};
+use quorate_exchange::deploy::preview::Inputs;
+use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
+use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_resources::kind::UNDO_FIELDS;
+use quorate_resources::kind::file::template;
+use quorate_site::expand::mcl::Mode;
+use quorate_site::expand::{Expansion, Files, Memo, Roles, Source, is_site};
+use quorate_site::yaml;
+use quorate_template::matching::ThisHost;
 
 /// During the check, this placeholder stands for the directory that holds a deploy's input files. A
 /// real host keeps the files in its state directory.

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use super::parts::Part;
-use crate::deploy::preview::{Difference, ResourceChange};
-use crate::graph::Program;
-use crate::ident::shown;
-use crate::kind::ledger;
-use crate::spec::UndoWhen;
-use crate::undo::Coverage;
+use quorate_base::ident::shown;
+use quorate_base::spec::UndoWhen;
+use quorate_exchange::deploy::preview::{Difference, ResourceChange};
+use quorate_resources::graph::Program;
+use quorate_resources::kind::ledger;
+use quorate_resources::undo::Coverage;
 
 /// The resources of `before` with a part that `after` does not claim, each with its fate.
 pub(super) fn of(before: &Part, after: Option<&Part>, is_rollback: bool) -> Vec<ResourceChange> {

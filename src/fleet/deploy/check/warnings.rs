@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::parts::{Part, Parts, paths_in};
-use crate::deploy::SITE_FILE;
-use crate::deploy::sealed::SEALED_FILE;
 use crate::fleet::deploy::source::{paths, shown_path};
 use crate::fleet::known::Known;
-use crate::graph::ResourceSpec;
-use crate::ident::{HostName, counted, shown};
-use crate::matching::ThisHost;
-use crate::spec::{HostSelector, Value};
+use quorate_base::ident::{HostName, counted, shown};
+use quorate_base::spec::{HostSelector, Value};
+use quorate_exchange::deploy::SITE_FILE;
+use quorate_exchange::deploy::sealed::SEALED_FILE;
+use quorate_resources::graph::ResourceSpec;
+use quorate_template::matching::ThisHost;
 
 /// Returns the warnings as lines for a terminal. `private` lists the files that other users cannot
 /// read on this machine.
@@ -165,7 +165,7 @@ fn unused_graph(parts: &Parts, path: &str, known: &Known) -> Option<String> {
     };
     // Hosts that join later use `site.yaml`. And the target of a link is used under another name.
     let is_used = path == SITE_FILE || parts.files.values().any(|part| part.text() == text);
-    if let Some(role) = crate::expand::role_of_path(path)
+    if let Some(role) = quorate_site::expand::role_of_path(path)
         && !parts.sites.values().any(|site| site.has_role(role))
         && !parts.sites.is_empty()
     {

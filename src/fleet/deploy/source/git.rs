@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use crate::deploy::Checkout;
+use quorate_exchange::deploy::Checkout;
 
 /// What git's index says about a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

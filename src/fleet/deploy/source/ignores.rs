@@ -12,7 +12,7 @@ use ignore::Match;
 use ignore::gitignore::{Gitignore, GitignoreBuilder};
 
 use super::git;
-use crate::deploy::contents::Unwanted;
+use quorate_exchange::deploy::contents::Unwanted;
 
 const OWN_FILE: &str = ".quorateignore";
 

@@ -13,12 +13,14 @@ use std::path::{Path, PathBuf};
 use self::git::Tracked;
 pub(crate) use self::git::{checkout, lacks};
 use self::walk::{Entry, Listing};
-use crate::deploy::contents::{Gap, Unwanted};
-use crate::deploy::{BYTES_MAX, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits};
-use crate::expand;
 use crate::fleet::CommandError;
 use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
-use crate::ident::{HostName, counted, shown_up_to};
+use quorate_base::ident::{HostName, counted, shown_up_to};
+use quorate_exchange::deploy::contents::{Gap, Unwanted};
+use quorate_exchange::deploy::{
+    BYTES_MAX, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
+};
+use quorate_site::expand;
 
 /// How many paths one message names. Nobody reads more.
 const NAMED_MAX: usize = 200;

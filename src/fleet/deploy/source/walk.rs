@@ -12,11 +12,11 @@ use super::git::{self, Tracked};
 use super::ignores::Ignores;
 use crate::agent::graph_file::directory::{AskedPaths, SiteDirectory};
 use crate::agent::graph_file::read;
-use crate::deploy::contents::{Decision, Gap, Unwanted, Uses, is_repository};
-use crate::deploy::{BYTES_MAX, FILES_MAX, PATH_BYTES_MAX, SITE_FILE};
-use crate::expand::{self, Files, Roles, is_site};
-use crate::ident::{HostName, shown_up_to};
-use crate::yaml;
+use quorate_base::ident::{HostName, shown_up_to};
+use quorate_exchange::deploy::contents::{Decision, Gap, Unwanted, Uses, is_repository};
+use quorate_exchange::deploy::{BYTES_MAX, FILES_MAX, PATH_BYTES_MAX, SITE_FILE};
+use quorate_site::expand::{self, Files, Roles, is_site};
+use quorate_site::yaml;
 
 /// An entry that belongs to the deploy.
 #[derive(Clone)]

@@ -10,12 +10,11 @@ use std::time::Duration;
 
 use super::decide::{DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter};
 use super::eligible::{self, Excluded};
-use crate::cluster::etcd::flags;
-use crate::cluster::etcd::flags::Version;
-use crate::cluster::records::keys::VolunteerRecord;
-use crate::cluster::time::LONGEST_ABSENCE;
-use crate::cluster::topology::records::{Records, Versioned};
-use crate::cluster::topology::{Member, Topology};
+use crate::etcd::flags::{self, Version};
+use crate::records::keys::VolunteerRecord;
+use crate::time::LONGEST_ABSENCE;
+use crate::topology::records::{Records, Versioned};
+use crate::topology::{Member, Topology};
 
 /// If a voter is unreachable but its agent still runs, `dead_after` is multiplied by this factor.
 /// The longer wait gives the agent time to restart its etcd.

@@ -2,12 +2,12 @@
 //! tests use simulated time.
 
 use super::*;
-use crate::cluster::records::keys::{
+use crate::records::keys::{
     AwayRecord, ClusterRecord, HostRecord, LeaveRecord, NominateRecord, QuarantineRecord, VERSION,
 };
-use crate::cluster::topology::MemberStatus;
-use crate::cluster::topology::records::ByHost;
-use crate::store::LeaseId;
+use crate::topology::MemberStatus;
+use crate::topology::records::ByHost;
+use quorate_base::store::LeaseId;
 
 const CLUSTER: u64 = 7;
 const DEAD_AFTER: Duration = Duration::from_secs(60);
@@ -20,11 +20,11 @@ fn seconds(n: u64) -> Duration {
     Duration::from_secs(n)
 }
 
-pub(in crate::cluster) fn name(host: &str) -> String {
+pub(crate) fn name(host: &str) -> String {
     flags::name_of(host, "0a1b2c3d-4e5f")
 }
 
-pub(in crate::cluster) fn voter(id: u64, host: &str) -> Member {
+pub(crate) fn voter(id: u64, host: &str) -> Member {
     let url = |port: u64| vec![format!("http://10.0.0.{id}:{port}")];
     Member {
         id,
@@ -36,7 +36,7 @@ pub(in crate::cluster) fn voter(id: u64, host: &str) -> Member {
     }
 }
 
-pub(in crate::cluster) fn learner(id: u64, host: &str) -> Member {
+pub(crate) fn learner(id: u64, host: &str) -> Member {
     Member { learner: true, ..voter(id, host) }
 }
 
@@ -45,7 +45,7 @@ fn up(member: Member) -> Member {
     Member { status: Some(answer(member.id)), ..member }
 }
 
-pub(in crate::cluster) fn answer(id: u64) -> MemberStatus {
+pub(crate) fn answer(id: u64) -> MemberStatus {
     let version = Version::parse("3.5.30");
     MemberStatus {
         cluster: CLUSTER,
@@ -58,7 +58,7 @@ pub(in crate::cluster) fn answer(id: u64) -> MemberStatus {
 }
 
 /// The record of a running agent on `host`.
-pub(in crate::cluster) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
+pub(crate) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
     let record = HostRecord {
         v: VERSION,
         instance: "0a1b2c3d-4e5f".into(),
@@ -79,7 +79,7 @@ pub(in crate::cluster) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
     (host.to_owned(), Versioned { record, revision: 1, lease: Some(LeaseId(1)) })
 }
 
-pub(in crate::cluster) fn offer(host: &str, revision: i64) -> Versioned<VolunteerRecord> {
+pub(crate) fn offer(host: &str, revision: i64) -> Versioned<VolunteerRecord> {
     let record = VolunteerRecord {
         v: VERSION,
         instance: "0a1b2c3d-4e5f".into(),
@@ -106,7 +106,7 @@ fn order(host: &str, member: u64) -> (String, Versioned<NominateRecord>) {
 }
 
 /// A cluster of one voter, as its own agent sees it.
-pub(in crate::cluster) fn look() -> Topology {
+pub(crate) fn look() -> Topology {
     let cluster = ClusterRecord {
         v: VERSION,
         uuid: String::new(),
@@ -134,7 +134,7 @@ fn look_at_silence(agent_alive: bool) -> Topology {
 
 #[test]
 fn removal_reason_distinguishes_lost_data_from_a_request() {
-    use crate::cluster::leader::decide::{Action, decide};
+    use crate::leader::decide::{Action, decide};
     let removal = |seen: &Topology| decide(&clocks().observe(seen, seconds(0))).action;
     let asked = |reason: &str| {
         let mut seen = look_at_silence(true);

@@ -5,10 +5,10 @@
 use serde::{Deserialize, Serialize};
 
 use super::eligible::Excluded;
-use crate::cluster::etcd::flags::Version;
-use crate::cluster::member_id::hex;
-use crate::cluster::quorum::Votes;
-use crate::cluster::records::keys::ChangeKind;
+use crate::etcd::flags::Version;
+use crate::member_id::hex;
+use crate::quorum::Votes;
+use crate::records::keys::ChangeKind;
 
 mod reasons;
 mod rules;

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use super::rules::victims;
 use super::{Action, DecisionInput, Learner, SpareHost, UnusableReason, Voter};
-use crate::ident::{counted, listed};
+use quorate_base::ident::{counted, listed};
 
 /// Returns the hosts that keep their present roles for now, with a reason for each host.
 pub(super) fn held(seen: &DecisionInput, action: Option<&Action>) -> Vec<(String, String)> {

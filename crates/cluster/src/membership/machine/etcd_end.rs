@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use super::{BACKOFF, DISK_LOST, FAILED, MENDED, Membership, REFUSED, REMOVED, Stage, Then};
-use crate::cluster::membership::after_exit;
-use crate::cluster::membership::after_exit::{AfterExit, Cause, TRIES};
-use crate::cluster::membership::{Command, Follows, Health, Wording};
-use crate::cluster::state_folder::Phase;
-use crate::cluster::topology::status::Role;
+use crate::membership::after_exit::{self, AfterExit, Cause, TRIES};
+use crate::membership::{Command, Follows, Health, Wording};
+use crate::state_folder::Phase;
+use crate::topology::status::Role;
 
 /// After this long without a leader, the agent reports the problem in its status.
 const LEADERLESS: Duration = Duration::from_secs(3);

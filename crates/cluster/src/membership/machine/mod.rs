@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use super::after_exit::Streak;
 use super::{Command, Event, Nomination, ProbeTiming, Wording};
-use crate::cluster::etcd::flags::Mode;
-use crate::cluster::startup::Start;
-use crate::cluster::state_folder::Phase;
-use crate::cluster::topology::status::Role;
+use crate::etcd::flags::Mode;
+use crate::startup::Start;
+use crate::state_folder::Phase;
+use crate::topology::status::Role;
 
 /// How long a joining member may take to find the leader. Without this limit, a peer that hangs
 /// could block the join for ever.
@@ -48,7 +48,7 @@ const REST: (u64, u64) = (5, 300);
 /// and in requests to leave the cluster.
 pub(super) const REMOVED: &str = "removed";
 pub(super) const FAILED: &str = "failed";
-pub(super) const DISK_LOST: &str = crate::cluster::records::keys::DISK_LOST;
+pub(super) const DISK_LOST: &str = crate::records::keys::DISK_LOST;
 
 /// `LATE` and `TAKEN_BACK` are messages for the log. `STAYS_OUT` is shown in the status.
 const LATE: &str = "this host's etcd did not find a leader in time";
@@ -165,7 +165,7 @@ impl Membership {
         }
     }
 
-    /// The time at which the I/O layer (`shell`) must report [`Event::Time`], unless another event
+    /// The time at which the `runtime` must report [`Event::Time`], unless another event
     /// comes first.
     pub fn until(&self) -> Option<Duration> {
         self.retry.or(match self.stage {

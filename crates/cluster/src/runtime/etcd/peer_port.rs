@@ -14,11 +14,11 @@ use serde::Deserialize;
 use tokio::net::{TcpStream, UnixStream};
 use tokio::time::timeout;
 
-use crate::cluster::address::{PEER_PORT, Url};
-use crate::cluster::etcd_store::Access;
-use crate::cluster::member_id::parse_id;
-use crate::cluster::runtime::tls;
-use crate::cluster::topology::Member;
+use crate::address::{PEER_PORT, Url};
+use crate::etcd_store::Access;
+use crate::member_id::parse_id;
+use crate::runtime::tls;
+use crate::topology::Member;
 
 const PATH: &str = "/members";
 const CLUSTER: &str = "x-etcd-cluster-id";

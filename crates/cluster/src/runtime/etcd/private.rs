@@ -10,16 +10,14 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 use zeroize::Zeroizing;
 
-use super::process;
-use super::process::Running;
+use super::process::{self, Running};
 use super::rpc::{Member, MemberStatus, Rpc};
-use crate::cluster::etcd::flags;
-use crate::cluster::etcd::flags::{Child, Mode};
-use crate::cluster::etcd_store::{Access, Endpoints};
-use crate::cluster::records::timers::Timers;
-use crate::cluster::runtime::state_folder::StateFolder;
-use crate::cluster::runtime::tls;
-use crate::cluster::state_folder::StateIdentity;
+use crate::etcd::flags::{self, Child, Mode};
+use crate::etcd_store::{Access, Endpoints};
+use crate::records::timers::Timers;
+use crate::runtime::state_folder::StateFolder;
+use crate::runtime::tls;
+use crate::state_folder::StateIdentity;
 
 /// How long to wait for etcd to answer or to elect a leader.
 const READY: Duration = Duration::from_secs(30);
@@ -101,7 +99,7 @@ impl Private {
             version: Some(etcd.version),
             mode: Mode::Existing,
             strict: false,
-            quota: crate::cluster::runtime::QUOTA,
+            quota: crate::runtime::QUOTA,
             timers: Timers::default(),
             data_dir: &data_dir.to_string_lossy(),
             listen_client: &listen,

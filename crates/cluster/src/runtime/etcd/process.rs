@@ -21,16 +21,15 @@ use tokio::process::{Child, Command};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
 
-use crate::cluster::StartError;
-use crate::cluster::etcd::flags::{OLDEST, Version, keeps_variable};
-use crate::cluster::etcd::log;
-use crate::cluster::etcd::log::Line;
-use crate::cluster::membership::after_exit::Cause;
+use crate::StartError;
+use crate::etcd::flags::{OLDEST, Version, keeps_variable};
+use crate::etcd::log::{self, Line};
+use crate::membership::after_exit::Cause;
 
 /// The hidden quorate subcommand that sets the parent-death signal and then executes etcd.
 pub const SUBCOMMAND: &str = "etcd-child";
 /// A path of the running program. It works even after the program's file was replaced or deleted.
-pub(crate) const THIS_PROGRAM: &str = "/proc/self/exe";
+pub const THIS_PROGRAM: &str = "/proc/self/exe";
 /// How many of the last log lines are kept, to find the cause of an exit.
 const LINES_KEPT: usize = 200;
 /// The size at which `etcd.log` is renamed to `etcd.log.1`. A file of this size holds several days
@@ -85,13 +84,13 @@ pub fn exec_child(args: Vec<OsString>) -> io::Error {
 
 /// An etcd program.
 #[derive(Clone, Debug)]
-pub(crate) struct Program {
+pub struct Program {
     pub(crate) path: PathBuf,
     pub(crate) version: Version,
 }
 
 /// The result of the search for an etcd program.
-pub(crate) enum Found {
+pub enum Found {
     Program(Program),
     /// No program was specified, and the search found no usable one. The text says why.
     Nothing(String),
@@ -113,7 +112,7 @@ impl Found {
 ///
 /// The function runs `etcd --version` to check the program. If `hurry` is false, this command runs
 /// at the lowest CPU priority, and is repeated at normal priority if it takes too long.
-pub(crate) async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, StartError> {
+pub async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, StartError> {
     let named = std::env::var_os("QUORATE_ETCD").filter(|name| !name.is_empty());
     if let Some(path) = given.map(Path::to_path_buf).or(named.map(PathBuf::from)) {
         return match examine(path, hurry).await? {
@@ -398,7 +397,7 @@ impl Log {
         }
         let line = log::read(text);
         self.tell(&line);
-        log::election(&line).into_iter().for_each(crate::events::journal::record);
+        log::election(&line).into_iter().for_each(quorate_base::events::journal::record);
         if self.kept.len() == LINES_KEPT {
             self.kept.pop_front();
         }

@@ -11,13 +11,13 @@ use etcd_client::{
 use tokio::time::timeout;
 
 use super::peer_port;
-use crate::cluster::etcd::flags::Version;
-use crate::cluster::etcd_store::{
+use crate::etcd::flags::Version;
+use crate::etcd_store::{
     Access, Cause, ChannelOptions, Connections, RequestError, read_cluster_key,
     reports_full_database, requires_root,
 };
-use crate::cluster::topology::SOMEBODY;
-pub(crate) use crate::cluster::topology::{Member, MemberStatus};
+use crate::topology::SOMEBODY;
+pub(crate) use crate::topology::{Member, MemberStatus};
 
 /// How long a member may take to report its status.
 pub(crate) const PROBE: Duration = Duration::from_millis(500);

@@ -8,12 +8,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::cluster::etcd::snapshot;
-use crate::cluster::etcd::snapshot::{Check, RESERVE, Snapshot};
-use crate::cluster::report::text::bytes;
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::topology::status::Role;
-use crate::ident::counted;
+use crate::etcd::snapshot::{self, Check, RESERVE, Snapshot};
+use crate::report::text::bytes;
+use crate::runtime::{Context, now_seconds};
+use crate::topology::status::Role;
+use quorate_base::ident::counted;
 
 /// The name of the snapshot directory in the state directory.
 const FOLDER: &str = "snapshots";
@@ -25,7 +24,7 @@ const LOOK: Duration = Duration::from_secs(60);
 
 /// Saves snapshots on schedule until this future is dropped. To keep load off the leader, the other
 /// voters save the snapshots. The leader saves them only if it is the only voter.
-pub(in crate::cluster::runtime) async fn run(agent: Arc<Context>) {
+pub(in crate::runtime) async fn run(agent: Arc<Context>) {
     let (began, mut tried) = (Instant::now(), None::<Instant>);
     loop {
         let (names, age) = (names(agent.folder.path()), began.elapsed().as_secs());
@@ -112,7 +111,7 @@ fn is_ours(agent: &Context) -> bool {
 }
 
 /// Saves a snapshot from a voter. Tries the local etcd first, then the followers, then the leader.
-pub(in crate::cluster::runtime) async fn save_from_any(
+pub(in crate::runtime) async fn save_from_any(
     agent: &Context,
     why: &str,
 ) -> Result<Snapshot, String> {

@@ -12,17 +12,15 @@ use etcd_client::{
     Client, Error, Permission, PermissionType, RoleRevokePermissionOptions, UserAddOptions,
 };
 
-use crate::cluster::address::Url;
-use crate::cluster::etcd::users;
-use crate::cluster::etcd::users::{AuthRecord, ROOT, Right, SHARED, Slot};
-use crate::cluster::etcd_store::{Access, Cause, ChannelOptions, RequestError};
-use crate::cluster::protections::Protections;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::PerHost;
-use crate::cluster::runtime::requests::{Operator, expel};
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::tls::names;
-use crate::store::{Op, Store, StoreError, Txn};
+use crate::address::Url;
+use crate::etcd::users::{self, AuthRecord, ROOT, Right, SHARED, Slot};
+use crate::etcd_store::{Access, Cause, ChannelOptions, RequestError};
+use crate::protections::Protections;
+use crate::records::keys::{self, PerHost};
+use crate::runtime::requests::{Operator, expel};
+use crate::runtime::{Context, now_seconds};
+use crate::tls::names;
+use quorate_base::store::{Op, Store, StoreError, Txn};
 
 /// How long a request to etcd may take.
 const PATIENCE: Duration = Duration::from_secs(5);
@@ -179,7 +177,7 @@ impl Operator {
     }
 
     /// Like [`Self::hosts`], but returns the store's own error.
-    pub(crate) async fn read_hosts(&self) -> Result<BTreeSet<String>, StoreError> {
+    pub async fn read_hosts(&self) -> Result<BTreeSet<String>, StoreError> {
         let stopping = || StoreError::Unavailable("the agent is stopping".to_owned());
         let agent = self.agent.upgrade().ok_or_else(stopping)?;
         let mut hosts = BTreeSet::new();
@@ -188,7 +186,7 @@ impl Operator {
             hosts.extend(found.entries.iter().filter_map(|entry| of.host(&entry.key)));
         }
         if let Some((_, members)) = agent.rpc.members(&agent.own_url).await {
-            let names = members.iter().map(|one| crate::cluster::etcd::flags::host_of(&one.name));
+            let names = members.iter().map(|one| crate::etcd::flags::host_of(&one.name));
             hosts.extend(names.filter(|name| !name.is_empty()).map(str::to_owned));
         }
         Ok(hosts)
@@ -196,7 +194,7 @@ impl Operator {
 }
 
 /// Creates a user for a host that is about to join, if authentication is enabled.
-pub(in crate::cluster::runtime) async fn expect(agent: &Context, host: &str) -> Result<(), String> {
+pub(in crate::runtime) async fn expect(agent: &Context, host: &str) -> Result<(), String> {
     if host == ROOT {
         return Err(format!("a host cannot be named `{ROOT}`: etcd reserves this name"));
     }
@@ -275,7 +273,7 @@ async fn asks(agent: &Context) -> Result<bool, String> {
 }
 
 /// Lists the deployers and readers that have a certificate which is not revoked.
-pub(in crate::cluster::runtime) async fn outsiders(agent: &Context) -> Result<Vec<String>, String> {
+pub(in crate::runtime) async fn outsiders(agent: &Context) -> Result<Vec<String>, String> {
     let prefixes = [PerHost::Issued.all(), keys::revocations()];
     let found = agent.store.read_many(&prefixes).await.map_err(|why| why.to_string())?.0;
     Ok(found.into_iter().flatten().collect::<Protections>().deployers().into_iter().collect())
@@ -283,7 +281,7 @@ pub(in crate::cluster::runtime) async fn outsiders(agent: &Context) -> Result<Ve
 
 /// Brings the users of a restored etcd up to date: adds those in `admitted`, and removes those in
 /// `barred`. With `enable`, also enables authentication. The agents grant the rights to export.
-pub(in crate::cluster::runtime) async fn restore(
+pub(in crate::runtime) async fn restore(
     client: &mut Client,
     (admitted, barred): (BTreeSet<String>, BTreeSet<String>),
     enable: bool,

@@ -12,23 +12,18 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::{Context, Serving, fault, now_seconds};
-use crate::cluster::etcd_store::Cause;
-use crate::cluster::etcd_store::{Endpoints, EtcdStore};
-use crate::cluster::leader::change::TicketOutcome;
-use crate::cluster::leader::clocks;
-use crate::cluster::leader::clocks::Clocks;
-use crate::cluster::leader::decide::{Action, Decision, DecisionInput, RemovalReason};
-use crate::cluster::leader::explanation::Explanation;
-use crate::cluster::leader::space::SpaceHistory;
-use crate::cluster::leader::writes::LeaderClaim;
-use crate::cluster::leader::{change, decide, writes};
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{ChangeKind, ChangeRecord, ControllerRecord, PerHost};
-use crate::cluster::runtime::topology;
-use crate::cluster::runtime::topology::UNLIMITED;
-use crate::cluster::topology::Topology;
-use crate::cluster::topology::records::{Records, Versioned};
-use crate::store::{Store, StoreError};
+use crate::etcd_store::{Cause, Endpoints, EtcdStore};
+use crate::leader::change::{self, TicketOutcome};
+use crate::leader::clocks::{self, Clocks};
+use crate::leader::decide::{self, Action, Decision, DecisionInput, RemovalReason};
+use crate::leader::explanation::Explanation;
+use crate::leader::space::SpaceHistory;
+use crate::leader::writes::{self, LeaderClaim};
+use crate::records::keys::{self, ChangeKind, ChangeRecord, ControllerRecord, PerHost};
+use crate::runtime::topology::{self, UNLIMITED};
+use crate::topology::Topology;
+use crate::topology::records::{Records, Versioned};
+use quorate_base::store::{Store, StoreError};
 
 mod space;
 

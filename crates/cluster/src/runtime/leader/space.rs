@@ -1,4 +1,4 @@
-//! Frees space in etcd, as planned by [`crate::cluster::leader::space`].
+//! Frees space in etcd, as planned by [`crate::leader::space`].
 //!
 //! An agent frees space before it registers as the controller, because a full store would reject
 //! the registration. Without a registration, nothing stops two agents from freeing space at the
@@ -6,10 +6,10 @@
 
 use std::time::{Duration, Instant};
 
-use crate::cluster::leader::decide::DecisionInput;
-use crate::cluster::leader::space::{SpaceHistory, SpacePlan, SpaceUsage, Step, Usage};
-use crate::cluster::runtime::Context;
-use crate::cluster::topology::Topology;
+use crate::leader::decide::DecisionInput;
+use crate::leader::space::{SpaceHistory, SpacePlan, SpaceUsage, Step, Usage};
+use crate::runtime::Context;
+use crate::topology::Topology;
 
 /// Checks the database size of all members, and frees space if necessary. Returns whether there was
 /// anything to do.

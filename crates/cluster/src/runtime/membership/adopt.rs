@@ -8,11 +8,10 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use crate::cluster::etcd::flags::is_member_name;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::ClusterRecord;
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::store::{Change, Compare, Op, Store, Txn};
+use crate::etcd::flags::is_member_name;
+use crate::records::keys::{self, ClusterRecord};
+use crate::runtime::{Context, now_seconds};
+use quorate_base::store::{Change, Compare, Op, Store, Txn};
 
 /// How long to wait for the first host to write the cluster record. After this time, the record is
 /// reported as missing.
@@ -63,7 +62,7 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
     let done = agent.store.txn(Txn { when, then: vec![put] }).await.ok()?;
     if done.applied {
         tracing::info!(
-            prefix = %crate::store::PREFIX,
+            prefix = %quorate_base::store::PREFIX,
             "initialized quorate's keys in an external etcd"
         );
         return Some(record);

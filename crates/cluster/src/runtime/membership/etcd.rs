@@ -7,21 +7,19 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 use super::Tell;
-use crate::cluster::StartError;
-use crate::cluster::etcd::flags;
-use crate::cluster::etcd::flags::{Child, Mode};
-use crate::cluster::leader::writes;
-use crate::cluster::member_id::show_id;
-use crate::cluster::membership::{Health, ProbeTiming};
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{ClusterRecord, SizeRecord};
-use crate::cluster::records::timers::Timers;
-use crate::cluster::runtime::etcd::process;
-use crate::cluster::runtime::etcd::rpc::MemberStatus;
-use crate::cluster::runtime::{Context, Serving, fault, now_seconds, tls};
-use crate::cluster::startup::DataOwner;
-use crate::cluster::state_folder::Phase;
-use crate::store::Store;
+use crate::StartError;
+use crate::etcd::flags::{self, Child, Mode};
+use crate::leader::writes;
+use crate::member_id::show_id;
+use crate::membership::{Health, ProbeTiming};
+use crate::records::keys::{self, ClusterRecord, SizeRecord};
+use crate::records::timers::Timers;
+use crate::runtime::etcd::process;
+use crate::runtime::etcd::rpc::MemberStatus;
+use crate::runtime::{Context, Serving, fault, now_seconds, tls};
+use crate::startup::DataOwner;
+use crate::state_folder::Phase;
+use quorate_base::store::Store;
 
 /// How often to poll etcd while it starts. etcd sends no event when it is ready.
 const READY_POLL: Duration = Duration::from_millis(30);

@@ -1,4 +1,4 @@
-//! Runs the state machine of [`crate::cluster::membership`]. This module carries out the commands
+//! Runs the state machine of [`crate::membership`]. This module carries out the commands
 //! that the state machine returns, and passes events back to the state machine.
 
 mod adopt;
@@ -19,15 +19,13 @@ use tokio::sync::mpsc;
 use super::Context;
 use super::etcd::process::Exit;
 use super::etcd::rpc::MemberStatus;
-use crate::cluster::etcd::log::Class;
-use crate::cluster::leader::writes::NameClaim;
-use crate::cluster::membership::after_exit::Cause;
-use crate::cluster::membership::{
-    Command, Event, Follows, Membership, Nomination, ProbeTiming, Wording,
-};
-use crate::cluster::records::keys::NominateRecord;
-use crate::cluster::startup::Start;
-use crate::deadline::until;
+use crate::etcd::log::Class;
+use crate::leader::writes::NameClaim;
+use crate::membership::after_exit::Cause;
+use crate::membership::{Command, Event, Follows, Membership, Nomination, ProbeTiming, Wording};
+use crate::records::keys::NominateRecord;
+use crate::startup::Start;
+use quorate_base::deadline::until;
 
 /// An event for the state machine, with optional details.
 struct EventWithWords {

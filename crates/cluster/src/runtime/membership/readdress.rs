@@ -4,8 +4,8 @@
 //! A failed update is harmless. The other members then have outdated URLs for this member. But this
 //! member can still connect to them, and these connections carry messages in both directions.
 
-use crate::cluster::runtime::Context;
-use crate::cluster::runtime::etcd::rpc::Member;
+use crate::runtime::Context;
+use crate::runtime::etcd::rpc::Member;
 
 /// If this member's peer URLs have changed, asks another voter to correct them in the member list.
 ///

@@ -14,18 +14,16 @@ use std::time::Duration;
 use tokio::time::timeout;
 
 use super::{Tell, adopt, unreachable};
-use crate::cluster::StartError;
-use crate::cluster::address::{CLIENT_PORT, Url};
-use crate::cluster::leader::writes;
-use crate::cluster::leader::writes::NameClaim;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{
-    ClusterRecord, LeaveRecord, NominateRecord, PerHost, VolunteerRecord,
+use crate::StartError;
+use crate::address::{CLIENT_PORT, Url};
+use crate::leader::writes::{self, NameClaim};
+use crate::records::keys::{
+    self, ClusterRecord, LeaveRecord, NominateRecord, PerHost, VolunteerRecord,
 };
-use crate::cluster::records::timers::Timers;
-use crate::cluster::runtime::{Context, fault, tls};
-use crate::cluster::state_folder::Phase;
-use crate::store::{Batch, Change, Store};
+use crate::records::timers::Timers;
+use crate::runtime::{Context, fault, tls};
+use crate::state_folder::Phase;
+use quorate_base::store::{Batch, Change, Store};
 
 /// The pause between two attempts of a step that depends on another host.
 pub(crate) const AGAIN: Duration = Duration::from_millis(500);

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 
-use crate::cluster::address::Url;
+use crate::address::Url;
 
 /// The time limit for establishing a TCP connection. The limit allows for one lost SYN packet,
 /// which the kernel resends after a second.

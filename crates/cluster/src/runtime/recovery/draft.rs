@@ -3,9 +3,9 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::cluster::runtime::now_seconds;
-use crate::cluster::runtime::state_folder::{BEFORE_RESTORE, StateFolder};
-use crate::cluster::state_folder::StateIdentity;
+use crate::runtime::now_seconds;
+use crate::runtime::state_folder::{BEFORE_RESTORE, StateFolder};
+use crate::state_folder::StateIdentity;
 
 /// The path for a data directory in the state directory. Dropping this value removes the data.
 pub(super) struct Draft(PathBuf);
@@ -63,8 +63,8 @@ pub(super) fn archive_path(folder: &StateFolder, reason: &str) -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::runtime::state_folder;
-    use crate::ident::HostName;
+    use crate::runtime::state_folder;
+    use quorate_base::ident::HostName;
 
     #[test]
     fn failed_install_puts_the_old_data_back() {

@@ -7,16 +7,15 @@ use std::time::Duration;
 use super::etcd::private::{Private, access_of, copy};
 use super::etcd::rpc::{Member, Rpc};
 use super::etcd::{process, snapshots};
-use super::state_folder;
-use super::state_folder::StateFolder;
-use crate::cluster::etcd::flags::host_of;
-use crate::cluster::etcd_store::EtcdStore;
-use crate::cluster::recovery::{Failure, Outcome, Recovery, Survey, Survivor};
-use crate::cluster::startup::DataOwner;
-use crate::cluster::state_folder::Phase;
-use crate::cluster::topology::last_members::KnownMember;
-use crate::cluster::{address, recovery};
-use crate::ident::HostName;
+use super::state_folder::{self, StateFolder};
+use crate::address;
+use crate::etcd::flags::host_of;
+use crate::etcd_store::EtcdStore;
+use crate::recovery::{self, Failure, Outcome, Recovery, Survey, Survivor};
+use crate::startup::DataOwner;
+use crate::state_folder::Phase;
+use crate::topology::last_members::KnownMember;
+use quorate_base::ident::HostName;
 
 mod draft;
 mod protections;
@@ -59,7 +58,7 @@ pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) 
     }
     let outcome = Outcome { request: request.into(), done, said };
     let text = serde_json::to_vec(&outcome).unwrap_or_default();
-    if let Err(why) = crate::state_file::write_durably(&path.join(OUTCOME), &text) {
+    if let Err(why) = quorate_base::state_file::write_durably(&path.join(OUTCOME), &text) {
         tracing::error!(
             "cannot write the result of the recovery to {}: {why}",
             path.join(OUTCOME).display()

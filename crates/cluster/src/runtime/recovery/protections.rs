@@ -1,14 +1,14 @@
 //! Reads the protections from the data that a restore replaces, and writes them to the restored
-//! data. [`crate::cluster::protections`] decides what is carried over.
+//! data. [`crate::protections`] decides what is carried over.
 
 use super::draft::Draft;
 use super::{records, restore};
-use crate::cluster::etcd_store::EtcdStore;
-use crate::cluster::protections::Protections;
-use crate::cluster::runtime::etcd::private::{Private, copy};
-use crate::cluster::runtime::etcd::{process, users};
-use crate::cluster::runtime::state_folder::StateFolder;
-use crate::store::Store;
+use crate::etcd_store::EtcdStore;
+use crate::protections::Protections;
+use crate::runtime::etcd::private::{Private, copy};
+use crate::runtime::etcd::{process, users};
+use crate::runtime::state_folder::StateFolder;
+use quorate_base::store::Store;
 
 /// The name of the copy of the old data in the state directory.
 const COPY: &str = "etcd.former";

@@ -1,10 +1,9 @@
 //! Updates the cluster's keys after a recovery. Increases the epoch, which counts the recoveries.
 //! Deletes the keys that describe running agents, old members and pending changes.
 
-use crate::cluster::etcd_store::EtcdStore;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{ClusterRecord, PerHost};
-use crate::store::{Op, Store, Txn};
+use crate::etcd_store::EtcdStore;
+use crate::records::keys::{self, ClusterRecord, PerHost};
+use quorate_base::store::{Op, Store, Txn};
 
 /// Updates the records in the store after a recovery. Returns the cluster's UUID from before the
 /// update.
@@ -37,7 +36,7 @@ pub(crate) async fn renew(
 /// Commits the writes in several transactions. That is safe, since no other process uses this etcd,
 /// and a failed recovery discards its data.
 pub(super) async fn write(store: &EtcdStore, writes: &[Op]) -> Result<(), String> {
-    for some in writes.chunks(crate::cluster::leader::writes::SWEEP) {
+    for some in writes.chunks(crate::leader::writes::SWEEP) {
         let txn = Txn { when: Vec::new(), then: some.to_vec() };
         store.txn(txn).await.map_err(|why| why.to_string())?;
     }
@@ -61,6 +60,6 @@ fn gone() -> Vec<String> {
     ];
     prefixes.extend(kinds.map(PerHost::all));
     // An old question could start a job that nobody waits for.
-    prefixes.push(format!("{}ask/", crate::store::PREFIX));
+    prefixes.push(format!("{}ask/", quorate_base::store::PREFIX));
     prefixes
 }

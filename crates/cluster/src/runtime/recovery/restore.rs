@@ -8,17 +8,17 @@ use std::path::{Path, PathBuf};
 
 use super::draft::Draft;
 use super::{protections, records, remember, whole};
-use crate::cluster::etcd::flags;
-use crate::cluster::etcd_store::EtcdStore;
-use crate::cluster::protections::Protections;
-use crate::cluster::recovery::Failure;
-use crate::cluster::runtime::etcd::private::{Private, access_of};
-use crate::cluster::runtime::etcd::process;
-use crate::cluster::runtime::etcd::rpc::Rpc;
-use crate::cluster::runtime::state_folder::StateFolder;
-use crate::cluster::runtime::tls;
-use crate::cluster::state_folder::{Phase, StateIdentity};
-use crate::cluster::time;
+use crate::etcd::flags;
+use crate::etcd_store::EtcdStore;
+use crate::protections::Protections;
+use crate::recovery::Failure;
+use crate::runtime::etcd::private::{Private, access_of};
+use crate::runtime::etcd::process;
+use crate::runtime::etcd::rpc::Rpc;
+use crate::runtime::state_folder::StateFolder;
+use crate::runtime::tls;
+use crate::state_folder::{Phase, StateIdentity};
+use crate::time;
 
 /// The etcd programs that can restore a snapshot, in order of preference. From etcd 3.6 on, only
 /// `etcdutl` can do this.
@@ -49,7 +49,7 @@ pub(super) async fn run(
     let other_ca = own != Some(former) && tls::given(folder.path()).authority.exists();
     let next = if other_ca { RESET } else { REJOIN };
     let at = file.file_name().and_then(|name| name.to_str());
-    let at = at.and_then(crate::cluster::etcd::snapshot::parse).map(|(at, _)| time::date(at));
+    let at = at.and_then(crate::etcd::snapshot::parse).map(|(at, _)| time::date(at));
     Ok(format!(
         "restored the snapshot {}{}. The new cluster has the ID {uuid}. The old data is in \
          archive/. {carried}{warning}{next}",

@@ -3,14 +3,13 @@
 use std::collections::BTreeSet;
 
 use super::Operator;
-use crate::cluster::leader::writes::SWEEP;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{
-    HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord,
+use crate::leader::writes::SWEEP;
+use crate::records::keys::{
+    self, HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord,
 };
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::tls::token::TokenRecord;
-use crate::store::{Entry, Op, Store, StoreError, Txn};
+use crate::runtime::{Context, now_seconds};
+use crate::tls::token::TokenRecord;
+use quorate_base::store::{Entry, Op, Store, StoreError, Txn};
 
 /// The result of a revocation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -57,10 +56,7 @@ impl Operator {
 }
 
 /// Revokes all certificates of a host or a deployer.
-pub(in crate::cluster::runtime) async fn revoke(
-    agent: &Context,
-    host: &str,
-) -> Result<Revoked, String> {
+pub(in crate::runtime) async fn revoke(agent: &Context, host: &str) -> Result<Revoked, String> {
     if !agent.tls.by_authority() {
         return Ok(Revoked::default());
     }
@@ -76,7 +72,7 @@ pub(in crate::cluster::runtime) async fn revoke(
 }
 
 /// Ends the tokens that `ends` selects. Returns how many of them were still usable.
-pub(in crate::cluster::runtime) async fn end_tokens(
+pub(in crate::runtime) async fn end_tokens(
     agent: &Context,
     ends: impl Fn(&TokenRecord) -> bool,
 ) -> Result<usize, String> {

@@ -5,15 +5,14 @@
 use std::time::Duration;
 
 use super::{Served, context, save_before};
-use crate::cluster::leader::writes;
-use crate::cluster::member_id::show_id;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{AwayRecord, LeaveRecord, OrderRecord, PerHost};
-use crate::cluster::requests::permit::{Permitted, RequestContext};
-use crate::cluster::requests::{Answer, Planned, permit};
-use crate::cluster::runtime::{AgentOrder, Context, now_seconds};
-use crate::cluster::topology::SOMEBODY;
-use crate::store::{Op, Store, Txn};
+use crate::leader::writes;
+use crate::member_id::show_id;
+use crate::records::keys::{self, AwayRecord, LeaveRecord, OrderRecord, PerHost};
+use crate::requests::permit::{self, Permitted, RequestContext};
+use crate::requests::{Answer, Planned};
+use crate::runtime::{AgentOrder, Context, now_seconds};
+use crate::topology::SOMEBODY;
+use quorate_base::store::{Op, Store, Txn};
 
 const ENDING: &str = "the agent is already stopping";
 
@@ -149,7 +148,7 @@ pub(super) async fn away(agent: &Context, host: &str, seconds: u64) -> Served {
     } else {
         let note =
             AwayRecord { v: keys::VERSION, seconds, why: format!("announced on {}", agent.host) };
-        let span = crate::cluster::time::span(seconds);
+        let span = crate::time::span(seconds);
         let said = format!("{host} may be away for {span} before it counts as dead");
         (writes::away(host, &note, None), said)
     };

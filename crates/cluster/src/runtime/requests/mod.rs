@@ -8,19 +8,19 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::etcd::snapshots;
-use super::tls::{TokenUse, mint_shared};
-use super::{Context, now_seconds, store_access, tls, topology};
-use crate::cluster::Role;
-use crate::cluster::etcd::snapshot::ASKED;
-use crate::cluster::leader::explanation::Explanation;
-use crate::cluster::records::keys;
-use crate::cluster::report::{self, Facts, Report};
-use crate::cluster::requests::permit::RequestContext;
-use crate::cluster::requests::{Answer, Request};
-use crate::cluster::tls::succession::Step;
-use crate::cluster::tls::token::NewToken;
-use crate::cluster::topology::records::Records;
-use crate::store::Store;
+use super::tls::{self, TokenUse, mint_shared};
+use super::{Context, now_seconds, store_access, topology};
+use crate::Role;
+use crate::etcd::snapshot::ASKED;
+use crate::leader::explanation::Explanation;
+use crate::records::keys;
+use crate::report::{self, Facts, Report};
+use crate::requests::permit::RequestContext;
+use crate::requests::{Answer, Request};
+use crate::tls::succession::Step;
+use crate::tls::token::NewToken;
+use crate::topology::records::Records;
+use quorate_base::store::Store;
 
 pub mod expel;
 mod members;
@@ -69,12 +69,12 @@ impl Operator {
     }
 
     /// Whether this host has a vote.
-    pub(crate) fn is_voter(&self) -> bool {
+    pub fn is_voter(&self) -> bool {
         self.agent.upgrade().is_some_and(|agent| agent.status.borrow().role == Role::Voter)
     }
 
     /// Creates a join token for a deployer.
-    pub(crate) async fn asked_token(
+    pub async fn asked_token(
         &self,
         (seconds, uses): (u64, u16),
         shared: &[String],

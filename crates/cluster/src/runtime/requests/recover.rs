@@ -3,13 +3,13 @@
 //! rejects it without stopping.
 
 use super::Served;
-use crate::cluster::recovery::{Recovery, Survey, Survivor};
-use crate::cluster::requests::Answer;
-use crate::cluster::runtime::etcd::snapshots;
-use crate::cluster::runtime::{AgentOrder, Context, topology};
-use crate::cluster::topology::MemberStatus;
-use crate::cluster::topology::status::Role;
-use crate::cluster::{address, recovery};
+use crate::address;
+use crate::recovery::{self, Recovery, Survey, Survivor};
+use crate::requests::Answer;
+use crate::runtime::etcd::snapshots;
+use crate::runtime::{AgentOrder, Context, topology};
+use crate::topology::MemberStatus;
+use crate::topology::status::Role;
 
 /// Tells the agent to run the recovery, or returns why a recovery is not possible.
 pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) -> Served {

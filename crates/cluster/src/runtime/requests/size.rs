@@ -2,15 +2,14 @@
 //! concurrent change from another host.
 
 use super::{Served, context, save_before};
-use crate::cluster::leader::decide::DecisionInput;
-use crate::cluster::leader::{plan, writes};
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::SizeRecord;
-use crate::cluster::requests::{Answer, Planned};
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::topology::records::Versioned;
-use crate::ident::counted;
-use crate::store::Store;
+use crate::leader::decide::DecisionInput;
+use crate::leader::{plan, writes};
+use crate::records::keys::{self, SizeRecord};
+use crate::requests::{Answer, Planned};
+use crate::runtime::{Context, now_seconds};
+use crate::topology::records::Versioned;
+use quorate_base::ident::counted;
+use quorate_base::store::Store;
 
 /// Sets the desired number of voters to `n`, and returns the membership changes that will follow.
 /// If `n` is `None` or `dry` is set, only returns the plan.

@@ -8,12 +8,12 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::cluster::StartError;
-use crate::cluster::address::{Addresses, Url};
-use crate::cluster::runtime::etcd::rpc::{Member, Rpc};
-use crate::cluster::runtime::{state_folder, tls};
-use crate::cluster::startup::{Contact, Listed};
-use crate::cluster::state_folder::StateIdentity;
+use crate::StartError;
+use crate::address::{Addresses, Url};
+use crate::runtime::etcd::rpc::{Member, Rpc};
+use crate::runtime::{state_folder, tls};
+use crate::startup::{Contact, Listed};
+use crate::state_folder::StateIdentity;
 
 /// How long a restarting member waits for the other members to answer. If they have no quorum, they
 /// might not answer until this member runs. A long wait would then only delay the restart, so the
@@ -146,7 +146,7 @@ async fn peer_port(seed: &Url, members: &[Member]) -> Result<(), StartError> {
     match members.iter().find(|m| m.peer.iter().any(means_seed)) {
         Some(member) => Err(StartError::PeerPort {
             seed: seed.text.clone(),
-            host: crate::cluster::etcd::flags::host_of(&member.name).into(),
+            host: crate::etcd::flags::host_of(&member.name).into(),
             client: member.client.first().cloned().unwrap_or_default(),
         }),
         None => Ok(()),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use super::listen::ListenUrls;
 use super::ports;
-use crate::cluster::runtime::{AgentOrder, Context};
-use crate::cluster::{Role, StartError};
+use crate::runtime::{AgentOrder, Context};
+use crate::{Role, StartError};
 
 /// How often to try again. No event reports that a name resolves or that a disk has space.
 const AGAIN: Duration = Duration::from_secs(1);

@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use crate::cluster::StartError;
-use crate::cluster::address::{self, Addresses, Url};
-use crate::cluster::runtime::Listen;
-use crate::cluster::tls::join;
+use crate::StartError;
+use crate::address::{self, Addresses, Url};
+use crate::runtime::Listen;
+use crate::tls::join;
 
 /// The URLs to listen on, with their host names not resolved yet.
 pub(super) struct ListenUrls {

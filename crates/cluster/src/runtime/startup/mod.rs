@@ -18,22 +18,22 @@ use self::delay::Delay;
 use self::listen::ListenUrls;
 use super::etcd::rpc::Rpc;
 use super::etcd::{process, snapshots};
-use super::membership::steps;
-use super::name_claim::ClaimError;
+use super::membership::{self, steps};
+use super::name_claim::{self, ClaimError};
 use super::tasks::Tasks;
 use super::topology::status;
 use super::{
     AgentOrder, ClusterHandle, Config, Context, DEAD_AFTER, GraphSource, IDEAL_SIZE, Listen,
-    LocalEtcd, Operator, Settings, Signals, StopMode, first_use, leader, leave, membership,
-    name_claim, now_seconds, orders, state_folder, tls,
+    LocalEtcd, Operator, Settings, Signals, StopMode, first_use, leader, leave, now_seconds,
+    orders, state_folder, tls,
 };
-use crate::cluster::address::{self, Addresses, Typed, Url};
-use crate::cluster::etcd::flags::Version;
-use crate::cluster::etcd_store::{Endpoints, EtcdStore};
-use crate::cluster::startup::{DataOwner, Start, StartFacts};
-use crate::cluster::state_folder::Phase;
-use crate::cluster::tls::TlsError;
-use crate::cluster::{ClusterStatus, Role, StartError, startup};
+use crate::address::{self, Addresses, Typed, Url};
+use crate::etcd::flags::Version;
+use crate::etcd_store::{Endpoints, EtcdStore};
+use crate::startup::{self, DataOwner, Start, StartFacts};
+use crate::state_folder::Phase;
+use crate::tls::TlsError;
+use crate::{ClusterStatus, Role, StartError};
 
 /// How long a starting agent tries to reserve its host name in the store. If this time runs out,
 /// the start continues and a background task reserves the name later.
@@ -235,7 +235,7 @@ impl Server {
 }
 
 /// Makes those checks of [`start`] that read only the flags and the etcd program.
-pub(crate) async fn check(config: &Config) -> Result<(), StartError> {
+pub async fn check(config: &Config) -> Result<(), StartError> {
     ListenUrls::new(&addresses(config)?, config.flags.tls.join_port)?;
     server(config, true).await.map(drop)
 }
@@ -282,7 +282,7 @@ fn refuse(
         }
         Start::RefuseForeign => {
             let (seed, theirs) = contact.stranger.clone().unwrap_or_default();
-            let show = crate::cluster::member_id::show_id;
+            let show = crate::member_id::show_id;
             let ours = contact.ours.map(show).unwrap_or_default();
             Err(StartError::ForeignCluster { seed, theirs: show(theirs), ours })
         }

@@ -1,8 +1,8 @@
 //! Formats the agent's cluster options as text. This text is stored in the state directory.
 
-use crate::cluster::records::timers::Timers;
-use crate::cluster::runtime::ClusterSettings;
-use crate::cluster::tls::TlsFlags;
+use crate::records::timers::Timers;
+use crate::runtime::ClusterSettings;
+use crate::tls::TlsFlags;
 
 /// Returns the options that the user has set, in command-line syntax. The token is left out,
 /// because it is secret and a later start does not need it.
@@ -92,7 +92,7 @@ impl Given {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::tls::Secret;
+    use crate::tls::Secret;
 
     #[test]
     fn options_read_as_typed_and_hold_no_token() {

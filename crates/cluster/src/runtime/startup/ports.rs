@@ -6,10 +6,10 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use crate::cluster::StartError;
-use crate::cluster::address::{CLIENT_FLAG, PEER_FLAG};
-use crate::cluster::runtime::Listen;
-use crate::cluster::tls::join;
+use crate::StartError;
+use crate::address::{CLIENT_FLAG, PEER_FLAG};
+use crate::runtime::Listen;
+use crate::tls::join;
 
 /// How long to wait for an exiting etcd to release its ports. When etcd exits, its command line
 /// first disappears from `/proc`, and the agent then assumes that etcd is gone. The kernel closes
@@ -48,7 +48,7 @@ fn all_free(listen: &Listen) -> Result<(), StartError> {
 }
 
 /// Rejects one address. `flag` is the option that chooses it.
-pub(crate) fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
+pub fn check(at: SocketAddr, flag: &'static str) -> Result<(), StartError> {
     let Err(error) = TcpListener::bind(at) else { return Ok(()) };
     if error.kind() != std::io::ErrorKind::AddrInUse {
         let (port, address) = (at.port(), at.ip().to_string());

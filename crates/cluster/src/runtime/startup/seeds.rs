@@ -9,8 +9,8 @@ use futures_util::future::join_all;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 
-use crate::cluster::address::{Addresses, Url};
-use crate::ident::HostName;
+use crate::address::{Addresses, Url};
+use quorate_base::ident::HostName;
 
 /// The time limit for a name lookup. It is short because lookups delay the agent's start.
 const LOOKUP: Duration = Duration::from_secs(2);

@@ -15,14 +15,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use sha2::{Digest, Sha256};
 
-use crate::cluster::etcd::wal;
-use crate::cluster::startup::DataOwner;
-use crate::cluster::state_folder::StateIdentity;
-use crate::cluster::topology::last_members;
-use crate::cluster::topology::last_members::KnownMember;
-use crate::cluster::{StartError, is_disk_full};
-use crate::ident::HostName;
-use crate::state_file::write_durably;
+use crate::etcd::wal;
+use crate::startup::DataOwner;
+use crate::state_folder::StateIdentity;
+use crate::topology::last_members::{self, KnownMember};
+use crate::{StartError, is_disk_full};
+use quorate_base::ident::HostName;
+use quorate_base::state_file::write_durably;
 
 /// How many automatic archives of etcd's data are kept.
 const ARCHIVES_KEPT: usize = 3;
@@ -396,7 +395,7 @@ fn refuse_other_use(path: &Path) -> Result<(), StartError> {
         // Allow temporary files, which remain if an agent was killed during its first write.
         let text = name.to_string_lossy();
         let draft = text.starts_with(".tmp")
-            || text.starts_with(crate::disk::TEMPORARY)
+            || text.starts_with(quorate_base::disk::TEMPORARY)
             || text.strip_suffix(".new").is_some_and(|name| KNOWN.contains(&name));
         !draft && !KNOWN.iter().any(|known| name == *known) && !is_state(&entry.path())
     });

@@ -4,10 +4,10 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use crate::cluster::StartError;
-use crate::cluster::runtime::{now_seconds, state_folder};
-use crate::cluster::state_folder::StateIdentity;
-use crate::ident::HostName;
+use crate::StartError;
+use crate::runtime::{now_seconds, state_folder};
+use crate::state_folder::StateIdentity;
+use quorate_base::ident::HostName;
 
 /// The files in the state directory that tie this host to a cluster. A reset moves them into the
 /// archive. `identity.json` is only copied. That file must stay in place, because it names the host

@@ -8,11 +8,11 @@ use rcgen::{
     KeyUsagePurpose, PKCS_ECDSA_P256_SHA256, PublicKeyData, SignatureAlgorithm,
 };
 
-use crate::cluster::etcd::users::ROOT;
-use crate::cluster::tls::lifetime::Validity;
-use crate::cluster::tls::succession::CONFIRMED;
-use crate::cluster::tls::token::digest;
-use crate::cluster::tls::{Secret, names};
+use crate::etcd::users::ROOT;
+use crate::tls::lifetime::Validity;
+use crate::tls::succession::CONFIRMED;
+use crate::tls::token::digest;
+use crate::tls::{Secret, names};
 
 /// A certificate authority (CA) whose key is on this host.
 pub(super) struct Authority {

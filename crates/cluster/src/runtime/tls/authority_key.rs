@@ -7,18 +7,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::{fs, io};
 
 use super::authority::{self, Authority};
-use super::check::Fault;
+use super::check::{self, Fault};
 use super::files::Material;
 use super::grant::{self, Denied};
 use super::renewal::{self, AGAIN};
 use super::{
-    AUTHORITY_CERT, AUTHORITY_KEY, Credentials, FORMER_KEY, NEXT_KEY, check, join_server, revoked,
+    AUTHORITY_CERT, AUTHORITY_KEY, Credentials, FORMER_KEY, NEXT_KEY, join_server, revoked,
 };
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::tls::join::{self, KeyGrant, KeyRequest};
-use crate::cluster::tls::lifetime::Validity;
-use crate::cluster::tls::{Secret, names};
-use crate::cluster::topology::status::Role;
+use crate::runtime::{Context, now_seconds};
+use crate::tls::join::{self, KeyGrant, KeyRequest};
+use crate::tls::lifetime::Validity;
+use crate::tls::{Secret, names};
+use crate::topology::status::Role;
 
 fn is_member(role: Role) -> bool {
     matches!(role, Role::Learner | Role::Voter)
@@ -133,7 +133,7 @@ pub(super) fn issues(authorities: &str, key: &Secret) -> bool {
 
 /// Restores the CA's key, which this host archived when it stopped being a member. The host needs
 /// the key to create a new cluster.
-pub(in crate::cluster::runtime) fn resume(state: &Path) -> io::Result<()> {
+pub(in crate::runtime) fn resume(state: &Path) -> io::Result<()> {
     let folder = super::folder(state);
     let (key, former) = (folder.join(AUTHORITY_KEY), folder.join(FORMER_KEY));
     let authorities = fs::read_to_string(folder.join(AUTHORITY_CERT)).unwrap_or_default();
@@ -147,7 +147,7 @@ pub(in crate::cluster::runtime) fn resume(state: &Path) -> io::Result<()> {
 impl Credentials {
     /// Makes this host stop acting as a member. Archives the CA's key, since only members may use
     /// it.
-    pub(in crate::cluster::runtime) fn resign(&self) {
+    pub(in crate::runtime) fn resign(&self) {
         self.member.store(false, Ordering::Relaxed);
         let held = |key: &Mutex<Option<Secret>>| {
             key.lock().unwrap_or_else(PoisonError::into_inner).take().is_some()

@@ -11,10 +11,10 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use tokio_rustls::rustls::{CertificateError, Error, RootCertStore};
 
-use crate::cluster::time::date_to_minute;
-use crate::cluster::tls::lifetime::Validity;
-use crate::cluster::tls::token::digest;
-use crate::cluster::tls::{join, names};
+use crate::time::date_to_minute;
+use crate::tls::lifetime::Validity;
+use crate::tls::token::digest;
+use crate::tls::{join, names};
 
 /// Why a certificate is not accepted.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -175,7 +175,7 @@ mod tests {
         params.not_after = rcgen::date_time_ymd(2033, 5, 18);
         let made = params.self_signed(&key).unwrap();
         let validity = validity(made.der()).unwrap();
-        let dates = [validity.from, validity.until].map(crate::cluster::time::date_to_minute);
+        let dates = [validity.from, validity.until].map(crate::time::date_to_minute);
         assert_eq!(dates, ["2001-09-09 00:00 UTC", "2033-05-18 00:00 UTC"]);
     }
 

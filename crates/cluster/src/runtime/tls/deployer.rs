@@ -8,11 +8,11 @@ use futures_util::future::join_all;
 use super::files::{self, Material};
 use super::join_client::{self, Failed};
 use super::{authority, config, pin, probe};
-use crate::cluster::address::Url;
-use crate::cluster::runtime::now_seconds;
-use crate::cluster::tls::join::{self, Grant, Request};
-use crate::cluster::tls::token::Token;
-use crate::cluster::tls::{Secret, TlsError, names};
+use crate::address::Url;
+use crate::runtime::now_seconds;
+use crate::tls::join::{self, Grant, Request};
+use crate::tls::token::Token;
+use crate::tls::{Secret, TlsError, names};
 
 /// The certificate of a deployer, in PEM form.
 #[derive(Clone, Debug)]
@@ -61,7 +61,7 @@ impl Deployer {
     }
 
     /// Like [`Deployer::admit`], with the token itself.
-    pub(crate) async fn with_token(
+    pub async fn with_token(
         seeds: &[String],
         port: Option<u16>,
         name: &str,

@@ -10,8 +10,8 @@ use tokio_rustls::rustls::pki_types::pem::PemObject;
 use tokio_rustls::rustls::sign::CertifiedKey;
 
 use super::check::{self, Fault};
-use crate::cluster::tls::lifetime::Validity;
-use crate::cluster::tls::{Files, Secret, TlsError, Trust};
+use crate::tls::lifetime::Validity;
+use crate::tls::{Files, Secret, TlsError, Trust};
 
 /// The names of the flags for a certificate file, a key file and a CA file.
 #[derive(Clone, Copy)]
@@ -150,7 +150,7 @@ pub(super) fn secret(flag: &'static str, file: &Path) -> Result<Secret, TlsError
 }
 
 /// Reads a token or a password from the first line of a file.
-pub(crate) fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
+pub fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
     let text = secret(flag, file)?;
     match text.expose().lines().next().map(str::trim).filter(|line| !line.is_empty()) {
         Some(line) => Ok(Secret::from(line)),

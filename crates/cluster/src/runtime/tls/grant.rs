@@ -10,13 +10,12 @@ use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::check;
-use crate::cluster::etcd::flags::host_of;
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{HostRecord, IssuedRecord, MemberRecord, PerHost, SiteRecord};
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::tls::names;
-use crate::cluster::tls::token::{JoinRefusal, TokenRecord, digest};
-use crate::store::{Compare, Entry, Op, Store, StoreError, Txn};
+use crate::etcd::flags::host_of;
+use crate::records::keys::{self, HostRecord, IssuedRecord, MemberRecord, PerHost, SiteRecord};
+use crate::runtime::{Context, now_seconds};
+use crate::tls::names;
+use crate::tls::token::{JoinRefusal, TokenRecord, digest};
+use quorate_base::store::{Compare, Entry, Op, Store, StoreError, Txn};
 
 /// How many times to repeat a write if other requests change the record at the same moment.
 const TRIES: usize = 8;

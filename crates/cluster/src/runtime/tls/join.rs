@@ -6,11 +6,11 @@ use std::time::Duration;
 use super::files::Material;
 use super::join_client::{self, Failed};
 use super::{Credentials, pin};
-use crate::cluster::address::Url;
-use crate::cluster::runtime::membership::Tell;
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::tls::join::{self, Grant, Request};
-use crate::cluster::tls::{TlsError, names};
+use crate::address::Url;
+use crate::runtime::membership::Tell;
+use crate::runtime::{Context, now_seconds};
+use crate::tls::join::{self, Grant, Request};
+use crate::tls::{TlsError, names};
 
 /// Completes the error message "`{url}` uses a different CA than ...". A joining host trusts only
 /// the CA that its join token specifies.
@@ -21,7 +21,7 @@ const AGAIN: Duration = Duration::from_millis(250);
 impl Credentials {
     /// Asks each seed once for a certificate, unless this host already has a certificate. It is not
     /// an error if no seed answers.
-    pub(in crate::cluster::runtime) async fn admit(&self, seeds: &[Url]) -> Result<(), TlsError> {
+    pub(in crate::runtime) async fn admit(&self, seeds: &[Url]) -> Result<(), TlsError> {
         if self.is_early() && self.asking.as_ref().is_some_and(|asking| asking.token.is_some()) {
             // The token may be an old one, and the clock may be wrong.
             if let Err(Failed::Refused(why)) = self.join(seeds).await {
@@ -80,7 +80,7 @@ impl Credentials {
 
 /// Waits until this host has a certificate, if it needs one. Reports the reason for any delay
 /// through `tell`.
-pub(in crate::cluster::runtime) async fn obtained(agent: &Context, tell: &Tell) {
+pub(in crate::runtime) async fn obtained(agent: &Context, tell: &Tell) {
     let (tls, seeds) = (&agent.tls, &agent.addresses.seeds);
     while tls.by_authority() && tls.material.borrow().is_none() {
         match tls.join(seeds).await {

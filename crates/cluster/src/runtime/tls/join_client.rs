@@ -18,9 +18,9 @@ use tokio_rustls::rustls::ClientConfig;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::probe;
-use crate::cluster::address::Url;
-use crate::cluster::tls::TlsError;
-use crate::cluster::tls::join::JoinRefused;
+use crate::address::Url;
+use crate::tls::TlsError;
+use crate::tls::join::JoinRefused;
 
 /// The time limit for one request, including the time to connect. The member that handles the
 /// request needs part of this time to write to the store.

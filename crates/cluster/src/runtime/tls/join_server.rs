@@ -25,16 +25,14 @@ use tokio_rustls::TlsAcceptor;
 use super::grant::{self, Asker, Denied};
 use super::join_client::BODY_MAX;
 use super::{authority, config};
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::PerHost;
-use crate::cluster::runtime::etcd::users;
-use crate::cluster::runtime::{Context, now_seconds};
-use crate::cluster::tls::Secret;
-use crate::cluster::tls::join::{self, Grant, JoinRefused, KeyGrant, KeyRequest};
-use crate::cluster::tls::lifetime::Validity;
-use crate::cluster::tls::names;
-use crate::cluster::tls::token::{self, JoinRefusal, Judged};
-use crate::store::{Compare, Op, Store, Txn};
+use crate::records::keys::{self, PerHost};
+use crate::runtime::etcd::users;
+use crate::runtime::{Context, now_seconds};
+use crate::tls::join::{self, Grant, JoinRefused, KeyGrant, KeyRequest};
+use crate::tls::lifetime::Validity;
+use crate::tls::token::{self, JoinRefusal, Judged};
+use crate::tls::{Secret, names};
+use quorate_base::store::{Compare, Op, Store, Txn};
 
 /// The maximum number of concurrent clients. This is enough for a few racks of hosts that start
 /// together.
@@ -239,7 +237,7 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
         grant::is_member(agent, host, &wanted).await?;
     }
     if reader.is_some() {
-        crate::cluster::runtime::requests::may_admit_reader(agent).await.map_err(Denied::Unable)?;
+        crate::runtime::requests::may_admit_reader(agent).await.map_err(Denied::Unable)?;
     }
     if let Some(token) = &request.token {
         admit(agent, token, host, &wanted).await?;

@@ -7,11 +7,11 @@ use std::time::Duration;
 use super::authority::{self, Authority};
 use super::files::Material;
 use super::{AUTHORITY_CERT, check, folder};
-use crate::cluster::records::keys;
-use crate::cluster::runtime::now_seconds;
-use crate::cluster::tls::Secret;
-use crate::cluster::tls::token::{NewToken, Token, TokenRecord, digest};
-use crate::store::{Compare, Op, Store, Txn};
+use crate::records::keys;
+use crate::runtime::now_seconds;
+use crate::tls::Secret;
+use crate::tls::token::{NewToken, Token, TokenRecord, digest};
+use quorate_base::store::{Compare, Op, Store, Txn};
 
 /// How long the record of a token remains after the token has expired. During this time, the token
 /// is rejected as expired, not as unknown.
@@ -19,7 +19,7 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
 /// The purpose of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster::runtime) enum TokenUse {
+pub(in crate::runtime) enum TokenUse {
     /// The token lets a host join the cluster.
     Join,
     /// The same, and a deployer has asked for it.
@@ -50,7 +50,7 @@ pub async fn mint(
 /// The parameter `shared` lists DNS names and addresses that several hosts may use. Normally, a
 /// host cannot get a certificate for a name that another running host uses. This token lifts that
 /// restriction for the names in `shared`.
-pub(in crate::cluster::runtime) async fn mint_shared(
+pub(in crate::runtime) async fn mint_shared(
     store: &dyn Store,
     state: &Path,
     host: &str,
@@ -85,7 +85,7 @@ pub(in crate::cluster::runtime) async fn mint_shared(
         ..token.record(host, until, uses)
     };
     let record = record.with_hash(&token.secret);
-    let failed = |error: crate::store::StoreError| error.to_string();
+    let failed = |error: quorate_base::store::StoreError| error.to_string();
     let lease = store.grant(ttl.saturating_add(REMEMBERED)).await.map_err(failed)?;
     let key = keys::token(&token.id);
     let value = keys::write(&record);
@@ -108,7 +108,7 @@ pub(in crate::cluster::runtime) async fn mint_shared(
 }
 
 /// Whether the host with the state directory `state` trusts the CA that a token names.
-pub(crate) fn trusts(state: &Path, token: &Token) -> bool {
+pub fn trusts(state: &Path, token: &Token) -> bool {
     let pem = std::fs::read(folder(state).join(AUTHORITY_CERT)).unwrap_or_default();
     check::certificates(&pem).iter().flatten().any(|authority| digest(authority) == token.authority)
 }
@@ -124,7 +124,7 @@ pub(super) fn operator(material: &Material, key: &Secret) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::store::memory::MemoryStore;
+    use quorate_base::store::memory::MemoryStore;
 
     #[tokio::test]
     async fn error_names_the_damaged_ca_file() {

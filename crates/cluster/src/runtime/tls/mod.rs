@@ -1,4 +1,4 @@
-//! Reads, requests, renews and provides the certificates of this host. [`crate::cluster::tls`]
+//! Reads, requests, renews and provides the certificates of this host. [`crate::tls`]
 //! decides which files are used, whether a token is valid, and when to renew.
 
 use std::collections::BTreeSet;
@@ -14,11 +14,11 @@ use tokio_rustls::client::TlsStream;
 use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::Context;
-use crate::cluster::address::{Addresses, Url};
-use crate::cluster::etcd_store::Access;
-use crate::cluster::tls::token::{Token, digest};
-use crate::cluster::tls::{Files, Plan, Secret, TlsError, names};
-use crate::state_file::write_durably;
+use crate::address::{Addresses, Url};
+use crate::etcd_store::Access;
+use crate::tls::token::{Token, digest};
+use crate::tls::{Files, Plan, Secret, TlsError, names};
+use quorate_base::state_file::write_durably;
 
 mod authority;
 mod authority_key;
@@ -42,10 +42,10 @@ pub(super) mod throwaway;
 use authority::Authority;
 pub(super) use authority_key::resume;
 use files::Material;
-pub(crate) use files::line as secret_line;
+pub use files::line as secret_line;
 pub(super) use join::obtained;
 pub use mint::mint;
-pub(crate) use mint::trusts;
+pub use mint::trusts;
 pub(super) use mint::{TokenUse, mint_shared};
 pub(super) use prepare::prepare;
 pub(super) use renewal::become_member;

@@ -17,7 +17,7 @@ use tokio_rustls::rustls::{
 };
 
 use super::check;
-use crate::cluster::tls::token::digest;
+use crate::tls::token::digest;
 
 /// Returns the TLS settings for a client that trusts only one CA. `authority` is the hash of that
 /// CA's certificate.

@@ -15,17 +15,17 @@ use super::{
     AUTHORITY_CERT, AUTHORITY_KEY, Asking, CERT, Credentials, FORMER_KEY, KEY, NEXT_KEY, REPLACED,
     authority_key, succession,
 };
-use crate::cluster::address::Addresses;
-use crate::cluster::etcd_store::Access;
-use crate::cluster::runtime::{Config, now_seconds};
-use crate::cluster::time::date_to_minute;
-use crate::cluster::tls::lifetime::{HOST, Validity, WARN};
-use crate::cluster::tls::token::Token;
-use crate::cluster::tls::{Plan, Secret, TlsError, TlsFlags, names, plan};
+use crate::address::Addresses;
+use crate::etcd_store::Access;
+use crate::runtime::{Config, now_seconds};
+use crate::time::date_to_minute;
+use crate::tls::lifetime::{HOST, Validity, WARN};
+use crate::tls::token::Token;
+use crate::tls::{Plan, Secret, TlsError, TlsFlags, names, plan};
 
 /// Reads and checks all files given in the TLS flags. The parameter `listen` holds the addresses on
 /// which etcd will listen.
-pub(in crate::cluster::runtime) fn prepare(
+pub(in crate::runtime) fn prepare(
     config: &Config,
     addresses: &Addresses,
     listen: &[SocketAddr],
@@ -236,7 +236,7 @@ fn issued(
 
 /// The first member creates the CA and issues a certificate to itself.
 impl Credentials {
-    pub(in crate::cluster::runtime) fn found(&self) -> Result<(), TlsError> {
+    pub(in crate::runtime) fn found(&self) -> Result<(), TlsError> {
         let Some(asking) = &self.asking else { return Ok(()) };
         if let Some(material) = self.material() {
             // A host archives the CA's key when it stops being an etcd member. If this host has an
@@ -264,7 +264,7 @@ impl Credentials {
     }
 
     /// Fails if this host needs a certificate but has no join token to request one.
-    pub(in crate::cluster::runtime) fn needs_token(&self) -> Result<(), TlsError> {
+    pub(in crate::runtime) fn needs_token(&self) -> Result<(), TlsError> {
         let asks = self.asking.as_ref().is_some_and(|asking| asking.token.is_none());
         match asks && self.material.borrow().is_none() {
             true => Err(TlsError::NoCertificate),

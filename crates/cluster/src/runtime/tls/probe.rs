@@ -15,10 +15,10 @@ use tokio_rustls::rustls::{AlertDescription, ClientConfig, Error, RootCertStore}
 use super::check::{self, Fault};
 use super::config;
 use super::files::Material;
-use crate::cluster::address::Url;
-use crate::cluster::etcd_store::{Access, ChannelOptions};
-use crate::cluster::time::date_to_minute;
-use crate::cluster::tls::TlsError;
+use crate::address::Url;
+use crate::etcd_store::{Access, ChannelOptions};
+use crate::time::date_to_minute;
+use crate::tls::TlsError;
 
 /// The timeout for connecting to a seed and completing the TLS handshake. After a timeout, the
 /// probe reports no error for that seed.

@@ -16,16 +16,15 @@ use tokio::sync::Notify;
 use super::files::{self, Material};
 use super::join_client::{self, Failed};
 use super::{Credentials, authority, config};
-use crate::cluster::address::{CLIENT_PORT, Url};
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{HostRecord, PerHost};
-use crate::cluster::runtime::{Context, now_seconds, topology};
-use crate::cluster::time::date_to_minute;
-use crate::cluster::tls::join::{self, Grant, Request};
-use crate::cluster::tls::lifetime::{self, Validity};
-use crate::cluster::tls::{Plan, TlsError};
-use crate::cluster::topology::status::Role;
-use crate::store::{Entry, Store};
+use crate::address::{CLIENT_PORT, Url};
+use crate::records::keys::{self, HostRecord, PerHost};
+use crate::runtime::{Context, now_seconds, topology};
+use crate::time::date_to_minute;
+use crate::tls::join::{self, Grant, Request};
+use crate::tls::lifetime::{self, Validity};
+use crate::tls::{Plan, TlsError};
+use crate::topology::status::Role;
+use quorate_base::store::{Entry, Store};
 
 /// The pause before this host asks again for the CA's key or a new certificate.
 pub(super) const AGAIN: Duration = Duration::from_secs(1);
@@ -145,7 +144,7 @@ pub(super) async fn renewed(agent: &Context) -> Result<(), String> {
 /// The request may reach a voter that runs an older quorate version. That voter issues the
 /// certificate without the extra name. This does no harm, because members require that name only
 /// after all voters have been upgraded.
-pub(in crate::cluster::runtime) async fn become_member(agent: &Context) {
+pub(in crate::runtime) async fn become_member(agent: &Context) {
     let tls = &agent.tls;
     if !tls.by_authority() {
         return;

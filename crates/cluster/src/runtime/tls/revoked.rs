@@ -12,11 +12,11 @@ use rcgen::{
 use tokio::sync::Notify;
 
 use super::{Credentials, authority};
-use crate::cluster::records::keys;
-use crate::cluster::runtime::{Context, now_seconds, topology};
-use crate::cluster::tls::Secret;
-use crate::cluster::tls::lifetime::AUTHORITY;
-use crate::store::Store;
+use crate::records::keys;
+use crate::runtime::{Context, now_seconds, topology};
+use crate::tls::Secret;
+use crate::tls::lifetime::AUTHORITY;
+use quorate_base::store::Store;
 
 /// The file name of the revocation list in `STATE/tls`.
 const FILE: &str = "revoked.crl";
@@ -28,13 +28,13 @@ const AGAIN: Duration = Duration::from_secs(1);
 impl Credentials {
     /// Returns the path of etcd's certificate revocation list, or `None` if the cluster has no CA
     /// of its own.
-    pub(in crate::cluster::runtime) fn revocations(&self) -> Option<PathBuf> {
+    pub(in crate::runtime) fn revocations(&self) -> Option<PathBuf> {
         self.by_authority().then(|| self.folder.join(FILE))
     }
 
     /// Creates an empty revocation list if the file is missing. Without the file, etcd rejects
     /// every connection.
-    pub(in crate::cluster::runtime) fn prepare_revocations(&self) -> io::Result<()> {
+    pub(in crate::runtime) fn prepare_revocations(&self) -> io::Result<()> {
         match self.revocations() {
             Some(file) if !file.exists() => self.write_revocations(&[]),
             _ => Ok(()),
@@ -50,7 +50,7 @@ impl Credentials {
             None => authority::key().map_err(io::Error::other)?,
         };
         let list = list(&own, keys, now_seconds()).map_err(io::Error::other)?;
-        crate::state_file::write_durably(&file, &list)
+        quorate_base::state_file::write_durably(&file, &list)
     }
 }
 
@@ -128,8 +128,8 @@ fn serial(key: &str) -> Option<SerialNumber> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::tls::lifetime::Validity;
-    use crate::cluster::tls::token::digest;
+    use crate::tls::lifetime::Validity;
+    use crate::tls::token::digest;
 
     #[test]
     fn serial_number_is_that_of_the_issued_certificate() {

@@ -10,17 +10,16 @@ use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::files::Material;
 use super::{AUTHORITY_CERT, Credentials, REPLACED, authority, authority_key, check, renewal};
-use crate::cluster::records::keys;
-use crate::cluster::records::keys::{HostRecord, PerHost};
-use crate::cluster::runtime::etcd::users;
-use crate::cluster::runtime::requests::expel;
-use crate::cluster::runtime::{Context, now_seconds, topology};
-use crate::cluster::tls::Secret;
-use crate::cluster::tls::lifetime::{AUTHORITY, Validity};
-use crate::cluster::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
-use crate::cluster::tls::token::digest;
-use crate::state_file::write_durably;
-use crate::store::{Op, Store, Txn};
+use crate::records::keys::{self, HostRecord, PerHost};
+use crate::runtime::etcd::users;
+use crate::runtime::requests::expel;
+use crate::runtime::{Context, now_seconds, topology};
+use crate::tls::Secret;
+use crate::tls::lifetime::{AUTHORITY, Validity};
+use crate::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
+use crate::tls::token::digest;
+use quorate_base::state_file::write_durably;
+use quorate_base::store::{Op, Store, Txn};
 
 /// The minimum and maximum pause before retrying a step of a CA replacement. The pause doubles
 /// after each failure. A step can fail because another host has not done its part yet.
@@ -55,7 +54,7 @@ pub(super) async fn follow(agent: &Arc<Context>) {
 }
 
 /// Notes which CAs the etcd that is about to start will read from its file.
-pub(in crate::cluster::runtime) fn note_etcd_start(agent: &Context) {
+pub(in crate::runtime) fn note_etcd_start(agent: &Context) {
     let tls = &agent.tls;
     let needed_restart = tls.rests_on().is_some_and(|trust| trust.needs_restart);
     let text = std::fs::read_to_string(tls.folder.join(AUTHORITY_CERT)).ok();
@@ -209,7 +208,7 @@ pub(super) fn issuer(material: &Material) -> Result<String, String> {
 impl Credentials {
     /// Returns the trusted CAs and the issuer of this host's certificate. The agent publishes both
     /// in the store.
-    pub(in crate::cluster::runtime) fn rests_on(&self) -> Option<Trust> {
+    pub(in crate::runtime) fn rests_on(&self) -> Option<Trust> {
         let material = self.material().filter(|_| self.by_authority())?;
         let all = trusted(&material.authority).ok()?;
         let trusted: Vec<String> = all.into_iter().map(|one| one.0).collect();
@@ -250,7 +249,7 @@ impl Credentials {
 }
 
 /// Shows the state of a CA replacement, starts a replacement, or advances it to the next stage.
-pub(in crate::cluster::runtime) async fn step(agent: &Context, step: Step) -> Result<View, String> {
+pub(in crate::runtime) async fn step(agent: &Context, step: Step) -> Result<View, String> {
     let tls = &agent.tls;
     if !tls.by_authority() {
         return Err(
@@ -310,7 +309,7 @@ async fn lock_out(agent: &Context, stage: Stage) -> Result<(), String> {
 async fn view(agent: &Context, record: Option<AuthorityRecord>) -> Result<View, String> {
     let Some(record) = record else { return Ok(View::default()) };
     let hosts = agent.store.range(&PerHost::Host.all()).await.map_err(|why| why.to_string())?;
-    let host = |entry: &crate::store::Entry| {
+    let host = |entry: &quorate_base::store::Entry| {
         let record: HostRecord = keys::read(&entry.value)?;
         Some((PerHost::Host.host(&entry.key)?, record.trust))
     };

@@ -6,28 +6,28 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::authority::{self, Authority};
-use crate::cluster::etcd_store::Access;
-use crate::cluster::runtime::now_seconds;
-use crate::cluster::tls::Files;
-use crate::cluster::tls::lifetime::Validity;
+use crate::etcd_store::Access;
+use crate::runtime::now_seconds;
+use crate::tls::Files;
+use crate::tls::lifetime::Validity;
 
 /// How long the certificates are valid, in seconds: longer than any recovery takes.
 const LIFETIME: u64 = 24 * 3600;
 
 /// The URL and the certificates of a temporary etcd that only this process uses.
-pub(in crate::cluster::runtime) struct Throwaway {
+pub(in crate::runtime) struct Throwaway {
     /// The URL at which etcd serves.
-    pub(in crate::cluster::runtime) url: String,
+    pub(in crate::runtime) url: String,
     /// The TLS files for the temporary etcd.
-    pub(in crate::cluster::runtime) files: Files,
+    pub(in crate::runtime) files: Files,
     /// The credentials for connecting to the temporary etcd as `root`.
-    pub(in crate::cluster::runtime) access: Arc<Access>,
+    pub(in crate::runtime) access: Arc<Access>,
     /// The directory that holds the files. It is removed when this value is dropped.
     _folder: tempfile::TempDir,
 }
 
 /// Creates the certificates with a CA that no other process trusts. The CA's key is not stored.
-pub(in crate::cluster::runtime) fn make(folder: &Path) -> Result<Throwaway, String> {
+pub(in crate::runtime) fn make(folder: &Path) -> Result<Throwaway, String> {
     let folder = tempfile::tempdir_in(folder).map_err(|why| why.to_string())?;
     let validity = Validity::new(now_seconds(), LIFETIME);
     let (certificate, key) = authority::make(now_seconds())?;
@@ -44,7 +44,8 @@ pub(in crate::cluster::runtime) fn make(folder: &Path) -> Result<Throwaway, Stri
         (&files.authority, certificate.as_str()),
     ];
     for (file, text) in texts {
-        crate::state_file::write_durably(file, text.as_bytes()).map_err(|why| why.to_string())?;
+        quorate_base::state_file::write_durably(file, text.as_bytes())
+            .map_err(|why| why.to_string())?;
     }
     let access = Access::new(None);
     access.set_tls(&certificate, Some((acting.as_str(), client.expose())));

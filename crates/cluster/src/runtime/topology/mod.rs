@@ -10,11 +10,11 @@ use tokio::time::timeout;
 
 use super::Context;
 use super::etcd::rpc::{Member, MemberStatus};
-use crate::cluster::etcd_store::EtcdStore;
-use crate::cluster::member_id::parse_id;
-use crate::cluster::topology::Topology;
-use crate::cluster::topology::records::Records;
-use crate::store::{Store, StoreError};
+use crate::etcd_store::EtcdStore;
+use crate::member_id::parse_id;
+use crate::topology::Topology;
+use crate::topology::records::Records;
+use quorate_base::store::{Store, StoreError};
 
 pub(super) mod status;
 

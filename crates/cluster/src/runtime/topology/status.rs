@@ -12,17 +12,16 @@ use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
 use super::UNLIMITED;
-use crate::cluster::leader::space;
-use crate::cluster::member_id::show_id;
-use crate::cluster::quorum::quorum;
-use crate::cluster::records::keys;
-use crate::cluster::runtime::etcd::rpc;
-use crate::cluster::runtime::etcd::rpc::{Member, PROBE};
-use crate::cluster::runtime::first_use::FORMS;
-use crate::cluster::runtime::{Context, fault, now_seconds};
-use crate::cluster::state_folder::Phase;
-use crate::cluster::topology::last_members;
-use crate::cluster::topology::status::{ClusterView, MemberView, Role};
+use crate::leader::space;
+use crate::member_id::show_id;
+use crate::quorum::quorum;
+use crate::records::keys;
+use crate::runtime::etcd::rpc::{self, Member, PROBE};
+use crate::runtime::first_use::FORMS;
+use crate::runtime::{Context, fault, now_seconds};
+use crate::state_folder::Phase;
+use crate::topology::last_members;
+use crate::topology::status::{ClusterView, MemberView, Role};
 
 /// How often to probe the members. Polling is needed because no event reports that a member has
 /// stopped.
@@ -39,7 +38,7 @@ const UNLISTED: u32 = 3;
 
 /// Says how soon the members are probed again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::cluster::runtime) enum NextLook {
+pub(in crate::runtime) enum NextLook {
     /// Nothing is scheduled yet, because the first probe has not finished.
     None,
     /// The next probe starts within a second.
@@ -61,7 +60,7 @@ impl NextLook {
 }
 
 /// Keeps the cluster status up to date until this future is dropped.
-pub(in crate::cluster::runtime) async fn run(agent: Arc<Context>) {
+pub(in crate::runtime) async fn run(agent: Arc<Context>) {
     let mut settled = agent.signals.settled.subscribe();
     if settled.wait_for(|known| *known).await.is_err() {
         return;
@@ -141,7 +140,7 @@ async fn meet(agent: &Context) -> Option<Vec<Member>> {
 }
 
 /// Triggers a new probe of the members whenever the controller writes a new decision.
-pub(in crate::cluster::runtime) async fn news(agent: Arc<Context>) {
+pub(in crate::runtime) async fn news(agent: Arc<Context>) {
     let mut sight = agent.signals.sight.subscribe();
     drop(sight.wait_for(|sight| *sight != NextLook::None).await);
     let (store, news) = (Arc::clone(&agent.store), Arc::clone(&agent.signals.news));
@@ -150,7 +149,7 @@ pub(in crate::cluster::runtime) async fn news(agent: Arc<Context>) {
 
 /// Refreshes an outdated status before a request is answered. If the probe takes too long, the
 /// request uses the old status.
-pub(in crate::cluster::runtime) async fn refresh(agent: &Context) {
+pub(in crate::runtime) async fn refresh(agent: &Context) {
     let mut sight = agent.signals.sight.subscribe();
     if *agent.signals.settled.borrow() && sight.borrow_and_update().is_old() {
         agent.signals.asked.notify_one();

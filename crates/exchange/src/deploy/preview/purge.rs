@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use super::{Difference, Inputs, ResourceChange};
-use crate::graph::{Graph, Vertex};
-use crate::ident::ResourceId;
-use crate::spec::Value;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Value;
+use quorate_resources::graph::{Graph, Vertex};
 
 /// What happens to the paths that only the old graph manages.
 #[derive(Default)]

@@ -16,8 +16,8 @@ use crate::exchange::records::host::Presence;
 use crate::exchange::records::keys;
 use crate::exchange::roster::Roster;
 use crate::exchange::site::hosts::{HostRecord, SiteRecords, host_key, hosts_prefix};
-use crate::store::memory::MemoryStore;
-use crate::store::{Op, Store, Txn};
+use quorate_base::store::memory::MemoryStore;
+use quorate_base::store::{Op, Store, Txn};
 
 /// The default number of test cases, each of which deploys a random directory. `QUORATE_CASES`
 /// overrides the number.
@@ -126,7 +126,7 @@ fn program(directory: &Directory, host: &HostName) -> Arc<Program> {
     };
     let text = directory.graph_file(host).and_then(|name| directory.read(name));
     let text = text.map_or("graph: empty".into(), String::from_utf8_lossy);
-    let (program, findings) = crate::yaml::parse(&text);
+    let (program, findings) = quorate_site::yaml::parse(&text);
     let mut program = program.unwrap_or_else(|| panic!("{findings:?}"));
     for resource in &mut program.resources {
         assert_eq!(resource.locate(&path_of), []);

@@ -10,12 +10,12 @@ use super::export::OfferedExport;
 use crate::exchange::ReasonCode;
 use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Ruling;
-use crate::graph::Built;
-use crate::ident::{HostName, ResourceId, shown_up_to};
-use crate::kind::file::clean;
-use crate::kind::{FieldDef, FieldError, FieldType, Kind, Power, VALIDATE};
-use crate::spec::rule::Consent;
-use crate::spec::{Fields, FullRule, Value};
+use quorate_base::ident::{HostName, ResourceId, shown_up_to};
+use quorate_base::spec::rule::Consent;
+use quorate_base::spec::{Fields, FullRule, Value};
+use quorate_resources::graph::Built;
+use quorate_resources::kind::file::clean;
+use quorate_resources::kind::{FieldDef, FieldError, FieldType, Kind, Power, VALIDATE};
 
 /// The error for an export whose kind this agent does not know.
 pub(super) const UNKNOWN_KIND: &str = "this version of quorate does not know its kind";

@@ -10,11 +10,11 @@ use std::sync::Arc;
 use super::outcome::subject;
 use super::{Candidate, Context, Occupied};
 use crate::exchange::{HeldExport, ReasonCode};
-use crate::graph::Collected;
-use crate::ident::{HostName, listed};
-use crate::kind;
-use crate::spec::Fields;
-use crate::spec::rule::{Conflict, mention};
+use quorate_base::ident::{HostName, listed};
+use quorate_base::spec::Fields;
+use quorate_base::spec::rule::{Conflict, mention};
+use quorate_resources::graph::Collected;
+use quorate_resources::kind;
 
 /// The resource that this host chose among all exports with the same kind and name.
 struct ChosenCandidate {

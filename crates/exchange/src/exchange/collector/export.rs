@@ -12,11 +12,11 @@ use super::CompiledRule;
 use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Content, Export, ReasonCode, sealing};
-use crate::graph::Built;
-use crate::ident::{HostName, ResourceId};
-use crate::kind::Kind;
-use crate::matching::{Subject, ThisHost, Vars};
-use crate::spec::{Fields, FullRule, Meta};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Fields, FullRule, Meta};
+use quorate_resources::graph::Built;
+use quorate_resources::kind::Kind;
+use quorate_template::matching::{Subject, ThisHost, Vars};
 
 /// One export, with details about the exporting host, such as its labels. Also holds the export
 /// policy's decision about this export.

@@ -12,12 +12,12 @@ use super::outcome::subject;
 use super::rule::{CompiledRule, FieldTemplate, RenderError};
 use super::{Candidate, Context, Rule, hold};
 use crate::exchange::{Export, HeldExport, ReasonCode};
-use crate::graph::Built;
-use crate::ident::{HostName, ResourceId};
-use crate::kind::{self, Kind, Power};
-use crate::matching::{Subject, Vars};
-use crate::spec::Fields;
-use crate::spec::rule::Consent;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::Fields;
+use quorate_base::spec::rule::Consent;
+use quorate_resources::graph::Built;
+use quorate_resources::kind::{self, Kind, Power};
+use quorate_template::matching::{Subject, Vars};
 
 /// Makes one resource for each rule that has `gather`, and adds it to `candidates`. The parameter
 /// `exports` holds one list per rule: the exports that the rule has selected.

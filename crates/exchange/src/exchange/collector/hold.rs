@@ -13,11 +13,11 @@ use super::judgements::{Judged, Verdict};
 use super::{Candidate, CompiledRule, Context, Message, Rule};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, HeldExport, ReasonCode};
-use crate::graph::Collected;
-use crate::ident::{ResourceId, counted};
-use crate::kind::{self, Kind, Power};
-use crate::spec::rule::{Consent, Expect, Gone, Wait};
-use crate::spec::{CollectRule, Fields, FullRule};
+use quorate_base::ident::{ResourceId, counted};
+use quorate_base::spec::rule::{Consent, Expect, Gone, Wait};
+use quorate_base::spec::{CollectRule, Fields, FullRule};
+use quorate_resources::graph::Collected;
+use quorate_resources::kind::{self, Kind, Power};
 
 /// How long a rule keeps its previous resources if the number of exports drops by more than
 /// `max_drop`. The rule's `hold` setting overrides this default.

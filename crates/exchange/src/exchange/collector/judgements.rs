@@ -10,9 +10,9 @@ use super::outcome::held;
 use super::{Candidate, CompiledRule, Context, Rule, Trace, legacy_rule, rule, trace};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Content, Export, HeldExport, ReasonCode};
-use crate::kind;
-use crate::matching::{ThisHost, is_among};
-use crate::spec::rule::Own;
+use quorate_base::spec::rule::Own;
+use quorate_resources::kind;
+use quorate_template::matching::{ThisHost, is_among};
 
 /// What the collect rules decided about one export. Conflicts with other exports are resolved
 /// later.

@@ -13,10 +13,10 @@ use super::messages::Message;
 use super::outcome::held;
 use crate::exchange::records::record::shown;
 use crate::exchange::{HeldExport, ReasonCode};
-use crate::kind::Power;
-use crate::kind::file::result_path;
-use crate::spec::rule::Consent;
-use crate::spec::{CollectRule, Value};
+use quorate_base::spec::rule::Consent;
+use quorate_base::spec::{CollectRule, Value};
+use quorate_resources::kind::Power;
+use quorate_resources::kind::file::result_path;
 
 /// The result of merging all legacy rules that collect the same resource kind.
 #[derive(PartialEq)]

@@ -78,8 +78,8 @@ mod tests {
     use super::*;
     use crate::exchange::collector::tests::run;
     use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export};
-    use crate::ident::HostName;
-    use crate::spec::{Fields, HostSelector};
+    use quorate_base::ident::HostName;
+    use quorate_base::spec::{Fields, HostSelector};
 
     #[test]
     fn collection_names_the_exports_whose_templates_failed() {
@@ -87,7 +87,7 @@ mod tests {
 collect:
 - {rule: r, kind: file, within: /srv/, set: {path: '/srv/{{ labels.role }}'}}
 ";
-        let program = crate::yaml::parse(graph).0.unwrap();
+        let program = quorate_site::yaml::parse(graph).0.unwrap();
         let export = |name: &str, content| {
             let address = Address {
                 channel: DEFAULT_CHANNEL.to_owned(),

@@ -23,10 +23,10 @@ use std::time::Duration;
 
 use super::site::policy::{Judge, Policy};
 use super::{DEFAULT_CHANNEL, Export, Site};
-use crate::graph::{Collected, Program};
-use crate::ident::{HostName, ResourceId};
-use crate::matching::ThisHost;
-use crate::spec::{CollectRule, FullRule};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{CollectRule, FullRule};
+use quorate_resources::graph::{Collected, Program};
+use quorate_template::matching::ThisHost;
 
 mod checks;
 mod conflicts;

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use crate::graph::{Built, Program};
-use crate::ident::ResourceId;
-use crate::kind;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
+use quorate_resources::graph::{Built, Program};
+use quorate_resources::kind;
 
 /// Everything that the local graph file manages: its resources, their paths, and other objects such
 /// as store keys.

@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Message, Rules};
-use crate::diag::Span;
 use crate::exchange::ReasonCode;
-use crate::graph::{Collected, EdgeSpec, Program, stated_edges};
-use crate::ident::ResourceId;
-use crate::spec::FullRule;
-use crate::spec::rule::Reference;
+use quorate_base::diag::Span;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::FullRule;
+use quorate_base::spec::rule::Reference;
+use quorate_resources::graph::{Collected, EdgeSpec, Program, stated_edges};
 
 /// The maximum number of edges that one rule may add.
 const EDGES_MAX: usize = 100_000;

@@ -6,10 +6,10 @@ use std::time::Duration;
 use super::checks::UNKNOWN_KIND;
 use super::messages::Problems;
 use crate::exchange::records::record::shown;
-use crate::graph::{Collected, EdgeSpec};
-use crate::ident::{HostName, ResourceId};
-use crate::kind;
-use crate::spec::FullRule;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::FullRule;
+use quorate_resources::graph::{Collected, EdgeSpec};
+use quorate_resources::kind;
 
 /// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface
 /// and must not be renumbered.

@@ -22,11 +22,11 @@ use super::rule::CompiledRule;
 use super::{Context, Rules};
 use crate::exchange::records::record::{json_fields, values};
 use crate::exchange::{HeldExport, ReasonCode};
-use crate::graph::{Built, Collected};
-use crate::ident::{HostName, ResourceId};
-use crate::kind::{self, Kind};
-use crate::spec::rule::{Consent, Gone};
-use crate::spec::{CollectRule, Fields, FullRule};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::rule::{Consent, Gone};
+use quorate_base::spec::{CollectRule, Fields, FullRule};
+use quorate_resources::graph::{Built, Collected};
+use quorate_resources::kind::{self, Kind};
 
 /// Schedules the removal of resources whose exports have disappeared, for rules with
 /// `gone: remove`. A removal is itself a resource, such as a file with `state: absent`. This

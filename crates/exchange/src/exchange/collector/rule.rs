@@ -12,18 +12,18 @@ use super::checks::{
 };
 use super::export::{Candidate, OfferedExport, TemplateValues};
 use super::outcome::held;
-use crate::diag::without_details;
 use crate::exchange::records::record::shown;
 use crate::exchange::{HeldExport, ReasonCode};
-use crate::ident::ResourceId;
-use crate::kind::file::result_path;
-use crate::kind::{FieldType, Kind};
-use crate::matching::{
+use quorate_base::diag::without_details;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::{Conflict, Take};
+use quorate_base::spec::{Fields, FullRule, Value};
+use quorate_resources::kind::file::result_path;
+use quorate_resources::kind::{FieldType, Kind};
+use quorate_template::Bindings;
+use quorate_template::matching::{
     Filter, Globs, Scope, Template, TemplateError, ThisHost, Vars, literal_prefix,
 };
-use crate::spec::rule::{Conflict, Take};
-use crate::spec::{Fields, FullRule, Value};
-use crate::template::Bindings;
 
 /// A rule with compiled patterns and templates. It is compiled again only if the rule changes.
 pub(super) struct CompiledRule {

@@ -13,10 +13,10 @@ use super::{Collector, Context, Input, Rule};
 use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Policy;
 use crate::exchange::{Export, HeldExport};
-use crate::graph::Collected;
-use crate::ident::ResourceId;
-use crate::matching::{Globs, ThisHost};
-use crate::spec::HostSelector;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::HostSelector;
+use quorate_resources::graph::Collected;
+use quorate_template::matching::{Globs, ThisHost};
 
 /// Explains why this host did or did not apply one export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

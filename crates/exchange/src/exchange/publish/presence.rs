@@ -4,7 +4,7 @@
 
 use super::plan::{Session, StoredExports};
 use crate::exchange::roster::Present;
-use crate::store::LeaseId;
+use quorate_base::store::LeaseId;
 
 /// Identifies an agent that wants to publish exports under its host's name.
 #[derive(Clone, Debug, PartialEq, Eq)]

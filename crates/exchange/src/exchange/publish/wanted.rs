@@ -5,15 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::plan::{OwnRecord, StoredExports};
-use crate::exchange::records::record;
-use crate::exchange::records::record::{About, Life, Seal, shown};
+use crate::exchange::records::record::{self, About, Life, Seal, shown};
 use crate::exchange::site::policy::{Judge, Policy, Ruling};
 use crate::exchange::{Address, DEFAULT_CHANNEL, ExportTopic};
-use crate::graph::{Program, ResourceSpec};
-use crate::ident::{HostName, ResourceId};
-use crate::kind::{self, FieldType};
-use crate::matching::{Scope, Template, ThisHost, Vars, is_among};
-use crate::spec::{Fields, HostSelector, Terms, Value};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Fields, HostSelector, Terms, Value};
+use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_resources::kind::{self, FieldType};
+use quorate_template::matching::{Scope, Template, ThisHost, Vars, is_among};
 
 /// One export that this host wants to have in the store.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -78,7 +77,7 @@ impl WantedExport {
 
     /// Stands for all stored exports that a list does not name, so that they are not withdrawn.
     /// [`StoredExports::resolve`] replaces it.
-    pub(crate) fn all_others() -> Self {
+    pub fn all_others() -> Self {
         // No resource has this ID, so the wait never ends.
         let awaits = Some(ResourceId::new(kind::WAITS, ""));
         WantedExport { awaits, ..WantedExport::plain(DEFAULT_CHANNEL, "noop", "", Fields::new()) }
@@ -112,11 +111,7 @@ impl WantedExport {
 
 impl StoredExports {
     /// Replaces a final [`WantedExport::all_others`] by an entry for each export that it keeps.
-    pub(crate) fn resolve(
-        &self,
-        me: &HostName,
-        mut wanted: Vec<WantedExport>,
-    ) -> Vec<WantedExport> {
+    pub fn resolve(&self, me: &HostName, mut wanted: Vec<WantedExport>) -> Vec<WantedExport> {
         let Some(others) = wanted.pop_if(|last| *last == WantedExport::all_others()) else {
             return wanted;
         };

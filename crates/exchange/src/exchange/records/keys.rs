@@ -13,8 +13,8 @@
 
 use super::record::Life;
 use crate::exchange::{Address, ExportTopic};
-use crate::ident::{HostName, decode_segment, encode_segment};
-use crate::store::PREFIX;
+use quorate_base::ident::{HostName, decode_segment, encode_segment};
+use quorate_base::store::PREFIX;
 
 /// The key segment for export records. In a key, it comes directly after [`PREFIX`], as in
 /// `/quorate/1/x/`.

@@ -12,8 +12,8 @@ use crate::exchange::records::record::{
     Seal, Sealed, json_fields, labels_of_json, labels_to_json, values,
 };
 use crate::exchange::{Address, Content, DEFAULT_CHANNEL, Export, HostInfo};
-use crate::ident::HostName;
-use crate::spec::HostSelector;
+use quorate_base::ident::HostName;
+use quorate_base::spec::HostSelector;
 
 /// The exports of all hosts, and the properties of these hosts.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
@@ -216,7 +216,7 @@ mod tests {
     #[test]
     fn export_for_labelled_hosts_keeps_its_selector() {
         let text = r#"{"v":1,"exports":[{"from":"web1","kind":"file","name":"a"}]}"#;
-        let labels = [("role".to_owned(), crate::spec::rule::LabelTest::Exists(true))];
+        let labels = [("role".to_owned(), quorate_base::spec::rule::LabelTest::Exists(true))];
         let plain = Export::clone(&parse(text).unwrap().exports[0]);
         let exports = [Arc::new(Export { to: HostSelector::Labels(labels.into()), ..plain })];
         assert_eq!(parse(&write(&exports)).unwrap().exports, exports);

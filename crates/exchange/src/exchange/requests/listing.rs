@@ -8,19 +8,17 @@ use serde_json::Value as Json;
 
 use super::{HostRow, Listing};
 use crate::exchange::records::host::{Presence, Publisher};
-use crate::exchange::records::keys::Key;
-use crate::exchange::records::record::{Body, Life, SEALED, json_fields};
-use crate::exchange::records::{keys, record};
+use crate::exchange::records::keys::{self, Key};
+use crate::exchange::records::record::{self, Body, Life, SEALED, json_fields};
 use crate::exchange::sealing::Keys;
 use crate::exchange::site::hosts::{HostRecord, host_of, hosts_prefix};
-use crate::exchange::site::policy;
-use crate::exchange::site::policy::{Policy, Ruling};
+use crate::exchange::site::policy::{self, Policy, Ruling};
 use crate::exchange::{Address, Content};
-use crate::facts::{self, FactsRecord};
-use crate::ident::{HostName, encode_segment};
-use crate::spec::HostSelector;
-use crate::spec::rule::{LabelTest, Matcher};
-use crate::store::{PREFIX, Snapshot};
+use quorate_base::facts::{self, FactsRecord};
+use quorate_base::ident::{HostName, encode_segment};
+use quorate_base::spec::HostSelector;
+use quorate_base::spec::rule::{LabelTest, Matcher};
+use quorate_base::store::{PREFIX, Snapshot};
 
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -326,8 +324,8 @@ mod tests {
     use super::*;
     use crate::exchange::records::host::Session;
     use crate::exchange::records::record::Record;
-    use crate::spec::{Fields, Value};
-    use crate::store::Entry;
+    use quorate_base::spec::{Fields, Value};
+    use quorate_base::store::Entry;
 
     fn entry(key: String, value: Vec<u8>, revision: i64) -> Entry {
         Entry { key, value, revision, lease: None }
@@ -368,7 +366,8 @@ mod tests {
     #[test]
     fn host_with_public_key_can_receive_sealed_fields() {
         let mut parts = parts();
-        let key = crate::seal::PrivateKey::parse(&format!("x25519-seed:{}", "01".repeat(32)));
+        let key =
+            quorate_base::seal::PrivateKey::parse(&format!("x25519-seed:{}", "01".repeat(32)));
         let key = key.unwrap().public();
         let at = keys::seal_key(&HostName::parse("web1").unwrap());
         parts.keys.entries = vec![entry(at, crate::exchange::sealing::encode(&key), 60)];

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::listing::StoredSite;
 use crate::exchange::Address;
 use crate::exchange::records::host::Publisher;
-use crate::exchange::records::keys::Key;
+use crate::exchange::records::keys::{self, Key};
+use crate::exchange::records::record;
 use crate::exchange::records::set_sum::Sum;
-use crate::exchange::records::{keys, record};
-use crate::ident::HostName;
-use crate::store::{Compare, Entry, Op};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Compare, Entry, Op};
 
 /// Finds the separately stored data that a purge must keep.
 ///
@@ -83,8 +83,8 @@ mod tests {
     use crate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
     use crate::exchange::records::record::Life;
     use crate::exchange::roster::Roster;
-    use crate::spec::{Fields, Value};
-    use crate::store::{Change, Snapshot};
+    use quorate_base::spec::{Fields, Value};
+    use quorate_base::store::{Change, Snapshot};
 
     fn host() -> HostName {
         HostName::parse("web1").unwrap()

@@ -10,8 +10,8 @@ use crate::exchange::records::host::Publisher;
 use crate::exchange::records::record::{Body, Life, Seal};
 use crate::exchange::records::set_sum::Sum;
 use crate::exchange::{Address, Export, ExportTopic, convergence};
-use crate::ident::HostName;
-use crate::store::LeaseId;
+use quorate_base::ident::HostName;
+use quorate_base::store::LeaseId;
 
 /// One record.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::Wanting;
 use crate::exchange::{DEFAULT_CHANNEL, Export, ExportTopic};
-use crate::matching::{Filter, Subject, ThisHost, is_among};
-use crate::spec::rule::Own;
-use crate::spec::{CollectRule, Fields, FullRule};
-use crate::template::Bindings;
+use quorate_base::spec::rule::Own;
+use quorate_base::spec::{CollectRule, Fields, FullRule};
+use quorate_template::Bindings;
+use quorate_template::matching::{Filter, Subject, ThisHost, is_among};
 
 /// The collect rules of a host. They determine which exports the host needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,9 +100,9 @@ fn may_take(rule: &FullRule, filter: &Filter, export: &Export, me: &ThisHost) ->
 mod tests {
     use super::*;
     use crate::exchange::{Address, Content};
-    use crate::ident::HostName;
-    use crate::spec::HostSelector;
-    use crate::yaml;
+    use quorate_base::ident::HostName;
+    use quorate_base::spec::HostSelector;
+    use quorate_site::yaml;
 
     fn host(name: &str) -> HostName {
         HostName::parse(name).unwrap()

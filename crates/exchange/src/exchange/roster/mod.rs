@@ -14,12 +14,11 @@ use std::sync::Arc;
 
 use super::publish::plan::{OwnRecord, StoredExports};
 use super::records::host::{Presence, Publisher, is_decommissioned};
-use super::records::keys::Key;
-use super::records::record::Body;
-use super::records::{keys, record};
+use super::records::keys::{self, Key};
+use super::records::record::{self, Body};
 use super::{Address, Content, Export, ExportTopic, Exports, convergence};
-use crate::ident::HostName;
-use crate::store::{Change, Entry, LeaseId, Snapshot};
+use quorate_base::ident::HostName;
+use quorate_base::store::{Change, Entry, LeaseId, Snapshot};
 
 mod bodies;
 mod changes;
@@ -375,7 +374,7 @@ impl Roster {
 }
 
 /// The prefixes of all store keys needed to list the currently published exports.
-pub(crate) fn export_prefixes() -> [String; 4] {
+pub fn export_prefixes() -> [String; 4] {
     [
         names::records_prefix(),
         names::publishers_prefix(),
@@ -386,7 +385,7 @@ pub(crate) fn export_prefixes() -> [String; 4] {
 
 /// Builds the list of currently published exports from the contents of the store. `snapshots` must
 /// hold one snapshot for each prefix that [`export_prefixes`] returns, in the same order.
-pub(crate) fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
+pub fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
     let mut roster = Roster::default();
     for (prefix, snapshot) in export_prefixes().iter().zip(snapshots) {
         roster.replace(prefix, snapshot);

@@ -9,7 +9,7 @@ use crate::exchange::Content;
 use crate::exchange::records::host::Session;
 use crate::exchange::records::record::{Life, Record};
 use crate::exchange::records::set_sum::Sum;
-use crate::spec::{Fields, Value};
+use quorate_base::spec::{Fields, Value};
 
 fn host(name: &str) -> HostName {
     HostName::parse(name).unwrap()
@@ -25,7 +25,7 @@ fn address(from: &str, name: &str) -> Address {
 
 fn record(from: &str, name: &str, generation: u64, life: Life) -> Entry {
     let fields = Fields::from([("n".to_owned(), Value::Int(generation as i64))]);
-    let (labels, to) = (BTreeMap::new(), crate::spec::HostSelector::everybody());
+    let (labels, to) = (BTreeMap::new(), quorate_base::spec::HostSelector::everybody());
     let record = Record { generation, session: "s".into(), life, fields, labels, to, seal: None };
     entry(keys::record(&address(from, name)), record::encode("file", &record), 1)
 }

@@ -22,12 +22,12 @@ use super::records::record::{
     About, HOSTS_MAX, SEALED, Seal, Sealed, digest_of, fields_json, fields_of, shown,
 };
 use super::{Address, Export, ReasonCode};
-use crate::ident::{HostName, counted};
-use crate::kind;
-use crate::matching::ThisHost;
-use crate::seal::{PrivateKey, PublicKey, SealedData};
-use crate::spec::{Fields, HostSelector, Value};
-use crate::store::{Change, Entry, Snapshot};
+use quorate_base::ident::{HostName, counted};
+use quorate_base::seal::{PrivateKey, PublicKey, SealedData};
+use quorate_base::spec::{Fields, HostSelector, Value};
+use quorate_base::store::{Change, Entry, Snapshot};
+use quorate_resources::kind;
+use quorate_template::matching::ThisHost;
 
 /// A fixed text that is part of the AEAD associated data of every ciphertext. A ciphertext that was
 /// made for another purpose therefore fails to decrypt.
@@ -194,7 +194,7 @@ impl Sealer<'_> {
                 ))
             }
             _ => {
-                let hosts = crate::ident::listed(&missing);
+                let hosts = quorate_base::ident::listed(&missing);
                 Err(format!(
                     "its recipients {hosts} have no public \
                      keys yet"

@@ -10,7 +10,7 @@ use super::*;
 use crate::exchange::collector::{Collector, Input, KnownExports, trace};
 use crate::exchange::records::record::{Decoded, Life, Record, decode, encode};
 use crate::exchange::{Collection, Content};
-use crate::yaml;
+use quorate_site::yaml;
 
 const SECRET: &str = "correct-horse";
 
@@ -327,7 +327,7 @@ fn opened_fields_are_hidden_in_explanations_and_debug() {
     assert!(shown.contains("sealed") && shown.contains("content, encrypted for 1 host"), "{shown}");
     assert!(shown.contains("content: hidden, because it may be secret"), "{shown}");
     let collection = Collector::default().step(Duration::ZERO, input);
-    let compiled = crate::graph::compile(&program, &collection.resources).unwrap();
+    let compiled = quorate_resources::graph::compile(&program, &collection.resources).unwrap();
     let document = crate::exchange::requests::document::write(&exports);
     for shown in [
         shown,

@@ -9,8 +9,8 @@ use serde_json::Value as Json;
 
 use super::policy;
 use crate::exchange::{HostInfo, Policy};
-use crate::ident::{HostName, decode_segment, encode_segment};
-use crate::store::{Change, Entry, PREFIX, Snapshot};
+use quorate_base::ident::{HostName, decode_segment, encode_segment};
+use quorate_base::store::{Change, Entry, PREFIX, Snapshot};
 
 /// The maximum length of a label's key or value, in bytes.
 pub const LABEL_MAX: usize = 128;

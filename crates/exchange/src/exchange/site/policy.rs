@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::exchange::records::record::{To, of_wire, to_wire};
 use crate::exchange::{Address, Content};
-use crate::ident::HostName;
-use crate::matching::{Globs, Hosts};
-use crate::spec::HostSelector;
-pub use crate::spec::rule::PolicyRule;
-use crate::store::PREFIX;
+use quorate_base::ident::HostName;
+use quorate_base::spec::HostSelector;
+pub use quorate_base::spec::rule::PolicyRule;
+use quorate_base::store::PREFIX;
+use quorate_template::matching::{Globs, Hosts};
 
 /// The maximum number of rules in a policy. Each export is checked against all of them.
 pub const RULES_MAX: usize = 256;

@@ -12,8 +12,8 @@ use super::policy::{self, Policy};
 use crate::exchange::DEFAULT_CHANNEL;
 use crate::exchange::records::keys;
 use crate::exchange::requests::listing::StoredSite;
-use crate::ident::HostName;
-use crate::kind::{self, Power};
+use quorate_base::ident::HostName;
+use quorate_resources::kind::{self, Power};
 
 /// Returns what each host in `hosts` may export, as pairs of a channel and a resource kind.
 pub fn slots(
@@ -69,9 +69,9 @@ fn channels(parts: &StoredSite, policy: &Policy, more: &BTreeSet<String>) -> BTr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::spec::HostSelector;
-    use crate::spec::rule::PolicyRule;
-    use crate::store::{Entry, Snapshot};
+    use quorate_base::spec::HostSelector;
+    use quorate_base::spec::rule::PolicyRule;
+    use quorate_base::store::{Entry, Snapshot};
 
     #[test]
     fn policy_limits_store_rights_of_each_host() {

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use super::super::{Attempt, Command, RunId, State, Timestamp, VertexId};
 use super::model::{CheckResult, ExpectedCommands, HOLD, Model, ModelVertex, States, ensure};
-use crate::ident::ResourceId;
 use crate::kind::Outcome;
-use crate::spec::{Fields, Receive, Semaphore};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Receive, Semaphore};
 
 impl Model {
     /// Checks a command. `Converged` and `WakeAt` are left to `check_timers`.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::super::{Event, State, Timestamp};
 use super::test_engine::{TestEngine, graph};
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
 
 /// The new graph drops file1, keeps file2 and adds file3. The engine must run file3, and must not
 /// run file2 again.

@@ -9,9 +9,9 @@ use std::time::Duration;
 
 use super::super::{Command, Engine, Event, Options, RunId, State, Timestamp, VertexId};
 use crate::graph::{Graph, Vertex};
-use crate::ident::ResourceId;
 use crate::kind::Outcome;
-use crate::spec::{Fields, Limit, Meta, Retry, Semaphore};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Limit, Meta, Retry, Semaphore};
 
 /// How long the engine must be idle before it converges.
 pub(super) const HOLD: Duration = Duration::from_secs(1);

@@ -15,7 +15,7 @@ use super::model::{Model, ensure};
 use super::test_engine::{edge, id, sent, vertex};
 use crate::graph::Graph;
 use crate::kind::Outcome;
-use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore};
+use quorate_base::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore};
 
 /// The names of all vertices. An edge always leads to a name later in this list.
 const NAMES: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];

@@ -2,7 +2,7 @@
 
 use super::super::{Engine, Event, Options, RunId, State, Timestamp};
 use super::test_engine::{TestEngine, graph};
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
 
 #[test]
 fn vertices_run_in_the_order_of_their_edges() {

@@ -10,9 +10,9 @@ use async_trait::async_trait;
 
 use super::super::{Command, Engine, Event, Options, RunId, State, Timestamp, VertexId};
 use crate::graph::{Edge, EdgeOrigin, Graph, Origin, Vertex};
-use crate::ident::ResourceId;
 use crate::kind::{Context, Outcome, Resource, Watch};
-use crate::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Limit, Meta, Receive, Retry, Semaphore, Value};
 
 /// A stub resource for engine tests. If `ticks` is set, the engine treats each watch event as a
 /// change of the resource, as it does for a timer.

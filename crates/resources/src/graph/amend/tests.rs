@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::diag::Span;
 use crate::graph::{Built, Compiled, EdgeSpec, Program, compile};
-use crate::ident::{HostName, ResourceId};
-use crate::spec::{Export, Fields, Meta, Receive, ReceiveSpec, Value};
+use quorate_base::diag::Span;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::{Export, Fields, Meta, Receive, ReceiveSpec, Value};
 
 fn fields(pairs: &[(&'static str, &str)]) -> Fields {
     pairs.iter().map(|(name, value)| (*name, Value::Str((*value).to_owned()))).collect()

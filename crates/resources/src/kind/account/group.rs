@@ -6,13 +6,12 @@ use async_trait::async_trait;
 
 use super::database::{Database, GROUP};
 use super::{Host, Obstacle, Plan, Step, check_name, is_present, number, watch};
-use crate::ident::ResourceId;
 use crate::kind::fields::Reader;
-use crate::kind::ledger;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch, ledger,
 };
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`exists` (the default) or `absent`"),

@@ -19,9 +19,9 @@ use self::database::Database;
 use super::fields::{Reader, text};
 use super::process::{self, Line};
 use super::{Consents, Context, Outcome, Watch, needs_root};
-use crate::ident::ResourceId;
-use crate::spec::rule::Consent;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::Consent;
+use quorate_base::spec::{Fields, Value};
 
 /// The longest name that the tools accept, in bytes.
 const NAME_MAX: usize = 32;

@@ -9,10 +9,10 @@ use super::access::{Loss, gives_no_login};
 use super::database::Database;
 use super::user::{Membership, Wanted};
 use super::{Plan, Step, TURN, run_all};
-use crate::ident::ResourceId;
 use crate::kind::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Profile, Undo};
 use crate::kind::{Context, needs_root};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// Starts the part for one membership.
 const MEMBER: &str = "member of ";

@@ -7,12 +7,12 @@ use async_trait::async_trait;
 
 use super::database::{Database, GROUP, PASSWD, SHADOW};
 use super::{check_name, is_present, number, watch};
-use crate::ident::ResourceId;
 use crate::kind::fields::Reader;
 use crate::kind::{
     Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
 };
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`exists` (the default) or `absent`, which keeps the home directory"),
@@ -203,7 +203,7 @@ impl Resource for User {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let hash = self.0.password.as_ref();
-        hash.inspect(|hash| crate::secrets::keep(&cx.in_graph.id().to_string(), hash));
+        hash.inspect(|hash| quorate_base::secrets::keep(&cx.in_graph.id().to_string(), hash));
         super::undo::record(&self.0.name, cx).await?;
         super::converge(&self.0, cx).await
     }

@@ -26,8 +26,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Name, Outcome, Power, Relations, Resource,
     Watch, edit, needs_root,
 };
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const USERS: &str = "/etc/passwd";
 

@@ -10,7 +10,7 @@ use proptest::test_runner::RngSeed;
 use super::*;
 use crate::kind::atomic_write::{state_file, write_state};
 use crate::kind::test_run::{build, changed, context, mistakes, would_change};
-use crate::spec::Value;
+use quorate_base::spec::Value;
 
 const KEY: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB";
 
@@ -165,7 +165,8 @@ async fn entry_of_a_stored_record_goes_after_a_change() {
     let path = folder.path().join("keys");
     let file = path.to_str().unwrap();
     let user = User::from_uid(Uid::effective()).unwrap().unwrap().name;
-    let record = include_str!("../../../../../tests/compat/key-entry-1.json").replace("/keys", file);
+    let record =
+        include_str!("../../../../../tests/compat/key-entry-1.json").replace("/keys", file);
     write_state(&state_file(folder.path(), cx.in_graph.id()), record.as_bytes()).unwrap();
     write_state(&path, filled("# other\nK\n").as_bytes()).unwrap();
     let new = KEY.replace("AQEB", "AgIC");

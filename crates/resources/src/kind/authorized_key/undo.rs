@@ -10,14 +10,14 @@ use serde::{Deserialize, Serialize};
 use super::key::{self, KeyLine};
 use super::location::KeyFile;
 use super::{KIND, KeyEntry, Wanted, look_up, read_line};
-use crate::ident::ResourceId;
 use crate::kind::account::access::{Loss, closes_last_way};
 use crate::kind::fields::{Reader, text};
 use crate::kind::ledger::{
     Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Profile, REMOVE, Undo,
 };
 use crate::kind::{Context, Name, edit};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 #[derive(Serialize, Deserialize)]
 struct Before {

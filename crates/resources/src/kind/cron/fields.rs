@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use super::unit_text::Timer;
 use super::{Cron, crontab};
-use crate::ident::ResourceId;
 use crate::kind::fields::{Reader, flag};
 use crate::kind::svc::Startup;
 use crate::kind::systemd::{Scope, Tracker, UnitName};
 use crate::kind::{FieldDef, FieldError};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 pub(super) const CALENDAR: &str = "OnCalendar";
 

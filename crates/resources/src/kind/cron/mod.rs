@@ -26,8 +26,8 @@ use super::systemd::{
     Error, Load, SHUTS_DOWN, Scope, Status, Tracker, Unit, UnitName, is_shutting_down,
 };
 use super::{Aspect, Context, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch};
-use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 const OFF: Wanted =
     Wanted { state: Some(State::Stopped), startup: Some(Startup::Disabled), refresh: None };

@@ -3,13 +3,13 @@
 use async_trait::async_trait;
 
 use super::{Cron, KIND, UnitFile, fields, own_text};
-use crate::ident::ResourceId;
 use crate::kind::ledger::{
     self, Claim, Effect, Entry, Job, PUT_BACK, Part, Patience, Profile, REMOVE, Undo,
 };
 use crate::kind::svc::{Control, Startup, State, Wanted};
 use crate::kind::{Context, Resource};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 impl Cron {
     /// The texts of the service and of the timer.

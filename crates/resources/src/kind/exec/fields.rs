@@ -12,8 +12,8 @@ use super::super::process::{Limits, Line, OUTPUT_MAX};
 use super::super::{FieldDef, FieldError, FieldType};
 use super::guard::Equals;
 use super::{Fallback, Settings};
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// The longest `timeout` in seconds: about 136 years.
 const TIMEOUT_MAX: i64 = u32::MAX as i64;

@@ -26,8 +26,8 @@ pub(super) use self::fields::{limits, main_line};
 use super::atomic_write::{blocking, state_file};
 use super::process::{self, Ended, Limits, Line};
 use super::{Context, FieldError, Kind, Outcome, Power, Relations, Resource, Watch};
-use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// The kind `exec`.
 pub(super) static KIND: Kind = Kind {
@@ -171,7 +171,7 @@ impl Settings {
         }
         if !times.is_empty() {
             let save = move |note: PathBuf| {
-                crate::disk::sync_after_command();
+                quorate_base::disk::sync_after_command();
                 stamp::save(&note, &times)
             };
             on_note(cx, &self.id, save).await?;

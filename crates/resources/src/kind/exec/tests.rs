@@ -11,7 +11,7 @@ use tempfile::TempDir;
 use super::super::process::OUTPUT_MAX;
 use super::super::{Context, Outcome, Watch};
 use crate::kind::test_run::{Given, build, build_values, changed, context, mistakes, would_change};
-use crate::spec::{Fields, Value};
+use quorate_base::spec::{Fields, Value};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -115,7 +115,7 @@ async fn arguments_are_not_logged() {
     assert_eq!(message(run(&[("cmd", text("true")), ("args", args())]).await), "`true` executed");
     let failed = message(run(&[("cmd", text("false")), ("args", args())]).await);
     assert_eq!(failed, "`false` exited with code 1; it printed nothing");
-    let id = crate::ident::ResourceId::new("exec", "x");
+    let id = quorate_base::ident::ResourceId::new("exec", "x");
     let given = [("cmd".to_owned(), text("false hunter2"))].into();
     let exec = super::KIND.build(&id, &given).unwrap();
     assert!(format!("{exec:?}").contains("hunter2"), "the command includes the argument");

@@ -7,14 +7,14 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::ident::ResourceId;
 use crate::kind::atomic_write::blocking;
 use crate::kind::fields::{flag, text};
 use crate::kind::ledger::{
     self, Claim, Effect, Entry, Hold, Job, Part, Patience, Profile, Room, Stage, Undo, digest,
 };
 use crate::kind::{Context, Recorder};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// The fields that say where and as whom a command runs.
 const SETTING: [&str; 4] = ["cwd", "env", "user", "group"];
@@ -77,7 +77,7 @@ pub(super) async fn record_success(entry: Option<Entry>, cx: &Context) -> Result
     }
     blocking(move || {
         if Commands.acts(&recorder.fields) {
-            crate::disk::sync_after_command();
+            quorate_base::disk::sync_after_command();
         }
         recorder.amend(entry.n, run)
     })

@@ -3,8 +3,8 @@
 use super::super::FieldError;
 use super::super::fields::{Reader, mistake};
 use super::super::process::{USE_SCRIPT, assigned_variable, is_relative_path};
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// Each pair names two fields: a command, and the shell for that command.
 const COMMANDS: [(&str, &str); 5] = [

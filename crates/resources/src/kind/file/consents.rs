@@ -1,8 +1,8 @@
 //! The consents that a collect rule needs for the risky fields of a `file`.
 
 use crate::kind::{Consents, str_field};
-use crate::spec::rule::Consent;
-use crate::spec::{Fields, Value};
+use quorate_base::spec::rule::Consent;
+use quorate_base::spec::{Fields, Value};
 
 pub(super) fn needed(given: &Fields, _: &Fields) -> Consents {
     let flag = |name: &str| given.get(name) == Some(&Value::Bool(true));

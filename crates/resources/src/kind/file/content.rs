@@ -7,16 +7,15 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::super::line_end;
-use super::CONTENT_MAX;
 use super::download::Download;
 use super::entry::{DirEntry, EntryInfo, Filling, open_source};
 use super::job::{Job, Trouble, os_reason};
 use super::mirror::Source;
 use super::plan::{Body, Fragment, Observed, narrowed};
-use super::template;
 use super::tree::COPIED_BITS;
-use crate::disk::TEMPORARY;
+use super::{CONTENT_MAX, template};
 use crate::kind::directory;
+use quorate_base::disk::TEMPORARY;
 
 /// The source of the wanted content.
 pub(super) enum Material<'a> {

@@ -21,7 +21,7 @@ use super::root::go_on;
 use super::route;
 use crate::kind::FieldError;
 use crate::kind::fields::{mistake, text};
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
 
 /// The number of bytes that are read at a time.
 const CHUNK: usize = 64 << 10;

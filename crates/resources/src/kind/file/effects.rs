@@ -24,12 +24,12 @@ use super::root::Root;
 use super::snapshot::{DIRECTORY, MISSING, link_token};
 use super::staged::{self, Staged};
 use super::undo::{Intent, record_parents};
-use crate::disk::Survives;
 use crate::kind::atomic_write::unlinked;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::refreshes::await_records;
 use crate::kind::replaced::OldFile;
+use quorate_base::disk::Survives;
 
 /// The maximum number of attempts. A run tries again if another program changes the path in the
 /// meantime.

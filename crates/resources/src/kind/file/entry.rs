@@ -22,10 +22,9 @@ use super::super::MoveAnnouncer;
 use super::download::Download;
 use super::plan::{Attributes, Ids, MODE_MASK, Rights};
 use super::root::go_on;
-use crate::disk::{Survives, Temporary, unnamed};
 use crate::kind::attributes::carry_from;
-use crate::kind::directory;
-use crate::kind::directory::{OTHERS_WRITE, OpenDirectory, passage, reading, umask};
+use crate::kind::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
+use quorate_base::disk::{Survives, Temporary, unnamed};
 
 /// The number of bytes compared at a time.
 const COMPARE_CHUNK: usize = 64 << 10;

@@ -10,8 +10,8 @@ use super::CONTENT_MAX;
 use super::download::Download;
 use super::path::{clean_path, declared_path};
 use super::plan::{Body, Declared, Fragment, State, Wanted};
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// Validates the fields of a `file` resource. Returns the path that the resource manages, and the
 /// state that this path should have.

@@ -8,11 +8,11 @@ use std::path::Path;
 use nix::errno::Errno;
 use tokio_util::sync::CancellationToken;
 
-use crate::ident::HostName;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::{
     InGraph, MoveAnnouncer, OpenDirectories, PathsInGraph, Recorder, SentValues, Validation,
 };
+use quorate_base::ident::HostName;
 
 /// The settings and shared handles that one run of a `file` resource needs.
 pub(super) struct Job<'a> {

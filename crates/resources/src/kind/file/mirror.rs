@@ -23,9 +23,9 @@ use super::spared::Spared;
 use super::staged::{self, Staged};
 use super::tree::{self, Form, Found, Step, Terms, Thing, Want};
 use super::undo::Intent;
-use crate::disk::Survives;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::refreshes::await_records;
+use quorate_base::disk::Survives;
 
 /// A source directory and its entries.
 pub(super) struct Source {

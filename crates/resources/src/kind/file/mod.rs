@@ -28,8 +28,8 @@ pub(super) mod root;
 mod route;
 pub(super) mod snapshot;
 mod spared;
-pub(crate) mod staged;
-pub(crate) mod template;
+pub mod staged;
+pub mod template;
 mod tree;
 pub(super) mod undo;
 mod warnings;
@@ -47,8 +47,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
     led_to,
 };
-use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
     FieldDef {

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::path::PathBuf;
 
 use super::super::fields::text;
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
 
 /// The path that a `file` resource manages, given its name and fields. A trailing slash means a
 /// directory.
@@ -92,7 +92,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     fn result(name: &str, fields: &[(&str, &str)]) -> String {
         let fields =

@@ -10,7 +10,7 @@ use thiserror::Error;
 
 use super::super::str_field;
 use super::download::Download;
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
 
 /// The bits that count when a file's mode is compared with `mode`: permissions, set-user-id,
 /// set-group-id and sticky. The file type bits never count.

@@ -17,9 +17,8 @@ use nix::sys::stat::{Mode, fstat};
 use tokio_util::sync::CancellationToken;
 
 use super::entry::{DirEntry, EntryKind};
-use crate::disk::{TEMPORARY, is_leftover};
-use crate::kind::directory;
-use crate::kind::directory::{passage, removes_leftovers};
+use crate::kind::directory::{self, passage, removes_leftovers};
+use quorate_base::disk::{TEMPORARY, is_leftover};
 
 /// The limit on the number of entries in a directory tree. Each entry needs memory during a run.
 pub(in crate::kind) const ENTRIES_MAX: usize = 1_000_000;

@@ -11,11 +11,11 @@ use sha2::{Digest, Sha256};
 use super::CONTENT_MAX;
 use super::entry::{DirEntry, EntryKind, Filling};
 use super::plan::{Attributes, Rights, kept};
-use crate::disk::Survives;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::ledger::{Bytes, digest};
 use crate::kind::{MoveAnnouncer, Validation};
+use quorate_base::disk::Survives;
 
 /// The tokens of a missing path and of a directory, and the start of the token of a link.
 pub(in crate::kind) const MISSING: &str = "missing";

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use super::entry::{DirEntry, Filling, is_ours_alone};
 use super::plan::Rights;
-use crate::disk::{Places, RECORDS, Temporary};
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::OpenDirectory;
 use crate::kind::replaced::OldFile;
 use crate::kind::{DirectoryTurns, MoveAnnouncer, OpenDirectories, Replaced};
+use quorate_base::disk::{Places, RECORDS, Temporary};
 
 /// The number of files for which one more sync costs little.
-pub(crate) const BATCH: usize = 1000;
+pub const BATCH: usize = 1000;
 /// A batch holds the old content of its files in memory, so a larger file is synced alone.
 const OLD_BYTES_MAX: u64 = 64 << 10;
 /// A batch opens a directory again by its path, which the kernel limits.
@@ -21,7 +21,7 @@ const PATH_BYTES_MAX: usize = 4000;
 
 /// A temporary file that waits for its batch. It is removed if this value is dropped before.
 #[derive(Debug)]
-pub(crate) struct Staged {
+pub struct Staged {
     path: PathBuf,
     within: Option<PathBuf>,
     temporary: Option<PathBuf>,
@@ -85,7 +85,7 @@ impl Drop for Staged {
 
 /// Puts all files in place, and returns for each one what it has replaced. If the sync fails, none
 /// is put in place.
-pub(crate) fn put_all(mut all: Vec<Staged>) -> io::Result<Vec<io::Result<Option<Replaced>>>> {
+pub fn put_all(mut all: Vec<Staged>) -> io::Result<Vec<io::Result<Option<Replaced>>>> {
     let mut places = Places::default();
     for staged in &all {
         if let Some(name) = &staged.temporary {

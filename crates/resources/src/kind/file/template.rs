@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use crate::ident::HostName;
-use crate::matching::{AtLine, CompileError, Finding, Scope, Template, ThisHost, Vars};
+use quorate_base::ident::HostName;
+use quorate_template::matching::{AtLine, CompileError, Finding, Scope, Template, ThisHost, Vars};
 
 /// The maximum size of a template, in bytes. [`Template::new`] has the same limit.
-pub(crate) const TEXT_BYTES_MAX: usize = 64 << 10;
+pub const TEXT_BYTES_MAX: usize = 64 << 10;
 
 /// The agent remembers only a few warnings of a resource, and would log further ones at each run.
 const WARNINGS_MAX: usize = 5;
 
 /// Renders the template for this host. `labels` is `None` until the host's labels are known.
-pub(crate) fn fill(
+pub fn fill(
     text: &[u8],
     host: &HostName,
     labels: Option<&BTreeMap<String, String>>,
@@ -40,22 +40,22 @@ pub(super) fn fill_and_warn(
 }
 
 /// Identifies the branches of the template that this host takes.
-pub(crate) fn branches(text: &[u8], me: &ThisHost) -> Vec<String> {
+pub fn branches(text: &[u8], me: &ThisHost) -> Vec<String> {
     compile(text).map(|template| template.branches(&Vars::of_host(me))).unwrap_or_default()
 }
 
 /// The mistakes in a template file. Each text ends with its line, if it has one.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Review {
-    pub(crate) errors: Vec<String>,
-    pub(crate) warnings: Vec<String>,
+pub struct Review {
+    pub errors: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// Checks a template file.
 ///
 /// For a known `host`, the only error is one that keeps this host from rendering the template.
 /// Without a host, every part that can only fail is an error.
-pub(crate) fn review(text: &[u8], host: Option<&ThisHost>) -> Review {
+pub fn review(text: &[u8], host: Option<&ThisHost>) -> Review {
     let template = match compile(text) {
         Ok(template) => template,
         Err(why) => return Review { errors: vec![why], warnings: Vec::new() },

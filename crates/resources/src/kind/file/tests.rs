@@ -13,7 +13,7 @@ use super::super::{
 };
 use super::FIELDS;
 use crate::kind::test_run::{build_values, changed, context, would_change};
-use crate::spec::Value;
+use quorate_base::spec::Value;
 
 mod beneath;
 mod sources;

@@ -11,8 +11,6 @@ use async_trait::async_trait;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
 use super::snapshot::{DIRECTORY, MISSING, Snapshot};
-use crate::disk::RECORDS;
-use crate::ident::ResourceId;
 use crate::kind::account::access::{self, Loss};
 use crate::kind::atomic_write::{explain, reason};
 use crate::kind::directory::{OpenDirectory, missing};
@@ -22,8 +20,10 @@ use crate::kind::ledger::{
     Profile, Room, Undo, digest,
 };
 use crate::kind::{Recorder, VALIDATE, edit};
-use crate::spec::Fields;
-use crate::state_file::{self, Survives};
+use quorate_base::disk::RECORDS;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
+use quorate_base::state_file::{self, Survives};
 
 const KIND: &str = "file";
 const OTHERS_READ: u32 = 0o044;
@@ -141,7 +141,7 @@ fn has_original(state_dir: &Path, n: u64, sha256: &str) -> bool {
 }
 
 /// The original content of an entry, unless it has come back to its path.
-pub(crate) fn unrestored_original(entry: &Entry, state_dir: &Path) -> Option<Vec<u8>> {
+pub fn unrestored_original(entry: &Entry, state_dir: &Path) -> Option<Vec<u8>> {
     let path = entry.claim.path().filter(|_| entry.claim.aspect == Part::Content)?;
     if entry.fate == (Fate::Done { changed: true }) {
         return None;

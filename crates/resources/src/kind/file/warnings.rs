@@ -3,8 +3,8 @@
 use super::super::FieldError;
 use super::super::fields::{mistake, text};
 use super::path::declared_path;
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// Common modes. A YAML tool may rewrite the octal `0644` as the decimal `420`. This list is used
 /// to recognize such a number and to warn about it.

@@ -7,14 +7,14 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::ident::ResourceId;
 use crate::kind::file::snapshot::{DIRECTORY, LINK, MISSING};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// A part of an object that a resource can manage by itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Part {
+pub enum Part {
     /// The old value says whether the object was there.
     Existence,
     Content,
@@ -42,7 +42,7 @@ impl Part {
     }
 
     /// Whether the part is there for the sake of other parts, and must outlast them.
-    pub(crate) fn is_frame(&self) -> bool {
+    pub fn is_frame(&self) -> bool {
         matches!(self, Part::Existence | Part::LineBreak | Part::Section(_))
     }
 
@@ -57,10 +57,10 @@ impl Part {
 
 /// One part of one object.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Claim {
+pub struct Claim {
     /// An absolute path, or words such as `the package nginx`.
-    pub(crate) object: String,
-    pub(crate) aspect: Part,
+    pub object: String,
+    pub aspect: Part,
 }
 
 impl Claim {
@@ -79,33 +79,33 @@ impl Claim {
 
 /// How a part was before the agent managed it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
+pub struct Entry {
     /// A later entry has a higher number. A later line with the same number replaces this one.
-    pub(crate) n: u64,
+    pub n: u64,
     /// The kind that undoes the entry.
-    pub(crate) kind: String,
+    pub kind: String,
     #[serde(flatten)]
-    pub(crate) claim: Claim,
+    pub claim: Claim,
     /// The old state, in a form that the kind defines.
-    pub(crate) before: Json,
+    pub before: Json,
     /// What the agent has put there, or was about to. Anything else comes from others.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) written: Vec<String>,
+    pub written: Vec<String>,
     /// The deploy that has made the entry.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) deploy: Option<Deploy>,
-    pub(crate) fate: Fate,
+    pub deploy: Option<Deploy>,
+    pub fate: Fate,
     /// Set for a created file once no resource decides its content any more.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) released: bool,
+    pub released: bool,
     /// Whether the agent has created a directory. Version 0.4 has not noted that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) directory: bool,
+    pub directory: bool,
     /// Set if the resource has left for another cause than a deploy. A rollback then holds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) doubt: Option<Hold>,
+    pub doubt: Option<Hold>,
     #[serde(flatten)]
-    pub(crate) owner: Owner,
+    pub owner: Owner,
 }
 
 impl Entry {
@@ -126,7 +126,7 @@ impl Entry {
     }
 
     /// Whether the agent has put a symbolic link at the path.
-    pub(crate) fn is_link(&self) -> bool {
+    pub fn is_link(&self) -> bool {
         self.written.last().is_some_and(|token| token.starts_with(LINK))
     }
 
@@ -159,14 +159,14 @@ impl Entry {
 
 /// A deploy. A restored store can use a number again, so the digest belongs to it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Deploy {
+pub struct Deploy {
     pub(crate) id: u64,
     /// The first digits of its SHA-256.
     pub(crate) digest: String,
 }
 
 impl Deploy {
-    pub(crate) fn new(id: u64, sha256: &str) -> Deploy {
+    pub fn new(id: u64, sha256: &str) -> Deploy {
         Deploy { id, digest: sha256.chars().take(12).collect() }
     }
 }
@@ -174,7 +174,7 @@ impl Deploy {
 /// Where an entry stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Fate {
+pub enum Fate {
     /// A resource claims the part.
     Managed,
     /// The resource has left, and the part stays. A rollback can still undo it.
@@ -190,7 +190,7 @@ pub(crate) enum Fate {
 /// Why an entry is undone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Reason {
+pub enum Reason {
     Gone,
     /// An operator has run `quorate undo --apply`.
     Confirmed,
@@ -200,7 +200,7 @@ pub(crate) enum Reason {
 /// Why an undo waits for an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Hold {
+pub enum Hold {
     #[error("too many resources have left at once")]
     TooMany,
     #[error("a label has changed")]
@@ -223,19 +223,19 @@ pub(crate) enum Hold {
 
 /// The resource that has claimed a part last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Owner {
+pub struct Owner {
     /// `KIND[NAME]`.
-    pub(crate) resource: String,
+    pub resource: String,
     pub(crate) graph: String,
     /// Whether the part is undone when the resource leaves. Otherwise only a rollback undoes it.
-    pub(crate) gone: bool,
+    pub gone: bool,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) roles: Vec<String>,
     /// Resources that run before it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) after: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) notifies: Vec<String>,
+    pub notifies: Vec<String>,
     /// The fields that the undo needs, such as `validate` and `undocmd`.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) fields: BTreeMap<String, Json>,
@@ -244,16 +244,16 @@ pub(crate) struct Owner {
     pub(crate) removes: bool,
     /// Whether the resource may have a secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) secret: bool,
+    pub secret: bool,
 }
 
 impl Owner {
-    pub(crate) fn id(&self) -> ResourceId {
+    pub fn id(&self) -> ResourceId {
         Owner::parse(&self.resource)
     }
 
     /// Reads `KIND[NAME]`.
-    pub(crate) fn parse(resource: &str) -> ResourceId {
+    pub fn parse(resource: &str) -> ResourceId {
         let parts = resource.strip_suffix(']').and_then(|text| text.split_once('['));
         let (kind, name) = parts.unwrap_or_default();
         ResourceId::new(kind, name)
@@ -293,13 +293,13 @@ fn value_of(json: &Json) -> Option<Value> {
 /// What the graph was made of when the ledger was last compared with it. This tells why a resource
 /// has left, also after a restart.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Basis {
+pub struct Basis {
     /// A digest of the site's files.
-    pub(crate) site: String,
-    pub(crate) deploy: Option<Deploy>,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) facts: Json,
+    pub site: String,
+    pub deploy: Option<Deploy>,
+    pub labels: BTreeMap<String, String>,
+    pub facts: Json,
     /// The resources that had failed or were blocked, each with a digest of its fields.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub(crate) failing: BTreeMap<String, String>,
+    pub failing: BTreeMap<String, String>,
 }

@@ -16,9 +16,9 @@ use thiserror::Error;
 
 use super::replacement::Asides;
 use super::{Basis, Claim, Entry, Fate, Report};
-use crate::disk::RECORDS;
 use crate::kind::atomic_write::reason;
-use crate::state_file::{Log, is_torn};
+use quorate_base::disk::RECORDS;
+use quorate_base::state_file::{Log, is_torn};
 
 const VERSION: u32 = 1;
 const FOLDER: &str = "undo";
@@ -26,20 +26,20 @@ const FILE: &str = "ledger.jsonl";
 const CONTENT: &str = "content";
 
 /// The entries by their numbers.
-pub(crate) type Entries = BTreeMap<u64, Entry>;
+pub type Entries = BTreeMap<u64, Entry>;
 
 /// Changes to a ledger.
 #[derive(Debug, Default)]
-pub(crate) struct Revision {
-    pub(crate) changed: Vec<Entry>,
-    pub(crate) ended: Vec<u64>,
-    pub(crate) basis: Option<Basis>,
+pub struct Revision {
+    pub changed: Vec<Entry>,
+    pub ended: Vec<u64>,
+    pub basis: Option<Basis>,
 }
 
 #[derive(Debug, Error)]
 #[error("cannot write the ledger {}: {}; free some space, and run `quorate retry`",
     path.display(), reason(error))]
-pub(crate) struct Unwritable {
+pub struct Unwritable {
     path: PathBuf,
     error: io::Error,
 }
@@ -51,11 +51,11 @@ impl From<Unwritable> for String {
 }
 
 /// The ledger. All runs share it.
-pub(crate) struct Ledger {
+pub struct Ledger {
     folder: PathBuf,
     book: Mutex<Book>,
     reports: Mutex<Vec<Report>>,
-    pub(crate) asides: Asides,
+    pub asides: Asides,
 }
 
 #[derive(Default)]
@@ -137,7 +137,7 @@ impl Book {
 
 impl Ledger {
     /// A ledger that has not read its file.
-    pub(crate) fn empty(state_dir: &Path) -> Ledger {
+    pub fn empty(state_dir: &Path) -> Ledger {
         Ledger {
             folder: state_dir.join(FOLDER),
             book: Mutex::default(),
@@ -147,7 +147,7 @@ impl Ledger {
     }
 
     /// Reads the ledger. A damaged one moves to `archive/` with its originals.
-    pub(crate) fn read(state_dir: &Path) -> io::Result<Ledger> {
+    pub fn read(state_dir: &Path) -> io::Result<Ledger> {
         let ledger = Ledger::empty(state_dir);
         let path = ledger.folder.join(FILE);
         let bytes = match fs::read(&path) {
@@ -200,11 +200,11 @@ impl Ledger {
     }
 
     /// Lets `read` see all entries.
-    pub(crate) fn with<T>(&self, read: impl FnOnce(&Entries) -> T) -> T {
+    pub fn with<T>(&self, read: impl FnOnce(&Entries) -> T) -> T {
         read(&self.lock().entries)
     }
 
-    pub(crate) fn basis(&self) -> Option<Basis> {
+    pub fn basis(&self) -> Option<Basis> {
         self.lock().basis.clone()
     }
 
@@ -221,10 +221,7 @@ impl Ledger {
 
     /// Applies the changes that `decide` makes of the entries. They hold in memory even if the file
     /// cannot be written. A ledger that has never had an entry gets no file.
-    pub(crate) fn revise(
-        &self,
-        decide: impl FnOnce(&Entries) -> Revision,
-    ) -> Result<(), Unwritable> {
+    pub fn revise(&self, decide: impl FnOnce(&Entries) -> Revision) -> Result<(), Unwritable> {
         let mut book = self.lock();
         let Revision { changed, ended, basis } = decide(&book.entries);
         let basis = basis.filter(|basis| book.basis.as_ref() != Some(basis));
@@ -290,7 +287,7 @@ impl Ledger {
     }
 
     /// What the steps have reported since the last call.
-    pub(crate) fn take_reports(&self) -> Vec<Report> {
+    pub fn take_reports(&self) -> Vec<Report> {
         std::mem::take(&mut self.reports.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }

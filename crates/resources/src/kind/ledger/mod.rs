@@ -1,7 +1,7 @@
 //! What all kinds share in order to undo their changes.
 //!
 //! At its first run, a resource tells the `recorder` how it has found each part that it manages.
-//! The `ledger` keeps these entries. When no resource claims a part any more, a `step` hands the
+//! The `file` keeps these entries. When no resource claims a part any more, a `step` hands the
 //! entry back to its kind's [`Undo`]. The module `crate::undo` decides when that happens,
 //! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
 //! the way of a new resource goes and returns in a `replacement`.
@@ -20,24 +20,25 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use sha2::{Digest, Sha256};
 
-pub(crate) use self::entry::{
-    Basis, Claim, Deploy, Entry, Fate, Hold, Owner, Part, Reason, fields_of, stored,
-};
-pub(crate) use self::file::{Entries, Ledger, Revision};
+pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
+pub(crate) use self::entry::{Claim, fields_of, stored};
+pub use self::file::{Entries, Ledger, Revision};
 pub(crate) use self::needs::Needs;
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
 pub use self::recorder::Recorder;
 pub(super) use self::recorder::{Notes, record, record_lasting};
-pub(crate) use self::replacement::{Hindrance, Obstacles, Replacement};
-pub(crate) use self::step::{Refusal, Report, SECRET, Step, UNDO, Verdict};
+pub use self::replacement::Replacement;
+pub(crate) use self::replacement::{Hindrance, Obstacles};
+pub(crate) use self::step::{Refusal, Step};
+pub use self::step::{Report, SECRET, UNDO, Verdict};
 use super::account::access::{self, Loss};
 use super::{Context, Kind, Outcome, Replaced, str_field};
-use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// How a kind undoes its changes.
 #[async_trait]
-pub(crate) trait Undo: Debug + Sync {
+pub trait Undo: Debug + Sync {
     /// The parts of the host that a resource with these fields manages.
     fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim>;
 
@@ -95,16 +96,16 @@ pub(crate) trait Undo: Debug + Sync {
 
 /// A resource that may need the place of an old object.
 #[derive(Clone)]
-pub(crate) struct Newcomer {
-    pub(crate) id: ResourceId,
-    pub(crate) fields: Fields,
+pub struct Newcomer {
+    pub id: ResourceId,
+    pub fields: Fields,
     /// Whether it may start a service.
-    pub(crate) wants_ports: bool,
+    pub wants_ports: bool,
 }
 
 /// The undo of one entry.
 #[derive(Clone)]
-pub(crate) struct Job {
+pub struct Job {
     pub(super) entry: Entry,
     pub(super) cx: Context,
     pub(super) needs: Arc<Needs>,
@@ -118,7 +119,7 @@ pub(super) const PUT_BACK: Verb = ["put back", "put back"];
 
 /// The result of undoing one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// The part is as it was before.
     Nothing,
     Undone(Verb),
@@ -214,12 +215,12 @@ impl Undo for Stays {
 }
 
 /// The undo of the kind with this name.
-pub(crate) fn of(kind: &str) -> Option<&'static dyn Undo> {
+pub fn of(kind: &str) -> Option<&'static dyn Undo> {
     super::find(kind)?.undo
 }
 
 /// The profile of an entry. That of an unknown kind is the default.
-pub(crate) fn profile(entry: &Entry) -> Profile {
+pub fn profile(entry: &Entry) -> Profile {
     of(&entry.kind).map(|undo| undo.profile(entry)).unwrap_or_default()
 }
 
@@ -230,13 +231,13 @@ pub(super) fn profile_of_edit(entry: &Entry) -> Profile {
 }
 
 /// Whether a resource removes its object. Such a resource brings nothing back when it leaves.
-pub(crate) fn removes(fields: &Fields) -> bool {
+pub fn removes(fields: &Fields) -> bool {
     matches!(str_field(fields, "state"), Some("absent" | "uninstalled"))
 }
 
 /// The SHA-256 in hexadecimal digits. The ledger has only digests of what the agent writes into
 /// files, because that may be secret.
-pub(crate) fn digest(bytes: impl AsRef<[u8]>) -> String {
+pub fn digest(bytes: impl AsRef<[u8]>) -> String {
     hex::encode(Sha256::digest(bytes))
 }
 

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::OnceLock;
 
-use crate::ident::ResourceId;
 use crate::kind::pkg;
 use crate::kind::setting::disk;
+use quorate_base::ident::ResourceId;
 
 /// Where systemd looks for the file of a unit. The first one wins.
 const UNIT_DIRECTORIES: [&str; 4] = [

@@ -31,7 +31,7 @@ pub(crate) enum Stage {
 
 /// Something that an old object takes up, and that a new resource may need.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Room {
+pub enum Room {
     /// The ports of the host. quorate cannot know which ones a service uses.
     Ports,
     /// The same for a resource that may bring a service and start it. It counts as `Ports` if no
@@ -48,7 +48,7 @@ pub(crate) enum Room {
 
 /// The undo of one entry, or of all entries of one resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Profile {
+pub struct Profile {
     pub(crate) stage: Stage,
     /// `None` if nothing is lost by the undo.
     pub(crate) patience: Option<Patience>,
@@ -56,7 +56,7 @@ pub(crate) struct Profile {
     /// The paths without which the undo cannot run again. Each stands for all below it.
     pub(crate) reads: Vec<PathBuf>,
     /// Whether the undo may close a way into the host.
-    pub(crate) concerns_access: bool,
+    pub concerns_access: bool,
 }
 
 impl Profile {

@@ -11,18 +11,18 @@ use serde_json::Value as Json;
 use super::{Claim, Deploy, Entry, Fate, Ledger, Owner, Part, Revision};
 use crate::kind::Context;
 use crate::kind::atomic_write::{await_changes, blocking};
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
 
 /// The way of one run to the ledger. Only a resource that may have to be undone gets one.
 pub struct Recorder {
-    pub(crate) ledger: Arc<Ledger>,
-    pub(crate) deploy: Option<Deploy>,
+    pub ledger: Arc<Ledger>,
+    pub deploy: Option<Deploy>,
     /// The fields of the resource, as declared.
-    pub(crate) fields: Fields,
+    pub fields: Fields,
     /// Describes the resource for a new entry.
-    pub(crate) owner: Box<dyn Fn(&Part) -> Owner + Send + Sync>,
+    pub owner: Box<dyn Fn(&Part) -> Owner + Send + Sync>,
     /// The entries that this run has made.
-    pub(crate) made: Mutex<Vec<u64>>,
+    pub made: Mutex<Vec<u64>>,
 }
 
 impl Recorder {

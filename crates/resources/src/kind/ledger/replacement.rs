@@ -8,11 +8,11 @@ use async_trait::async_trait;
 use tokio::sync::RwLock;
 
 use super::{Entry, Fate, Job, Needs, Newcomer, PUT_BACK, Reason, Revision, Step};
-use crate::ident::listed;
 use crate::kind::atomic_write::blocking;
 use crate::kind::file::snapshot::{MISSING, Snapshot};
 use crate::kind::validate::run_apart;
 use crate::kind::{Context, Hints, Outcome, Resource, Watch, edit};
+use quorate_base::ident::listed;
 
 /// How much content of old files the agent holds in memory, in bytes.
 const ASIDE_BYTES_MAX: usize = 64 << 20;
@@ -30,9 +30,9 @@ pub(crate) enum Hindrance {
 
 /// The undos of the old objects in one place.
 #[derive(Clone)]
-pub(crate) struct Obstacles {
+pub struct Obstacles {
     pub(crate) hindrance: Hindrance,
-    pub(crate) steps: Arc<[Arc<Step>]>,
+    pub steps: Arc<[Arc<Step>]>,
 }
 
 /// A path before its undos.
@@ -46,7 +46,7 @@ struct Aside {
 
 /// What the agent remembers about the objects that have made room.
 #[derive(Default)]
-pub(crate) struct Asides {
+pub struct Asides {
     /// No replacement runs while an old object goes or comes back.
     turn: RwLock<()>,
     paths: Mutex<BTreeMap<PathBuf, Aside>>,
@@ -67,12 +67,12 @@ pub(super) async fn look(path: &Path) -> Option<(Snapshot, Vec<u8>)> {
 }
 
 impl Asides {
-    pub(crate) fn returns(&self) -> BTreeMap<String, u32> {
+    pub fn returns(&self) -> BTreeMap<String, u32> {
         locked(&self.returns).clone()
     }
 
     /// Forgets all, because no undo is left.
-    pub(crate) fn clear(&self) {
+    pub fn clear(&self) {
         locked(&self.paths).clear();
         locked(&self.returns).clear();
     }
@@ -114,10 +114,10 @@ impl Asides {
 }
 
 /// A resource with the old objects that may be in its way.
-pub(crate) struct Replacement {
-    pub(crate) resource: Arc<dyn Resource>,
-    pub(crate) newcomer: Newcomer,
-    pub(crate) obstacles: Vec<Obstacles>,
+pub struct Replacement {
+    pub resource: Arc<dyn Resource>,
+    pub newcomer: Newcomer,
+    pub obstacles: Vec<Obstacles>,
 }
 
 impl std::fmt::Debug for Replacement {

@@ -7,36 +7,36 @@ use std::sync::{Arc, Mutex, PoisonError};
 use async_trait::async_trait;
 
 use super::{Effect, Entry, Fate, Hold, Job, Ledger, Needs, Part, Reason, Verb, replacement};
-use crate::disk::{self, CHANGES};
-use crate::ident::ResourceId;
 use crate::kind::account::access::ONE_AT_A_TIME;
 use crate::kind::atomic_write::{await_changes, blocking};
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
+use quorate_base::disk::{self, CHANGES};
+use quorate_base::ident::ResourceId;
 
 /// The kind of a [`Step`]. No file can declare it.
-pub(crate) const UNDO: &str = "undo";
+pub const UNDO: &str = "undo";
 /// The field that marks the step of a resource with a secret.
-pub(crate) const SECRET: &str = "(secret)";
+pub const SECRET: &str = "(secret)";
 
 /// What has become of a resource, for the events.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Report {
-    pub(crate) resource: String,
-    pub(crate) verdict: Verdict,
-    pub(crate) text: String,
+pub struct Report {
+    pub resource: String,
+    pub verdict: Verdict,
+    pub text: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub enum Verdict {
     Undone,
     Kept,
     Held,
 }
 
 #[derive(Clone)]
-pub(crate) struct Step {
+pub struct Step {
     pub(crate) ledger: Arc<Ledger>,
-    pub(crate) resource: String,
+    pub resource: String,
     /// The numbers of its entries, in the order of their undos.
     pub(crate) entries: Vec<u64>,
     pub(crate) needs: Arc<Needs>,
@@ -157,7 +157,7 @@ impl Step {
     }
 
     /// Says what the undo of these entries would do, such as `delete` or `keep: not empty`.
-    pub(crate) async fn preview(&self, entries: Vec<Entry>, cx: &Context) -> String {
+    pub async fn preview(&self, entries: Vec<Entry>, cx: &Context) -> String {
         let all = self.undo_all(entries, &Context { apply: false, ..cx.clone() }).await;
         let mut words: Vec<String> = all.verbs.iter().map(|[plan, _]| (*plan).to_owned()).collect();
         words.extend(all.kept.iter().map(|why| format!("keep: {why}")));

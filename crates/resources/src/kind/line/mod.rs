@@ -19,8 +19,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
     line_end, str_field,
 };
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef {
@@ -176,7 +176,7 @@ mod tests {
 
     use super::*;
     use crate::kind::test_run::{build, build_values, changed, context, would_change};
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     #[test]
     fn line_is_added_once_and_removed_everywhere() {

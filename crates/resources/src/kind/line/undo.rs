@@ -3,7 +3,6 @@
 use async_trait::async_trait;
 
 use super::Wanted;
-use crate::ident::ResourceId;
 use crate::kind::fields::flag;
 use crate::kind::ledger::{
     Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, digest,
@@ -11,7 +10,8 @@ use crate::kind::ledger::{
 };
 use crate::kind::lines::{self, Removed};
 use crate::kind::{VALIDATE, edit, line_end, str_field};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// The old state of a line.
 #[derive(serde::Serialize, serde::Deserialize)]

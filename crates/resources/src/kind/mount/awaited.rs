@@ -9,7 +9,7 @@ use crate::kind::edit::{Stamp, stamp};
 
 /// A cache, so that a run needs no system call for the answer.
 #[derive(Default)]
-pub(crate) struct AwaitedMounts {
+pub struct AwaitedMounts {
     is_fresh: bool,
     stamp: Option<Stamp>,
     /// The mount points of a boot, without `/`.
@@ -20,12 +20,12 @@ pub(crate) struct AwaitedMounts {
 
 impl AwaitedMounts {
     /// Notes that the mounts or the file may have changed.
-    pub(crate) fn expire(&mut self) {
+    pub fn expire(&mut self) {
         self.is_fresh = false;
     }
 
     /// Says which missing mount would hide the path. Calls `path` only if the file lists a mount.
-    pub(crate) fn above(&mut self, path: impl FnOnce() -> Option<PathBuf>) -> Option<String> {
+    pub fn above(&mut self, path: impl FnOnce() -> Option<PathBuf>) -> Option<String> {
         if self.is_fresh && self.listed.is_empty() {
             return None;
         }

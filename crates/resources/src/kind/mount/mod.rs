@@ -24,8 +24,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource,
     Source, Watch, edit,
 };
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FSTAB: &str = "/etc/fstab";
 
@@ -195,7 +195,7 @@ impl Resource for Mount {
 mod tests {
     use super::*;
     use crate::kind::test_run::mistakes;
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     fn text(text: &str) -> Value {
         Value::Str(text.to_owned())

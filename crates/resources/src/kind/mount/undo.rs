@@ -8,14 +8,14 @@ use serde::{Deserialize, Serialize};
 use super::effects::{converge, edit_fstab, look};
 use super::fstab::Entry;
 use super::{KIND, Mount, is_bind, read_entry};
-use crate::ident::ResourceId;
 use crate::kind::fields::{Reader, text};
 use crate::kind::file::clean;
 use crate::kind::ledger::{
     self, Claim, Effect, Fate, Job, PUT_BACK, Part, Patience, Profile, Room, Stage, Undo,
 };
 use crate::kind::{Context, Outcome};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 #[derive(Serialize, Deserialize)]
 struct Before {

@@ -15,8 +15,8 @@ use async_trait::async_trait;
 use super::atomic_write::blocking;
 use super::fields::Reader;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef { name: "body", ty: FieldType::Str, doc: "the message" },
@@ -75,7 +75,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         reader.refuse("fields", message, help);
     }
     // A received secret must not reach the journal or syslog.
-    let body = crate::secrets::hide(&body).into_owned();
+    let body = quorate_base::secrets::hide(&body).into_owned();
     let message = Message { body, priority, more };
     let (journal, syslog) = (reader.flag("journal"), reader.flag("syslog"));
     let said = AtomicBool::new(false);
@@ -185,7 +185,7 @@ impl Resource for Msg {
 mod tests {
     use super::*;
     use crate::kind::test_run::{Given, build, changed, context, mistakes, would_change};
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     #[tokio::test]
     async fn message_is_logged_once_and_again_at_a_refresh() {

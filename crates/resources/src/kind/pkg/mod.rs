@@ -15,8 +15,8 @@ use super::{
     Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Source, Watch,
     configuration_of, needs_root, systemd,
 };
-use crate::ident::ResourceId;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 mod apt;
 mod command;

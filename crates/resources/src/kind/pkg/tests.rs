@@ -5,7 +5,7 @@ use super::goal::{Goal, Mark, State};
 use super::manager::{Offer, Simulation};
 use super::review::{Rejection, objection, unavailable};
 use crate::kind::test_run::{build, mistakes};
-use crate::spec::Value;
+use quorate_base::spec::Value;
 
 fn goal(name: &str, state: &str) -> Goal {
     let state = State::parse(state).unwrap();

@@ -9,7 +9,6 @@ use super::database::Database;
 use super::goal::{Goal, State};
 use super::manager::{self, Manager};
 use super::{KIND, Pkg};
-use crate::ident::{ResourceId, listed};
 use crate::kind::account::access::{Loss, is_server};
 use crate::kind::atomic_write::blocking;
 use crate::kind::ledger::{
@@ -17,7 +16,8 @@ use crate::kind::ledger::{
     Stage, Undo,
 };
 use crate::kind::{Context, Resource};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::{ResourceId, listed};
+use quorate_base::spec::{Fields, Value};
 
 /// Without these, the host could not receive a correction.
 const VITAL: [&str; 3] = ["quorate", "etcd", "etcd-server"];

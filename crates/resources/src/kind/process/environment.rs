@@ -9,7 +9,7 @@ use nix::unistd::{Uid, User};
 use tokio::process::Command;
 
 /// This variable holds the state directory of the agent that has started a command.
-pub(crate) const AGENT_VARIABLE: &str = "QUORATE_AGENT_STATE";
+pub const AGENT_VARIABLE: &str = "QUORATE_AGENT_STATE";
 
 /// The variables that commands do not get: the join token, and systemd's description of the
 /// agent's service. A program would take that description for its own.
@@ -43,7 +43,7 @@ static ADDED: OnceLock<Vec<(&'static str, PathBuf)>> = OnceLock::new();
 
 /// Determines the additional variables of all commands: [`AGENT_VARIABLE`], and the variables of a
 /// login that the agent lacks. systemd does not set those for a service without `User=`.
-pub(crate) fn prepare(state_dir: &Path) {
+pub fn prepare(state_dir: &Path) {
     let user = LazyLock::new(|| User::from_uid(Uid::effective()).ok().flatten());
     let is_unset = |name: &&str| std::env::var_os(name).is_none_or(|value| value.is_empty());
     let login = ["HOME", "USER", "LOGNAME"].into_iter().filter(is_unset).filter_map(|name| {

@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::identity::Identity;
 
-pub(crate) mod environment;
+pub mod environment;
 pub(super) mod identity;
 
 /// How many bytes of output an error message shows. The message shows the last lines, because most
@@ -94,7 +94,7 @@ impl Line {
     }
 
     /// Passes the command to a shell unchanged.
-    pub(crate) fn shell(shell: &str, cmd: &str) -> Self {
+    pub fn shell(shell: &str, cmd: &str) -> Self {
         let args = vec!["-c".to_owned(), cmd.to_owned()];
         Line { program: shell.to_owned(), args, ..Line::default() }
     }
@@ -169,7 +169,7 @@ pub(super) struct Limits {
 
 /// The result of a process that ended without being stopped by the agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Ended {
+pub struct Ended {
     /// The exit code, unless a signal killed the process.
     pub(crate) code: Option<i32>,
     /// The signal that killed the process.
@@ -187,13 +187,13 @@ pub(crate) struct Ended {
 impl Ended {
     /// Builds the result from an exit status and the last bytes of output. Use this function if you
     /// read the command's output yourself.
-    pub(crate) fn of(status: ExitStatus, tail: &Tail) -> Self {
+    pub fn of(status: ExitStatus, tail: &Tail) -> Self {
         let (code, signal) = (status.code(), status.signal());
         Ended { code, signal, tail: tail.text(), ..Ended::default() }
     }
 
     /// Describes how the command ended, as one sentence for an error message.
-    pub(crate) fn describe(&self, line: &Line) -> String {
+    pub fn describe(&self, line: &Line) -> String {
         let how = match (self.code, self.signal) {
             (Some(code), _) => format!("exited with code {code}"),
             (None, Some(signal)) => format!("was killed by signal {signal}"),
@@ -208,7 +208,7 @@ fn said(tail: &str) -> String {
         "" => "it printed nothing".to_owned(),
         tail => {
             // Escapes and the cut would make a secret hard to find.
-            let whole = escaped(&crate::secrets::hide(tail));
+            let whole = escaped(&quorate_base::secrets::hide(tail));
             let excess = whole.chars().count().saturating_sub(OUTPUT_TAIL);
             let cut = if excess > 0 { "…" } else { "" };
             let last: String = whole.chars().skip(excess).collect();
@@ -417,21 +417,21 @@ fn script_fault(line: &Line, error: &std::io::Error) -> Option<&'static str> {
 
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
-pub(crate) struct Running {
+pub struct Running {
     /// Dropping this field kills the process group. The field must stay above `child`, so that the
     /// group is killed before `child` is dropped. Dropping `child` can reap the process. After
     /// that, the kernel may give the group ID to an unrelated process.
     group: Group,
     child: Child,
     /// The caller must read this pipe, or the process may block.
-    pub(crate) stdout: Option<ChildStdout>,
+    pub stdout: Option<ChildStdout>,
     /// The caller must read this pipe, or the process may block.
-    pub(crate) stderr: Option<ChildStderr>,
+    pub stderr: Option<ChildStderr>,
 }
 
 impl Running {
     /// Starts the process. The error is a message for the user.
-    pub(crate) async fn start(line: &Line) -> Result<Running, String> {
+    pub async fn start(line: &Line) -> Result<Running, String> {
         let mut identity = Identity::default();
         if line.user.is_some() || line.group.is_some() {
             let found = identity::of(line.user.clone(), line.group.clone()).await;
@@ -474,7 +474,7 @@ impl Running {
     }
 
     /// Waits until the process ends by itself.
-    pub(crate) async fn wait(&mut self) -> std::io::Result<ExitStatus> {
+    pub async fn wait(&mut self) -> std::io::Result<ExitStatus> {
         let status = self.child.wait().await;
         self.group.disarm();
         status
@@ -483,7 +483,7 @@ impl Running {
     /// Asks the process group to end, and kills the remaining processes after the grace period. The
     /// function waits for the whole group, because other processes may take longer to exit than the
     /// direct child.
-    pub(crate) async fn stop(&mut self, signal: Signal) {
+    pub async fn stop(&mut self, signal: Signal) {
         self.group.signal(signal);
         let ended = timeout(TERM_GRACE, async {
             if let Err(error) = self.child.wait().await {
@@ -620,14 +620,14 @@ impl From<&str> for Head {
 
 /// The last bytes of an output.
 #[derive(Default)]
-pub(crate) struct Tail {
+pub struct Tail {
     bytes: VecDeque<u8>,
     cut: bool,
 }
 
 impl Tail {
     /// Adds output.
-    pub(crate) fn push(&mut self, bytes: &[u8]) {
+    pub fn push(&mut self, bytes: &[u8]) {
         self.bytes.extend(bytes);
         let excess = self.bytes.len().saturating_sub(OUTPUT_TAIL);
         self.cut |= excess > 0;

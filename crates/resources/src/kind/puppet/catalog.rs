@@ -18,20 +18,20 @@ pub struct Installation {
 
 /// What a base process loads. It has no secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize)]
-pub(crate) struct Setup {
+pub struct Setup {
     #[serde(flatten)]
-    pub(crate) installation: Installation,
-    pub(crate) manifest: Option<String>,
-    pub(crate) environment: Option<String>,
-    pub(crate) host: String,
-    pub(crate) labels: BTreeMap<String, String>,
-    pub(crate) groups: Vec<String>,
+    pub installation: Installation,
+    pub manifest: Option<String>,
+    pub environment: Option<String>,
+    pub host: String,
+    pub labels: BTreeMap<String, String>,
+    pub groups: Vec<String>,
 }
 
 /// The inputs of a compilation, besides the files, the facts and the exports.
 #[derive(Clone, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Inputs {
-    pub(crate) setup: Setup,
+pub struct Inputs {
+    pub setup: Setup,
     /// Each class, and its parameters as JSON.
     pub(crate) classes: Vec<(String, String)>,
     /// A digest of the objects and edges that the catalog must fit.
@@ -43,7 +43,7 @@ pub(crate) struct Inputs {
 /// The outline of a catalog. The values of its resources stay in the worker.
 #[derive(Default, Deserialize)]
 #[serde(default)]
-pub(crate) struct Catalog {
+pub struct Catalog {
     /// In the order in which Puppet would apply them.
     pub(crate) vertices: Vec<Vertex>,
     /// The indexes of both ends, and whether the edge refreshes.
@@ -51,7 +51,7 @@ pub(crate) struct Catalog {
     pub(crate) exports: Vec<Exported>,
     /// The types of exported resources that the code collects.
     pub(crate) asked: Vec<String>,
-    pub(crate) warnings: Vec<Problem>,
+    pub warnings: Vec<Problem>,
     /// Puppet's `runinterval`, in seconds.
     pub(crate) interval: u64,
     /// The paths of the code and of Hiera's data.
@@ -124,15 +124,15 @@ pub(crate) struct Exported {
 
 /// An error or a warning of Puppet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
-pub(crate) struct Problem {
-    pub(crate) message: String,
-    pub(crate) file: Option<String>,
-    pub(crate) line: Option<usize>,
-    pub(crate) column: Option<usize>,
+pub struct Problem {
+    pub message: String,
+    pub file: Option<String>,
+    pub line: Option<usize>,
+    pub column: Option<usize>,
 }
 
 impl Problem {
-    pub(crate) fn new(message: impl Into<String>) -> Self {
+    pub fn new(message: impl Into<String>) -> Self {
         Problem { message: message.into(), ..Problem::default() }
     }
 }

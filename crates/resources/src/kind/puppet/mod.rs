@@ -14,25 +14,26 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 pub(crate) use self::applied::Applied;
-pub(crate) use self::worker::{Compiler, Exports, Recheck, Worker};
+pub(crate) use self::worker::Compiler;
+pub use self::worker::{Exports, Recheck, Worker};
 use super::{Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch, str_field};
-use crate::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
+use quorate_base::spec::{Fields, Value};
 
-pub(crate) const PUPPET: &str = "puppet";
+pub const PUPPET: &str = "puppet";
 /// The field of an export. It has JSON in the format of a resource in Puppet's catalogs.
-pub(crate) const DATA: &str = "data";
+pub const DATA: &str = "data";
 /// The field with the path, package, unit or account of a resource, as the ledger names it.
 pub(crate) const OBJECT: &str = "object";
 /// The field with a resource of quorate that does the same; see [`twin`].
 pub(crate) const TWIN: &str = "twin";
 /// A resource has this field if it has a secret.
-pub(crate) const SENSITIVE: &str = "sensitive";
+pub const SENSITIVE: &str = "sensitive";
 /// The longest message of Puppet that is passed on, in characters.
 const MESSAGE_MAX: usize = 1_500;
 
 /// Only exports are built from their fields. They go to the compiler, and never run.
-pub(crate) static KIND: Kind = Kind {
+pub static KIND: Kind = Kind {
     power: Power::Powerful,
     sealable: &[DATA],
     ..Kind::new(PUPPET, &[FieldDef::text(DATA, "the attributes and tags")], build)
@@ -90,7 +91,7 @@ pub(crate) fn twin(fields: &Fields) -> Option<(ResourceId, Fields)> {
 }
 
 fn quoted(message: &str) -> String {
-    shown_up_to(&crate::secrets::hide(message), MESSAGE_MAX)
+    shown_up_to(&quorate_base::secrets::hide(message), MESSAGE_MAX)
 }
 
 /// A vertex of a catalog that needs no Ruby.

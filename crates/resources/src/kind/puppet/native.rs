@@ -6,9 +6,9 @@ use async_trait::async_trait;
 
 use super::catalog::{Declared, PlainFile};
 use super::{Applied, texts};
-use crate::ident::ResourceId;
 use crate::kind::{Context, Hints, Outcome, Resource, Watch};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// A resource that manages the same package, unit, account or mount. It never runs.
 pub(crate) fn like(declared: &Declared) -> Option<(ResourceId, Fields)> {

@@ -30,7 +30,7 @@ static KEY: LazyLock<String> = LazyLock::new(|| uuid::Uuid::new_v4().to_string()
 
 /// Which unchanged resources run again after a compilation.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Recheck {
+pub enum Recheck {
     /// The `runinterval` has passed.
     All,
     /// Their providers or sources may have changed.
@@ -38,12 +38,12 @@ pub(crate) enum Recheck {
 }
 
 /// The `data` of each collected export, by its reference.
-pub(crate) type Exports = Arc<BTreeMap<String, String>>;
+pub type Exports = Arc<BTreeMap<String, String>>;
 
 /// A compiled catalog, and the process that holds it.
-pub(crate) struct Holder {
-    pub(crate) catalog: Arc<Catalog>,
-    pub(crate) inputs: Inputs,
+pub struct Holder {
+    pub catalog: Arc<Catalog>,
+    pub inputs: Inputs,
     exports: Exports,
     has_new_facts: bool,
     socket: Parent,
@@ -65,7 +65,7 @@ struct State {
 }
 
 /// Compiles catalogs, and applies their resources. It starts no process before it has work.
-pub(crate) struct Worker {
+pub struct Worker {
     /// Whether to watch the code.
     follows: bool,
     /// `None` until the exports are known.
@@ -74,7 +74,7 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    pub(crate) fn new(follows: bool) -> Arc<Worker> {
+    pub fn new(follows: bool) -> Arc<Worker> {
         Arc::new(Worker { follows, exports: Default::default(), state: Mutex::default() })
     }
 
@@ -83,7 +83,7 @@ impl Worker {
     }
 
     /// Sets the exports for the next compilation, and returns whether one is due.
-    pub(crate) fn offer(&self, exports: Option<Exports>) -> bool {
+    pub fn offer(&self, exports: Option<Exports>) -> bool {
         let is_due = exports.as_ref().is_some_and(|exports| self.has_news(exports));
         self.exports.send_replace(exports);
         is_due
@@ -99,11 +99,7 @@ impl Worker {
     }
 
     /// Only new exports can do without new facts.
-    pub(crate) async fn compile(
-        &self,
-        inputs: &Inputs,
-        exports: Exports,
-    ) -> Result<Holder, Problem> {
+    pub async fn compile(&self, inputs: &Inputs, exports: Exports) -> Result<Holder, Problem> {
         if let Some(place) = &inputs.failed {
             return Err(Problem::new(format!("a class may be missing; fix the error at {place}")));
         }
@@ -148,17 +144,17 @@ impl Worker {
     }
 
     /// The result of the last run of the [`Compiler`].
-    pub(crate) fn take_candidate(&self) -> Option<Holder> {
+    pub fn take_candidate(&self) -> Option<Holder> {
         self.state().candidate.take()
     }
 
     /// Lets this catalog serve all further runs.
-    pub(crate) fn adopt(&self, holder: Holder) {
+    pub fn adopt(&self, holder: Holder) {
         self.state().current = Some(Arc::new(holder));
     }
 
     /// Call this after each compilation.
-    pub(crate) fn recheck(&self, has_compiled: bool) -> Option<Recheck> {
+    pub fn recheck(&self, has_compiled: bool) -> Option<Recheck> {
         let mut state = self.state();
         let holder = state.current.clone()?;
         let is_first = state.checked.is_none();

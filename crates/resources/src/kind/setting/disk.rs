@@ -9,7 +9,7 @@ use nix::fcntl::OFlag;
 
 use super::ini::Surroundings;
 use crate::kind::Context;
-use crate::matching::Globs;
+use quorate_template::matching::Globs;
 
 /// How many bytes of each file are read.
 const READ_MAX: u64 = 1 << 20;

@@ -26,8 +26,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, line_end,
     str_field,
 };
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("file", "absolute path of the file"),

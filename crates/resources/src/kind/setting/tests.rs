@@ -8,7 +8,7 @@ use proptest::test_runner::RngSeed;
 use super::*;
 use crate::kind::conflict;
 use crate::kind::test_run::{build, changed, context, would_change};
-use crate::spec::Value;
+use quorate_base::spec::Value;
 
 /// Applies a setting to `old`, and checks that a second run changes nothing. `path` is `KEY` or
 /// `SECTION/KEY`.

@@ -7,7 +7,6 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{Address, Setting, ini, json, read, splice, split_mark, toml};
-use crate::ident::ResourceId;
 use crate::kind::fields::Reader;
 use crate::kind::ledger::{
     Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, Verb, digest,
@@ -15,7 +14,8 @@ use crate::kind::ledger::{
 };
 use crate::kind::lines::{self, Removed};
 use crate::kind::{VALIDATE, edit, line_end};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const KIND: &str = "setting";
 const GAP: &str = "gap";

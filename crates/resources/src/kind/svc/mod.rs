@@ -27,8 +27,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
     configuration_of,
 };
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`running` or `stopped`; default: leave it as it is"),
@@ -218,7 +218,7 @@ impl Resource for Svc {
 mod tests {
     use super::*;
     use crate::kind::test_run::{build, build_values, mistakes};
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     #[test]
     fn every_mistake_is_reported() {

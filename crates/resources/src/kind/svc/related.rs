@@ -1,9 +1,9 @@
 //! Finds the other units that the state of a service depends on.
 
 use super::plan::{State, Wanted};
-use crate::ident::ResourceId;
 use crate::kind::Context;
 use crate::kind::systemd::{Error, FileState, Load, Status, Unit};
+use quorate_base::ident::ResourceId;
 
 /// Units that have a resource of their own are left to that resource.
 #[derive(Default)]

@@ -3,7 +3,6 @@
 use async_trait::async_trait;
 
 use super::{KIND, Svc, unit_name};
-use crate::ident::ResourceId;
 use crate::kind::account::access::{Loss, is_server};
 use crate::kind::fields::text;
 use crate::kind::ledger::{
@@ -11,7 +10,8 @@ use crate::kind::ledger::{
 };
 use crate::kind::systemd::{Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias};
 use crate::kind::{Context, pkg};
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// Whether a unit runs, whether it is enabled, and its file. `None` if it is missing or masked.
 async fn look(name: &UnitName) -> Result<Option<(bool, bool, String)>, String> {

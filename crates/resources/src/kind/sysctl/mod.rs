@@ -21,8 +21,8 @@ use super::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, edit,
     needs_root, str_field,
 };
-use crate::ident::ResourceId;
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("value", "the value of the parameter that the resource's name gives"),
@@ -292,7 +292,7 @@ impl Resource for Sysctl {
 mod tests {
     use super::*;
     use crate::kind::test_run::{build, build_values, changed, context, mistakes, would_change};
-    use crate::spec::Value;
+    use quorate_base::spec::Value;
 
     #[test]
     fn both_spellings_of_a_name_give_the_same_files() {

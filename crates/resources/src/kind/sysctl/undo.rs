@@ -6,11 +6,11 @@ use async_trait::async_trait;
 use serde_json::json;
 
 use super::{KIND, Sysctl, folded, read};
-use crate::ident::ResourceId;
 use crate::kind::Context;
 use crate::kind::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use crate::kind::setting::Setting;
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 impl Sysctl {
     fn in_kernel(&self) -> Option<String> {

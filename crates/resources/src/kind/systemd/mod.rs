@@ -15,7 +15,7 @@ mod unit;
 
 use std::path::{Path, PathBuf};
 
-pub(crate) use self::ending::end_waits_for_the_agent;
+pub use self::ending::end_waits_for_the_agent;
 pub(super) use self::ending::{Ending, SHUTS_DOWN, ending, is_shutting_down};
 pub(super) use self::install::unit_with_alias;
 pub(super) use self::name::UnitName;

@@ -22,16 +22,17 @@ use nix::fcntl::renameat;
 use nix::sys::signal::Signal;
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::pending::recover;
-pub(crate) use self::set::{MEMBERS, Sets};
+pub use self::pending::recover;
+pub(crate) use self::set::MEMBERS;
+pub use self::set::Sets;
 use super::atomic_write::blocking;
 use super::confine::ConfinedPath;
 use super::directory::OpenDirectory;
 use super::fields::{flag, mistake, text};
 use super::process::{self, Limits, Line};
 use super::{Context, FieldDef, FieldError, Hints, Outcome, Resource, VALIDATE, Watch};
-use crate::disk::TEMPORARY;
-use crate::spec::Fields;
+use quorate_base::disk::TEMPORARY;
+use quorate_base::spec::Fields;
 
 /// Stands for the file to judge.
 const PLACE: &str = "%s";
@@ -44,7 +45,7 @@ pub(super) const FIELD: FieldDef = FieldDef::text(
 );
 
 /// The command of a resource that belongs to a set.
-pub(crate) fn set_of(fields: &Fields) -> Option<&str> {
+pub fn set_of(fields: &Fields) -> Option<&str> {
     text(fields, VALIDATE).filter(|command| !command.contains(PLACE)).map(str::trim)
 }
 

@@ -11,8 +11,6 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::disk::Places;
-use crate::ident::counted;
 use crate::kind::atomic_write::reason;
 use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, missing};
@@ -20,7 +18,9 @@ use crate::kind::file::entry::DirEntry;
 use crate::kind::file::snapshot::Snapshot;
 use crate::kind::ledger::{Bytes, digest};
 use crate::kind::{COPY_BYTES_MAX, Replaced, edit};
-use crate::state_file;
+use quorate_base::disk::Places;
+use quorate_base::ident::counted;
+use quorate_base::state_file;
 
 const FOLDER: &str = "undo/pending";
 const FILE: &str = "undo/pending/set.jsonl";
@@ -158,7 +158,7 @@ pub(super) fn note_temporary(state_dir: &Path, file: &Path) -> Option<Note> {
 }
 
 /// Cleans up after an agent that was killed during a validation.
-pub(crate) fn recover(state_dir: &Path) {
+pub fn recover(state_dir: &Path) {
     let Ok(entries) = fs::read_dir(state_dir.join(FOLDER)) else { return };
     for link in entries.flatten().map(|entry| entry.path()) {
         if let Ok(file) = link.read_link() {

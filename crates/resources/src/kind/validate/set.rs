@@ -11,22 +11,22 @@ use std::sync::{Arc, PoisonError};
 use async_trait::async_trait;
 use tokio::sync::Mutex;
 
-use super::pending::PutBack;
-use super::{Validated, Validation, inputs, pending, run_apart, set_of};
-use crate::ident::{ResourceId, counted};
+use super::pending::{self, PutBack};
+use super::{Validated, Validation, inputs, run_apart, set_of};
 use crate::kind::atomic_write::blocking;
 use crate::kind::fields::{list, text};
 use crate::kind::{Context, Outcome, Resource, VALIDATE, Watch};
-use crate::spec::Fields;
+use quorate_base::ident::{ResourceId, counted};
+use quorate_base::spec::Fields;
 
 /// The field of `validate[COMMAND]` that lists the members, in their order.
 pub(crate) const MEMBERS: &str = "members";
 
 /// The sets of an agent, by their commands.
 #[derive(Default)]
-pub(crate) struct Sets {
+pub struct Sets {
     /// Whether the host runs its deploy because a later one was rolled back.
-    pub(crate) is_rollback: bool,
+    pub is_rollback: bool,
     all: HashMap<String, Arc<Set>>,
     /// One set changes at a time, because a command may also read the files of another set.
     turn: Arc<Mutex<()>>,
@@ -56,7 +56,7 @@ struct Candidate {
 
 impl Sets {
     /// Returns what runs in the place of a resource, if `validate` concerns it.
-    pub(crate) fn wrap(
+    pub fn wrap(
         &mut self,
         (id, fields): (&ResourceId, &Fields),
         resource: &Arc<dyn Resource>,
@@ -85,7 +85,7 @@ impl Sets {
     }
 
     /// Forgets the sets that a new graph lacks.
-    pub(crate) fn retain(&mut self, has: impl Fn(&ResourceId) -> bool) {
+    pub fn retain(&mut self, has: impl Fn(&ResourceId) -> bool) {
         self.all.retain(|command, _| has(&ResourceId::new(VALIDATE, command.as_str())));
     }
 }

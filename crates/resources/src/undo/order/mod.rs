@@ -19,12 +19,12 @@ use std::sync::Arc;
 use super::steps::{self, Going, Paths, id_of};
 use super::{History, Owners, Progress};
 use crate::graph::{Graph, add_sets, add_unless_cyclic};
-use crate::ident::ResourceId;
 use crate::kind;
 use crate::kind::ledger::{
     self, Entries, Entry, Fate, Ledger, Obstacles, Owner, Profile, Reason, SECRET, Step, UNDO,
 };
-use crate::spec::{Fields, Value};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// Beyond this many edges between two groups, they pass through one resource.
 const PAIRS_MAX: usize = 1000;
@@ -32,33 +32,33 @@ const PAIRS_MAX: usize = 1000;
 type Edges = Vec<(ResourceId, ResourceId)>;
 
 /// The input of [`arrange`].
-pub(crate) struct Work<'a> {
-    pub(crate) owners: &'a Owners,
-    pub(crate) history: &'a History,
-    pub(crate) progress: &'a Progress,
-    pub(crate) entries: &'a Entries,
+pub struct Work<'a> {
+    pub owners: &'a Owners,
+    pub history: &'a History,
+    pub progress: &'a Progress,
+    pub entries: &'a Entries,
     /// The entries that get a step.
-    pub(crate) due: &'a [&'a Entry],
+    pub due: &'a [&'a Entry],
     /// The entries whose resources have left, and that may not be undone yet.
-    pub(crate) held: &'a [&'a Entry],
+    pub held: &'a [&'a Entry],
     /// See [`super::Plan::clashing`].
-    pub(crate) clashing: &'a BTreeSet<u64>,
+    pub clashing: &'a BTreeSet<u64>,
 }
 
 /// A graph with its steps.
-pub(crate) struct Arrangement {
-    pub(crate) graph: Graph,
-    pub(crate) replacements: Replacements,
+pub struct Arrangement {
+    pub graph: Graph,
+    pub replacements: Replacements,
 }
 
 /// The resources that may need the place of old objects.
-pub(crate) type Replacements = HashMap<ResourceId, Takeover>;
+pub type Replacements = HashMap<ResourceId, Takeover>;
 
 #[derive(Clone, Default)]
-pub(crate) struct Takeover {
-    pub(crate) obstacles: Vec<Obstacles>,
+pub struct Takeover {
+    pub obstacles: Vec<Obstacles>,
     /// See [`ledger::Newcomer::wants_ports`].
-    pub(crate) wants_ports: bool,
+    pub wants_ports: bool,
 }
 
 /// One step, and what the rules need to know about it.
@@ -114,7 +114,7 @@ struct Order<'a> {
 }
 
 /// Adds the steps to the graph of a site.
-pub(crate) fn arrange(work: &Work<'_>, ledger: &Arc<Ledger>) -> Arrangement {
+pub fn arrange(work: &Work<'_>, ledger: &Arc<Ledger>) -> Arrangement {
     let base = &*work.owners.graph;
     let mut steps = BTreeMap::new();
     for (step, own) in steps::steps(work.due, base, ledger) {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Edges, Order, Placed};
 use crate::graph::add_unless_cyclic;
-use crate::ident::ResourceId;
 use crate::kind::ledger::{self, Entry, Owner, Patience, Stage};
 use crate::kind::{self, str_field};
+use quorate_base::ident::ResourceId;
 
 impl Placed<'_> {
     /// Whether the step gives files their old state, and deletes none that a program may need.

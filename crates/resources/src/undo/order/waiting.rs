@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{Edges, Order, Placed, backwards, forwards, reached};
 use crate::graph::{Origin, Vertex};
-use crate::ident::ResourceId;
 use crate::kind::ledger::{Patience, Reason, Stage, UNDO};
 use crate::kind::validate::set_of;
 use crate::kind::{self, VALIDATE};
-use crate::spec::Fields;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// The resources of the site by their innermost roles. Those of the site itself have none.
 type ByRole<'a> = BTreeMap<Option<&'a String>, Vec<ResourceId>>;

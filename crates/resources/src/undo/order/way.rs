@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use super::{Edges, Order, Placed, backwards, forwards, id_of, reached};
 use crate::graph::{Origin, Vertex};
-use crate::ident::ResourceId;
 use crate::kind::VALIDATE;
 use crate::kind::ledger::{self, Fate, Hindrance, Obstacles, Reason, Refusal, Room, Step};
 use crate::kind::validate::set_of;
-use crate::spec::{Fields, Value};
 use crate::undo::steps::AtPath;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Value};
 
 /// Whether a command with `%s` judges the changes of a resource.
 fn is_judged(vertex: &Vertex) -> bool {

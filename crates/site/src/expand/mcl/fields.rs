@@ -3,17 +3,17 @@
 use std::rc::Rc;
 
 use super::items::Maker;
-use crate::diag::{Diagnostic, Span, without_details};
 use crate::expand::declaration::{Relation, purpose_in};
 use crate::expand::ends::Target;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::Link;
 use crate::expand::form::{Usage, entry, node, scalar};
-use crate::kind::{Kind, Power};
 use crate::mcl::{Data, Entry, Key, Origins, Resource, Value, field_name};
-use crate::template::Template;
 use crate::yaml::program::meta;
 use crate::yaml::tree::node::{self as tree, Node};
+use quorate_base::diag::{Diagnostic, Span, without_details};
+use quorate_resources::kind::{Kind, Power};
+use quorate_template::Template;
 
 /// Each field with its name in YAML.
 pub(super) fn fields(resource: &Resource) -> impl Iterator<Item = (&str, &Entry)> {

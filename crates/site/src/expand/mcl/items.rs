@@ -5,17 +5,17 @@ use std::sync::Arc;
 
 use super::Mode;
 use super::world::HostWorld;
-use crate::diag::{Diagnostic, Span};
 use crate::expand::assemble::too_many;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::{self, Expanded, ITEM_BYTES, Item, Made, RESOURCES_MAX, is_hidden};
 use crate::expand::form::hash;
-use crate::graph::{EdgeSpec, ResourceSpec};
-use crate::ident::ResourceId;
 use crate::mcl::{Declared, Edge, End, Entry, Evaluation, Fault, field_name};
-use crate::spec::{Receive, ReceiveSpec, Value};
-use crate::template::Work;
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Receive, ReceiveSpec, Value};
+use quorate_resources::graph::{EdgeSpec, ResourceSpec};
+use quorate_template::Work;
 
 /// The resources of the last evaluation with their entries, by their places and names. Building a
 /// resource costs more than evaluating it.
@@ -239,7 +239,8 @@ impl Maker<'_, '_> {
     fn merge_packages(&mut self) {
         let has = |spec: &ResourceSpec, state| {
             spec.id.kind() == "pkg"
-                && crate::kind::str_field(&spec.fields, "state").unwrap_or("installed") == state
+                && quorate_resources::kind::str_field(&spec.fields, "state").unwrap_or("installed")
+                    == state
         };
         let newest: BTreeSet<ResourceId> =
             self.specs().filter(|it| has(it, "newest")).map(|it| it.id.clone()).collect();

@@ -14,7 +14,8 @@ mod world;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub(crate) use self::uses::{Answers, Mode, Queries, Uses};
+pub(crate) use self::uses::Uses;
+pub use self::uses::{Answers, Mode, Queries};
 use self::world::{FileText, read_of};
 use super::declaration::{Body, Declaration, Relation, What};
 use super::ends::{Pattern, Target};
@@ -24,12 +25,12 @@ use super::form::{Form, Shape, hash};
 use super::read::{Reader, Role, find};
 use super::values::{Definition, Variable};
 use super::{Files, Reading, Source};
-use crate::diag::{Diagnostic, Severity, Span};
-use crate::ident::ResourceId;
 use crate::mcl::{self, Input, Loader, METADATA, Metadata, Written};
-use crate::template::{Dialect, Read, known};
 use crate::yaml::findings::Findings;
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, Severity, Span};
+use quorate_base::ident::ResourceId;
+use quorate_template::{Dialect, Read, known};
 
 const METADATA_KEYS: [&str; 5] = ["main", "path", "files", "license", "parentpathblock"];
 
@@ -90,7 +91,8 @@ impl Script {
 
 impl Source {
     /// Compiles a site whose only content is a program. Without `main`, its metadata names it.
-    pub(crate) fn read_mcl(
+    #[doc(hidden)]
+    pub fn read_mcl(
         name: &str,
         main: Option<&str>,
         files: Arc<dyn Files>,
@@ -111,7 +113,8 @@ impl Source {
     }
 
     /// Whether `deploy.readfile` would still get what it has got.
-    pub(crate) fn has_the_files_that_it_read(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_the_files_that_it_read(&self) -> bool {
         self.scripts().all(|script| {
             let read = script.files.lock().unwrap_or_else(PoisonError::into_inner).clone();
             read.iter().all(|(path, text)| *text == world::file_text(&*self.files, path))
@@ -128,7 +131,7 @@ impl Reader<'_> {
         sink.found.into_iter().for_each(|found| self.sink.add(found));
         for (input, span, has_default) in program.inputs() {
             let checked = match input {
-                Input::Fact(name) => known("fact", name, crate::facts::NAMES),
+                Input::Fact(name) => known("fact", name, quorate_base::facts::NAMES),
                 Input::Variable(name) => {
                     self.read_variables.insert(name.clone());
                     known("variable", name, self.variables.iter().map(String::as_str))

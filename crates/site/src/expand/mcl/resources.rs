@@ -8,13 +8,13 @@ use super::items::Maker;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::{self, Item, Made};
 use crate::expand::form::{hash, scalar};
-use crate::graph::ResourceSpec;
-use crate::ident::{ResourceId, listed};
-use crate::kind::FieldType;
-use crate::mcl::{Data, Key, Origins, Resource};
-use crate::spec::{ReceiveSpec, Value};
+use crate::mcl::{Data, Origins, Resource};
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::Node;
+use quorate_base::ident::{ResourceId, listed};
+use quorate_base::spec::{ReceiveSpec, Value};
+use quorate_resources::graph::ResourceSpec;
+use quorate_resources::kind::FieldType;
 
 /// The keys `export` and `hidden`.
 fn export(resource: &Resource) -> Vec<(&'static str, Node)> {

@@ -5,20 +5,20 @@ use std::sync::Arc;
 
 use super::fields::{after_outputs, list, literal, map, set_meta};
 use super::items::{Maker, ids};
-use crate::diag::Span;
 use crate::expand::assemble::RULES_MAX;
 use crate::expand::declaration::Relation;
 use crate::expand::ends::Target;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::{Item, Link, Made};
 use crate::expand::form::scalar;
-use crate::ident::ResourceId;
-use crate::kind::{self, Power};
 use crate::mcl::{Data, Edge, Entry, Key, Resource, Value};
-use crate::template::{Bindings, Template};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::rule;
 use crate::yaml::tree::node::Node;
+use quorate_base::diag::Span;
+use quorate_base::ident::ResourceId;
+use quorate_resources::kind::{self, Power};
+use quorate_template::{Bindings, Template};
 
 /// How much of the name of a use fits into that of a rule.
 const USE_BYTES_MAX: usize = 28;

@@ -7,18 +7,18 @@ use std::sync::Arc;
 use super::Script;
 use super::items::{self, Built};
 use super::world::{HostWorld, Seen};
-use crate::diag::{Diagnostic, Sources, Span};
 use crate::expand::fill::{self, Context, Expanded, Item, Made};
 use crate::mcl::{Answer, Query};
-use crate::template::Work;
+use quorate_base::diag::{Diagnostic, Sources, Span};
+use quorate_template::Work;
 
-pub(crate) type Answers = BTreeMap<Query, Answer>;
+pub type Answers = BTreeMap<Query, Answer>;
 /// Each query with its name in messages.
-pub(crate) type Queries = BTreeMap<Query, String>;
+pub type Queries = BTreeMap<Query, String>;
 
 /// What an expansion is for, beyond what its host says.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub enum Mode {
     #[default]
     Usual,
     /// A preview that is compared with another one, so what it leaves out must show too.
@@ -29,11 +29,11 @@ pub(crate) enum Mode {
 
 /// The part of a [`crate::expand::Memo`] for mcl.
 #[derive(Default)]
-pub(crate) struct Uses {
-    pub(crate) mode: Mode,
-    pub(crate) answers: Arc<Answers>,
+pub struct Uses {
+    pub mode: Mode,
+    pub answers: Arc<Answers>,
     /// What the last expansion has asked.
-    pub(crate) queries: Queries,
+    pub queries: Queries,
     /// By their keys in the memo.
     all: BTreeMap<String, Use>,
     /// The good results from before a reload or a deploy, by the names of their uses.
@@ -82,20 +82,20 @@ impl Use {
 
 impl Uses {
     /// Takes over the results of the site that this one replaces.
-    pub(crate) fn inherit(&mut self, old: &Uses) {
+    pub fn inherit(&mut self, old: &Uses) {
         let visited = old.all.values().filter(|it| it.is_visited);
         let result = |it: &Use| Some((it.name.clone(), it.good.clone()?));
         self.inherited = visited.filter_map(result).collect();
     }
 
     /// Whether a use waits for its first result, although it had one in the replaced site.
-    pub(crate) fn would_interrupt(&self) -> bool {
+    pub fn would_interrupt(&self) -> bool {
         let waits = |it: &&Use| it.is_visited && it.good.is_none() && it.awaited().is_some();
         self.all.values().filter(waits).any(|it| self.inherited.contains_key(&it.name))
     }
 
     /// The names of the queries that had no answer in the last expansion.
-    pub(crate) fn awaited(&self) -> Vec<String> {
+    pub fn awaited(&self) -> Vec<String> {
         self.queries
             .iter()
             .filter(|(query, _)| !self.answers.contains_key(query))

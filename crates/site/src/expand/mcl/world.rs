@@ -5,12 +5,12 @@ use std::fmt::Display;
 use std::sync::PoisonError;
 
 use super::{Answers, Queries, Script};
-use crate::diag::{Diagnostic, Span};
 use crate::expand::evaluate::{self, Note, Taint};
 use crate::expand::fill::Context;
 use crate::expand::{Files, classes};
 use crate::mcl::{Answer, Fault, Input, Origin, Origins, Query, Type, Value, World};
-use crate::template::{self, Read};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_template::Read;
 
 /// How many queries a host can follow, and how many of them can be commands.
 const QUERIES_MAX: usize = 1_000;
@@ -79,7 +79,7 @@ impl HostWorld<'_> {
         let is_word = |input| {
             matches!(
                 self.context.scope.input(&read_of(input)).0.as_deref(),
-                Some(template::Value::Word(_))
+                Some(quorate_template::Value::Word(_))
             )
         };
         let words =
@@ -108,7 +108,7 @@ impl HostWorld<'_> {
             }
             None => Origins::default(),
         };
-        let Some(value) = value.filter(|value| **value != template::Value::None) else {
+        let Some(value) = value.filter(|value| **value != quorate_template::Value::None) else {
             return Err(Fault::missing(format!("${name} has no value on this host")));
         };
         let json = classes::json_of((*value).clone()).parse().unwrap_or_default();

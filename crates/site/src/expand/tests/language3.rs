@@ -1,9 +1,9 @@
 //! Tests the names, values, includes and errors of language 3. `tests/ansible/` has its results.
 
 use super::*;
-use crate::matching::{Scope, Subject, Template, TemplateError, Vars};
-use crate::spec::{CollectRule, Fields};
-use crate::template::Bindings;
+use quorate_base::spec::{CollectRule, Fields};
+use quorate_template::Bindings;
+use quorate_template::matching::{Scope, Subject, Template, TemplateError, Vars};
 
 fn with_file(keys: &str, template: &str) -> String {
     format!("language: 3\n{keys}\n{FILE}{template}")

@@ -13,7 +13,7 @@ use proptest::test_runner::{Config, RngSeed};
 
 use super::*;
 use crate::mcl::{Answer, Query};
-use crate::spec::{CollectRule, Meta};
+use quorate_base::spec::{CollectRule, Meta};
 
 const SUBJECTS: [&str; 9] = [
     "syntax",
@@ -28,7 +28,7 @@ const SUBJECTS: [&str; 9] = [
 ];
 
 fn path_of(subject: &str, end: &str) -> PathBuf {
-    format!("{}/tests/mcl/{subject}.{end}", env!("CARGO_MANIFEST_DIR")).into()
+    format!("{}/../../tests/mcl/{subject}.{end}", env!("CARGO_MANIFEST_DIR")).into()
 }
 
 /// The title and the text of each case.

@@ -1,7 +1,7 @@
 //! Tests that plain files and language 2 keep their released results, and warn about surprises.
 
 use super::*;
-use crate::matching::{Scope, Template, Vars};
+use quorate_template::matching::{Scope, Template, Vars};
 
 const VARS: &str = "vars: {f: False, n: no, z: null, r: 1.5, m: {b: 1, a: [x, ~], 10: ~, 9: 0}}";
 

@@ -1,7 +1,7 @@
 //! Tests loops, conditions, groups, roles, edges and rules.
 
 use super::*;
-use crate::spec::{CollectRule, FullRule, HostSelector};
+use quorate_base::spec::{CollectRule, FullRule, HostSelector};
 
 fn rules(program: &Program) -> Vec<&FullRule> {
     let rules = program.collect.iter().filter_map(|rule| match rule {

@@ -1,9 +1,7 @@
 //! Tests variables, and what language 2 adds to templates.
 
-use proptest::prelude::*;
-
 use super::*;
-use crate::matching::{Scope, Template, Vars};
+use quorate_template::matching::{Scope, Template, Vars};
 
 const VARS: &str = "
 vars:

@@ -1,10 +1,10 @@
 //! The rules that accept several types, and so wait until their operand has one.
 
 use super::{At, Checker};
-use crate::diag::suggest;
 use crate::mcl::keys;
 use crate::mcl::syntax::Key;
 use crate::mcl::types::{INT, STR, Shape, TypeId, WRONG};
+use quorate_base::diag::suggest;
 
 /// What an operand must be.
 #[derive(Clone, Copy)]

@@ -19,9 +19,9 @@ use super::scope::{Meaning, Scopes};
 use super::syntax::{BlockId, Body, DefinitionId, Expr, NameId, Tree, Type};
 use super::types::{Clash, FLOAT, INT, STEP, STR, TypeId, Types, WRONG};
 use super::world::Input;
-use crate::diag::{Diagnostic, Span};
-use crate::ident::counted;
 use crate::yaml::findings::{FOUND_MAX, Findings};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::counted;
 
 /// How many errors get a search for a similar name.
 const SEARCHES_MAX: usize = 50;

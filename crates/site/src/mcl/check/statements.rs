@@ -2,14 +2,14 @@
 
 use super::demands::Demand;
 use super::{At, Checker};
-use crate::diag::Diagnostic;
-use crate::kind::{self, Kind};
 use crate::mcl::frames::FrameId;
 use crate::mcl::keys;
 use crate::mcl::syntax::{Body, End, Entry, Import, Key, Resource, Setting, Statement, Type, Word};
 use crate::mcl::types::{BOOL, INT, STR, Shape, TypeId, WRONG};
 use crate::yaml::expect;
 use crate::yaml::findings::Findings;
+use quorate_base::diag::Diagnostic;
+use quorate_resources::kind::{self, Kind};
 
 impl<'a> Checker<'a> {
     /// Checks all of a frame, also its unused variables.

@@ -18,9 +18,9 @@ use super::scope::Meaning;
 use super::syntax::{BlockId, Body, DefinitionId, Expr, Key, LambdaId, NameId};
 use super::value::{BYTES_MAX, Data, Origin, Origins, Value};
 use super::world::World;
-use crate::diag::{Diagnostic, Span};
-use crate::kind::Kind;
-use crate::template::Work;
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_resources::kind::Kind;
+use quorate_template::Work;
 
 /// The cost of one expression. An evaluation can take about eight million.
 pub(super) const STEP: usize = 32;

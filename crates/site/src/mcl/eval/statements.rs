@@ -1,13 +1,13 @@
 //! Turns statements into declarations. After an error, the evaluation goes on with the next one.
 
 use super::{Declared, Edge, End, Entry, Evaluator, Resource, STEP, Slot, unchecked};
-use crate::diag::{Diagnostic, Span};
-use crate::ident::{listed, shown_up_to};
-use crate::kind;
 use crate::mcl::fault::{Fault, Outcome};
 use crate::mcl::frames::FrameId;
 use crate::mcl::syntax::{self, BlockId, DefinitionId, Expr, Key, Setting, Statement, Word};
 use crate::mcl::value::{Data, Value};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::{listed, shown_up_to};
+use quorate_resources::kind;
 
 /// How many characters of the message of a `panic` are shown.
 const MESSAGE_MAX: usize = 500;

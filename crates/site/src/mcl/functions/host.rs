@@ -1,13 +1,13 @@
 //! The functions that read the files of the site, the host or the cluster.
 
 use super::{Call, Row};
-use crate::diag::Diagnostic;
-use crate::kind;
 use crate::mcl::fault::{Cause, Fault, Outcome};
 use crate::mcl::imports::inside;
 use crate::mcl::syntax::Type;
 use crate::mcl::value::Value;
 use crate::mcl::world::{Input, Query};
+use quorate_base::diag::Diagnostic;
+use quorate_resources::kind;
 
 /// The family of each ID in `os-release`. Derived systems name one of them in `ID_LIKE`.
 const FAMILIES: [(&str, &str); 6] = [

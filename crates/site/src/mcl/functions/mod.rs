@@ -19,8 +19,8 @@ use super::parse::signature;
 use super::syntax::{Name, NameId, Type};
 use super::value::{Data, ITEM_BYTES, Origin, Origins, Value};
 use super::world::{Answer, Query};
-use crate::diag::Diagnostic;
-use crate::ident::counted;
+use quorate_base::diag::Diagnostic;
+use quorate_base::ident::counted;
 
 /// The other name of the module `strings`.
 const GO_STRINGS: &str = "golang/strings";

@@ -1,10 +1,10 @@
 //! The formats of `fmt.printf`.
 
 use super::Row;
-use crate::ident::counted;
 use crate::mcl::fault::{Fault, Outcome};
 use crate::mcl::syntax::Type;
 use crate::mcl::value::{BYTES_MAX, Value};
+use quorate_base::ident::counted;
 
 /// How many `%` a format can have.
 const VERBS_MAX: usize = 100_000;

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use super::tokens::{self, Part, Sort};
 use super::{Parsed, Parser, RESERVED, check_name, mistake};
-use crate::diag::{Diagnostic, Span};
 use crate::mcl::syntax::{COMPARES, Expr, Lambda, LambdaId, Node, OPERATORS, Operator, Set};
 use crate::mcl::value::Value;
+use quorate_base::diag::{Diagnostic, Span};
 
 /// Lets the field before a `<|>` be missing.
 fn make_optional(expr: &mut Expr) {

@@ -16,9 +16,9 @@ use super::LEVELS_MAX;
 use super::syntax::{
     Block, BlockId, Body, Definition, DefinitionId, File, Name, NameId, Set, Tree, Word,
 };
-use crate::diag::{Diagnostic, Span};
-use crate::ident::shown;
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::shown;
 
 const RESERVED: [&str; 21] = [
     "and", "as", "bool", "class", "else", "false", "float", "for", "forkv", "func", "if", "import",

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::tokens::Sort;
 use super::{Parsed, Parser, RESERVED, check_name, is_field_name, mistake};
-use crate::diag::Diagnostic;
 use crate::mcl::LEVELS_MAX;
 use crate::mcl::imports::default_prefix;
 use crate::mcl::syntax::{
     BlockId, Body, End, Entry, Expr, Import, Key, Resource, STAR, Set, Setting, Statement,
 };
 use crate::yaml::findings::FOUND_MAX;
+use quorate_base::diag::Diagnostic;
 
 impl Parser<'_> {
     /// Reads the statements of the current block, up to its `}` or the end of the file.

@@ -1,6 +1,6 @@
 //! Splits a text into tokens, and a string into its parts.
 
-use crate::diag::{Diagnostic, Span};
+use quorate_base::diag::{Diagnostic, Span};
 
 /// A longer symbol comes before its start.
 const SYMBOLS: [&str; 25] = [

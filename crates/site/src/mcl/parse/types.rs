@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 
 use super::tokens::Sort;
 use super::{Parsed, Parser, mistake};
-use crate::diag::{Span, suggest};
-use crate::ident::shown;
 use crate::mcl::syntax::{Tree, Type};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Span, suggest};
+use quorate_base::ident::shown;
 
 /// Reads a text that is one type.
 pub(in crate::mcl) fn written_type(text: &str) -> Option<Type> {

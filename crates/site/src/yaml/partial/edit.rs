@@ -10,17 +10,16 @@
 
 use std::ops::Range;
 
-use super::seams;
-use super::seams::{List, Seams};
+use super::seams::{self, List, Seams};
 use super::shift::{Shift, breaks};
-use crate::graph::{Program, ResourceSpec};
-use crate::kind::{self, Kind};
 use crate::yaml::TEXT_BYTES_MAX;
 use crate::yaml::findings::Findings;
-use crate::yaml::program::resource::ReadSoFar;
-use crate::yaml::program::{checks, resource};
+use crate::yaml::program::checks;
+use crate::yaml::program::resource::{self, ReadSoFar};
 use crate::yaml::tree::node::{Data, Entry};
 use crate::yaml::tree::parser;
+use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_resources::kind::{self, Kind};
 
 /// The difference between two versions of a graph file.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,18 +17,15 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use super::seams;
-use super::seams::{List, Seams};
+use super::seams::{self, List, Seams};
 use super::shift::Shift;
-use crate::graph::{Program, ResourceSpec};
-use crate::kind::{self, Kind};
 use crate::yaml::TEXT_BYTES_MAX;
 use crate::yaml::findings::Findings;
-use crate::yaml::program;
-use crate::yaml::program::checks;
+use crate::yaml::program::{self, checks};
 use crate::yaml::tree::node::{Data, Node};
-use crate::yaml::tree::parser;
-use crate::yaml::tree::parser::{Document, VALUES_MAX};
+use crate::yaml::tree::parser::{self, Document, VALUES_MAX};
+use quorate_resources::graph::{Program, ResourceSpec};
+use quorate_resources::kind::{self, Kind};
 
 /// A slice of a graph file's text. Each cut between two pieces lies at the start of a list entry.
 #[derive(Clone, Debug)]

@@ -7,9 +7,9 @@
 
 use std::ops::Range;
 
-use crate::diag::Span;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::tree::parser::Document;
+use quorate_base::diag::Span;
 
 /// The positions where a text can be cut. Empty if the text cannot be cut.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

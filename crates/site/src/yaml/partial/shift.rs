@@ -4,9 +4,9 @@
 
 use std::sync::Arc;
 
-use crate::diag::Span;
-use crate::graph::{EdgeSpec, ResourceSpec};
-use crate::spec::CollectRule;
+use quorate_base::diag::Span;
+use quorate_base::spec::CollectRule;
+use quorate_resources::graph::{EdgeSpec, ResourceSpec};
 
 /// Moves source positions by a number of bytes and lines. Columns need no adjustment, because the
 /// text is only cut at line boundaries.

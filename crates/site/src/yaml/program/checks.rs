@@ -6,13 +6,13 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::owners;
 use super::resource::ReadSoFar;
-use crate::diag::{Diagnostic, Span, nearest};
-use crate::graph::{self, EdgeSpec, Program, ResourceSpec};
-use crate::ident::ResourceId;
-use crate::kind::Kind;
-use crate::spec::rule::Reference;
-use crate::spec::{CollectRule, FullRule, Terms};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span, nearest};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::Reference;
+use quorate_base::spec::{CollectRule, FullRule, Terms};
+use quorate_resources::graph::{self, EdgeSpec, Program, ResourceSpec};
+use quorate_resources::kind::Kind;
 
 /// Builds the resources, and runs all checks that need the whole file.
 pub(crate) fn check(

@@ -1,13 +1,13 @@
 //! Reads the `edges` of a file. The module `checks` verifies that the resources at both ends exist.
 
 use super::resource::ReadSoFar;
-use crate::diag::{Diagnostic, Span, nearest};
-use crate::graph::EdgeSpec;
-use crate::ident::ResourceId;
-use crate::kind::Kind;
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Entry, Node};
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, Span, nearest};
+use quorate_base::ident::ResourceId;
+use quorate_resources::graph::EdgeSpec;
+use quorate_resources::kind::Kind;
 
 pub(crate) const KEYS: [&str; 4] = ["name", "from", "to", "notify"];
 pub(crate) const END_KEYS: [&str; 2] = ["kind", "name"];

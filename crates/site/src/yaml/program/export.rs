@@ -2,16 +2,16 @@
 
 use std::collections::BTreeSet;
 
-use crate::diag::{Diagnostic, Span};
-use crate::ident::HostName;
-use crate::kind::Kind;
-use crate::matching::{Scope, Template};
-use crate::spec::rule::Lifetime;
-use crate::spec::{HostSelector, Terms};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::{select, setting};
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::HostName;
+use quorate_base::spec::rule::Lifetime;
+use quorate_base::spec::{HostSelector, Terms};
+use quorate_resources::kind::Kind;
+use quorate_template::matching::{Scope, Template};
 
 pub(crate) const KEYS: [&str; 9] =
     ["to", "channel", "as", "labels", "set", "only", "seal", "lifetime", "when"];

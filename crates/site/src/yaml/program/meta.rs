@@ -7,12 +7,12 @@ use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use super::unsupported;
-use crate::diag::{Diagnostic, Span, suggest};
-use crate::spec::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::tree::syntax_errors;
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, Span, suggest};
+use quorate_base::spec::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 
 /// The keys that a resource's `meta` map accepts.
 pub(crate) const KEYS: [&str; 12] = [

@@ -14,11 +14,11 @@ use std::rc::Rc;
 use self::resource::ReadSoFar;
 use super::rules;
 use super::tree::node::{Entry, Node};
-use crate::diag::{Diagnostic, suggest};
-use crate::graph::Program;
-use crate::kind::Kind;
 use crate::yaml::findings::Findings;
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, suggest};
+use quorate_resources::graph::Program;
+use quorate_resources::kind::Kind;
 
 pub(super) const KEYS: [&str; 5] = ["graph", "comment", "resources", "edges", "collect"];
 

@@ -4,10 +4,10 @@
 
 use std::collections::HashMap;
 
-use crate::diag::Diagnostic;
-use crate::graph::ResourceSpec;
-use crate::kind::{Aspect, Conflict, Kind, conflict};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::Diagnostic;
+use quorate_resources::graph::ResourceSpec;
+use quorate_resources::kind::{Aspect, Conflict, Kind, conflict};
 
 /// A resource that manages a file or a store key. The field `aspects` holds the properties that the
 /// resource sets.

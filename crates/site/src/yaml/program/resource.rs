@@ -5,15 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock};
 
 use super::{export, meta, received, unsupported};
-use crate::diag::{Diagnostic, Span, nearest, suggest};
-use crate::graph::{Built, ResourceSpec};
-use crate::ident::{NAME_BYTES_MAX, ResourceId};
-use crate::kind::{Kind, VALIDATE};
-use crate::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Terms};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::select;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, Span, nearest, suggest};
+use quorate_base::ident::{NAME_BYTES_MAX, ResourceId};
+use quorate_base::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Terms};
+use quorate_resources::graph::{Built, ResourceSpec};
+use quorate_resources::kind::{Kind, VALIDATE};
 
 /// Data about the resources that were read so far.
 #[derive(Default)]

@@ -11,12 +11,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::tree::node::{Entry, Node};
-use crate::diag::{Diagnostic, Span};
-use crate::kind::{Kind, Power};
-use crate::spec::CollectRule;
-use crate::spec::rule::{Own, Where};
 use crate::yaml::findings::Findings;
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::spec::CollectRule;
+use quorate_base::spec::rule::{Own, Where};
+use quorate_resources::kind::{Kind, Power};
 
 pub(super) const KEYS: [&str; 2] = ["kind", "pattern"];
 

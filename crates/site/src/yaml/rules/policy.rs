@@ -6,16 +6,16 @@ use serde_json::{Value as Json, json};
 use serde_yaml::FlowMap;
 
 use super::select;
-use crate::diag::{self, Diagnostic};
-use crate::kind;
-use crate::matching::Globs;
-use crate::spec::HostSelector;
-use crate::spec::rule::{LabelTest, Matcher, PolicyRule};
 use crate::yaml::expect;
 use crate::yaml::findings::Findings;
 use crate::yaml::program::{export, unsupported};
 use crate::yaml::tree::node::{Entry, Node};
 use crate::yaml::tree::parser;
+use quorate_base::diag::{self, Diagnostic};
+use quorate_base::spec::HostSelector;
+use quorate_base::spec::rule::{LabelTest, Matcher, PolicyRule};
+use quorate_resources::kind;
+use quorate_template::matching::Globs;
 
 /// The conditions that a rule can have.
 const KEYS: [&str; 4] = ["hosts", "kinds", "names", "channels"];

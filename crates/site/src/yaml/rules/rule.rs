@@ -6,20 +6,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{select, setting};
-use crate::diag::{Diagnostic, Span, suggest};
-use crate::ident::ResourceId;
-use crate::kind::puppet::{self, PUPPET};
-use crate::kind::{Kind, Power};
-use crate::matching::{Globs, Scope, Template, check_hosts, literal_prefix};
-use crate::spec::rule::{
-    Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, duration, seconds,
-};
-use crate::spec::{Fields, FullRule, Value};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::{export, meta};
-use crate::yaml::rules;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
-use crate::yaml::{expect, scalar};
+use crate::yaml::{expect, rules, scalar};
+use quorate_base::diag::{Diagnostic, Span, suggest};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::{
+    Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, duration, seconds,
+};
+use quorate_base::spec::{Fields, FullRule, Value};
+use quorate_resources::kind::puppet::{self, PUPPET};
+use quorate_resources::kind::{Kind, Power};
+use quorate_template::matching::{Globs, Scope, Template, check_hosts, literal_prefix};
 
 pub(crate) const KEYS: [&str; 24] = [
     "rule", "hosts", "kind", "channel", "self", "where", "final", "take", "drop", "as", "into",

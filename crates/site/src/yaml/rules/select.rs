@@ -3,14 +3,14 @@
 
 use std::collections::BTreeMap;
 
-use crate::diag::{Diagnostic, suggest};
-use crate::ident::HostName;
-use crate::matching::{Filter, Globs, Pattern, Scope};
-use crate::spec::HostSelector;
-use crate::spec::rule::{LabelTest, Matcher, Where};
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::{Diagnostic, suggest};
+use quorate_base::ident::HostName;
+use quorate_base::spec::HostSelector;
+use quorate_base::spec::rule::{LabelTest, Matcher, Where};
+use quorate_template::matching::{Filter, Globs, Pattern, Scope};
 
 pub(crate) const MATCHER_KEYS: [&str; 6] = ["is", "glob", "regex", "in", "not", "exists"];
 pub(crate) const WHERE_KEYS: [&str; 9] =

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::diag::Diagnostic;
-use crate::kind::{FieldType, Kind};
-use crate::matching::{Finding, Scope, Template};
-use crate::spec::Value;
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
+use quorate_base::diag::Diagnostic;
+use quorate_base::spec::Value;
+use quorate_resources::kind::{FieldType, Kind};
+use quorate_template::matching::{Finding, Scope, Template};
 
 /// Reads a map of fields, such as `set`.
 pub(crate) fn read(
@@ -34,7 +34,7 @@ pub(crate) fn field(
     lead: &str,
     kinds: &[&Kind],
     name: &str,
-    at: crate::diag::Span,
+    at: quorate_base::diag::Span,
     value: &Node,
     scope: Scope,
     sink: &mut Findings,

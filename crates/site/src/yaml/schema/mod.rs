@@ -8,10 +8,9 @@ use serde_json::{Map, Value, json};
 
 use self::rules::{hosts, labels, matcher, rule_of_any_form, term, texts, where_key};
 pub use self::site::{role_schema, site_schema};
-use super::program;
-use super::program::{edges, export, meta, resource};
+use super::program::{self, edges, export, meta, resource};
 use super::rules::select;
-use crate::kind::{self, FieldDef, FieldType, Kind};
+use quorate_resources::kind::{self, FieldDef, FieldType, Kind};
 
 mod rules;
 mod site;

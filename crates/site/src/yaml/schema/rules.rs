@@ -157,7 +157,7 @@ fn rule_key(key: &str) -> Value {
             "the directory that must contain the paths of all collected resources",
         ),
         "allow" => {
-            let words = crate::spec::rule::Consent::ALL.map(|one| one.as_str());
+            let words = quorate_base::spec::rule::Consent::ALL.map(|one| one.as_str());
             json!({"type": ["array", "null"], "items": {"enum": words},
                 "description": "risky effects that the rule allows: `power` (kinds such as `exec` \
                     and `line`), `remove`, `setid`, `local-source` or `unauthenticated`"})

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::node::{Entry, Key};
-use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span};
 
 /// The maximum number of interned keys. Most map keys are field names, and few files use more
 /// field names than this. The limit keeps the search in the list short.

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use crate::diag::Span;
+use quorate_base::diag::Span;
 
 /// One value of the document.
 #[derive(Clone, Debug)]

@@ -12,9 +12,9 @@ use super::mend::{self, Mended};
 use super::node::{Data, Entry, Key, Node, Weight};
 use super::places::Places;
 use super::{plain, syntax_errors, tag};
-use crate::diag::{Diagnostic, Span};
 use crate::yaml::TEXT_BYTES_MAX;
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span};
 
 /// The highest nesting depth. Valid graph files have at most seven levels.
 const DEPTH_MAX: usize = 64;

@@ -3,7 +3,7 @@
 
 use std::cell::Cell;
 
-use crate::diag::Span;
+use quorate_base::diag::Span;
 
 /// An index for finding the byte offset and the line of a character. It has one entry for every
 /// [`STRIDE`] characters. One entry per line would use too much memory if the text has a huge

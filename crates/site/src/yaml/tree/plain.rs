@@ -13,8 +13,8 @@ use std::borrow::Cow;
 
 use saphyr_parser::{Event, ScalarStyle};
 
-use crate::diag::Span;
 use crate::yaml::lines::lines;
+use quorate_base::diag::Span;
 
 /// Receives the parser's events, such as a scalar or the start of a map, in order.
 pub(crate) trait Taker {

@@ -1,7 +1,7 @@
 //! Better error messages for invalid YAML. The parser's error often points one line below the
 //! mistake, so this module searches the text for the mistake itself.
 
-use crate::diag::{Diagnostic, Span};
+use quorate_base::diag::{Diagnostic, Span};
 
 /// The name of an invisible or space-like character that YAML does not treat as white space.
 pub(crate) fn invisible(c: char) -> Option<&'static str> {

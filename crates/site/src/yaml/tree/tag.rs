@@ -2,8 +2,8 @@
 
 use saphyr_parser::{ScalarStyle, Tag};
 
-use crate::diag::{Diagnostic, Span};
 use crate::yaml::findings::Findings;
+use quorate_base::diag::{Diagnostic, Span};
 
 /// Whether a scalar may be read as null, a boolean or a number, instead of only as a string. By
 /// default, this is true for unquoted scalars. A tag such as `!!str` or `!!int` overrides the

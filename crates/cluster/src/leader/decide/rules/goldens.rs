@@ -1,12 +1,12 @@
 //! Tests the messages that explain why a host has to wait for a membership change. The tests cover
 //! every role and every blocked change.
 
-use super::super::decide;
 use super::super::{
-    Action, DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter, summed_up,
+    Action, DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter, decide,
+    summed_up,
 };
-use crate::cluster::etcd::flags::Version;
-use crate::cluster::records::keys::ChangeKind;
+use crate::etcd::flags::Version;
+use crate::records::keys::ChangeKind;
 
 fn voters(many: u64) -> Vec<Voter> {
     let voter = |id| Voter { id, host: format!("h{id}"), up: true, ..Voter::default() };

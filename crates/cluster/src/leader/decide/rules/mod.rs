@@ -4,7 +4,7 @@
 use std::cmp::Reverse;
 
 use super::{Action, DecisionInput, Learner, RemovalReason, Voter};
-use crate::cluster::quorum::Votes;
+use crate::quorum::Votes;
 
 /// Tries the rules in order, and returns the first change that a rule selects.
 pub(super) fn next(seen: &DecisionInput) -> Option<Action> {

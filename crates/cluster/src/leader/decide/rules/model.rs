@@ -21,8 +21,8 @@ use super::super::{
     Action, DecisionInput, Learner, RemovalReason, SpareHost, UnusableReason, Voter,
 };
 use super::next;
-use crate::cluster::quorum::quorum;
-use crate::cluster::records::keys::ChangeKind;
+use crate::quorum::quorum;
+use crate::records::keys::ChangeKind;
 
 /// The state of one host in the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use super::model::{
     model,
 };
 use super::next;
-use crate::cluster::records::keys::ChangeKind;
+use crate::records::keys::ChangeKind;
 
 /// How many random steps the test simulates for each seed.
 const STEPS: u64 = 40;

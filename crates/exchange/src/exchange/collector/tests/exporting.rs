@@ -5,7 +5,7 @@ use super::*;
 use crate::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
 use crate::exchange::publish::wanted::wanted;
 use crate::exchange::records::record::{Life, decode};
-use crate::store::Op;
+use quorate_base::store::Op;
 
 const VHOST: &str = "\
 resources:
@@ -69,7 +69,7 @@ fn shared_file_exports_only_on_named_hosts() {
         let program = program(both);
         let here = program.on_host(&ThisHost::new(host(name)));
         let [one] = &here.resources[..] else { panic!("{here:?}") };
-        assert_eq!(crate::kind::str_field(&one.fields, "path"), Some(path));
+        assert_eq!(quorate_resources::kind::str_field(&one.fields, "path"), Some(path));
     }
 }
 

@@ -4,12 +4,13 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::diag::Span;
 use crate::exchange::{Address, Content};
-use crate::graph::{Built, ResourceSpec};
-use crate::ident::ResourceId;
-use crate::kind::file::result_path;
-use crate::spec::{Export as Marked, Fields, HostSelector, Value};
+use quorate_base::diag::Span;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Export as Marked, Fields, HostSelector, Value};
+use quorate_resources::graph::{Built, ResourceSpec};
+use quorate_resources::kind::file::clean;
+use quorate_resources::kind::file::result_path;
 
 fn host(name: &str) -> HostName {
     HostName::parse(name).unwrap()
@@ -468,7 +469,7 @@ proptest! {
         ids.dedup();
         prop_assert_eq!(ids.len(), collection.resources.len());
         let mut targets: Vec<String> =
-            paths(&collection).iter().map(|path| crate::kind::file::clean(path)).collect();
+            paths(&collection).iter().map(|path| clean(path)).collect();
         targets.sort();
         targets.dedup();
         prop_assert_eq!(targets.len(), collection.resources.len());

@@ -7,9 +7,9 @@ use std::time::Duration;
 use super::*;
 use crate::exchange::site::policy::PolicyRule;
 use crate::exchange::{Address, Content, HostInfo};
-use crate::kind::file::result_path;
-use crate::spec::{HostSelector, Value};
-use crate::yaml;
+use quorate_base::spec::{HostSelector, Value};
+use quorate_resources::kind::file::result_path;
+use quorate_site::yaml;
 
 mod conflicts;
 mod exporting;

@@ -8,8 +8,8 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::exchange::{Address, Content};
-use crate::kind::file::result_path;
-use crate::spec::{CollectRule, Fields, HostSelector, Value};
+use quorate_base::spec::{CollectRule, Fields, HostSelector, Value};
+use quorate_resources::kind::file::result_path;
 
 /// The number of random cases. `QUORATE_CASES` changes it.
 fn cases() -> u32 {

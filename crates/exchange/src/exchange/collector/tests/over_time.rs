@@ -3,7 +3,7 @@
 
 use super::*;
 use crate::exchange::records::record::{Seal, Sealed};
-use crate::spec::Fields;
+use quorate_base::spec::Fields;
 
 /// A simulated agent, which runs one collector step after another.
 struct Agent {
@@ -157,7 +157,7 @@ const REMOVES: &str = "rule: r, gone: remove, allow: [remove]";
 fn state(found: &Collection, name: &str) -> Option<String> {
     let one = found.resources.iter().find(|one| one.id.name() == name)?;
     assert_eq!(one.gone, one.fields.contains_key("state"));
-    crate::kind::str_field(&one.fields, "state").map(str::to_owned)
+    quorate_resources::kind::str_field(&one.fields, "state").map(str::to_owned)
 }
 
 #[test]

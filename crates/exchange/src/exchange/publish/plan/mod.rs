@@ -15,12 +15,14 @@ pub use super::wanted::{Sealing, WantedExport, wanted};
 use crate::exchange::Address;
 use crate::exchange::records::host::Publisher;
 pub use crate::exchange::records::host::Session;
-use crate::exchange::records::record::{BODY_BYTES_MAX, Body, Life, RECORD_BYTES_MAX, Record};
+use crate::exchange::records::keys;
+use crate::exchange::records::record::{
+    self, BODY_BYTES_MAX, Body, Life, RECORD_BYTES_MAX, Record,
+};
 use crate::exchange::records::set_sum::Sum;
-use crate::exchange::records::{keys, record};
-use crate::ident::{HostName, NAME_BYTES_MAX};
-use crate::spec::{Fields, HostSelector, Value};
-use crate::store::{Compare, Op, Txn};
+use quorate_base::ident::{HostName, NAME_BYTES_MAX};
+use quorate_base::spec::{Fields, HostSelector, Value};
+use quorate_base::store::{Compare, Op, Txn};
 
 /// The maximum number of operations in one transaction. etcd allows 128 operations, but the agent
 /// reserves two of them: one for the host's summary of its exports, and one for the key that marks

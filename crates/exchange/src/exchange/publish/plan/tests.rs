@@ -8,9 +8,9 @@ use crate::exchange::records::host::Presence;
 use crate::exchange::records::record::Seal;
 use crate::exchange::roster::Roster;
 use crate::exchange::{Content, Export, ExportTopic};
-use crate::ident::ResourceId;
-use crate::spec::Value;
-use crate::store::{Change, Entry, Snapshot};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Value;
+use quorate_base::store::{Change, Entry, Snapshot};
 
 fn me() -> HostName {
     HostName::parse("web1").unwrap()

@@ -14,11 +14,11 @@ use serde_json::Value as Json;
 use sha2::{Digest, Sha256};
 
 use crate::exchange::Content;
-use crate::ident::HostName;
-pub use crate::ident::shown;
-pub use crate::spec::rule::Lifetime as Life;
-use crate::spec::rule::{LabelTest, Matcher};
-use crate::spec::{Fields, HostSelector, Value};
+use quorate_base::ident::HostName;
+pub use quorate_base::ident::shown;
+pub use quorate_base::spec::rule::Lifetime as Life;
+use quorate_base::spec::rule::{LabelTest, Matcher};
+use quorate_base::spec::{Fields, HostSelector, Value};
 
 /// The lowest version of the record format. A host's `Publisher` and `Presence` records always have
 /// this version.

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::exchange::records::host::{Presence, Publisher, Session};
-use crate::spec::rule::{LabelTest, Matcher};
+use quorate_base::spec::rule::{LabelTest, Matcher};
 
 pub(crate) fn any_value() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![

@@ -4,7 +4,7 @@ use Observed::{Directory, File, Missing, Orphan, Special};
 use State::{Absent, Exists, Undefined};
 
 use super::*;
-use crate::spec::Value;
+use quorate_base::spec::Value;
 
 const THERE: Attributes = Attributes { uid: 1, gid: 2, mode: 0o100_644 };
 const FILE: Observed = File { attributes: THERE, same: true };

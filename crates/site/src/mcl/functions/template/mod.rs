@@ -4,11 +4,11 @@ mod parse;
 
 use self::parse::{LEVELS_MAX, Operand, Parser, Part, Pipeline, Term};
 use super::{Call, Function, Row, printf};
-use crate::diag::{Diagnostic, Span};
-use crate::ident::shown;
 use crate::mcl::eval::STEP;
 use crate::mcl::fault::{Fault, Outcome};
 use crate::mcl::value::{BYTES_MAX, Data, Value};
+use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::shown;
 
 pub(super) const ROWS: &[Row] =
     &[("golang.template", "(str) str", template), ("golang.template", "(str, D) str", template)];

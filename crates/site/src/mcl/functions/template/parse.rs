@@ -1,10 +1,10 @@
 //! Parses a template in Go's syntax.
 
-use crate::ident::shown;
 use crate::mcl::fault::{Fault, Outcome};
 use crate::mcl::functions::{self, Function};
 use crate::mcl::parse::unescaped;
 use crate::mcl::value::Value;
+use quorate_base::ident::shown;
 
 /// How many levels of actions and brackets a template can have.
 pub(super) const LEVELS_MAX: usize = 32;

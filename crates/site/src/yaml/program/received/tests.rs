@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::diag::Diagnostic;
-use crate::graph::{Compiled, compile_with};
-use crate::ident::ResourceId;
-use crate::kind::{FieldDef, FieldError, FieldType, Kind, Resource, find};
-use crate::spec::{Fields, Receive};
 use crate::yaml::parse_with;
+use quorate_base::diag::Diagnostic;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, Receive};
+use quorate_resources::graph::{Compiled, compile_with};
+use quorate_resources::kind::{FieldDef, FieldError, FieldType, Kind, Resource, find};
 
 const TABLE: &[FieldDef] = &[
     FieldDef { name: "text", ty: FieldType::Str, doc: "a text" },

@@ -1,0 +1,14 @@
+//! The kinds of resources, their graph, and what runs next.
+//!
+//! [`kind::find`] gives the kind that builds a resource. [`graph::compile`] orders the resources of
+//! a program, and [`engine`] decides which of them runs next. [`undo`] plans the way back. Only
+//! [`kind`] touches the machine.
+
+#![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
+pub mod engine;
+pub mod graph;
+pub mod kind;
+pub mod picture;
+pub mod undo;
