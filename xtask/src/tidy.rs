@@ -4,7 +4,6 @@
 mod documents;
 mod features;
 mod finding;
-mod modules;
 mod packages;
 mod pure;
 mod source;
@@ -18,8 +17,8 @@ use anyhow::{Context, bail};
 
 use self::documents::Paths;
 use self::finding::Finding;
-use self::modules::Tables;
 use self::packages::{Metadata, Permissions};
+use self::pure::Pure;
 use self::source::Source;
 use lab::paths;
 
@@ -35,8 +34,9 @@ pub(crate) struct Args {
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let root = paths::root();
     let files = tracked(root)?;
-    let mut found = check_texts(&read_texts(root, &files)?, &files);
-    found.extend(check_packages(root)?);
+    let permissions = read_permissions(root)?;
+    let mut found = check_texts(&read_texts(root, &files)?, &files, &permissions.pure);
+    found.extend(check_packages(root, &permissions)?);
     for book in ["book", "book/authors"] {
         let library = chapters::library::Library::at(&root.join(book))?;
         for problem in chapters::plain::missing(&library)? {
@@ -96,7 +96,7 @@ fn read_texts(root: &Path, files: &[String]) -> anyhow::Result<Vec<Text>> {
     Ok(texts)
 }
 
-fn check_texts(texts: &[Text], files: &[String]) -> Vec<Finding> {
+fn check_texts(texts: &[Text], files: &[String], pure: &Pure) -> Vec<Finding> {
     let text_of = |path: &str| {
         texts.iter().find(|text| text.path == path).map_or("", |found| found.text.as_str())
     };
@@ -111,8 +111,13 @@ fn check_texts(texts: &[Text], files: &[String]) -> Vec<Finding> {
         }
     }
     found.extend(documents::check_rust_version(text_of("Cargo.toml"), text_of("README.md")));
-    let sources = parse(texts, &mut found);
-    found.extend(check_sources(&modules::read(text_of(modules::PAGE)), &sources));
+    found.extend(pure.check_paths(files));
+    for source in parse(texts, &mut found) {
+        found.extend(words::check(&source));
+        if pure.has(&source.path) {
+            found.extend(pure::check(&source));
+        }
+    }
     found
 }
 
@@ -129,36 +134,19 @@ fn parse(texts: &[Text], found: &mut Vec<Finding>) -> Vec<Source> {
             Err(message) => found.push(Finding::new(path, 0, message)),
         }
     }
-    let of_tests: BTreeSet<(bool, Vec<String>)> = sources
-        .iter()
-        .flat_map(|source| {
-            source.test_modules().into_iter().map(|module| (is_xtask(source), module))
-        })
-        .collect();
+    let of_tests: BTreeSet<Vec<String>> = sources.iter().flat_map(Source::test_modules).collect();
     for source in &mut sources {
-        let of_xtask = is_xtask(source);
         let module = &source.module;
-        source.is_test |=
-            (1..=module.len()).any(|n| of_tests.contains(&(of_xtask, module[..n].to_vec())));
+        source.is_test |= (1..=module.len()).any(|length| of_tests.contains(&module[..length]));
     }
     sources
 }
 
-fn is_xtask(source: &Source) -> bool {
-    source.path.starts_with("xtask/")
-}
-
-fn check_sources(tables: &Tables, sources: &[Source]) -> Vec<Finding> {
-    let mut found = modules::check_page(tables, sources);
-    for source in sources {
-        let pure = tables.row_of(source).is_some_and(|(_, row)| row.pure);
-        found.extend(modules::check_uses(tables, source));
-        found.extend(words::check(source));
-        if pure {
-            found.extend(pure::check(source));
-        }
-    }
-    found
+fn read_permissions(root: &Path) -> anyhow::Result<Permissions> {
+    let path = root.join(packages::PERMISSIONS);
+    let text = std::fs::read_to_string(&path)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    toml::from_str(&text).with_context(|| format!("cannot read {}", packages::PERMISSIONS))
 }
 
 /// Runs a command of cargo that reads the manifests, and returns its output.
@@ -176,7 +164,7 @@ fn ask_cargo(root: &Path, arguments: &[&str]) -> anyhow::Result<String> {
 
 /// Checks the dependencies of a Linux build for forbidden licences, duplicate versions, and
 /// features that only the tested agent has. [`packages::PERMISSIONS`] lists what is allowed.
-fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
+fn check_packages(root: &Path, permissions: &Permissions) -> anyhow::Result<Vec<Finding>> {
     let platform = "--filter-platform=x86_64-unknown-linux-gnu";
     let metadata =
         ask_cargo(root, &["metadata", "--format-version=1", "--all-features", platform])?;
@@ -186,12 +174,7 @@ fn check_packages(root: &Path) -> anyhow::Result<Vec<Finding>> {
     let installed = tree(&["--package=quorate", "--edges=normal,no-proc-macro"])?;
     let tested = tree(&["--workspace", "--edges=normal,dev,no-proc-macro"])?;
 
-    let path = root.join(packages::PERMISSIONS);
-    let text = std::fs::read_to_string(&path)
-        .with_context(|| format!("cannot read {}", path.display()))?;
-    let permissions: Permissions =
-        toml::from_str(&text).with_context(|| format!("cannot read {}", packages::PERMISSIONS))?;
-    let mut found = packages::check(&metadata, &permissions);
+    let mut found = packages::check(&metadata, permissions);
     found.extend(features::check(&installed, &tested, &permissions.harmless_features));
     Ok(found)
 }

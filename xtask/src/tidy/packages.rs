@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 
 use super::finding::Finding;
+use super::pure::Pure;
 
 /// The file that lists the permitted licences and packages.
 pub(super) const PERMISSIONS: &str = "xtask/tidy.toml";
@@ -24,6 +25,8 @@ pub(super) struct Permissions {
     /// Features that only the tested agent has, each as `PACKAGE/FEATURE` and with the reason.
     #[serde(default)]
     pub(super) harmless_features: BTreeMap<String, String>,
+    #[serde(default)]
+    pub(super) pure: Pure,
 }
 
 /// The fields of `cargo metadata` that the checks read.

@@ -1,10 +1,14 @@
 //! Checks the modules that must be free of I/O. These "pure" modules may not use clocks,
 //! randomness, async code, files, processes, sockets or threads.
 
+use std::path::Path;
+
+use serde::Deserialize;
 use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 use super::finding::Finding;
+use super::packages::PERMISSIONS;
 use super::source::Source;
 
 /// Prefixes of the Rust paths that are forbidden in pure modules. A pure module must be free of
@@ -30,6 +34,34 @@ const ENDS: [&[&str]; 8] = [
     &["net", "ToSocketAddrs"],
     &["time", "SystemTime"],
 ];
+
+/// The files and folders that must be pure.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Pure {
+    paths: Vec<String>,
+    /// The parts of `paths` that do input and output.
+    except: Vec<String>,
+}
+
+impl Pure {
+    pub(super) fn has(&self, file: &str) -> bool {
+        let contains = |path: &String| Path::new(file).starts_with(path);
+        self.paths.iter().any(contains) && !self.except.iter().any(contains)
+    }
+
+    /// Reports the paths without a file. After a move, they would let the code go unchecked.
+    pub(super) fn check_paths(&self, files: &[String]) -> Vec<Finding> {
+        let mut found = Vec::new();
+        for path in self.paths.iter().chain(&self.except) {
+            if !files.iter().any(|file| Path::new(file).starts_with(path)) {
+                let message = format!("`{path}` is not in the repository; correct it in `pure`");
+                found.push(Finding::new(PERMISSIONS, 0, message));
+            }
+        }
+        found
+    }
+}
 
 /// Checks a file of a module that must be free of I/O. Reports async code, and each use of a
 /// forbidden item such as `std::fs`.
@@ -78,6 +110,21 @@ impl Visit<'_> for Asyncs {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn listed_folders_are_pure_without_their_exceptions() {
+        let pure = Pure { paths: vec!["a".into()], except: vec!["a/io".into()] };
+        let files = ["a/x.rs", "a/io/x.rs", "a/iota.rs", "ab/x.rs"];
+        assert_eq!(files.map(|file| pure.has(file)), [true, false, true, false]);
+    }
+
+    #[test]
+    fn listed_path_without_a_file_is_reported() {
+        let pure = Pure { paths: vec!["a".into(), "b".into()], except: Vec::new() };
+        let found = pure.check_paths(&["a/x.rs".into()]);
+        let expected = "xtask/tidy.toml: `b` is not in the repository; correct it in `pure`";
+        assert_eq!(Vec::from_iter(found.iter().map(ToString::to_string)), [expected]);
+    }
 
     #[test]
     fn effects_are_found_in_pure_modules() {

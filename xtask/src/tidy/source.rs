@@ -13,8 +13,7 @@ pub(super) struct Source {
     pub(super) path: String,
     /// The file's source code.
     pub(super) text: String,
-    /// The module path of the file from the crate's root, such as `["store", "etcd"]`. Empty for
-    /// the root.
+    /// The folder of the file's crate, and its module path: `["crates/base/", "store", "memory"]`.
     pub(super) module: Vec<String>,
     /// The syntax tree.
     pub(super) tree: syn::File,
@@ -27,8 +26,7 @@ pub(super) struct Source {
 /// A Rust path that occurs in non-test code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Named {
-    /// The segments of the path. A path that starts with `self` or `super` is rewritten to start
-    /// with `crate`. Other paths are unchanged.
+    /// The segments of the path.
     pub(super) parts: Vec<String>,
     /// The number of the source line that contains this Rust path.
     pub(super) line: usize,
@@ -60,7 +58,7 @@ impl Source {
     }
 
     /// The test-only modules that this file declares, as in `#[cfg(test)] mod tests;`. Each is
-    /// returned as a module path from the crate's root.
+    /// returned in the form of [`Source::module`].
     pub(super) fn test_modules(&self) -> Vec<Vec<String>> {
         let of_tests = self.tree.items.iter().filter_map(|item| match item {
             syn::Item::Mod(item) if item.content.is_none() && is_for_tests(&item.attrs) => {
@@ -79,12 +77,7 @@ impl Source {
     /// Returns all Rust paths in this file, such as `std::fs::read`. Skips test code. The search
     /// covers `use` declarations, expressions, types and macro arguments.
     pub(super) fn names(&self) -> Vec<Named> {
-        let mut names = Names {
-            module: self.module.clone(),
-            root: crate_of(&self.path).map(|(name, _)| name),
-            inside: Vec::new(),
-            found: Vec::new(),
-        };
+        let mut names = Names { found: Vec::new() };
         if !self.is_test {
             names.visit_file(&self.tree);
         }
@@ -92,25 +85,12 @@ impl Source {
     }
 }
 
-/// The crates of the toolkit beside `xtask`. Their modules share one table, under the name of the
-/// crate.
-const CRATES: [&str; 3] = ["lab", "chapters", "quorate-book"];
-
-/// The crate in [`CRATES`] that a file belongs to, and the file's path in it.
-fn crate_of(path: &str) -> Option<(String, &str)> {
-    let (name, rest) = path.strip_prefix("xtask/")?.split_once('/')?;
-    CRATES.contains(&name).then(|| (name.replace('-', "_"), rest))
-}
-
-/// Converts a file path to a module path: `src/a/b.rs` gives `["a", "b"]`. Returns `None` for a
-/// file outside `src`.
+/// Converts a file path to the form of [`Source::module`]. Returns `None` for a file outside `src`.
 fn module_of(path: &str) -> Option<Vec<String>> {
-    if let Some((name, rest)) = crate_of(path) {
-        return Some([vec![name], module_of(rest)?].concat());
-    }
-    let inner = path.strip_prefix("xtask/").unwrap_or(path).strip_prefix("src/")?;
+    let (package, inner) = path.split_once("src/")?;
     let stem = inner.strip_suffix(".rs")?;
-    let mut parts: Vec<String> = stem.split('/').map(Into::into).collect();
+    let mut parts: Vec<String> =
+        [package].into_iter().chain(stem.split('/')).map(Into::into).collect();
     if parts.last().is_some_and(|last| last == "mod") || matches!(stem, "lib" | "main") {
         parts.pop();
     }
@@ -191,32 +171,11 @@ impl Visit<'_> for TestLines {
 
 /// A syntax tree visitor that gathers the Rust paths in a file, such as `crate::a::B`.
 struct Names {
-    module: Vec<String>,
-    /// The name of the crate, if it is one of [`CRATES`].
-    root: Option<String>,
-    inside: Vec<String>,
     found: Vec<Named>,
 }
 
 impl Names {
-    /// Adds a path, after resolving `self` and `super`.
     fn note(&mut self, parts: Vec<String>, line: usize) {
-        let here = [self.module.clone(), self.inside.clone()].concat();
-        let up = parts.iter().take_while(|part| *part == "super").count();
-        let parts = match parts.first().map(String::as_str) {
-            Some("self") => [vec!["crate".into()], here, parts[1..].to_vec()].concat(),
-            Some("super") => {
-                let rest = parts[up..].to_vec();
-                let base = here[..here.len().saturating_sub(up)].to_vec();
-                [vec!["crate".into()], base, rest].concat()
-            }
-            Some("crate") => {
-                let root = self.root.iter().cloned().collect();
-                [vec!["crate".into()], root, parts[1..].to_vec()].concat()
-            }
-            Some(name) if CRATES.contains(&name) => [vec!["crate".into()], parts].concat(),
-            _ => parts,
-        };
         self.found.push(Named { parts, line });
     }
 
@@ -279,11 +238,6 @@ impl Visit<'_> for Names {
         }
         match item {
             syn::Item::Use(item) => self.note_tree(&[], &item.tree),
-            syn::Item::Mod(inner) if inner.content.is_some() => {
-                self.inside.push(inner.ident.to_string());
-                visit::visit_item(self, item);
-                self.inside.pop();
-            }
             _ => visit::visit_item(self, item),
         }
     }
@@ -321,21 +275,9 @@ mod tests {
     fn paths_are_found_in_use_in_code_and_in_macros() {
         let text = "use crate::{a, b::c as d};
 fn f(x: crate::e::X) { println!(\"{}\", [crate::g::h()][0]); super::i(); self::j::k(); }";
-        let expected = [
-            "crate::a",
-            "crate::b::c",
-            "crate::e::X",
-            "crate::g::h",
-            "crate::engine::i",
-            "crate::engine::step::j::k",
-        ];
+        let expected =
+            ["crate::a", "crate::b::c", "crate::e::X", "crate::g::h", "super::i", "self::j::k"];
         assert_eq!(names("src/engine/step.rs", text), expected);
-    }
-
-    #[test]
-    fn super_inside_an_inline_module_is_the_file_itself() {
-        assert_eq!(names("src/a.rs", "mod b { use super::c; }"), ["crate::a::c"]);
-        assert_eq!(names("src/a.rs", "use super::c::D;"), ["crate::c::D"]);
     }
 
     #[test]
@@ -364,8 +306,8 @@ fn f(x: crate::e::X) { println!(\"{}\", [crate::g::h()][0]); super::i(); self::j
     fn test_module_in_its_own_file_is_found() {
         let source = Source::parse("src/x.rs", "#[cfg(test)]\nmod cases;\nmod other;");
         let source = source.expect("the fixture is Rust");
-        assert_eq!(source.test_modules(), [["x", "cases"]]);
+        assert_eq!(source.test_modules(), [["", "x", "cases"]]);
         let named = Source::parse("src/x/y.rs", "#[cfg(test)]\n#[path = \"model.rs\"]\nmod m;");
-        assert_eq!(named.expect("the fixture is Rust").test_modules(), [["x", "model"]]);
+        assert_eq!(named.expect("the fixture is Rust").test_modules(), [["", "x", "model"]]);
     }
 }
