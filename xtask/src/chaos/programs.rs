@@ -7,7 +7,7 @@ use lab::paths;
 
 /// The source paths of the agent and of the toolkit. The check for uncommitted changes looks only
 /// at these paths.
-const SOURCES: [&str; 4] = ["src", "xtask", "Cargo.toml", "Cargo.lock"];
+const SOURCES: [&str; 5] = ["src", "crates", "xtask", "Cargo.toml", "Cargo.lock"];
 
 /// Identifies the current build. Builds the agent first if necessary.
 ///

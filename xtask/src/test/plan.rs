@@ -42,7 +42,7 @@ const QUICK: &[&str] = &[
 const SLOW: &[&str] = &[
     "agent::exchange::tests::too_large_export_does_not_block_the_others",
     "checks::shown::tests::additional_line_on_a_page_is_reported",
-    "cluster::leader::decide::rules::model::policies_and_zones_never_break_an_invariant",
+    "leader::decide::rules::model::policies_and_zones_never_break_an_invariant",
 ];
 /// Tests that replace or measure the images of the engine, which all tests share, and one that must
 /// send a signal at the right moment.

@@ -26,9 +26,10 @@ pub(super) struct Program {
 }
 
 impl Program {
-    /// Whether the program belongs to the agent's package.
+    /// Whether the program belongs to the agent or to one of its libraries.
     pub(super) fn is_of_agent(&self) -> bool {
-        self.folder == paths::root()
+        let is_library = self.folder.starts_with(paths::root().join("crates"));
+        self.folder == paths::root() || is_library
     }
 }
 

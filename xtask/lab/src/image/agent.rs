@@ -168,6 +168,8 @@ impl Program {
         let mut inputs = sources(&listed);
         let shared = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml"];
         inputs.extend(shared.map(|name| paths::root().join(name)));
+        let libraries = std::fs::read_dir(paths::root().join("crates")).into_iter().flatten();
+        inputs.extend(libraries.flatten().map(|library| library.path().join("Cargo.toml")));
         inputs
     }
 }
