@@ -2,7 +2,7 @@
 //! examples and the book. It also runs checks, tests and benchmarks.
 //!
 //! The toolkit runs the built agent and never links its library. The examples and the book
-//! therefore test the same program that users run. `ARCHITECTURE.md` lists the modules.
+//! therefore test the same program that users run. `ARCHITECTURE.md` is the map.
 
 #[macro_use]
 extern crate lab;
