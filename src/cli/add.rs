@@ -1,5 +1,6 @@
 //! `quorate host add` sets up servers over ssh.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -11,22 +12,29 @@ use super::setup::HostFlags;
 use crate::cli::connection::Connection;
 use crate::fleet::connection::{self, Connected, block_on, parse_name};
 use crate::fleet::invitation::Invitation;
+use crate::fleet::known::read_settings;
 use crate::fleet::progress::{interruptible, line, say};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::fleet::{EXIT_HOSTS, setup};
+use quorate_base::ident::HostName;
+use quorate_exchange::exchange::requests::Request;
+use quorate_exchange::exchange::site::hosts::HostRecord;
+use quorate_exchange::jobs::removal;
 
 const HELP: &str = "\
 Examples:
   quorate host add --init --cluster prod ssh://h1 ssh://h2 ssh://h3
                          create a cluster, and log this machine in
+  quorate host add --init --auth --etcd etcd-v3.5.30-linux-amd64.tar.gz ssh://h1
+                         the same, with authentication and a fixed etcd
   quorate host add --label role=web ssh://admin@web1 ssh://admin@web2
                          add two servers to it
 
 The command uses your `ssh` with its configuration. The user must be root, or have sudo without a \
 password. It installs quorate where that is missing, and runs `quorate init` or `quorate join`. A \
-host that is in the cluster already stays as it is. This machine must reach the voters on the \
-ports 2379 and 2381.
+host that the cluster sees stays as it is, and any other is mended if that is possible. This \
+machine must reach the voters on the ports 2379 and 2381.
 
 Exit codes:
   0    all hosts are in the cluster, and have applied their deploy
@@ -45,6 +53,9 @@ pub(super) struct Args {
     /// Create the cluster on the first server
     #[arg(long)]
     init: bool,
+    /// Let each host write only its own keys, as `quorate cluster auth enable` does
+    #[arg(long, requires = "init")]
+    auth: bool,
     /// Name of the cluster on this machine
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     cluster: Option<String>,
@@ -59,6 +70,21 @@ pub(super) struct Args {
     package: Option<PathBuf>,
     #[command(flatten)]
     host: HostFlags,
+}
+
+/// What the servers get.
+struct Files {
+    package: Package,
+    etcd: Option<Package>,
+}
+
+impl Files {
+    /// Uploads the etcd, and returns its flag.
+    async fn send_etcd(&self, session: &Session) -> Result<Option<String>, CommandError> {
+        let Some(etcd) = &self.etcd else { return Ok(None) };
+        session.send(etcd, "etcd").await?;
+        Ok(Some(format!("--etcd={}", etcd.path())))
+    }
 }
 
 /// Runs the command.
@@ -77,7 +103,14 @@ impl Args {
                  `quorate join` on the servers",
             ));
         }
-        let package = Package::read(self.package.as_deref())?;
+        if self.no_server && !self.init && self.host.etcd.is_some() {
+            return Err(CommandError::usage("a host with --no-server needs no --etcd"));
+        }
+        let files = Files {
+            package: Package::read(self.package.as_deref())?,
+            etcd: self.host.etcd.as_deref().map(Package::read_etcd).transpose()?,
+        };
+        let package = &files.package;
         let show = |summary: &Summary| {
             if !self.host.json {
                 print(&line(&summary.host, &summary.text))
@@ -85,8 +118,8 @@ impl Args {
         };
         let (first, others) = self.servers.split_at(self.init.into());
         let cluster = Mutex::new(self.cluster.clone().filter(|_| !self.init));
-        let mut hosts = ssh::on_each(first, &package, show, async |session| {
-            self.init(session, &package, &mut *cluster.lock().await).await
+        let mut hosts = ssh::on_each(first, package, show, async |session| {
+            self.init(session, &files, &mut *cluster.lock().await).await
         })
         .await;
         let cluster = cluster.into_inner();
@@ -103,8 +136,8 @@ impl Args {
             // An agent answers only a few requests at once.
             let connected = Mutex::new(connected);
             hosts.extend(
-                ssh::on_each(others, &package, show, async |session| {
-                    self.join(session, &package, &connected).await
+                ssh::on_each(others, package, show, async |session| {
+                    self.join(session, &files, &connected).await
                 })
                 .await,
             );
@@ -121,46 +154,136 @@ impl Args {
     async fn init(
         &self,
         session: &Session,
-        package: &Package,
+        files: &Files,
         cluster: &mut Option<String>,
     ) -> Result<Summary, CommandError> {
-        let words = [vec!["init".to_owned()], self.host.words()].concat();
-        let summary = setup::over_ssh(session, package, &words, Input::None).await?;
+        let program = files.package.program();
+        let invite = async || {
+            let words = [&program, "cluster", "token", "--deployer", "--with-seeds", "--ttl=10m"];
+            Invitation::parse(&session.must("create a token", &words, Input::None).await?)
+        };
+        let was_in_cluster = session.server().await?.cluster.is_some();
+        if was_in_cluster && let Ok(invitation) = invite().await {
+            self.must_keep_name(&invitation)?;
+        }
+
+        let mut words = [vec!["init".to_owned()], self.host.words()].concat();
+        words.extend(self.auth.then(|| "--auth".to_owned()));
+        words.extend(files.send_etcd(session).await?);
+        let mut summary = setup::over_ssh(session, &files.package, &words, Input::None).await?;
         if ![0, EXIT_HOSTS].contains(&summary.code) {
             return Ok(summary);
         }
-        let program = package.program();
-        if summary.changed && !self.label.is_empty() {
+
+        // The login is the last step. Until then, a repeated command finishes the first one.
+        let invitation = invite().await?;
+        self.must_keep_name(&invitation)?;
+        let is_repeated = connection::name_of_authority(&invitation.token).is_some();
+        if !is_repeated && !self.label.is_empty() {
             let labels: Vec<String> =
                 self.label.iter().map(|(key, value)| format!("{key}={value}")).collect();
             let mut words = vec![&*program, "host", "label", "--", &summary.host];
             words.extend(labels.iter().map(String::as_str));
             session.must("set the labels", &words, Input::None).await?;
         }
-        let words = [&program, "cluster", "token", "--deployer", "--with-seeds", "--ttl=10m"];
-        let token = session.must("create a token", &words, Input::None).await?;
-        let name = connection::log_in(&Invitation::parse(&token)?, self.cluster.as_deref()).await?;
+        let name = connection::log_in(&invitation, self.cluster.as_deref()).await?;
         say("cluster", &format!("logged in to {name}"));
+        if was_in_cluster && !is_repeated {
+            let text = format!("no cluster was created: {name} is the one that this server was in");
+            add_warning(&mut summary, session, text);
+        }
+        let connected = Connection::to(Some(name.clone())).open().await?;
+        self.warn_about_labels(&mut summary, session, &connected).await?;
         *cluster = Some(name);
         Ok(summary)
+    }
+
+    /// Fails if `--cluster` would rename a cluster that this machine knows.
+    fn must_keep_name(&self, invitation: &Invitation) -> Result<(), CommandError> {
+        let known = connection::name_of_authority(&invitation.token);
+        match known.zip(self.cluster.as_ref()).filter(|(known, wanted)| known != *wanted) {
+            Some((known, wanted)) => Err(CommandError::refused(format!(
+                "this server is in the cluster {known}, so it cannot create {wanted}; first run \
+                 `quorate host remove --cluster {known}`"
+            ))),
+            None => Ok(()),
+        }
     }
 
     async fn join(
         &self,
         session: &Session,
-        package: &Package,
+        files: &Files,
         connected: &Mutex<Connected>,
     ) -> Result<Summary, CommandError> {
+        let mut words = [vec!["join".into(), "--token-file=-".into()], self.host.words()].concat();
+        if self.no_server {
+            words.push("--no-server".to_owned());
+        } else {
+            words.extend(files.send_etcd(session).await?);
+        }
+        let server = session.server().await?;
+        let name = self.host.hostname.clone().filter(|_| server.cluster.is_none()).or(server.name);
+
         let token = {
             let connected = connected.lock().await;
+            if let Some(name) = &name {
+                readmit(name, &connected).await?;
+            }
             let labels = self.label.iter().cloned().collect();
             let made = HostToken { seconds: 600, uses: 1, shared: Vec::new(), labels }
                 .create(&connected)
                 .await?;
             connected.with_seeds(&made.token).await?
         };
-        let mut words = [vec!["join".into(), "--token-file=-".into()], self.host.words()].concat();
-        words.extend(self.no_server.then(|| "--no-server".to_owned()));
-        setup::over_ssh(session, package, &words, Input::Whole(token.expose().as_bytes())).await
+        let token = Input::Whole(token.expose().as_bytes());
+        let mut summary = setup::over_ssh(session, &files.package, &words, token).await?;
+        self.warn_about_labels(&mut summary, session, &*connected.lock().await).await?;
+        Ok(summary)
     }
+
+    /// A host that was in the cluster keeps its labels, because they choose its roles.
+    async fn warn_about_labels(
+        &self,
+        summary: &mut Summary,
+        session: &Session,
+        connected: &Connected,
+    ) -> Result<(), CommandError> {
+        let Some(host) = HostName::parse(&summary.host).ok().filter(|_| !self.label.is_empty())
+        else {
+            return Ok(());
+        };
+        let labels = read_settings(&*connected.store, &host).await?.labels;
+        if self.label.iter().any(|(key, value)| labels.get(key) != Some(value)) {
+            let next = format!("run `quorate host label {host} KEY=VALUE`");
+            add_warning(
+                summary,
+                session,
+                format!("--label is not used: {host} is not new; {next}"),
+            );
+        }
+        Ok(())
+    }
+}
+
+fn add_warning(summary: &mut Summary, session: &Session, text: String) {
+    say(&session.destination.host, &format!("warning: {text}"));
+    summary.warnings.push(text);
+}
+
+/// Lets in a name that `host remove` has barred, without its old labels. Fails for other bars.
+async fn readmit(host: &HostName, connected: &Connected) -> Result<(), CommandError> {
+    let HostRecord { mut labels, decommissioned, .. } =
+        read_settings(&*connected.store, host).await?;
+    if !decommissioned {
+        return Ok(());
+    }
+    if labels.remove(removal::LABEL).is_none() {
+        return Err(setup::decommissioned(host));
+    }
+    say(host, "was removed earlier; letting the name in again");
+    let (recipient, host) = (connected.recipient().await?, host.to_string());
+    let unset = labels.into_keys().collect();
+    recipient.site(Request::Label { host: host.clone(), set: BTreeMap::new(), unset }).await?;
+    recipient.site(Request::Decommission { host, undo: true }).await.map(drop)
 }

@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use crate::agent::Surroundings;
+use crate::fleet::connection::logins;
 use crate::protocol::socket::{self, Topic};
 use quorate_base::ident::HostName;
 use quorate_resources::kind::process::environment::AGENT_VARIABLE;
@@ -22,6 +23,11 @@ pub(super) struct Which {
 }
 
 impl Which {
+    /// Selects the agent with this state directory.
+    pub(super) fn at(folder: PathBuf) -> Which {
+        Which { hostname: None, prefix: Some(folder) }
+    }
+
     /// Returns the state directory of the running agent.
     pub(super) fn folder(&self) -> Result<PathBuf, String> {
         // Send a request to check that the agent is running. A request for the metrics gets the
@@ -32,8 +38,11 @@ impl Which {
     /// Whether the user has selected an agent, or some agent answers.
     pub(super) fn means_an_agent(&self) -> bool {
         let answers = |folder: &PathBuf| socket::connect(folder).is_ok();
-        let is_selected = self.hostname.is_some() || self.prefix.is_some();
-        is_selected || socket_dirs(&Surroundings::read()).iter().any(answers)
+        self.is_selected() || socket_dirs(&Surroundings::read()).iter().any(answers)
+    }
+
+    pub(super) fn is_selected(&self) -> bool {
+        self.hostname.is_some() || self.prefix.is_some()
     }
 
     /// Returns the state directory of the agent, even if the agent is not running.
@@ -49,6 +58,7 @@ impl Which {
         }
         let mut folders = state_dirs(&around);
         match folders.len() {
+            0 if !logins().is_empty() => Err(no_agent()),
             0 => Err("found no agent state directory on this host; pass its path with --prefix"
                 .to_owned()),
             1 => Ok(folders.remove(0)),
@@ -88,11 +98,7 @@ impl Which {
             .filter_map(|folder| Some((folder.clone(), socket::ask(&folder, topic).ok()?)))
             .collect();
         match answers.len() {
-            0 => {
-                Err("no agent is running on this host; start one with `quorate run`, or pass its \
-                      state directory with --prefix"
-                    .to_owned())
-            }
+            0 => Err(no_agent()),
             1 => Ok(answers.remove(0)),
             n => {
                 let names: Vec<String> =
@@ -102,6 +108,21 @@ impl Which {
             }
         }
     }
+}
+
+/// The error if no agent runs here. A machine that is logged in to a cluster should not get one.
+fn no_agent() -> String {
+    let clusters = logins();
+    if clusters.is_empty() {
+        return "no agent is running on this host; start one with `quorate run`, or pass its state \
+                directory with --prefix"
+            .to_owned();
+    }
+    format!(
+        "this command needs an agent, and this machine has none; run it on a server of {}, for \
+         example over ssh. `quorate cluster status` lists the voters",
+        quorate_base::ident::listed(clusters)
+    )
 }
 
 /// The state directory of the agent that has started this command, if an agent has.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fs::File;
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -87,7 +87,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         let name = args.file.display().to_string();
         out = format!("{}\n", json!({"v": 1, "file": name, "errors": errors, "findings": all}));
     }
-    let written = super::exit_after(std::io::stdout().write_all(out.as_bytes()));
+    let written = super::exit_after(super::write_stdout(&out));
     if errors == 0 { written } else { ExitCode::from(super::EXIT_FAILED) }
 }
 

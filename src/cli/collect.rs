@@ -3,7 +3,6 @@
 //! agent stop waiting for them.
 
 use std::collections::BTreeMap;
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
@@ -158,7 +157,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     } else {
         trace::text(&all, in_full)
     };
-    super::exit_after(std::io::stdout().write_all(text.as_bytes()))
+    super::exit_after(super::write_stdout(&text))
 }
 
 /// Runs `collect accept`.
@@ -191,7 +190,7 @@ fn accept(args: &AcceptArgs) -> ExitCode {
                 }
                 (Some(rule), false) => format!("nothing to accept for rule `{rule}`\n"),
             };
-            super::exit_after(std::io::stdout().write_all(text.as_bytes()))
+            super::exit_after(super::write_stdout(&text))
         }
         Err(why) => {
             super::print_error(why);

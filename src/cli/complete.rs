@@ -5,7 +5,6 @@
 //! from other hosts and cannot be trusted.
 
 use std::collections::BTreeSet;
-use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::mpsc;
 use std::time::Duration;
@@ -45,7 +44,7 @@ pub(super) fn run(args: Args) -> ExitCode {
     std::thread::spawn(move || to.send(words(args)));
     let words = from.recv_timeout(PATIENCE).unwrap_or_default();
     let text: String = words.iter().map(|word| format!("{word}\n")).collect();
-    super::exit_after(std::io::stdout().write_all(text.as_bytes()))
+    super::exit_after(super::write_stdout(&text))
 }
 
 fn words(args: Args) -> BTreeSet<String> {

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 
 use super::agents::Which;
 use crate::fleet::CommandError;
-use crate::fleet::connection::{Connected, Login, Target, parse_name};
+use crate::fleet::connection::portable::PortableLogin;
+use crate::fleet::connection::{Connected, Login, Target, block_on, parse_name};
+use crate::fleet::recipient::Recipient;
 
 /// The flags that choose a cluster.
-#[derive(clap::Args)]
+#[derive(clap::Args, Clone)]
 pub(super) struct Connection {
     // Do not declare that `--seeds` conflicts with `--hostname` or `--prefix`. Environment
     // variables can set those two options, so clap could report a conflict with an option that the
@@ -28,7 +30,7 @@ pub(super) struct Connection {
     token_file: Option<PathBuf>,
     /// Port on which the cluster issues certificates [default: the port in --seeds plus 2]
     #[arg(long, value_name = "PORT", requires = "seeds")]
-    join_port: Option<u16>,
+    pub(super) join_port: Option<u16>,
     /// Client certificate for the connection to the cluster
     #[arg(long, value_name = "FILE", requires = "seeds", requires = "key_file")]
     cert_file: Option<PathBuf>,
@@ -79,14 +81,31 @@ impl Connection {
         self.login().open(self.target()?).await
     }
 
-    /// Chooses whom to talk to. `--seeds` and `--cluster` come first, then a local agent, and
-    /// then the chosen or the only cluster that this machine remembers.
+    /// Finds who carries out a request. A standalone agent can be that too.
+    pub(super) fn recipient(&self) -> Result<Recipient, CommandError> {
+        match self.target()? {
+            Target::Agent(folder) => Ok(Recipient::Agent(folder)),
+            target => block_on(async {
+                let connected = self.login().open(target).await?;
+                connected.announce();
+                connected.recipient().await
+            }),
+        }
+    }
+
+    /// Chooses whom to talk to. Flags come first, then a login in the environment, a local agent,
+    /// and the chosen or the only cluster that this machine remembers.
     pub(super) fn target(&self) -> Result<Target, CommandError> {
         if !self.seeds.is_empty() {
             return Ok(Target::Cluster(self.seeds.clone(), self.join_port));
         }
         let mut no_agent = None;
         if self.cluster.is_none() {
+            if !self.which.is_selected()
+                && let Some(login) = PortableLogin::of_environment()?
+            {
+                return Ok(Target::Cluster(login.seeds, None));
+            }
             match self.which.folder() {
                 Ok(folder) => return Ok(Target::Agent(folder)),
                 Err(why) if self.which.means_an_agent() => return Err(CommandError::failed(why)),

@@ -116,7 +116,7 @@ fn follow(args: &Args, selection: Selection) -> Result<String, CommandError> {
             }
             None => line + "\n",
         };
-        if std::io::stdout().write_all(text.as_bytes()).is_err() {
+        if super::write_stdout(&text).is_err() {
             return Ok(String::new());
         }
     }

@@ -1,7 +1,6 @@
 //! `quorate graph [FILE]` reads a graph file and shows the graph. Without a file, the command shows
 //! the graph that this host's agent runs.
 
-use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -114,7 +113,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
             }
         },
     };
-    super::exit_after(std::io::stdout().write_all(text.as_bytes()))
+    super::exit_after(super::write_stdout(&text))
 }
 
 /// Loads a graph file, prints any mistakes and warnings, and then draws the graph.

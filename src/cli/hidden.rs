@@ -1,13 +1,18 @@
 //! `quorate job`: the commands that an agent starts, or another machine over ssh.
 
 use std::io::{self, Read as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+
+use serde_json::{Value, json};
 
 use super::request::{CommandError, document, finish};
 use crate::agent::jobs::{JobFolder, process};
 use crate::fleet::connection::block_on;
-use quorate_exchange::jobs::{Job, JobId, JobState};
+use crate::installation;
+use crate::installation::removal::{self, Starter};
+use quorate_exchange::jobs::removal::Progress;
+use quorate_exchange::jobs::{Job, JobId};
 
 /// Arguments of `job`.
 #[derive(clap::Parser)]
@@ -18,6 +23,15 @@ pub(super) enum Verb {
     Run { state_dir: PathBuf, id: JobId },
     /// Print the state of a job
     State { state_dir: PathBuf, id: JobId },
+    /// Print the task of a job
+    Task { state_dir: PathBuf, id: JobId },
+    /// Stop the service for good, and delete its keys
+    Remove {
+        state_dir: PathBuf,
+        /// Remove the programs too
+        #[arg(long)]
+        uninstall: bool,
+    },
 }
 
 /// Runs the command.
@@ -25,9 +39,18 @@ pub(super) fn run(verb: &Verb) -> ExitCode {
     finish(block_on(async { document(&act(verb).await.map_err(CommandError::of("run the job"))?) }))
 }
 
-async fn act(verb: &Verb) -> io::Result<JobState> {
+async fn remove(state_dir: &Path, uninstall: bool) -> Result<Progress, installation::Error> {
+    removal::stop(state_dir, Starter::Service).await?;
+    if !uninstall {
+        return Ok(Progress::Stopped);
+    }
+    removal::uninstall().await.map(|()| Progress::Uninstalled)
+}
+
+async fn act(verb: &Verb) -> io::Result<Value> {
     let folder = match verb {
         Verb::Start { state_dir, package } => {
+            installation::use_umask_of_service();
             let mut bytes = Vec::new();
             io::stdin().read_to_end(&mut bytes)?;
             let job = Job::decode(&bytes).ok_or(io::ErrorKind::InvalidData)?;
@@ -43,6 +66,13 @@ async fn act(verb: &Verb) -> io::Result<JobState> {
             folder
         }
         Verb::State { state_dir, id } => JobFolder::new(state_dir, id),
+        Verb::Task { state_dir, id } => {
+            return Ok(json!(JobFolder::new(state_dir, id).job().map(|job| job.task)));
+        }
+        Verb::Remove { state_dir, uninstall } => {
+            let done = remove(state_dir, *uninstall).await;
+            return Ok(json!(done.unwrap_or_else(|why| Progress::Failed(why.0))));
+        }
     };
-    Ok(folder.state())
+    Ok(json!(folder.state()))
 }

@@ -1,28 +1,23 @@
-//! `quorate host` lists, labels and decommissions hosts. `add` and `jobs` have its other verbs.
+//! `quorate host` lists, labels and decommissions hosts. `add`, `remove` and `jobs` have its other
+//! verbs.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use super::agents::Which;
-use super::request::{
-    CommandError, EXIT_CODES, accepted, document, finish, read, request_change, table,
-};
-use super::{add, jobs};
+use super::request::{CommandError, EXIT_CODES, document, finish, read, request_change, table};
+use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
-use crate::fleet::ask::plain;
-use crate::fleet::connection::{Target, block_on};
-use crate::fleet::voter;
 use crate::stderr::tell;
 use quorate_exchange::exchange::records::record::shown;
 use quorate_exchange::exchange::requests::{Answer, HostRow, Request};
-use quorate_exchange::questions::Query;
 use quorate_template::matching::Globs;
 
 const EXAMPLES: &str = "\
 Examples:
   quorate host add ssh://admin@web1     set up web1, and let it join
+  quorate host remove web1              take web1 out again
   quorate host reboot --on all          reboot one host after the other
   quorate host list                     show each host's labels and export count
   quorate host label web1 role=web dc-  set the label `role` and remove `dc`
@@ -69,9 +64,11 @@ also has the keys `facts` and `language`, the newest language of graph files tha
 enum Verb {
     /// Set up servers over ssh, and add them to the cluster
     Add(Box<add::Args>),
+    /// Take a host out of the cluster, and stop its service
+    Remove(Box<remove::Args>),
     /// Reboot hosts in turn, without losing the quorum
     Reboot(Box<jobs::Reboot>),
-    /// Install another quorate on hosts in turn, without losing the quorum
+    /// Install another quorate or etcd on hosts in turn, without losing the quorum
     Upgrade(Box<jobs::Upgrade>),
     /// List all hosts with their labels
     #[command(after_help = format!("{LIST_HELP}\n\n{EXIT_CODES}"))]
@@ -109,7 +106,8 @@ enum Verb {
          agent publishes no exports and does not write `kv` resources to the store. If \
          authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
          the host. Other hosts delete the resources that they collected from it, if their rule \
-         has `gone: remove`. The host's facts are deleted. To lock out a stolen host, run \
+         has `gone: remove`. The host's facts are deleted. A running agent still applies deploys. \
+         To retire a host for good, run `quorate host remove`. To lock out a stolen host, run \
          `quorate cluster expel`.\n\n{EXIT_CODES}"
     ))]
     Decommission {
@@ -122,7 +120,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        which: Which,
+        connection: Connection,
     },
 }
 
@@ -145,12 +143,13 @@ pub(super) fn run(args: &Args) -> ExitCode {
     finish(match &args.verb {
         Verb::List { json, connection } => list(connection, *json),
         Verb::Add(args) => return add::run(args),
+        Verb::Remove(args) => return remove::run(args),
         Verb::Reboot(args) => return jobs::reboot(args),
         Verb::Upgrade(args) => return jobs::upgrade(args),
         Verb::Label { host, labels, json, connection } => label(connection, host, labels, *json),
-        Verb::Decommission { host, undo, json, which } => {
+        Verb::Decommission { host, undo, json, connection } => {
             let request = Request::Decommission { host: host.clone(), undo: *undo };
-            request_change(which, &request, *json)
+            request_change(connection, &request, *json)
         }
     })
 }
@@ -209,31 +208,10 @@ fn label(
     let words: Vec<&str> = [host].into_iter().chain(more.iter().map(String::as_str)).collect();
     let mut said = String::new();
     for host in selected(connection, &words)? {
-        said += &label_one(connection, host, set.clone(), unset.clone())
-            .inspect_err(|_| tell(&said))?;
+        let request = Request::Label { host, set: set.clone(), unset: unset.clone() };
+        said += &request_change(connection, &request, false).inspect_err(|_| tell(&said))?;
     }
     if json { document(&serde_json::json!({"v": 1, "said": said.trim_end()})) } else { Ok(said) }
-}
-
-fn label_one(
-    connection: &Connection,
-    host: String,
-    set: BTreeMap<String, String>,
-    unset: Vec<String>,
-) -> Result<String, CommandError> {
-    if let Target::Agent(_) = connection.target()? {
-        return request_change(&connection.which, &Request::Label { host, set, unset }, false);
-    }
-    let answer = block_on(async {
-        let connected = connection.open().await?;
-        connected.announce();
-        voter::ask(&connected.access, &Query::Label { host, set, unset, by: connected.by }).await
-    })?;
-    match accepted(answer) {
-        Ok(Answer::Said(sentence)) => Ok(plain(&sentence) + "\n"),
-        Ok(_) => Err(CommandError::unexpected()),
-        Err(error) => Err(CommandError { sentence: plain(&error.sentence), ..error }),
-    }
 }
 
 fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {

@@ -6,6 +6,7 @@ use std::path::Path;
 use serde::Deserialize;
 
 use super::agents::Which;
+use super::connection::Connection;
 use super::request::ask;
 use crate::agent::graph_file::read;
 use crate::protocol::socket::Topic;
@@ -88,6 +89,7 @@ pub(super) fn of_file(path: &Path) -> Result<Vec<Listed>, String> {
 
 /// Asks the agent of this machine. Returns `None` if it does not answer.
 pub(super) fn of_agent(which: &Which) -> Option<Vec<Listed>> {
-    let Answer::Hosts(rows) = ask(which, &Request::Hosts).ok()? else { return None };
+    let here = Connection::here(which.clone());
+    let Answer::Hosts(rows) = ask(&here, &Request::Hosts).ok()? else { return None };
     hosts_of(serde_json::from_value(serde_json::to_value(rows).ok()?).ok()?).ok()
 }

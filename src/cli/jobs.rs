@@ -5,22 +5,24 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::request::{CommandError, finish_with, print};
 use crate::cli::connection::Connection;
-use crate::fleet::connection::block_on;
+use crate::fleet::connection::{block_on, operator};
 use crate::fleet::progress::{interruptible, line, say};
 use crate::fleet::roll::gate::Gate;
 use crate::fleet::roll::link::{Link, SshHost};
-use crate::fleet::roll::{Roll, Row, Stage};
+use crate::fleet::roll::{Roll, Row, Stage, revive};
 use crate::fleet::select::select;
 use crate::fleet::ssh::{Destination, Package};
 use crate::fleet::{EXIT_HOSTS, lock};
 use quorate_base::ident::HostName;
 use quorate_cluster::runtime::store_access;
 use quorate_exchange::deploy::Step;
-use quorate_exchange::jobs::{COMMAND_BYTES_MAX, Job, JobId, PACKAGE_BYTES_MAX, Task, VERSION};
+use quorate_exchange::jobs::{
+    COMMAND_BYTES_MAX, Job, JobId, Outcome, PACKAGE_BYTES_MAX, Task, VERSION,
+};
 
 const NOTES: &str = "\
 A host runs a job at most once, and records it in `quorate events`. Only hosts that receive \
@@ -37,6 +39,8 @@ Exit codes:
   4    the cluster was not healthy within --wait, or was lost
   6    the job has failed on a host
   130  interrupted";
+
+const INTERRUPTED: &str = "started jobs finish, and no other starts";
 
 const EXEC_HELP: &str = "\
 Examples:
@@ -59,10 +63,13 @@ Examples:
   quorate host upgrade --on all --package quorate.deb
   quorate host upgrade --on all --version 0.4.0
   quorate host upgrade --package quorate.deb ssh://h1 ssh://h2 ssh://h3
-                       upgrade agents that are too old to take jobs
+                       upgrade agents that are too old, or that do not start
+  quorate host upgrade --on all --etcd etcd-v3.5.30-linux-amd64.tar.gz
 
 The members come first, one at a time, and only while all of them are healthy. A host that has \
-this program already does nothing.";
+this program already does nothing. If the new one does not start, the host returns to the old one. \
+With both a package and --etcd, all hosts get quorate first, and --json has the second job under \
+`etcd`.";
 
 /// The flags that all jobs share.
 #[derive(clap::Args)]
@@ -109,7 +116,7 @@ pub(super) struct Exec {
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     words: Vec<String>,
-    /// Run the command as this user [default: the agent's]
+    /// Run the command as this user, with the user's groups [default: the agent's]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Kill the command and its children after this time
@@ -130,7 +137,8 @@ pub(super) struct Exec {
 #[derive(clap::Args)]
 #[command(after_help = format!("{REBOOT_HELP}\n\n{NOTES}"))]
 pub(super) struct Reboot {
-    /// Reboot only the hosts that have the file /run/reboot-required
+    /// Reboot only the hosts that have /run/reboot-required, or for which `dnf needs-restarting`
+    /// says so
     #[arg(long)]
     if_needed: bool,
     #[command(flatten)]
@@ -146,11 +154,14 @@ pub(super) struct Upgrade {
     #[arg(value_name = "SERVER", conflicts_with_all = ["on", "version"])]
     servers: Vec<Destination>,
     /// Install this deb, tarball or program
-    #[arg(long, value_name = "FILE", required_unless_present = "version")]
+    #[arg(long, value_name = "FILE", required_unless_present_any = ["version", "etcd"])]
     package: Option<PathBuf>,
     /// Install this version from the apt repositories of each host
     #[arg(long, conflicts_with = "package")]
     version: Option<String>,
+    /// Install etcd from this archive of its releases. It must be of the same or the next series
+    #[arg(long, value_name = "FILE")]
+    etcd: Option<PathBuf>,
     #[command(flatten)]
     manner: Manner,
 }
@@ -172,36 +183,54 @@ pub(super) fn exec(args: &Exec) -> ExitCode {
         timeout_seconds: args.timeout.into(),
     };
     let work = Work { is_ungated: !args.converge, keep_going: args.keep_going, ..Work::default() };
-    finish_with(block_on(args.manner.run(task, work)))
+    args.manner.run_all(Ok(vec![(task, work)]))
 }
 
 /// Runs `host reboot`.
 pub(super) fn reboot(args: &Reboot) -> ExitCode {
-    finish_with(block_on(
-        args.manner.run(Task::Reboot { if_needed: args.if_needed }, Work::default()),
-    ))
+    args.manner.run_all(Ok(vec![(Task::Reboot { if_needed: args.if_needed }, Work::default())]))
 }
 
 /// Runs `host upgrade`.
 pub(super) fn upgrade(args: &Upgrade) -> ExitCode {
-    finish_with(block_on(async {
-        if let Some(version) = &args.version {
-            return args.manner.run(Task::Version(version.clone()), Work::default()).await;
+    args.manner.run_all(args.jobs())
+}
+
+impl Upgrade {
+    /// quorate comes first, because an older agent cannot install an etcd.
+    fn jobs(&self) -> Result<Vec<(Task, Work<'_>)>, CommandError> {
+        let mut jobs = Vec::new();
+        if let Some(version) = &self.version {
+            jobs.push((Task::Version(version.clone()), Work::default()));
         }
-        let package = Package::read(args.package.as_deref())?;
-        if args.servers.is_empty() && package.bytes.len() > PACKAGE_BYTES_MAX {
+        if let Some(file) = &self.package {
+            let package = Package::read(Some(file))?;
+            jobs.push((Task::Package(package.sha256.clone()), self.work(package)?));
+        }
+        if let Some(file) = &self.etcd {
+            let package = Package::read_etcd(file)?;
+            jobs.push((Task::Etcd(package.sha256.clone()), self.work(package)?));
+        }
+        if jobs.len() > 1 && self.manner.resume.is_some() {
+            let why = "these are two jobs; leave out --resume, because upgraded hosts do nothing";
+            return Err(CommandError::usage(why));
+        }
+        Ok(jobs)
+    }
+
+    fn work(&self, package: Package) -> Result<Work<'_>, CommandError> {
+        if self.servers.is_empty() && package.bytes.len() > PACKAGE_BYTES_MAX {
             let limit = PACKAGE_BYTES_MAX >> 20;
             let next = "name the hosts as ssh://HOST, or use --version";
             return Err(CommandError::failed(format!(
                 "the package has more than {limit} MiB; {next}"
             )));
         }
-        let task = Task::Package(package.sha256.clone());
-        args.manner
-            .run(task, Work { package: Some(package), servers: &args.servers, ..Work::default() })
-            .await
-    }))
+        Ok(Work { package: Some(package), servers: &self.servers, ..Work::default() })
+    }
 }
+
+type Rows = BTreeMap<HostName, Row>;
 
 impl Manner {
     fn job_id(&self) -> Result<JobId, CommandError> {
@@ -218,18 +247,94 @@ impl Manner {
         }
     }
 
-    async fn run(&self, task: Task, work: Work<'_>) -> Result<(String, u8), CommandError> {
+    /// Runs jobs one after the other, until one fails.
+    fn run_all(&self, jobs: Result<Vec<(Task, Work<'_>)>, CommandError>) -> ExitCode {
+        let mut documents = Vec::new();
+        let code = block_on(async {
+            for (task, work) in jobs? {
+                if !self.run(task, work, &mut documents).await? {
+                    return Ok(EXIT_HOSTS);
+                }
+            }
+            Ok(0)
+        });
+        let mut documents = documents.into_iter().filter(|_| self.json);
+        if let Some(mut first) = documents.next() {
+            documents.for_each(|second| first["etcd"] = second);
+            print(&format!("{first}\n"));
+        }
+        finish_with(code.map(|code| (String::new(), code)))
+    }
+
+    /// Returns whether the job has failed on no host. `documents` gets the output for `--json`.
+    async fn run(
+        &self,
+        task: Task,
+        work: Work<'_>,
+        documents: &mut Vec<Value>,
+    ) -> Result<bool, CommandError> {
         if task.to_string().len() > COMMAND_BYTES_MAX {
             let limit = COMMAND_BYTES_MAX >> 10;
             return Err(CommandError::usage(format!(
                 "the command has more than {limit} KiB; deploy a script"
             )));
         }
-        let id = self.job_id()?;
+        let job = Job { v: VERSION, id: self.job_id()?, by: operator(), task };
+        let logins = work.log_in(&job.task, self.skip_unavailable);
+        let mut ssh = interruptible("nothing was started", logins).await?;
+        let down: BTreeMap<_, _> = ssh.extract_if(.., |_, host| host.is_down).collect();
+        let mut batches: Vec<_> = down.keys().map(|host| vec![host.clone()]).collect();
+        let mut rows = not_started(down.keys().cloned());
+        let mut ended = Ok(());
+        if !self.dry_run {
+            ended = interruptible(INTERRUPTED, self.revive_all(&down, &job, &mut rows)).await;
+        }
+
+        let has_failed = |rows: &Rows| rows.values().any(|row| row.state == Stage::Failed);
+        if ended.is_err() || has_failed(&rows) {
+            rows.extend(not_started(ssh.into_keys()));
+        } else if !ssh.is_empty() || down.is_empty() {
+            ended = self.roll(&job, &work, ssh, (&mut rows, &mut batches)).await?;
+        }
+        if self.dry_run {
+            documents.push(self.conclude_plan(&batches));
+        } else {
+            documents.push(self.conclude(&job, &rows));
+        }
+        ended.map(|()| !has_failed(&rows))
+    }
+
+    async fn revive_all(
+        &self,
+        down: &BTreeMap<HostName, SshHost>,
+        job: &Job,
+        rows: &mut Rows,
+    ) -> Result<(), CommandError> {
+        for (name, host) in down {
+            rows.insert(name.clone(), Row::new(Stage::Started, "may have started"));
+            let row = revive(name, host, job, Duration::from_secs(self.wait.into())).await;
+            self.print_row(name, &row);
+            let has_failed = row.state == Stage::Failed;
+            rows.insert(name.clone(), row);
+            if has_failed {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes the job over the hosts that run, and adds their rows, or their batches for a dry run.
+    /// The inner error has ended a roll that has rows to show.
+    async fn roll(
+        &self,
+        job: &Job,
+        work: &Work<'_>,
+        ssh: BTreeMap<HostName, SshHost>,
+        (rows, batches): (&mut Rows, &mut Vec<Vec<HostName>>),
+    ) -> Result<Result<(), CommandError>, CommandError> {
         let connected = self.connection.open().await?;
         connected.announce();
         let access = connected.with_all_voters().await?;
-        let ssh = interruptible("nothing was started", work.log_in(self.skip_unavailable)).await?;
         let hosts: Vec<HostName> = if work.servers.is_empty() {
             select(&self.on, &*connected.store).await?.1.into_keys().collect()
         } else {
@@ -238,14 +343,14 @@ impl Manner {
         let gate = Gate {
             pause: Duration::from_secs(self.pause.into()),
             allow_gap: self.allow_gap,
-            members_first: task.is_upgrade(),
+            members_first: job.task.is_upgrade(),
             own: HostName::parse(&access.host).ok(),
         };
         let stored = work.package.as_ref().filter(|_| work.servers.is_empty());
         let mut roll = Roll {
             link: &Link { store: store_access::connect(access.clone()), ssh },
             access,
-            job: Job { v: VERSION, id, by: connected.by, task },
+            job: Job { by: connected.by, ..job.clone() },
             package: stored.map_or(&[], |package| &package.bytes),
             gate: (!work.is_ungated).then_some(gate),
             serial: match self.serial {
@@ -258,74 +363,87 @@ impl Manner {
             is_resumed: self.resume.is_some(),
             keep_going: work.keep_going,
             skip_unavailable: self.skip_unavailable,
-            rows: hosts
-                .into_iter()
-                .map(|host| (host, Row::new(Stage::NotStarted, "not started")))
-                .collect(),
-            print: &|host, row| {
-                if !self.json {
-                    print(&render(host, row))
-                }
-            },
+            rows: not_started(hosts),
+            print: &|host, row| self.print_row(host, row),
         };
         if self.dry_run {
-            return Ok((self.render_plan(&roll.plan().await?), 0));
+            batches.extend(roll.plan().await?);
+            return Ok(Ok(()));
         }
-        let ended = interruptible("started jobs finish, and no other starts", roll.run()).await;
+        let ended = interruptible(INTERRUPTED, roll.run()).await;
+        roll.note_shown_failures().await;
         lock::release().await;
-        print(&self.render_end(&roll));
-        ended.map(|()| {
-            (String::new(), if roll.hosts(Stage::Failed).is_empty() { 0 } else { EXIT_HOSTS })
-        })
+        rows.extend(roll.rows);
+        Ok(ended)
     }
 
-    fn render_plan(&self, batches: &[Vec<HostName>]) -> String {
+    fn print_row(&self, host: &HostName, row: &Row) {
+        if !self.json {
+            print(&render(host, row));
+        }
+    }
+
+    /// Prints the order of a dry run, or returns it for `--json`.
+    fn conclude_plan(&self, batches: &[Vec<HostName>]) -> Value {
         let batches: Vec<Vec<&str>> = batches.iter().map(|batch| names(batch)).collect();
-        if self.json {
-            return format!("{}\n", json!({"v": 1, "batches": batches}));
+        for (number, batch) in (1..).zip(&batches).filter(|_| !self.json) {
+            print(&format!("{number:3}. {}\n", batch.join(" ")));
         }
-        (1..)
-            .zip(batches)
-            .map(|(number, batch)| format!("{number:3}. {}\n", batch.join(" ")))
-            .collect()
+        json!({"v": 1, "batches": batches})
     }
 
-    fn render_end(&self, roll: &Roll<'_>) -> String {
-        let id = &roll.job.id;
-        if self.json {
-            let entry = |(host, row): (&HostName, &Row)| {
-                let mut entry = json!(row);
-                entry["host"] = host.as_str().into();
-                entry
-            };
-            let hosts: Vec<_> = roll.rows.iter().map(entry).collect();
-            return format!("{}\n", json!({"v": 1, "job": id, "hosts": hosts}));
-        }
-        let has_begun = roll.has_begun();
-        let rest = |(stage, text)| {
-            let hosts = roll.hosts(stage);
-            let text = if roll.job.task.is_upgrade() && !roll.hosts(Stage::Failed).is_empty() {
-                format!("{text}, mend the failure, and repeat the command without --resume")
-            } else {
-                format!("{text}, repeat the command with --resume {id}")
-            };
-            (has_begun && !hosts.is_empty()).then(|| line(names(&hosts).join(" "), &text))
+    /// Prints how to go on, or returns all rows for `--json`.
+    fn conclude(&self, job: &Job, rows: &Rows) -> Value {
+        let hosts_in = |stage| -> Vec<&str> {
+            rows.iter()
+                .filter(|(_, row)| row.state == stage)
+                .map(|(host, _)| host.as_str())
+                .collect()
         };
-        let texts = [
+        let next = if job.task.is_upgrade() && !hosts_in(Stage::Failed).is_empty() {
+            "mend the failure, and repeat the command without --resume".to_owned()
+        } else {
+            format!("repeat the command with --resume {}", job.id)
+        };
+        for (stage, text) in [
             (Stage::Started, "started; for the result"),
             (Stage::NotStarted, "not started; to go on"),
-        ];
-        texts.into_iter().filter_map(rest).collect()
+        ] {
+            let hosts = hosts_in(stage);
+            if crate::fleet::roll::has_begun(rows) && !hosts.is_empty() && !self.json {
+                print(&line(hosts.join(" "), &format!("{text}, {next}")));
+            }
+        }
+
+        let entry = |(host, row): (&HostName, &Row)| {
+            let mut entry = json!(row);
+            entry["host"] = host.as_str().into();
+            entry
+        };
+        json!({"v": 1, "job": job.id, "hosts": rows.iter().map(entry).collect::<Vec<_>>()})
     }
 }
 
+fn not_started(hosts: impl IntoIterator<Item = HostName>) -> Rows {
+    hosts.into_iter().map(|host| (host, Row::new(Stage::NotStarted, "not started"))).collect()
+}
+
 impl Work<'_> {
-    async fn log_in(&self, may_skip: bool) -> Result<BTreeMap<HostName, SshHost>, CommandError> {
+    async fn log_in(
+        &self,
+        task: &Task,
+        may_skip: bool,
+    ) -> Result<BTreeMap<HostName, SshHost>, CommandError> {
         let mut hosts = BTreeMap::new();
-        let Some(package) = &self.package else { return Ok(hosts) };
+        let Some(package) = self.package.as_ref().filter(|_| !self.servers.is_empty()) else {
+            return Ok(hosts);
+        };
+        // A package of quorate installs itself.
+        let own = matches!(task, Task::Etcd(_)).then(|| Package::read(None)).transpose()?;
+        let runner = own.as_ref().unwrap_or(package);
         for server in self.servers {
             let named = |why: &str| CommandError::failed(format!("{}: {why}", server.host));
-            let (name, host) = match SshHost::open(server, package).await {
+            let (name, host) = match SshHost::open(server, runner, package).await {
                 Err(error) if may_skip => {
                     say(&server.host, &format!("skipped: {}", error.sentence));
                     continue;
@@ -346,7 +464,19 @@ fn names(hosts: &[HostName]) -> Vec<&str> {
 
 /// Output is indented, so that it cannot pass for the result of another host.
 fn render(host: &HostName, row: &Row) -> String {
-    let output =
-        row.result.iter().flat_map(|result| result.stdout.lines().chain(result.stderr.lines()));
-    line(host, &row.text) + &output.map(|text| line("", text)).collect::<String>()
+    let mut text = line(host, &row.text);
+    let Some(Outcome { stdout, stderr, stdout_cut, stderr_cut, background, .. }) = &row.result
+    else {
+        return text;
+    };
+    for (output, cut) in [(stdout, stdout_cut), (stderr, stderr_cut)] {
+        if *cut > 0 {
+            text += &line("", &format!("[the first {cut} bytes are left out]"));
+        }
+        text.extend(output.lines().map(|output| line("", output)));
+    }
+    if *background {
+        text += &line("", "[a process runs on in the background; its output is dropped]");
+    }
+    text
 }

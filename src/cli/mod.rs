@@ -2,6 +2,7 @@
 //! a request or into settings, and prints the result. Other modules, such as `agent` and `cluster`,
 //! do the actual work.
 
+use std::borrow::Cow;
 use std::ffi::OsString;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -44,6 +45,7 @@ mod new;
 mod overview;
 mod puppet;
 mod remote;
+mod remove;
 mod request;
 mod run;
 mod schema;
@@ -160,7 +162,7 @@ enum Command {
     Collect(collect::Args),
     /// Show the exports of all hosts, and manage the export policy
     Exports(exports::Args),
-    /// Add, list, label, reboot, upgrade and decommission hosts
+    /// Add, list, label, reboot, upgrade and remove hosts
     Host(Box<host::Args>),
     /// Deploy a directory to the hosts of a cluster
     Deploy(Box<deploy::Args>),
@@ -243,9 +245,27 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Man(args) => man::run(&args, Cli::command()),
         Command::Completions { shell } => {
             let script = complete::script(shell, &mut Cli::command());
-            exit_after(std::io::stdout().write_all(script.as_bytes()))
+            exit_after(write_stdout(&script))
         }
     }
+}
+
+/// Writes a text to standard output. JSON may contain DEL and the controls after it, which a
+/// terminal obeys. Their escapes mean the same to a reader of JSON.
+fn write_stdout(text: &str) -> std::io::Result<()> {
+    std::io::stdout().write_all(without_high_controls(text).as_bytes())
+}
+
+fn without_high_controls(text: &str) -> Cow<'_, str> {
+    let is_control = |letter: char| ('\u{7f}'..='\u{9f}').contains(&letter);
+    if !text.contains(is_control) {
+        return text.into();
+    }
+    let escape = |letter: char| match is_control(letter) {
+        true => format!("\\u{:04x}", u32::from(letter)),
+        false => letter.to_string(),
+    };
+    text.chars().map(escape).collect()
 }
 
 /// Chooses the exit code, depending on whether the output was written successfully. A broken pipe,
@@ -295,6 +315,14 @@ mod tests {
         let state = tree.find_subcommand("state").unwrap();
         look(state.find_subcommand("reset").unwrap(), &mut seen);
         assert!(seen >= 25, "{seen}");
+    }
+
+    #[test]
+    fn json_keeps_its_meaning_without_raw_controls() {
+        let text = "a\u{7f}\u{9b}\u{e9}";
+        let json = serde_json::json!(text).to_string();
+        assert_eq!(without_high_controls(&json), "\"a\\u007f\\u009b\u{e9}\"");
+        assert_eq!(serde_json::from_str::<String>(&without_high_controls(&json)).unwrap(), text);
     }
 
     #[test]

@@ -1,22 +1,20 @@
 //! Helpers for commands such as `quorate host` and `quorate exports`. The helpers send requests to
 //! an agent and print the results.
 
-use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
 
 use serde::Serialize;
 use tokio::sync::watch;
 
-use super::agents::Which;
 use crate::agent::exchange::read_all;
 use crate::agent::requests::site::SiteRequests;
 use crate::cli::connection::Connection;
 pub(super) use crate::fleet::CommandError;
 use crate::fleet::connection::{Target, block_on};
 use crate::fleet::known::{Known, silent};
-use crate::protocol::EXIT_REFUSED;
-use crate::protocol::socket::{self, Topic};
+use crate::fleet::recipient::of_site;
+use crate::protocol::socket::Topic;
 use quorate_exchange::exchange::requests::{Answer, Request};
 
 /// The exit codes of commands that use this module.
@@ -27,19 +25,15 @@ Exit codes:
   2  invalid command line
   3  the agent rejected the command";
 
-/// Sends a request to the selected agent. A rejected request is an error.
-pub(super) fn ask(which: &Which, request: &Request) -> Result<Answer, CommandError> {
-    let folder = which.folder().map_err(CommandError::failed)?;
-    let answer = socket::ask_site(&folder, request).map_err(|why| {
-        CommandError::failed(format!("the agent in {} does not answer: {why}", folder.display()))
-    })?;
-    accepted(answer)
+/// Sends a request to the local agent, or else to a voter. A rejected request is an error.
+pub(super) fn ask(connection: &Connection, request: &Request) -> Result<Answer, CommandError> {
+    block_on(connection.recipient()?.site(request.clone()))
 }
 
 /// Like [`ask`], for a request that only reads. Without an agent, the command reads the store.
 pub(super) fn read(connection: &Connection, request: &Request) -> Result<Answer, CommandError> {
     if let Target::Agent(_) = connection.target()? {
-        return ask(&connection.which, request);
+        return ask(connection, request);
     }
     block_on(async {
         let store = connection.open().await?.store;
@@ -47,7 +41,7 @@ pub(super) fn read(connection: &Connection, request: &Request) -> Result<Answer,
         let (granted, convergence) =
             (watch::channel(Arc::new(settings)).1, watch::Sender::default());
         let requests = SiteRequests { store, cluster: None, granted, convergence };
-        accepted(requests.answer(request.clone()).await)
+        of_site(requests.answer(request.clone()).await)
     })
 }
 
@@ -62,21 +56,13 @@ pub(super) fn exports(connection: &Connection) -> Result<String, CommandError> {
     })
 }
 
-pub(super) fn accepted(answer: Answer) -> Result<Answer, CommandError> {
-    match answer {
-        Answer::Refused(sentence) => Err(CommandError { code: EXIT_REFUSED, sentence }),
-        Answer::Failed(why) => Err(CommandError::failed(why)),
-        answer => Ok(answer),
-    }
-}
-
 /// Sends a request that changes something, and returns the agent's report.
 pub(super) fn request_change(
-    which: &Which,
+    connection: &Connection,
     request: &Request,
     json: bool,
 ) -> Result<String, CommandError> {
-    match ask(which, request)? {
+    match ask(connection, request)? {
         Answer::Said(sentence) if json => document(&serde_json::json!({"v": 1, "said": sentence})),
         Answer::Said(sentence) => Ok(sentence + "\n"),
         _ => Err(CommandError::unexpected()),
@@ -93,7 +79,7 @@ pub(super) fn document(document: &impl Serialize) -> Result<String, CommandError
 /// Prints the result of a command and returns its exit code.
 pub(super) fn finish(done: Result<String, CommandError>) -> ExitCode {
     match done {
-        Ok(text) => super::exit_after(std::io::stdout().write_all(text.as_bytes())),
+        Ok(text) => super::exit_after(super::write_stdout(&text)),
         Err(CommandError { code, sentence }) => {
             if !sentence.is_empty() {
                 super::print_error(sentence);
@@ -112,7 +98,7 @@ pub(super) fn finish_with(done: Result<(String, u8), CommandError>) -> ExitCode 
 
 /// Prints a part of the result. A closed pipe must not stop a command halfway.
 pub(super) fn print(text: &str) {
-    drop(std::io::stdout().write_all(text.as_bytes()));
+    drop(super::write_stdout(text));
 }
 
 /// Formats rows as a table with aligned columns. The last column is not padded.

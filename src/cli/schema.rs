@@ -1,6 +1,5 @@
 //! `quorate schema` prints the JSON Schema of graph files, sites or roles, for editors.
 
-use std::io::Write;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -59,7 +58,7 @@ impl Subject {
 pub(super) fn run(args: &Args) -> ExitCode {
     let text = args.of.text();
     let Some(path) = &args.output else {
-        return super::exit_after(std::io::stdout().write_all(text.as_bytes()));
+        return super::exit_after(super::write_stdout(&text));
     };
     match std::fs::write(path, text) {
         Ok(()) => ExitCode::SUCCESS,

@@ -12,20 +12,22 @@ use crate::fleet::ask::plain;
 use crate::fleet::connection::{self, block_on, parse_name};
 use crate::fleet::invitation::Invitation;
 use crate::fleet::progress::{interruptible, line};
-use crate::fleet::setup::{Setup, state_dir};
+use crate::fleet::setup::{SIZE, Setup};
 use crate::fleet::summary::Summary;
+use crate::installation::state_dir;
 use crate::protocol::socket;
 use quorate_base::ident::HostName;
 use quorate_cluster::requests::{Answer, Request};
-use quorate_cluster::runtime::secret_line;
+use quorate_cluster::runtime::{first_line, secret_line};
 
 const NOTES: &str = "\
 Run the command as root. It installs etcd and the service if they are missing, writes \
 /etc/systemd/system/quorate.service.d/cluster.conf, and waits until the host has applied its \
-deploy. The hosts must reach each other on the ports 2379 to 2381.
+deploy. The hosts must reach each other on the ports 2379 to 2381. You can repeat the command: it \
+changes nothing on a host that is well, and otherwise mends what it can.
 
 Exit codes:
-  0    the host is in the cluster, or was already
+  0    the cluster sees the host; a warning says if it cannot be a voter
   1    the host has not got in; its service is as before
   2    invalid command line
   3    a port is in use, or the host has its own graph or another cluster
@@ -34,6 +36,8 @@ Exit codes:
 
 const INIT_HELP: &str = "\
 Examples:
+  quorate init --auth --etcd etcd-v3.5.30-linux-amd64.tar.gz
+                                   create a cluster that is safe to rely on
   quorate init                     create a cluster with TLS on this server
   quorate init --address 10.0.0.1  the same on a server with several addresses";
 
@@ -45,7 +49,7 @@ Examples:
 
 const LOGIN_HELP: &str = "\
 Examples:
-  quorate cluster token --deployer --with-seeds  on a member: create the token
+  quorate cluster token --deployer --with-seeds  in the cluster: create the token
   quorate login --cluster prod TOKEN             on this machine: use it
 
 This machine gets a certificate, and remembers the cluster for all later commands.
@@ -71,6 +75,10 @@ pub(super) struct HostFlags {
     /// Let the host keep its own graph file, instead of receiving deploys
     #[arg(long)]
     pub(super) keep_graph: bool,
+    /// Install etcd from this archive of its releases [default: the one that is there, or else the
+    /// system's package]
+    #[arg(long, value_name = "FILE")]
+    pub(super) etcd: Option<PathBuf>,
     /// How long to wait for the cluster, and for the deploy
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
     wait: u32,
@@ -80,7 +88,7 @@ pub(super) struct HostFlags {
 }
 
 impl HostFlags {
-    /// The same flags for a command on another machine.
+    /// The same flags for a command on another machine, without `--etcd`.
     pub(super) fn words(&self) -> Vec<String> {
         let mut words = vec![format!("--wait={}", self.wait)];
         words.extend(self.address.map(|address| format!("--address={address}")));
@@ -92,14 +100,13 @@ impl HostFlags {
 
     fn setup(&self) -> Setup {
         Setup {
-            invitation: None,
-            size: 0,
             address: self.address,
             hostname: self.hostname.clone(),
             zone: self.zone.clone(),
-            no_server: false,
+            etcd: self.etcd.clone(),
             keep_graph: self.keep_graph,
             wait: Duration::from_secs(self.wait.into()),
+            ..Setup::default()
         }
     }
 }
@@ -119,8 +126,9 @@ impl TokenSource {
     fn read(&self) -> Result<Invitation, CommandError> {
         match &self.token_file {
             Some(file) if file == Path::new("-") => {
-                let line = std::io::stdin().lines().next().and_then(Result::ok);
-                Invitation::parse(&line.unwrap_or_default())
+                let mut lines = std::io::stdin().lines().map_while(Result::ok);
+                let line = lines.find_map(|line| first_line(&line));
+                Invitation::parse(line.as_ref().map_or("", |line| line.expose()))
             }
             Some(file) => {
                 let line = secret_line("--token-file", file);
@@ -137,10 +145,12 @@ impl TokenSource {
 #[derive(clap::Args)]
 #[command(after_help = format!("{INIT_HELP}\n\n{NOTES}"))]
 pub(super) struct Init {
-    /// Desired number of voters
-    #[arg(long, value_name = "N", default_value_t = 3)]
-    #[arg(value_parser = clap::value_parser!(u16).range(1..=7))]
-    ideal_cluster_size: u16,
+    /// Desired number of voters [default: 3]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
+    ideal_cluster_size: Option<u16>,
+    /// Let each host write only its own keys, as `quorate cluster auth enable` does
+    #[arg(long)]
+    auth: bool,
     #[command(flatten)]
     host: HostFlags,
 }
@@ -152,7 +162,7 @@ pub(super) struct Join {
     #[command(flatten)]
     token: TokenSource,
     /// Never run etcd on the host
-    #[arg(long)]
+    #[arg(long, conflicts_with = "etcd")]
     no_server: bool,
     #[command(flatten)]
     host: HostFlags,
@@ -185,9 +195,10 @@ pub(super) fn conclude(done: Result<Summary, CommandError>, json: bool) -> ExitC
 
 /// Runs `init`. Only a person gets tokens; a script creates those that it needs.
 pub(super) fn init(args: &Init) -> ExitCode {
-    match block_on(Setup { size: args.ideal_cluster_size, ..args.host.setup() }.run()) {
+    let setup = Setup { size: args.ideal_cluster_size, auth: args.auth, ..args.host.setup() };
+    match block_on(setup.run()) {
         Ok(Summary { host, text, code: 0, changed: true, .. }) if !args.host.json => {
-            let next = next_steps(&host, args.ideal_cluster_size.max(2) - 1);
+            let next = next_steps(&host, args.ideal_cluster_size.unwrap_or(SIZE).max(2) - 1);
             finish(Ok(line(host, &text) + &next.unwrap_or_default()))
         }
         done => conclude(done, args.host.json),

@@ -77,7 +77,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         }
         false => format!("the old state was moved to {archive}"),
     };
-    super::exit_after(std::io::Write::write_all(&mut std::io::stdout(), (text + "\n").as_bytes()))
+    super::exit_after(super::write_stdout(&(text + "\n")))
 }
 
 /// Resets the selected state directory. On failure, returns an exit code and a message.

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use serde_json::Value;
@@ -142,7 +141,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         return ExitCode::from(super::EXIT_FAILED);
     };
     let shown = view.show(&answer, listing::now_ms());
-    let written = super::exit_after(std::io::stdout().write_all(shown.as_bytes()));
+    let written = super::exit_after(super::write_stdout(&shown));
     if written != ExitCode::SUCCESS {
         return written;
     }

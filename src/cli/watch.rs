@@ -148,9 +148,8 @@ impl<'a> Screen<'a> {
             // again whenever its time changes, say from `5s` to `6s`.
             new_lines(&text, &self.view.show(status, 0), &mut self.shown)
         };
-        let mut stdout = std::io::stdout().lock();
-        stdout.write_all(out.as_bytes())?;
-        stdout.flush()
+        super::write_stdout(&out)?;
+        std::io::stdout().flush()
     }
 }
 

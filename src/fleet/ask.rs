@@ -15,6 +15,8 @@ use crate::stderr::tell;
 use quorate_base::ident::{HostName, shown_up_to};
 use quorate_base::secrets::new_key;
 use quorate_base::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn};
+use quorate_cluster::runtime::sign;
+use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::PIECE_BYTES;
 use quorate_exchange::deploy::progress::KnownHost;
 use quorate_exchange::questions::{self, QUESTION_BYTES_MAX, Query, Question, Willingness};
@@ -88,11 +90,13 @@ pub(crate) struct Asking<'a> {
     /// The question exists only while this lock is held.
     pub(crate) lock: Option<&'a Lock>,
     pub(crate) shows_progress: bool,
+    /// The key of a deployer that proves who asks.
+    pub(crate) signer: Option<&'a Secret>,
 }
 
 impl<'a> Asking<'a> {
     pub(crate) fn new(store: &'a dyn Store, limit: Duration) -> Self {
-        Asking { store, limit, data: &[], lock: None, shows_progress: false }
+        Asking { store, limit, data: &[], lock: None, shows_progress: false, signer: None }
     }
 
     /// Asks the hosts, whether or not they are online.
@@ -101,7 +105,7 @@ impl<'a> Asking<'a> {
         hosts: &[HostName],
         query: &Query,
     ) -> Result<Answers<T>, CommandError> {
-        let Asking { store, limit, data, lock, shows_progress } = *self;
+        let Asking { store, limit, data, lock, shows_progress, signer } = *self;
         let id = uuid::Uuid::new_v4().simple().to_string();
         let mut answers: Answers<T> =
             hosts.iter().map(|host| (host.clone(), Err(NoAnswer::Late))).collect();
@@ -118,6 +122,7 @@ impl<'a> Asking<'a> {
             seconds: limit.as_secs().max(1),
             query: json!(query),
             reads_reports: true,
+            signature: signer.and_then(|signer| sign(signer, &key.public().to_string())),
         };
         let value = json!(question).to_string().into_bytes();
         if value.len() > QUESTION_BYTES_MAX {
@@ -208,7 +213,7 @@ pub(super) async fn upload(
 }
 
 /// Writes a key, and returns the revision.
-async fn put(
+pub(super) async fn put(
     store: &dyn Store,
     key: String,
     value: &[u8],

@@ -2,6 +2,7 @@
 
 use std::fmt::Display;
 
+use crate::installation;
 use crate::protocol::{EXIT_FAILED, EXIT_REFUSED, EXIT_TIME};
 use quorate_cluster::StartError;
 
@@ -59,5 +60,11 @@ impl CommandError {
 impl From<StartError> for CommandError {
     fn from(error: StartError) -> Self {
         CommandError { code: error.exit_code(), sentence: error.to_string() }
+    }
+}
+
+impl From<installation::Error> for CommandError {
+    fn from(error: installation::Error) -> Self {
+        CommandError::failed(error.0)
     }
 }

@@ -16,17 +16,19 @@ pub(crate) struct Invitation {
 impl Invitation {
     /// The error never quotes the text.
     pub(crate) fn parse(text: &str) -> Result<Self, CommandError> {
-        let parsed = text.trim().split_once('@').and_then(|(token, seeds)| {
-            let seed = |seed: &str| {
-                let address = seed.trim_start_matches("https://");
-                let is_plain = address
-                    .bytes()
-                    .all(|byte| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte));
-                Url::parse("", &format!("https://{address}"), 2379).ok().filter(|_| is_plain)
-            };
-            let seeds = seeds.split(',').map(seed).collect::<Option<_>>()?;
-            Some(Invitation { token: Token::parse(token).ok()?, seeds })
-        });
+        let parsed = text.trim_start_matches('\u{feff}').trim().split_once('@').and_then(
+            |(token, seeds)| {
+                let seed = |seed: &str| {
+                    let address = seed.trim_start_matches("https://");
+                    let is_plain = address
+                        .bytes()
+                        .all(|byte| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte));
+                    Url::parse("", &format!("https://{address}"), 2379).ok().filter(|_| is_plain)
+                };
+                let seeds = seeds.split(',').map(seed).collect::<Option<_>>()?;
+                Some(Invitation { token: Token::parse(token).ok()?, seeds })
+            },
+        );
         parsed.ok_or_else(|| {
             CommandError::failed(
                 "the token does not have the form ID.SECRET.HASH@HOST:PORT; create one with \

@@ -17,7 +17,7 @@ use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
 use quorate_exchange::exchange::site::hosts::{SiteRecords, hosts_prefix};
-use quorate_exchange::exchange::site::policy;
+use quorate_exchange::exchange::site::{self, policy};
 use quorate_exchange::exchange::{Exports, Site};
 use quorate_site::expand::Host;
 use quorate_template::matching::ThisHost;
@@ -30,6 +30,8 @@ pub(crate) struct Known {
     /// The entry with the [`AcceptedKeys`].
     pub(crate) accepted_keys: Option<Entry>,
     pub(crate) hosts: BTreeMap<HostName, KnownHost>,
+    /// The decommissioned hosts whose agents still run. They are not in `hosts`.
+    pub(crate) retired: BTreeMap<HostName, KnownHost>,
     /// The cluster's settings: host labels, decommissioned hosts and the export policy.
     pub(crate) site: Arc<Site>,
     pub(crate) exports: Exports,
@@ -69,13 +71,15 @@ impl Known {
         for host in site.hosts.keys() {
             hosts.entry(host.clone()).or_default();
         }
-        hosts.retain(|host, _| !site.is_decommissioned(host));
+        let retired = hosts.extract_if(.., |host, _| site.is_decommissioned(host));
+        let retired = retired.filter(|(_, host)| host.online).collect();
         let deploys = Deploys::new(&records);
         Ok(Known {
             deploys,
             records,
             accepted_keys,
             hosts,
+            retired,
             site,
             exports,
             digest,
@@ -88,6 +92,11 @@ impl Known {
 
     /// Why a host would not take a job from a deployer.
     pub(super) fn job_obstacle(&self, name: &HostName) -> Option<String> {
+        self.obstacle_to(Ability::Jobs, name)
+    }
+
+    /// The same for a job that needs this ability.
+    pub(super) fn obstacle_to(&self, ability: Ability, name: &HostName) -> Option<String> {
         let Some(host) = self.hosts.get(name).filter(|host| host.online) else {
             return Some(HostState::Offline.text(None));
         };
@@ -97,7 +106,7 @@ impl Known {
         if !host.follows() {
             return Some(HostState::OwnFile(None).text(None));
         }
-        let needs = Needs { abilities: [Ability::Jobs].into(), ..Needs::default() };
+        let needs = Needs { abilities: [ability].into(), ..Needs::default() };
         let lack = needs.lack(self.facts.get(name))?;
         Some(format!("its agent {lack}; run `quorate host upgrade --package FILE ssh://{name}`"))
     }
@@ -220,6 +229,21 @@ pub(crate) async fn read_directory(
     };
     let deploy = RunningDeploy { id, sha256: record.sha256.clone() };
     fetch(store, &deploy, record).await.map_err(silent)
+}
+
+/// Reads one key.
+pub(super) async fn read_key(store: &dyn Store, key: &str) -> Result<Option<Entry>, CommandError> {
+    let found = store.range(key).await.map_err(silent)?;
+    Ok(found.entries.into_iter().find(|entry| entry.key == key))
+}
+
+/// What operators have said about a host: its labels, and whether it is decommissioned.
+pub(crate) async fn read_settings(
+    store: &dyn Store,
+    host: &HostName,
+) -> Result<site::hosts::HostRecord, CommandError> {
+    let entry = read_key(store, &site::hosts::host_key(host)).await?;
+    Ok(entry.and_then(|entry| site::hosts::HostRecord::decode(&entry.value)).unwrap_or_default())
 }
 
 /// Converts a store error to a command error, and adds the next step for the user.

@@ -11,6 +11,8 @@ pub(crate) mod lock;
 pub(crate) mod once;
 pub(crate) mod paths;
 pub(crate) mod progress;
+pub(crate) mod recipient;
+pub(crate) mod removal;
 pub(crate) mod roll;
 pub(crate) mod select;
 pub(crate) mod setup;

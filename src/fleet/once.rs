@@ -13,11 +13,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
+use super::CommandError;
 use super::ask::plain;
 use super::ssh::CACHE;
 use super::summary::Summary;
-use super::{CommandError, setup};
 use crate::agent::{self, Input, Settings};
+use crate::installation;
 use crate::protocol::status::Status;
 use crate::protocol::{EXIT_PARTIAL, EXIT_TIME, socket};
 use crate::stderr::tell;
@@ -77,9 +78,11 @@ fn unpack(directory: &Directory, root: &Path) -> io::Result<()> {
 pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
     let (Header { labels, secrets, undos, .. }, directory) =
         receive().map_err(CommandError::of("receive the site"))?;
-    let state_dir = setup::state_dir(&settings.host);
+    installation::use_umask_of_service();
+    std::env::set_current_dir("/").map_err(CommandError::of("enter /"))?;
+    let mut state_dir = installation::state_dir(&settings.host);
     let lock = File::open(CACHE).map_err(CommandError::of(format!("open {CACHE}")))?;
-    let obstacle = match setup::identity(&state_dir) {
+    let obstacle = match installation::identity(&state_dir) {
         Some(identity) if identity.is_of_cluster() => {
             Some("this host is in a cluster; use `quorate deploy`".to_owned())
         }
@@ -93,6 +96,12 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
         _ => None,
     };
     obstacle.map_or(Ok(()), |why| Err(CommandError::refused(why)))?;
+    // A dry run must not give the machine a name.
+    let trial =
+        tempfile::tempdir_in(CACHE).map_err(CommandError::of(format!("write to {CACHE}")))?;
+    if settings.noop && installation::identity(&state_dir).is_none() {
+        state_dir = trial.path().join("state");
+    }
     let root = Path::new(CACHE).join("site");
     unpack(&directory, &root).map_err(CommandError::of("write the site"))?;
     let input = Input::Yaml(root.join(directory.graph_file(&settings.host).unwrap_or(SITE_FILE)));

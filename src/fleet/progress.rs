@@ -27,20 +27,25 @@ pub(crate) fn say(subject: impl Display, text: &str) {
     tell(line(subject, text));
 }
 
+/// Prints a warning on standard error.
+pub(crate) fn warn(text: &str) {
+    tell(format_args!("warning: {}\n", plain_up_to(text, LINE_MAX)));
+}
+
 /// A wait with a time limit.
-pub(super) struct Waiting {
+pub(crate) struct Waiting {
     deadline: Instant,
     shown: String,
     shown_at: Instant,
 }
 
 impl Waiting {
-    pub(super) fn new(limit: Duration) -> Self {
+    pub(crate) fn new(limit: Duration) -> Self {
         Waiting { deadline: Instant::now() + limit, shown: String::new(), shown_at: Instant::now() }
     }
 
     /// Pauses before the next look. Returns false if the time is over.
-    pub(super) async fn again(&mut self, why: &str) -> bool {
+    pub(crate) async fn again(&mut self, why: &str) -> bool {
         if Instant::now() >= self.deadline {
             return false;
         }
@@ -54,18 +59,32 @@ impl Waiting {
     }
 }
 
-/// Drops `work` at Ctrl-C or SIGTERM. `then` tells the user where that leaves things.
+/// Drops `work` at Ctrl-C, SIGTERM, or the loss of the terminal. `then` tells the user where
+/// that leaves things.
 pub(crate) async fn interruptible<T>(
     then: &str,
     work: impl Future<Output = Result<T, CommandError>>,
 ) -> Result<T, CommandError> {
     let mut terminate =
         signal(SignalKind::terminate()).map_err(CommandError::of("handle signals"))?;
+    let mut hangup = match ignores_hangup() {
+        true => None,
+        false => Some(signal(SignalKind::hangup()).map_err(CommandError::of("handle signals"))?),
+    };
     tokio::select! {
         biased;
         _ = tokio::signal::ctrl_c() => {}
         _ = terminate.recv() => {}
+        Some(()) = async { hangup.as_mut()?.recv().await } => {}
         done = work => return done,
     }
     Err(CommandError { code: EXIT_INTERRUPTED, sentence: format!("interrupted; {then}") })
+}
+
+/// Whether `nohup` has started this command. A handler would undo that.
+fn ignores_hangup() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .is_some_and(|mask| mask & 1 == 1)
 }

@@ -23,8 +23,12 @@ pub(crate) async fn select(
     for host in known.facts.keys().filter(|host| !known.site.is_decommissioned(host)) {
         known.hosts.entry(host.clone()).or_default();
     }
-    let newest =
-        known.deploys.newest().filter(|_| on.iter().any(|word| word.starts_with("group:")));
+    // A word that is no host may be a group.
+    let may_be_group = |word: &String| {
+        let is_stranger = |name| word != "all" && !known.hosts.contains_key(&name);
+        word.starts_with("group:") || HostName::parse(word).is_ok_and(is_stranger)
+    };
+    let newest = known.deploys.newest().filter(|_| on.iter().any(may_be_group));
     let directory = match newest {
         Some((id, _)) => read_directory(store, &known.deploys, id).await?.ok(),
         None => None,
@@ -75,7 +79,14 @@ pub(crate) fn patterns(
                 let matches = hosts.iter().any(|host| pattern.matches(host.as_str()));
                 let found = matches.then(|| one.clone()).into_iter().collect();
                 let names: Vec<&str> = hosts.iter().map(HostName::as_str).collect();
-                (found, format!("choose from {}", names.join(", ")))
+                let is_group = |directory| {
+                    sites(directory).values().any(|site| site.groups().any(|(name, _)| name == one))
+                };
+                if !matches && directory.is_some_and(is_group) {
+                    (found, format!("for the group, write group:{}", shown(one)))
+                } else {
+                    (found, format!("choose from {}", names.join(", ")))
+                }
             }
         };
         if found.is_empty() {

@@ -1,5 +1,8 @@
 //! Runs commands as root on another machine, with the system's `ssh`. So the user's jump hosts,
 //! keys and known hosts all apply. Secrets travel only on standard input.
+//!
+//! The login shell may be any, and may print anything. So it only starts `sh`, which reads the real
+//! command from standard input, and marks the start and the end of its output.
 
 use std::io::IsTerminal as _;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +13,9 @@ use std::str::FromStr;
 use futures_util::stream::{FuturesOrdered, StreamExt as _};
 use serde::de::DeserializeOwned;
 use thiserror::Error;
-use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::io::{
+    AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
+};
 use tokio::process::Command;
 use tokio::sync::{Mutex, Semaphore};
 
@@ -18,9 +23,11 @@ use super::CommandError;
 use super::ask::plain;
 use super::progress::say;
 use super::summary::Summary;
-use crate::installation::INSTALL;
+use crate::installation::{INSTALL, STATE};
+use quorate_base::ident::HostName;
 use quorate_cluster::address::Url;
 use quorate_cluster::runtime::etcd::process::THIS_PROGRAM;
+use quorate_cluster::state_folder::StateIdentity;
 use quorate_cluster::tls::token::digest;
 
 /// Where uploads go. `/tmp` may forbid programs.
@@ -29,6 +36,12 @@ pub(super) const CACHE: &str = "/var/cache/quorate";
 const AT_ONCE: usize = 8;
 /// The most output that is read from another machine. That holds the status of a large host.
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
+/// All that a login shell gets. It means the same to sh, csh and fish.
+const BOOTSTRAP: &str = r#"sh -c 'read -r line; eval "$line"'"#;
+/// The line before and after the output of a command.
+const MARK: &str = "quorate-output";
+/// The exit code of the verb `unpack` if the program does not run.
+const MISFIT: i32 = 4;
 
 /// `ssh://[USER@]HOST[:PORT]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,7 +78,7 @@ impl FromStr for Destination {
     }
 }
 
-/// A package of quorate, or this program.
+/// A package of quorate, this program, or a release of etcd.
 pub(crate) struct Package {
     pub(crate) bytes: Vec<u8>,
     pub(crate) sha256: String,
@@ -85,8 +98,19 @@ impl Package {
         Ok(Package { sha256: digest(&bytes), bytes, is_own: file.is_none() })
     }
 
+    /// Reads the file of `--etcd`.
+    pub(crate) fn read_etcd(path: &Path) -> Result<Package, CommandError> {
+        let bytes =
+            std::fs::read(path).map_err(CommandError::of(format!("read {}", path.display())))?;
+        if !bytes.starts_with(b"\x1f\x8b") {
+            let why = "is no release of etcd, such as etcd-v3.5.30-linux-amd64.tar.gz";
+            return Err(CommandError::failed(format!("{} {why}", path.display())));
+        }
+        Ok(Package { sha256: digest(&bytes), bytes, is_own: false })
+    }
+
     /// Its path on the other machine.
-    pub(super) fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         format!("{CACHE}/{}", self.sha256)
     }
 
@@ -103,6 +127,35 @@ pub(crate) enum Input<'a> {
     Whole(&'a [u8]),
     /// The input stays open afterwards, so the command notices when the connection ends.
     Open(&'a [u8]),
+}
+
+/// How a command has ended.
+pub(super) struct Finished {
+    code: Option<i32>,
+    output: String,
+}
+
+impl Finished {
+    pub(super) fn is_success(&self) -> bool {
+        self.code == Some(0)
+    }
+}
+
+/// What a server knows about itself, whether or not its agent runs.
+pub(crate) struct Server {
+    pub(crate) name: Option<HostName>,
+    pub(crate) state_dir: String,
+    /// The UUID of its cluster.
+    pub(crate) cluster: Option<String>,
+}
+
+/// The one line from which `sh` runs a command between two marks.
+fn command_line<'a>(words: impl Iterator<Item = &'a str>) -> String {
+    let quote =
+        |word: &str| format!("'{}'", word.replace('\'', r"'\''").replace('\n', r#"'"$n"'"#));
+    let command = words.map(quote).collect::<Vec<_>>().join(" ");
+    let mark = format!(r"printf '\n{MARK}\n'; printf '\n{MARK}\n' >&2");
+    format!(r"n=$(printf '\n.'); n=${{n%.}}; {mark}; {command}; code=$?; {mark}; exit $code") + "\n"
 }
 
 /// One connection, which all commands share. Dropping the value closes it.
@@ -154,26 +207,26 @@ impl Session {
         command
     }
 
-    /// Runs a command, and passes its standard error on. Returns whether it has succeeded, and the
-    /// last line of its output: a login script may print other lines.
+    /// Runs a command, and passes its standard error on.
     pub(super) async fn run(
         &self,
         words: &[&str],
         input: Input<'_>,
-    ) -> Result<(bool, String), CommandError> {
+    ) -> Result<Finished, CommandError> {
         let sudo = ["sudo", "-n", "--"].iter().filter(|_| self.needs_sudo);
-        let line =
-            shlex::try_join(sudo.chain(words).copied()).map_err(CommandError::of("quote"))?;
+        let line = command_line(sudo.chain(words).copied());
         let mut command = Command::from(self.command(&[]));
-        command.arg(line).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.arg(BOOTSTRAP).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut ssh =
             command.kill_on_drop(true).spawn().map_err(CommandError::of("start `ssh`"))?;
         let mut stdin = ssh.stdin.take().expect("it is piped");
         let mut stdout = ssh.stdout.take().expect("it is piped").take(OUTPUT_BYTES_MAX);
         let stderr = ssh.stderr.take().expect("it is piped").take(OUTPUT_BYTES_MAX);
+
         let send = async move {
+            // A command that stops reading reports its own error.
+            drop(stdin.write_all(line.as_bytes()).await);
             if let Input::Whole(bytes) | Input::Open(bytes) = input {
-                // A command that stops reading reports its own error.
                 drop(stdin.write_all(bytes).await);
             }
             matches!(input, Input::Open(_)).then_some(stdin)
@@ -181,16 +234,30 @@ impl Session {
         let receive = async move {
             let mut bytes = Vec::new();
             drop(stdout.read_to_end(&mut bytes).await);
-            String::from_utf8_lossy(&bytes).lines().last().unwrap_or_default().to_owned()
+            let text = String::from_utf8_lossy(&bytes);
+            text.split(&format!("\n{MARK}\n")).nth(1).unwrap_or_default().trim().to_owned()
         };
-        let pass_on = async {
-            let mut lines = BufReader::new(stderr).split(b'\n');
-            while let Ok(Some(line)) = lines.next_segment().await {
-                say(&self.destination.host, String::from_utf8_lossy(&line).trim_end());
+        let (_open, output, (), status) =
+            tokio::join!(send, receive, self.pass_on(stderr), ssh.wait());
+        Ok(Finished { code: status.ok().and_then(|status| status.code()), output })
+    }
+
+    /// Prints the lines between the marks. Other lines appear at the login, which may need an
+    /// action of the user, and if the command has not started.
+    async fn pass_on(&self, stderr: impl AsyncRead + Unpin) {
+        let mut lines = BufReader::new(stderr).split(b'\n');
+        let (mut marks, mut held) = (0, Vec::new());
+        while let Ok(Some(line)) = lines.next_segment().await {
+            match String::from_utf8_lossy(&line).trim_end() {
+                "" => {}
+                MARK => marks += 1,
+                line if marks == 1 || self.system.is_empty() => say(&self.destination.host, line),
+                line => held.push(line.to_owned()),
             }
-        };
-        let (_open, output, (), status) = tokio::join!(send, receive, pass_on, ssh.wait());
-        Ok((status.is_ok_and(|status| status.success()), output))
+        }
+        for line in held.iter().filter(|_| marks == 0) {
+            say(&self.destination.host, line);
+        }
     }
 
     /// Like [`Session::run`], for a command that must succeed. The error is "cannot `what`".
@@ -200,8 +267,30 @@ impl Session {
         words: &[&str],
         input: Input<'_>,
     ) -> Result<String, CommandError> {
-        let (is_done, output) = self.run(words, input).await?;
-        is_done.then_some(output).ok_or_else(|| CommandError::failed(format!("cannot {what}")))
+        let finished = self.run(words, input).await?;
+        if !finished.is_success() {
+            return Err(CommandError::failed(format!("cannot {what}")));
+        }
+        Ok(finished.output)
+    }
+
+    /// Reads the state of the service, or else the name of the machine.
+    pub(crate) async fn server(&self) -> Result<Server, CommandError> {
+        let script = r#"uname -n
+            for folder in "$0" "$0/$(uname -n)"; do
+                [ -e "$folder/identity.json" ] && echo "$folder" && exec cat "$folder/identity.json"
+            done
+            echo "$0""#;
+        let found = self.must("read its state", &["sh", "-c", script, STATE], Input::None).await?;
+        let mut parts = found.splitn(3, '\n');
+        let [machine, state_dir, identity] = [(); 3].map(|()| parts.next().unwrap_or_default());
+        let identity = StateIdentity::parse(identity).ok();
+        let name = identity.as_ref().map_or(machine, |identity| &identity.hostname);
+        Ok(Server {
+            name: HostName::parse(name).ok(),
+            state_dir: state_dir.to_owned(),
+            cluster: identity.and_then(|identity| identity.cluster_uuid),
+        })
     }
 
     /// Runs a command that prints JSON, whatever its exit code is.
@@ -210,20 +299,16 @@ impl Session {
         words: &[&str],
         input: Input<'_>,
     ) -> Result<T, CommandError> {
-        let (_, output) = self.run(words, input).await?;
+        let output = self.run(words, input).await?.output;
         let why = "quorate gave no answer there: it has failed, or the connection was lost";
-        serde_json::from_str(&output).map_err(|_| CommandError::failed(why))
+        serde_json::from_str(output.lines().last().unwrap_or_default())
+            .map_err(|_| CommandError::failed(why))
     }
 
-    /// Runs a verb of `packaging/install`.
-    pub(super) async fn script(
-        &self,
-        verb: &str,
-        package: &Package,
-        input: Input<'_>,
-    ) -> Result<(), CommandError> {
-        let words = ["sh", "-c", INSTALL, "sh", verb, &package.path()];
-        self.must(&format!("{verb} quorate"), &words, input).await.map(drop)
+    /// Installs a package after [`Session::upload`].
+    pub(super) async fn install(&self, package: &Package) -> Result<(), CommandError> {
+        let words = ["sh", "-c", INSTALL, "sh", "install", &package.path()];
+        self.must("install quorate", &words, Input::None).await.map(drop)
     }
 
     /// Makes [`Package::program`] available, without installing it.
@@ -238,11 +323,25 @@ impl Session {
         if package.is_own && self.system != format!("Linux {}", std::env::consts::ARCH) {
             return Err(misfit());
         }
-        if !self.run(&["test", "-e", &package.path()], Input::None).await?.0 {
-            say(&self.destination.host, "uploading quorate");
-            self.script("receive", package, Input::Whole(&package.bytes)).await?;
+        self.send(package, "quorate").await?;
+        let unpack = ["sh", "-c", INSTALL, "sh", "unpack", &package.path()];
+        match self.run(&unpack, Input::None).await?.code {
+            Some(0) => Ok(()),
+            Some(MISFIT) => Err(misfit()),
+            _ => Err(CommandError::failed("cannot unpack quorate")),
         }
-        self.script("unpack", package, Input::None).await.map_err(|_| misfit())
+    }
+
+    /// Copies a file to [`Package::path`], unless it is there.
+    pub(crate) async fn send(&self, package: &Package, what: &str) -> Result<(), CommandError> {
+        // A newer time keeps the next upload from deleting the file as an old one.
+        let refresh = ["sh", "-c", r#"[ -e "$0" ] && touch -c "$0" "$0.program""#, &package.path()];
+        if !self.run(&refresh, Input::None).await?.is_success() {
+            say(&self.destination.host, &format!("uploading {what}"));
+            let receive = ["sh", "-c", INSTALL, "sh", "receive", &package.path()];
+            self.must(&format!("upload {what}"), &receive, Input::Whole(&package.bytes)).await?;
+        }
+        Ok(())
     }
 }
 
@@ -287,6 +386,22 @@ mod tests {
             let wanted = Destination { user: user.map(Into::into), host: host.into(), port };
             assert_eq!(text.parse::<Destination>().unwrap(), wanted);
         }
+    }
+
+    #[test]
+    fn command_gets_its_words_and_the_rest_of_the_input() {
+        let word = "a 'b' \"c\" \\ $n !\n\nd";
+        let line =
+            command_line(["sh", "-c", r#"printf '%s|' "$0"; cat; exit 3"#, word].into_iter());
+        let mut input = tempfile::NamedTempFile::new().unwrap();
+        std::io::Write::write_all(&mut input, (line + "rest").as_bytes()).unwrap();
+        let mut shell = std::process::Command::new("sh");
+        let done = shell.args(["-c", BOOTSTRAP]).stdin(input.reopen().unwrap()).output().unwrap();
+        let output = String::from_utf8(done.stdout).unwrap();
+        assert_eq!(
+            (output, done.status.code()),
+            (format!("\n{MARK}\n{word}|rest\n{MARK}\n"), Some(3))
+        );
     }
 
     #[test]

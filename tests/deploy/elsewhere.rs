@@ -6,6 +6,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::sys::signal::Signal;
 use quorate::cluster::etcd_store::{Access, Endpoints, EtcdStore};
 use quorate::store::{Change, Op, Store as _, Txn};
 use support::host::{Host, healthy};
@@ -31,12 +32,28 @@ impl Secure {
     }
 
     fn run(&self, words: &[&str]) -> Said {
+        Said::run(&mut self.command(words))
+    }
+
+    fn command(&self, words: &[&str]) -> Command {
         let mut command = Command::new(PROGRAM);
         for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("QUORATE_")) {
             command.env_remove(name);
         }
         command.args(words).env("XDG_STATE_HOME", self.folder.path().join("home"));
-        Said::of(command.output().expect("the program starts"))
+        command
+    }
+
+    /// Runs a command with a login from `cluster auth issue`, and with an empty home.
+    fn with_login(&self, login: &str, words: &str) -> Said {
+        let mut command = self.command(&words.split(' ').collect::<Vec<_>>());
+        let home = tempfile::tempdir().expect("a temporary folder");
+        Said::run(command.env("QUORATE_LOGIN", login).env("XDG_STATE_HOME", home.path()))
+    }
+
+    /// Returns the login that `cluster auth issue` prints on the host.
+    fn issue(&self, words: &[&str]) -> String {
+        self.on_host(&[&["cluster", "auth", "issue"], words].concat()).exits(0).out
     }
 
     /// Runs a command on the host.
@@ -266,6 +283,11 @@ fn reader_plans_but_changes_nothing_with_auth() {
             .exits(1)
             .says("only those who may deploy");
     }
+    let login = cluster.issue(&["review", "--reader"]);
+    cluster.with_login(&login, "host list").exits(0);
+    for words in ["cluster size 3", "host decommission h1", "cluster auth issue more"] {
+        cluster.with_login(&login, words).exits(1).says("only those who may deploy");
+    }
     let exec = ["exec", "--seeds", &url, "--on", "all", "--", "true"];
     cluster.run(&exec).exits(1).says("only those who may deploy");
     for key in ["kv/a", "ask/a", "answer/h1/a", "deploy/1", "deployer", "h/h1"] {
@@ -306,7 +328,6 @@ fn deployer_gets_tokens_labels_and_jobs_but_a_client_does_not() {
     let exec = ["exec", "--cluster", "prod", "--on", "h1", "--", "echo", "a b"];
     support::wait_for("the key of h1", || cluster.run(&exec).out.contains("a b").then_some(()));
     laptop(&["host", "label", "h1", "role=db"]).exits(0).says("h1 has role=db");
-    laptop(&["cluster", "token", "--deployer"]).exits(3);
     let asked = laptop(&["cluster", "token"]).exits(0).out;
     cluster.on_host(&["events"]).says("started: echo 'a b'").says("set labels").says("join token");
 
@@ -322,4 +343,57 @@ fn deployer_gets_tokens_labels_and_jobs_but_a_client_does_not() {
     cluster.on_host(&["cluster", "auth", "revoke", name]).exits(0);
     let invitation = format!("{}@{}", asked.trim(), cluster.url());
     cluster.run(&["login", &invitation]).exits(1).says("the token is not valid in this cluster");
+}
+
+#[test]
+fn deployer_manages_the_cluster_through_a_voter() {
+    let (cluster, _agent) = Secure::start();
+    let (second, mut client) = cluster.client(&[]);
+    cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
+    let login = cluster.issue(&["ci"]);
+    for words in ["cluster size 3", "cluster history", "cluster explain", "cluster auth status"] {
+        cluster.with_login(&login, words).exits(0);
+    }
+    cluster.with_login(&login, "cluster snapshot list").says("run it on");
+    cluster.on_host(&["events"]).says("asked to set the desired size to 3");
+
+    cluster.with_login(&login, "host remove h2 --yes").exits(0).says("certificates are revoked");
+    assert_eq!(client.exit_code(), 0);
+    assert!(!second.state().join("tls/host.key").exists());
+}
+
+#[test]
+fn revoking_a_deployer_ends_the_logins_that_it_has_made() {
+    let (cluster, _agent) = Secure::start();
+    cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
+    let (ann, other) = (cluster.issue(&["ann"]), cluster.issue(&["other"]));
+    let child = cluster.with_login(&ann, "cluster auth issue child").exits(0).out;
+    let grandchild = cluster.with_login(&child, "cluster auth issue grandchild").exits(0).out;
+    let unused = cluster.with_login(&child, "cluster token --deployer --with-seeds").exits(0).out;
+
+    cluster.with_login(&other, "cluster auth revoke ann").exits(0);
+    for login in [&ann, &child, &grandchild] {
+        cluster.with_login(login, "host list").exits(1).says("revoked");
+    }
+    cluster.run(&["login", unused.trim()]).exits(1).says("not valid");
+    cluster.with_login(&other, "host list").exits(0);
+}
+
+#[test]
+fn host_with_a_token_never_stays_alone_without_a_word() {
+    let (cluster, _agent) = Secure::start();
+    let (token, lone) = (cluster.token(&[]), Host::secured("h2"));
+    let words = |flags: &[&str]| lone.words_for(&[], &[flags, &["empty"]].concat());
+    let refusal = "this host has a join token, but no seed*";
+    lone.refused(&words(&["--token-file", text(&token)]), 2, refusal);
+
+    let mut agent = lone.start_with(&words(&[]));
+    healthy(&[&agent], 1);
+    assert_eq!(agent.stop(Signal::SIGTERM), 0);
+    let authority = || fs::read(lone.state().join("tls/authority.crt")).unwrap();
+    let own = authority();
+    let mut agent =
+        lone.start_with(&words(&["--seeds", &cluster.url(), "--token-file", text(&token)]));
+    agent.refused(3, "seed * is in cluster *, but this host belongs to cluster *");
+    assert_eq!(authority(), own);
 }

@@ -1,6 +1,7 @@
 //! Tests `quorate exec`.
 
 use std::fs;
+use std::process::Stdio;
 
 use support::{PROGRAM, Said, StatusExt, wait_for};
 
@@ -134,4 +135,37 @@ fn job_starts_no_further_host_after_a_lost_quorum() {
     let said = caller.join().unwrap().exits(4).says("repeat the command with --resume");
     said.says("h3        not started");
     assert_eq!(cluster.file("h1", "runs").unwrap(), "x");
+}
+
+#[test]
+fn resume_stops_at_a_failure_that_nobody_has_seen() {
+    let cluster = Cluster::before_second_deploy();
+    let script = "printf x >>OUT/h1/runs; until [ -e OUT/h1/go ]; do sleep 0.1; done; exit 7";
+    let mut caller = command(&cluster, "--on h2,h3", script);
+    let mut caller = caller.stderr(Stdio::piped()).spawn().unwrap();
+    wait_for("the start of the job", || cluster.file("h1", "runs"));
+    caller.kill().unwrap();
+    let said = String::from_utf8(caller.wait_with_output().unwrap().stderr).unwrap();
+    let id = said.split_whitespace().skip_while(|word| *word != "job").nth(1).unwrap();
+    fs::write(cluster.path("h1", "go"), "").unwrap();
+    let events = ["events", "--on", "h2", "--prefix"];
+    let events = || Said::run(PROGRAM.command().args(events).arg(cluster.hosts[0].state()));
+    wait_for("the end of the job", || events().out.contains("exit 7)").then_some(()));
+
+    let resume = format!("--on h2,h3 --resume {id}");
+    exec(&cluster, &resume, "true").exits(2).says("was another command");
+    exec(&cluster, &resume, script).exits(6).says("h3        not started");
+    assert_eq!(cluster.file("h1", "runs").unwrap(), "x");
+    exec(&cluster, &resume, script).exits(6).says("h3        exit 7");
+}
+
+#[test]
+fn cut_output_and_a_background_process_are_marked() {
+    let cluster = Cluster::before_second_deploy();
+    exec(&cluster, "--on h2", "seq 30000").exits(0).says("bytes are left out]");
+
+    let later = "(until [ -e OUT/h2/go ]; do sleep 0.1; done; echo up && touch OUT/h2/alive) &";
+    exec(&cluster, "--on h2", later).exits(0).says("runs on in the background");
+    fs::write(cluster.path("h2", "go"), "").unwrap();
+    cluster.gets("h2", "alive", "");
 }

@@ -12,6 +12,7 @@ mod losing;
 mod mcl;
 mod planning;
 mod rejecting;
+mod removing;
 mod returning;
 mod sites;
 mod sizes;

@@ -275,6 +275,12 @@ pub enum StartError {
     /// The user passed `--no-server`, but did not specify a cluster with `--seeds`.
     #[error("--no-server needs --seeds; pass the client URLs of an existing cluster")]
     NoSeeds,
+    /// The host would create a cluster, although its token is meant for an existing one.
+    #[error(
+        "this host has a join token, but no seed of another host, so it would create a second \
+         cluster; pass --seeds https://VOTER:2379, or leave out the token to create a cluster"
+    )]
+    TokenWithoutSeeds,
     /// The state directory does not exist and cannot be created.
     #[error(
         "cannot create {}: {source}; choose a writable directory with --prefix, or a temporary \
@@ -311,7 +317,7 @@ impl StartError {
     /// other reasons.
     pub fn exit_code(&self) -> u8 {
         match self {
-            StartError::BadUrl { .. } | StartError::NoSeeds => 2,
+            StartError::BadUrl { .. } | StartError::NoSeeds | StartError::TokenWithoutSeeds => 2,
             StartError::NoFolder { .. } | StartError::Io { .. } => 1,
             StartError::Tls(error) => error.exit_code(),
             _ => 3,

@@ -57,7 +57,7 @@ impl Protections {
         let is_revoked = |key: &String| self.0.contains_key(&keys::revoked(key));
         let (mut admitted, mut barred) = (BTreeSet::new(), self.decommissioned());
         for (name, issued) in self.issued() {
-            if names::is_outsider(&name) && issued.iter().all(is_revoked) {
+            if names::is_outsider(&name) && issued.keys.iter().all(is_revoked) {
                 barred.insert(name);
             } else if !barred.contains(&name) {
                 admitted.insert(name);
@@ -68,13 +68,38 @@ impl Protections {
         (admitted, barred)
     }
 
+    /// Whether this key belongs to a deployer, and is not revoked.
+    pub fn is_deployer(&self, key: &str) -> bool {
+        let mut issued = self.issued().into_iter();
+        !self.0.contains_key(&keys::revoked(key))
+            && issued.any(|(name, of)| names::of_deployer(&name).is_some() && of.keys.contains(key))
+    }
+
+    /// The logins that the owners of these keys have created, also through other logins. Returns
+    /// the name of each key.
+    pub fn created_by(&self, keys: &BTreeSet<String>) -> BTreeMap<String, String> {
+        let issued = self.issued();
+        let mut created = BTreeMap::new();
+        let mut creators: Vec<&String> = keys.iter().collect();
+        while let Some(creator) = creators.pop() {
+            for (name, record) in &issued {
+                for (key, _) in record.creators.iter().filter(|(_, by)| *by == creator) {
+                    if created.insert(key.clone(), name.clone()).is_none() {
+                        creators.push(key);
+                    }
+                }
+            }
+        }
+        created
+    }
+
     fn below(&self, prefix: String) -> impl Iterator<Item = (&String, &Vec<u8>)> {
         self.0.range(prefix.clone()..).take_while(move |(key, _)| key.starts_with(&prefix))
     }
 
-    fn issued(&self) -> BTreeMap<String, BTreeSet<String>> {
+    fn issued(&self) -> BTreeMap<String, IssuedRecord> {
         let issued = |(key, value): (&String, &Vec<u8>)| {
-            Some((PerHost::Issued.host(key)?, keys::read::<IssuedRecord>(value)?.keys))
+            Some((PerHost::Issued.host(key)?, keys::read(value)?))
         };
         self.below(PerHost::Issued.all()).filter_map(issued).collect()
     }
@@ -97,9 +122,10 @@ impl Protections {
         // they are on record.
         let mut issued = self.issued();
         for (name, mut later) in replaced.issued() {
-            later.extend(issued.remove(&name).unwrap_or_default());
-            let record = IssuedRecord { v: keys::VERSION, keys: later };
-            next.insert(PerHost::Issued.of(&name), keys::write(&record));
+            let earlier = issued.remove(&name).unwrap_or_default();
+            later.keys.extend(earlier.keys);
+            later.creators.extend(earlier.creators);
+            next.insert(PerHost::Issued.of(&name), keys::write(&later));
         }
         for host in replaced.decommissioned().difference(&self.decommissioned()) {
             let key = PerHost::Site.of(host);
@@ -204,6 +230,20 @@ mod tests {
             "These later changes were kept: h2 is decommissioned, 2 certificates revoked, etcd \
              authentication is enabled. Earlier tokens are no longer valid. "
         );
+    }
+
+    #[test]
+    fn logins_are_traced_to_their_creator_also_after_a_restore() {
+        let entry = |name: &str, value: &str| (PerHost::Issued.of(name), Vec::from(value));
+        let stored = Protections(BTreeMap::from([
+            entry("deployer:ann", r#"{"v":1,"keys":["a"]}"#),
+            entry("deployer:bob", r#"{"v":1,"keys":["b","own"],"creators":{"b":"a"}}"#),
+            entry("reader:ci", r#"{"v":1,"keys":["c"],"creators":{"c":"b"}}"#),
+        ]));
+        let restored = Protections::default().with(&stored);
+        let created = restored.created_by(&["a".to_owned()].into());
+        assert_eq!(created.keys().collect::<Vec<_>>(), ["b", "c"]);
+        assert_eq!(["b", "c", "x"].map(|key| restored.is_deployer(key)), [true, false, false]);
     }
 
     #[test]

@@ -69,6 +69,15 @@ pub enum Query {
         /// How long to wait for its end.
         seconds: u64,
     },
+    /// Return the task of a job, or nothing if the host does not have the job.
+    JobTask(JobId),
+    /// Carry out a request that the socket takes too. Only a voter answers.
+    ForDeployer {
+        /// The line for the socket.
+        request: Value,
+        /// `USER@MACHINE`.
+        by: String,
+    },
     /// Create a join token. Only a voter answers.
     HostToken {
         /// How long the token is valid.
@@ -162,6 +171,9 @@ pub struct Question {
     /// The asker reads the reports of all hosts itself, so a status need not repeat them.
     #[serde(default)]
     pub reads_reports: bool,
+    /// The signature of a deployer under `key`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub signature: Option<String>,
 }
 
 impl Question {

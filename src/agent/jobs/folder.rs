@@ -94,7 +94,7 @@ impl JobFolder {
         drop(fs::remove_dir_all(self.path()));
     }
 
-    pub(super) fn job(&self) -> Option<Job> {
+    pub(crate) fn job(&self) -> Option<Job> {
         Job::decode(&fs::read(self.path().join(JOB)).ok()?)
     }
 

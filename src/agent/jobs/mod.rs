@@ -1,11 +1,15 @@
 //! Starts the jobs that operators send through the store, and records them as events.
 //!
-//! `folder` ensures that a job starts at most once, and `process` does its work.
+//! `folder` ensures that a job starts at most once, and `process` starts the work of its kind.
 
+mod command;
 mod folder;
 pub(crate) mod process;
+mod reboot;
+mod removal;
 #[cfg(test)]
 mod tests;
+mod upgrade;
 
 use std::io;
 use std::path::Path;
@@ -129,7 +133,7 @@ impl Jobs {
 
     async fn package(&self, job: &Job) -> Result<Vec<u8>, Refusal> {
         let mut bytes = Vec::new();
-        let Task::Package(sha256) = &job.task else { return Ok(bytes) };
+        let Some(sha256) = job.task.package() else { return Ok(bytes) };
         let mut number = 0;
         let mut failures = 0;
         while bytes.len() <= PACKAGE_BYTES_MAX {
@@ -142,7 +146,7 @@ impl Jobs {
                 }
             }
         }
-        (digest(&bytes) == *sha256).then_some(bytes).ok_or(Refusal::Damaged)
+        (digest(&bytes) == sha256).then_some(bytes).ok_or(Refusal::Damaged)
     }
 
     /// Waits at most `limit` for the end of a job.

@@ -80,6 +80,8 @@ impl Answerer {
             }
             Query::StartJob(_)
             | Query::Job { .. }
+            | Query::JobTask(_)
+            | Query::ForDeployer { .. }
             | Query::HostToken { .. }
             | Query::Label { .. } => Err("this question must come through the store".to_owned()),
             Query::DryRun { .. } => {

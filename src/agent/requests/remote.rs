@@ -5,12 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::Deserialize as _;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
+use super::lending::{self, Ruling};
 use super::operator::Answerer;
-use crate::agent::jobs::Jobs;
+use crate::agent::jobs::{JobFolder, Jobs};
+use crate::protocol::socket;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::{HostName, counted, shown};
 use quorate_base::seal::{PrivateKey, PublicKey};
@@ -18,6 +20,7 @@ use quorate_base::secrets::new_key;
 use quorate_base::store::follow::{FollowEvent, follow_quietly};
 use quorate_base::store::{Change, Entry, Op, Store, StoreError, Txn};
 use quorate_cluster::leader::writes::NameClaim;
+use quorate_cluster::requests as cluster;
 use quorate_cluster::runtime::Operator;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::exchange::requests::{Answer, Request};
@@ -34,6 +37,7 @@ const AT_ONCE: usize = 8;
 const REMEMBERED: usize = 200;
 /// The time limit for an answer, whatever the asker has said.
 const LONGEST: Duration = Duration::from_secs(3600);
+const TOO_OLD: &str = "its agent is too old for this question; upgrade it";
 
 struct Remote {
     store: Arc<dyn Store>,
@@ -158,8 +162,39 @@ impl Remote {
         cluster.filter(|cluster| cluster.is_voter()).ok_or_else(|| "it is not a voter".to_owned())
     }
 
+    /// Carries out a request of a deployer, as if it had come through the socket.
+    async fn lend(&self, request: &Value, by: &str, question: &Question) -> Reply {
+        let voter = self.voter()?;
+        let request = socket::Question::deserialize(request).map_err(|_| TOO_OLD)?;
+        let change = match lending::ruling(&request) {
+            Ruling::Reads => None,
+            Ruling::Changes(text) => Some(text),
+            Ruling::Refused => return Err("it takes this request only on its own host".to_owned()),
+        };
+
+        let (answer, is_done) = match request {
+            socket::Question::Cluster(mut request) => {
+                if let cluster::Request::LoginToken(terms) = &mut request {
+                    let signature = question.signature.as_deref().unwrap_or_default();
+                    terms.creator = Some(voter.signing_deployer(signature, &question.key).await?);
+                }
+                let answer = voter.answer(request).await;
+                (json!(answer), !matches!(answer, cluster::Answer::Refused(_)))
+            }
+            socket::Question::Site(request) => {
+                let answer = self.answerer.settings.answer(request).await;
+                (json!(answer), !matches!(answer, Answer::Refused(_)))
+            }
+            _ => return Err(TOO_OLD.to_owned()),
+        };
+        if let Some(change) = change.filter(|_| is_done) {
+            record("cluster", by, &change);
+        }
+        Ok(answer)
+    }
+
     async fn reply(&self, id: &str, query: Option<Query>, question: &Question) -> Reply {
-        let query = query.ok_or("its agent is too old for this question; upgrade it")?;
+        let query = query.ok_or(TOO_OLD)?;
         if matches!(query, Query::Undo(Some(_))) && !self.jobs.follows {
             return Err("it runs its own graph file; run this command on that host".to_owned());
         }
@@ -172,6 +207,12 @@ impl Remote {
             Query::Job { id, seconds } => {
                 return Ok(json!(self.jobs.wait(id, Duration::from_secs(*seconds)).await));
             }
+            Query::JobTask(id) => {
+                return Ok(json!(
+                    JobFolder::new(&self.jobs.state_dir, id).job().map(|job| job.task)
+                ));
+            }
+            Query::ForDeployer { request, by } => return self.lend(request, by, question).await,
             Query::HostToken { seconds, uses, shared, labels, by } => {
                 labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
                 let token = self.voter()?.asked_token((*seconds, *uses), shared, labels).await?;

@@ -30,6 +30,7 @@ use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
 use quorate_exchange::exchange::site::policy::{self, Policy};
 use quorate_exchange::exchange::site::rights;
 use quorate_exchange::exchange::{Address, Site};
+use quorate_exchange::jobs::removal;
 
 /// The maximum number of attempts to update a record in the store. An attempt fails if another
 /// agent writes the record at the same time.
@@ -188,10 +189,14 @@ impl SiteRequests {
         }
         let change = |record: &mut HostRecord| {
             record.decommissioned = !undo;
+            record.labels.remove(removal::LABEL);
             Ok(())
         };
         self.change(&host, change).await?;
-        if !undo {
+        if undo {
+            let then = vec![Op::Delete { key: removal::Progress::key(&host) }];
+            self.store.txn(Txn { when: Vec::new(), then }).await?;
+        } else {
             self.forget(&host).await;
         }
         if let (true, Some(cluster)) = (undo, &self.cluster) {
@@ -226,6 +231,7 @@ impl SiteRequests {
         cluster.may_expel(host).map_err(Refusal::Refused)?;
         let change = |record: &mut HostRecord| {
             record.decommissioned = true;
+            record.labels.remove(removal::LABEL);
             Ok(())
         };
         // Decommission the host first, so that it cannot get a new certificate after the
@@ -391,14 +397,20 @@ impl SiteRequests {
             }
             AuthVerb::Disable => cluster.auth_disable().await.map_err(Refusal::Refused)?,
             AuthVerb::Revoke { name } => {
+                let mut locked_out = cluster.outsiders().await.map_err(failed)?;
                 let mut certificates = 0;
                 for user in [names::deployer(&name), names::reader(&name)] {
                     let revoked = cluster.revoke(&user).await.map_err(Refusal::Refused)?;
                     certificates += revoked.certificates;
                     cluster.end_tokens(&user).await.map_err(Refusal::Refused)?;
-                    if before.on && revoked.certificates > 0 {
-                        cluster.auth_remove(&[user].into()).await.map_err(Refusal::Refused)?;
-                    }
+                    locked_out.extend((revoked.certificates > 0).then_some(user));
+                }
+                // The logins that this one has created have ended too.
+                let valid = cluster.outsiders().await.map_err(failed)?;
+                locked_out.retain(|user| !valid.contains(user));
+                if before.on {
+                    let users = locked_out.into_iter().collect();
+                    cluster.auth_remove(&users).await.map_err(Refusal::Refused)?;
                 }
                 if certificates == 0 {
                     return Err(Refusal::Refused(format!(

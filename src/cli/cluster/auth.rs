@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 
-use super::{CommandError, EXIT_CODES, print, print_json};
-use crate::cli::agents::Which;
+use super::{CommandError, EXIT_CODES, issue, print, print_json};
+use crate::cli::connection::Connection;
 use crate::cli::request;
 use quorate_cluster::time;
 use quorate_exchange::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
@@ -21,7 +21,8 @@ Examples:
   quorate cluster auth disable  let each host write all keys; hosts still need
                                 a certificate
 
-Run these commands on a voter. They work only if the cluster uses its built-in CA. With \
+Run these commands on a voter, or on a machine that is logged in. They work only if the cluster \
+uses its built-in CA. With \
 authentication, etcd identifies each host by the name in its certificate.
 
 The export policy (`quorate exports policy`) defines what each host may export. Dangerous resource \
@@ -56,7 +57,9 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Revoke the certificate of a machine that runs no agent, such as a laptop used for deploys
+    /// Print a login that lasts, for a CI job
+    Issue(issue::Args),
+    /// Revoke the login of a laptop or a CI job, and the logins that it has created
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
     ))]
@@ -77,7 +80,7 @@ struct Ask {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
 }
 
 /// Runs the command.
@@ -88,10 +91,11 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
             let channels: BTreeSet<String> = channel.iter().cloned().collect();
             (AuthVerb::Enable { channels }, ask)
         }
+        Verb::Issue(args) => return issue::run(args),
         Verb::Revoke { name, ask } => (AuthVerb::Revoke { name: name.clone() }, ask),
         Verb::Disable(ask) => (AuthVerb::Disable, ask),
     };
-    let Answer::Auth(row) = request::ask(&asked.which, &Request::Auth(verb))? else {
+    let Answer::Auth(row) = request::ask(&asked.connection, &Request::Auth(verb))? else {
         return Err(super::unexpected());
     };
     if let Some(warning) = &row.warning {

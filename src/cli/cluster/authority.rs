@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 
 use super::roll::{self, Pace};
-use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
+use super::{CommandError, EXIT_CODES, ask, ask_in, print, print_json, unexpected};
 use crate::cli::agents::Which;
+use crate::cli::connection::Connection;
+use crate::fleet::recipient::Recipient;
 use crate::protocol::EXIT_TIME;
 use crate::stderr::tell;
 use quorate_cluster::requests::{Answer, Request};
@@ -43,7 +45,7 @@ enum Verb {
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Status {
         #[command(flatten)]
-        which: Which,
+        connection: Connection,
         /// Print one JSON document
         #[arg(long)]
         json: bool,
@@ -64,14 +66,17 @@ enum Verb {
 /// Runs the command.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     match &args.verb {
-        Verb::Status { which, json } => {
-            let folder = which.folder().map_err(CommandError::failed)?;
-            let view = request_step(&folder, Step::Show)?;
+        Verb::Status { connection, json } => {
+            let request = Request::Authority { step: Step::Show };
+            let Answer::Authority(view) = ask(connection, &request)?.1 else {
+                return Err(unexpected());
+            };
             if *json { print_json(&view) } else { print(&(super::plain(&view.describe()) + "\n")) }
         }
         Verb::Change { pace, which, json } => {
             let folder = which.folder().map_err(CommandError::failed)?;
-            let change = Change { which: which.clone(), folder, pace: *pace, quiet: *json };
+            roll::may_begin(&Recipient::Agent(folder.clone()), pace)?;
+            let change = Change { folder, pace: *pace, quiet: *json };
             let view = roll::on_thread(move || change.run())?;
             if *json { print_json(&view) } else { print("done: the CA was replaced\n") }
         }
@@ -86,7 +91,6 @@ fn request_step(folder: &std::path::Path, step: Step) -> Result<View, CommandErr
 }
 
 struct Change {
-    which: Which,
     folder: std::path::PathBuf,
     pace: Pace,
     quiet: bool,
@@ -96,13 +100,12 @@ impl Change {
     /// Runs all stages of the CA replacement. If an earlier command was interrupted, continues with
     /// the unfinished stage.
     fn run(&self) -> Result<View, CommandError> {
-        roll::may_begin(&self.folder, &self.pace)?;
         self.print_progress("creating a new CA and making all hosts trust it");
         let mut view = request_step(&self.folder, Step::Begin)?;
         if view.stage == Some(Stage::Trust) {
             self.wait(&mut view)?;
             self.print_progress("restarting all members, so that they trust the new CA");
-            roll::restart_all(&self.which, &self.folder, &self.pace, self.quiet)?;
+            self.restart_all()?;
             self.print_progress("issuing a new certificate to each host");
             view = request_step(&self.folder, Step::Go(Stage::Issue))?;
         }
@@ -111,12 +114,18 @@ impl Change {
         view = request_step(&self.folder, Step::Go(Stage::Done))?;
         self.wait(&mut view)?;
         self.print_progress("restarting all members, so that they stop trusting the old CA");
-        roll::restart_all(&self.which, &self.folder, &self.pace, self.quiet)?;
+        self.restart_all()?;
         self.print_progress(
             "earlier tokens and deployer certificates are no longer valid; create new tokens with \
              `quorate cluster token`",
         );
         Ok(View { restarts: Vec::new(), ..view })
+    }
+
+    fn restart_all(&self) -> Result<(), CommandError> {
+        let connection = Connection::here(Which::at(self.folder.clone()));
+        let recipient = Recipient::Agent(self.folder.clone());
+        roll::restart_all(&connection, &recipient, &self.pace, self.quiet).map(drop)
     }
 
     /// Waits until all hosts have finished the current stage.

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use super::follow::{self, Waited};
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
-use crate::cli::agents::Which;
+use crate::cli::connection::Connection;
+use crate::fleet::recipient::Recipient;
 use crate::protocol::EXIT_TIME;
 use quorate_base::ident::counted;
 use quorate_cluster::leader::plan;
@@ -33,7 +34,8 @@ Examples:
   quorate cluster leave h3 --dry-run  only print the plan
 
 The host moves its copy of the cluster's data to archive/ in its state directory. The host \
-rejoins the cluster when its agent starts again.";
+rejoins the cluster when its agent starts again, for example at the next boot. To retire it for \
+good, run `quorate host remove`.";
 
 const REMOVE: &str = "\
 Examples:
@@ -72,7 +74,7 @@ pub(super) struct Size {
     #[command(flatten)]
     wait: Wait,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
 }
 
 /// Arguments of `cluster leave`.
@@ -84,7 +86,7 @@ pub(super) struct Leave {
     #[command(flatten)]
     wait: Wait,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
 }
 
 /// Arguments of `cluster remove`.
@@ -99,7 +101,7 @@ pub(super) struct Remove {
     #[command(flatten)]
     wait: Wait,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
 }
 
 /// Arguments of `cluster move-leader`.
@@ -111,7 +113,7 @@ pub(super) struct MoveLeader {
     /// Voter that becomes the leader
     host: String,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -132,7 +134,7 @@ pub(super) struct Away {
     #[arg(value_parser = time::parse_span)]
     duration: u64,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -141,12 +143,12 @@ pub(super) struct Away {
 /// `cluster size`
 pub(super) fn size(args: &Size) -> Result<u8, CommandError> {
     let dry = args.wait.dry_run || args.n.is_none();
-    let (folder, planned) = request_plan(&args.which, &Request::Size { n: args.n, dry })?;
+    let (recipient, planned) = request_plan(&args.connection, &Request::Size { n: args.n, dry })?;
     if !print_plan(&planned, &args.wait)? {
         return Ok(0);
     }
     let to = planned.plan.to;
-    wait_with_agent(&folder, &args.wait, |report| {
+    wait_with_agent(&recipient, &args.wait, |report| {
         report.cluster.as_ref().is_some_and(|seen| {
             let learns = seen.hosts.iter().any(|one| is_learner(one) && to > 1);
             seen.quorum && seen.voters == to && seen.pending.is_none() && !learns
@@ -162,7 +164,7 @@ fn is_learner(host: &quorate_cluster::report::HostReport) -> bool {
 /// `cluster leave`
 pub(super) fn leave(args: &Leave) -> Result<u8, CommandError> {
     let request = Request::Leave { host: args.host.clone(), dry: args.wait.dry_run };
-    let (folder, planned) = request_plan(&args.which, &request)?;
+    let (recipient, planned) = request_plan(&args.connection, &request)?;
     if !print_plan(&planned, &args.wait)? {
         return Ok(0);
     }
@@ -172,9 +174,8 @@ pub(super) fn leave(args: &Leave) -> Result<u8, CommandError> {
         let there = hosts.into_iter().find(|one| one.host == host);
         there.is_none_or(|one| one.member.is_none() && one.agent.is_none())
     };
-    match wait_for(&folder, &args.wait, gone)? {
-        Waited::Reached => {}
-        Waited::AgentEnded => check_left(&folder, &host)?,
+    if let Waited::AgentEnded(folder) = wait_for(&recipient, &args.wait, gone)? {
+        check_left(folder, &host)?;
     }
     print_done(&args.wait, &planned, &format!("{host} has left"))
 }
@@ -199,12 +200,12 @@ fn check_left(folder: &Path, host: &str) -> Result<(), CommandError> {
 pub(super) fn remove(args: &Remove) -> Result<u8, CommandError> {
     let request =
         Request::Remove { host: args.host.clone(), force: args.force, dry: args.wait.dry_run };
-    let (folder, planned) = request_plan(&args.which, &request)?;
+    let (recipient, planned) = request_plan(&args.connection, &request)?;
     if !print_plan(&planned, &args.wait)? {
         return Ok(0);
     }
     let member = planned.member.clone().unwrap_or_default();
-    wait_with_agent(&folder, &args.wait, |report| {
+    wait_with_agent(&recipient, &args.wait, |report| {
         let hosts = report.cluster.iter().flat_map(|cluster| &cluster.hosts);
         let mut members = hosts.filter_map(|one| one.member.as_ref());
         report.cluster.is_some() && members.all(|one| one.id != member)
@@ -214,18 +215,22 @@ pub(super) fn remove(args: &Remove) -> Result<u8, CommandError> {
 
 /// Runs `cluster move-leader`, which asks the agent to move etcd's leadership to another voter.
 pub(super) fn move_leader(args: &MoveLeader) -> Result<u8, CommandError> {
-    request_and_print(&args.which, &Request::MoveLeader { host: args.host.clone() }, args.json)
+    request_and_print(&args.connection, &Request::MoveLeader { host: args.host.clone() }, args.json)
 }
 
 /// `cluster away`
 pub(super) fn away(args: &Away) -> Result<u8, CommandError> {
     let request = Request::Away { host: args.host.clone(), seconds: args.duration };
-    request_and_print(&args.which, &request, args.json)
+    request_and_print(&args.connection, &request, args.json)
 }
 
 /// Sends a request and prints the agent's report.
-fn request_and_print(which: &Which, request: &Request, json: bool) -> Result<u8, CommandError> {
-    match ask(which, request)?.1 {
+fn request_and_print(
+    connection: &Connection,
+    request: &Request,
+    json: bool,
+) -> Result<u8, CommandError> {
+    match ask(connection, request)?.1 {
         Answer::Said(said) if json => print_json(&serde_json::json!({"v": 1, "done": said})),
         Answer::Said(said) => print(&format!("{said}\n")),
         _ => Err(unexpected()),
@@ -233,11 +238,11 @@ fn request_and_print(which: &Which, request: &Request, json: bool) -> Result<u8,
 }
 
 fn request_plan(
-    which: &Which,
+    connection: &Connection,
     request: &Request,
-) -> Result<(std::path::PathBuf, Planned), CommandError> {
-    match ask(which, request)? {
-        (folder, Answer::Planned(planned)) => Ok((folder, *planned)),
+) -> Result<(Recipient, Planned), CommandError> {
+    match ask(connection, request)? {
+        (recipient, Answer::Planned(planned)) => Ok((recipient, *planned)),
         _ => Err(unexpected()),
     }
 }
@@ -256,25 +261,25 @@ fn print_plan(planned: &Planned, wait: &Wait) -> Result<bool, CommandError> {
 /// Waits until the cluster's status report satisfies `wanted`. Fails if the local agent stops in
 /// the meantime.
 fn wait_with_agent(
-    folder: &Path,
+    recipient: &Recipient,
     wait: &Wait,
     wanted: impl Fn(&Report) -> bool,
 ) -> Result<(), CommandError> {
-    match wait_for(folder, wait, wanted)? {
+    match wait_for(recipient, wait, wanted)? {
         Waited::Reached => Ok(()),
-        Waited::AgentEnded => Err(CommandError::failed(
+        Waited::AgentEnded(_) => Err(CommandError::failed(
             "the agent of this host has stopped; to follow the change, run `quorate cluster \
              status` on another host",
         )),
     }
 }
 
-fn wait_for(
-    folder: &Path,
+fn wait_for<'a>(
+    recipient: &'a Recipient,
     wait: &Wait,
     wanted: impl Fn(&Report) -> bool,
-) -> Result<Waited, CommandError> {
-    follow::until(folder, Duration::from_secs(wait.timeout), !wait.json, wanted)
+) -> Result<Waited<'a>, CommandError> {
+    follow::until(recipient, Duration::from_secs(wait.timeout), !wait.json, wanted)
 }
 
 fn print_done(wait: &Wait, planned: &Planned, what: &str) -> Result<u8, CommandError> {

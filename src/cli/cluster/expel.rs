@@ -1,7 +1,7 @@
 //! `quorate cluster expel` locks a host out of the cluster.
 
 use super::{CommandError, EXIT_CODES, print};
-use crate::cli::agents::Which;
+use crate::cli::connection::Connection;
 use crate::cli::request;
 use quorate_exchange::exchange::requests::Request;
 
@@ -11,9 +11,9 @@ Examples:
   quorate host decommission h3 --undo  allow the name h3 to be used again
 
 After this command, all members reject the certificates of the expelled host. The host loses its \
-vote and its etcd user, and no \
-host collects its exports. If a collect rule has `gone: remove`, the resources from the expelled \
-host are removed. Every token that the host has used or created ends. Run this command on a voter.";
+vote and its etcd user, and no host collects its exports. If a collect rule has `gone: remove`, \
+the resources from the expelled host are removed. Every token that the host has used or created \
+ends. Run this command on a voter, or on a machine that is logged in.";
 
 /// Arguments of `cluster expel`.
 #[derive(clap::Args)]
@@ -22,7 +22,7 @@ pub(super) struct Args {
     /// The host to lock out
     host: String,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -31,7 +31,7 @@ pub(super) struct Args {
 /// Runs the command.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     print(&request::request_change(
-        &args.which,
+        &args.connection,
         &Request::Expel { host: args.host.clone() },
         args.json,
     )?)

@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
-use crate::cli::agents::Which;
+use crate::cli::connection::Connection;
 use quorate_cluster::leader::explanation::{self, Explanation};
 use quorate_cluster::requests::{Answer, Request};
 
@@ -26,7 +26,7 @@ pub(super) struct Args {
     /// File with saved output of `explain --json` [default: ask the running agent]
     file: Option<PathBuf>,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -36,7 +36,7 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     let explanation = match &args.file {
         Some(file) => read(file)?,
-        None => match ask(&args.which, &Request::Explain)?.1 {
+        None => match ask(&args.connection, &Request::Explain)?.1 {
             Answer::Explain(explanation) => *explanation,
             _ => return Err(unexpected()),
         },

@@ -1,7 +1,7 @@
 //! `quorate cluster history` lists the latest changes of the membership.
 
 use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
-use crate::cli::agents::Which;
+use crate::cli::connection::Connection;
 use quorate_cluster::records::keys::HistoryRecord;
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::time;
@@ -19,7 +19,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", default_value = "20")]
     limit: usize,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -27,7 +27,7 @@ pub(super) struct Args {
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
-    let Answer::History(all) = ask(&args.which, &Request::History)?.1 else {
+    let Answer::History(all) = ask(&args.connection, &Request::History)?.1 else {
         return Err(unexpected());
     };
     let kept = &all[all.len().saturating_sub(args.limit)..];

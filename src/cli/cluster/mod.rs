@@ -1,16 +1,16 @@
-//! `quorate cluster …`: commands that show or change the cluster. The agent of this host handles
-//! the requests, and the commands print the results.
+//! `quorate cluster …`: commands that show or change the cluster. The agent of this host or a
+//! voter handles the requests, and the commands print the results.
 
-use std::io::Write as _;
-use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Subcommand;
 use serde::Serialize;
 
-use super::agents::Which;
+use super::connection::Connection;
 use super::request::CommandError;
-use crate::protocol::{EXIT_DONE, socket};
+use crate::fleet::connection::block_on;
+use crate::fleet::recipient::{Recipient, ask_agent as ask_in};
+use crate::protocol::EXIT_DONE;
 use quorate_cluster::requests::{Answer, Request};
 
 mod auth;
@@ -21,6 +21,7 @@ mod expel;
 mod explain;
 mod follow;
 mod history;
+mod issue;
 mod recover;
 mod rejoin;
 mod roll;
@@ -58,7 +59,8 @@ Examples:
   quorate cluster authority change  replace the CA of the cluster
 
 These commands send their request to the agent of this host. If several agents are running, select \
-one with --hostname or --prefix.";
+one with --hostname or --prefix. On a machine that is logged in, a voter carries the request out. \
+Only `snapshot`, `recover`, `rejoin` and `authority change` need an agent on this machine.";
 
 /// Arguments of `cluster`.
 #[derive(clap::Args)]
@@ -138,27 +140,12 @@ pub(super) fn run(args: &Args) -> ExitCode {
     }
 }
 
-/// Sends a request about the cluster to the selected agent. Returns the agent's state directory and
-/// the answer. Fails if the agent is not in a cluster or rejects the request.
-fn ask(which: &Which, request: &Request) -> Result<(PathBuf, Answer), CommandError> {
-    let folder = which.folder().map_err(CommandError::failed)?;
-    let answer = ask_in(&folder, request)?;
-    Ok((folder, answer))
-}
-
-fn ask_in(folder: &std::path::Path, request: &Request) -> Result<Answer, CommandError> {
-    let answer = socket::ask_cluster(folder, request).map_err(|why| {
-        CommandError::failed(format!("the agent in {} does not answer: {why}", folder.display()))
-    })?;
-    match answer {
-        Answer::Refused(why) => Err(CommandError::refused(why)),
-        Answer::Failed(why) => Err(CommandError::failed(why)),
-        Answer::Alone => Err(CommandError::refused(
-            "this agent is not in a cluster; restart it with --ideal-cluster-size to create one, \
-             or with --seeds to join one",
-        )),
-        answer => Ok(answer),
-    }
+/// Sends a request about the cluster to the local agent, or else to a voter. Fails if the agent is
+/// not in a cluster or rejects the request.
+fn ask(connection: &Connection, request: &Request) -> Result<(Recipient, Answer), CommandError> {
+    let recipient = connection.recipient()?;
+    let answer = block_on(recipient.cluster(request.clone()))?;
+    Ok((recipient, answer))
 }
 
 /// The error for an answer that does not match the request. The agent probably runs another
@@ -180,7 +167,7 @@ fn tell_line(line: &str) {
 
 /// Writes `text` to stdout. Ignores a broken pipe.
 fn print(text: &str) -> Result<u8, CommandError> {
-    match std::io::stdout().write_all(text.as_bytes()) {
+    match crate::cli::write_stdout(text) {
         Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {
             Err(CommandError::failed(format!("cannot write the output: {why}")))
         }

@@ -6,11 +6,14 @@ use std::time::{Duration, Instant};
 
 use super::{CommandError, EXIT_CODES, ask_in, print, print_json};
 use crate::cli::agents::Which;
+use crate::fleet::connection::block_on;
+use crate::installation::{self, controls_systemd};
 use crate::protocol::EXIT_TIME;
 use crate::protocol::socket::{self, Topic};
 use crate::protocol::status::Status;
 use quorate_cluster::recovery::{Failure, Outcome, Recovery};
 use quorate_cluster::requests::Request;
+use quorate_cluster::runtime::etcd::process::Found;
 use quorate_cluster::runtime::recovery;
 use quorate_cluster::runtime::state_folder::reset;
 
@@ -122,7 +125,15 @@ pub(super) fn carry_out(recovery: Recovery, patience: &Patience) -> Result<u8, C
 
 fn recover_offline(folder: &Path, recovery: &Recovery) -> Result<String, CommandError> {
     let host = reset::owner(folder).map_err(CommandError::refused)?;
-    match recovery::offline(folder, &host, recovery) {
+    let mut etcd = None;
+    let is_service = controls_systemd() && folder == installation::state_dir(&host);
+    if is_service && std::env::var_os("QUORATE_ETCD").is_none() {
+        let found = block_on(async { Ok(installation::etcd::of_service().await?) });
+        if let Ok(Found::Program(program)) = found {
+            etcd = Some(program.path);
+        }
+    }
+    match recovery::offline(folder, &host, recovery, etcd.as_deref()) {
         Ok(report) => {
             Ok(format!("{}; now start the agent of {host}", report.trim_end_matches('.')))
         }

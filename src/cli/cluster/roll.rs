@@ -1,20 +1,18 @@
 //! `quorate cluster roll` restarts all agents one at a time, without interrupting writes.
 
-use std::path::Path;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::{CommandError, EXIT_CODES, ask_in, plain, print, print_json, tell_line};
-use crate::cli::agents::Which;
+use super::{CommandError, EXIT_CODES, plain, print, print_json, tell_line};
 use crate::cli::connection::Connection;
 use crate::fleet::connection::block_on;
 use crate::fleet::lock;
 use crate::fleet::progress::interruptible;
+use crate::fleet::recipient::Recipient;
 use crate::fleet::roll::restart::Restart;
-use quorate_cluster::report::Report;
-use quorate_cluster::requests::{Answer, Request, roll};
+use quorate_cluster::requests::roll;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -60,7 +58,7 @@ pub(super) struct Args {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
     /// Print one JSON document
     #[arg(long)]
     json: bool,
@@ -68,14 +66,15 @@ pub(super) struct Args {
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
-    let folder = args.which.folder().map_err(CommandError::failed)?;
-    may_begin(&folder, &args.pace)?;
+    let recipient = args.connection.recipient()?;
+    may_begin(&recipient, &args.pace)?;
     if args.dry_run {
-        return print_hosts(args, &roll::order_of(&request_report(&folder)?), "would restart");
+        let report = block_on(recipient.report())?;
+        return print_hosts(args, &roll::order_of(&report), "would restart");
     }
     let Args { pace, json, .. } = *args;
-    let which = args.which.clone();
-    let done = on_thread(move || restart_all(&which, &folder, &pace, json))?;
+    let connection = args.connection.clone();
+    let done = on_thread(move || restart_all(&connection, &recipient, &pace, json))?;
     print_hosts(args, &done, "restarted")
 }
 
@@ -93,19 +92,19 @@ pub(super) fn on_thread<T: Send + 'static>(
 }
 
 /// Returns an error if a restart would cost the cluster its quorum.
-pub(super) fn may_begin(folder: &Path, pace: &Pace) -> Result<(), CommandError> {
-    roll::may_begin(&request_report(folder)?, pace.allow_gap).map_err(CommandError::refused)
+pub(super) fn may_begin(recipient: &Recipient, pace: &Pace) -> Result<(), CommandError> {
+    roll::may_begin(&block_on(recipient.report())?, pace.allow_gap).map_err(CommandError::refused)
 }
 
 /// Restarts all agents. Returns the host names in the order of the restarts.
 pub(super) fn restart_all(
-    which: &Which,
-    folder: &Path,
+    connection: &Connection,
+    recipient: &Recipient,
     pace: &Pace,
     quiet: bool,
 ) -> Result<Vec<String>, CommandError> {
     let restart = Restart {
-        ask: &|request| ask_in(folder, request),
+        recipient,
         tell: &|line| {
             if !quiet {
                 tell_line(line);
@@ -116,16 +115,9 @@ pub(super) fn restart_all(
         allow_gap: pace.allow_gap,
     };
     Handle::current().block_on(async {
-        let connected = Connection::here(which.clone()).open().await?;
+        let connected = connection.open().await?;
         restart.run(&connected).await
     })
-}
-
-fn request_report(folder: &Path) -> Result<Report, CommandError> {
-    match ask_in(folder, &Request::Status)? {
-        Answer::Status(report) => Ok(*report),
-        _ => Err(super::unexpected()),
-    }
 }
 
 fn print_hosts(args: &Args, hosts: &[String], what: &str) -> Result<u8, CommandError> {

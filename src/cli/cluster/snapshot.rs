@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use super::recover::{self, Patience};
-use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
+use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
 use crate::cli::agents::Which;
 use quorate_cluster::etcd::snapshot::{ASKED, Snapshot};
 use quorate_cluster::recovery::Recovery;
@@ -76,7 +76,8 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
 }
 
 fn save(args: &Common) -> Result<u8, CommandError> {
-    let Answer::Saved(saved) = ask(&args.which, &Request::SnapshotSave)?.1 else {
+    let folder = args.which.folder().map_err(CommandError::failed)?;
+    let Answer::Saved(saved) = ask_in(&folder, &Request::SnapshotSave)? else {
         return Err(unexpected());
     };
     match args.json {

@@ -10,9 +10,9 @@ use crate::cli::connection::Connection;
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
 use quorate_cluster::address::Url;
-use quorate_cluster::requests::{Answer, Request};
+use quorate_cluster::requests::{Answer, LoginTerms, Request};
 use quorate_cluster::time;
-use quorate_cluster::tls::token::NewToken;
+use quorate_cluster::tls::token::{NewToken, Token};
 use quorate_exchange::questions::Query;
 
 const EXAMPLES: &str = "\
@@ -106,10 +106,25 @@ impl HostToken {
         }
         let HostToken { seconds, uses, shared, labels } = self;
         let query = Query::HostToken { seconds, uses, shared, labels, by: connected.by.clone() };
-        let made: NewToken = voter::ask(&connected.access, &query).await?;
-        quorate_cluster::tls::token::Token::parse(made.token.expose()).map_err(|_| unexpected())?;
-        Ok(made)
+        checked(voter::ask(&connected.access, &query).await?)
     }
+}
+
+/// Creates a token for a deployer or a reader.
+pub(super) async fn for_login(
+    connected: &Connected,
+    terms: LoginTerms,
+) -> Result<NewToken, CommandError> {
+    match connected.recipient().await?.cluster(Request::LoginToken(terms)).await? {
+        Answer::Token(made) => checked(made),
+        _ => Err(unexpected()),
+    }
+}
+
+/// The text comes from another host, and goes to a terminal.
+fn checked(made: NewToken) -> Result<NewToken, CommandError> {
+    let token = Token::parse(made.token.expose()).map_err(|_| unexpected())?;
+    Ok(NewToken { token: token.text(), ..made })
 }
 
 fn of_agent(folder: &Path, request: &Request) -> Result<NewToken, CommandError> {
@@ -137,15 +152,16 @@ async fn create(args: &Args) -> Result<NewToken, CommandError> {
             of_agent(&folder, &Request::ReaderToken { seconds, uses })?
         }
         Target::Agent(folder) => of_agent(&folder, &terms.request())?,
-        Target::Cluster(..) if args.deployer || args.reader => {
-            return Err(CommandError::refused(
-                "create tokens for deployers and readers on a member",
-            ));
-        }
         Target::Cluster(..) => {
             let connected = connected.insert(args.connection.open().await?);
             connected.announce();
-            terms.create(connected).await?
+            if args.deployer || args.reader {
+                let terms =
+                    LoginTerms { seconds, uses, reader: args.reader, ..LoginTerms::default() };
+                for_login(connected, terms).await?
+            } else {
+                terms.create(connected).await?
+            }
         }
     };
     if args.with_seeds {

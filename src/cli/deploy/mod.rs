@@ -452,8 +452,7 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
         let count = counted(checked.mistakes.len(), "error");
         if json {
             let document = serde_json::json!({"v": 1, "mistakes": checked.mistakes});
-            use std::io::Write as _;
-            drop(std::io::stdout().write_all(show::document(&document).as_bytes()));
+            drop(crate::cli::write_stdout(&show::document(&document)));
         } else {
             tell(&checked.report);
         }

@@ -1,7 +1,7 @@
 //! `quorate deploy rollback` marks deploys as rolled back, and waits until the hosts have applied
 //! the rollback.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::undone::Undos;
 use super::wait::wait;
@@ -66,7 +66,8 @@ pub(super) async fn roll_back(
     connected: &Connected,
 ) -> Result<Finished, CommandError> {
     let start = std::time::Instant::now();
-    let may_undo = ids.iter().filter_map(|id| before.get(*id)).any(|it| it.allow_undo.is_some());
+    let records: Vec<&DeployRecord> = ids.iter().filter_map(|id| before.get(*id)).collect();
+    let may_undo = records.iter().any(|record| record.allow_undo.is_some());
     let writer = Writer::lock(&connected.store, &connected.by).await?;
     let marked = mark(&writer, (before, ids), reason, connected).await;
     writer.unlock().await;
@@ -83,7 +84,12 @@ pub(super) async fn roll_back(
     if after.newest().is_none() {
         tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
     }
-    let (newest, hosts) = (after.newest().map(|(id, _)| id), checked.hosts.into_iter().collect());
+    let newest = after.newest().map(|(id, _)| id);
+    let mut hosts: BTreeSet<HostName> = checked.hosts.into_iter().collect();
+    if let Reason::FailedStep = reason {
+        // The deploy has not waited for the other hosts either.
+        hosts.retain(|host| records.iter().any(|record| record.is_for(host)));
+    }
     let states = wait(&connected.store, (&known, after), (&hosts, &[]), output.limit()).await;
     note_failures(&*connected.store, &known.deploys, &known.states()).await;
     let undos = if may_undo && output.wait > 0 {

@@ -247,6 +247,7 @@ pub(super) fn plan(
     (json, diff): (bool, bool),
 ) -> String {
     let newest = known.deploys.newest().map(|(id, _)| id);
+    let retired: Vec<&str> = checked.retired.iter().map(HostName::as_str).collect();
     if json {
         // One tree for all hosts would take far more memory than its text.
         let hosts = checked.changes.iter().map(|(host, changes)| {
@@ -265,7 +266,9 @@ pub(super) fn plan(
         let readers =
             (!readers.is_empty()).then(|| format!(r#""new_readers":{},"#, json!(readers)));
         let readers = readers.unwrap_or_default();
-        return format!(r#"{{"compared_with":{newest},"hosts":[{hosts}],{readers}"v":1}}"#) + "\n";
+        let retired = (!retired.is_empty()).then(|| format!(r#""retired":{},"#, json!(retired)));
+        let rest = readers + &retired.unwrap_or_default();
+        return format!(r#"{{"compared_with":{newest},"hosts":[{hosts}],{rest}"v":1}}"#) + "\n";
     }
     let groups = changes(checked, diff, |_| true);
     let mut text = match newest {
@@ -274,6 +277,7 @@ pub(super) fn plan(
     };
     let is_empty = groups.is_empty() && readers.is_empty();
     text.push_str(&match is_empty {
+        true if !retired.is_empty() => "nothing would change on the hosts in service\n".to_owned(),
         true => "nothing would change\n".to_owned(),
         false => change_lines(&groups),
     });
@@ -282,6 +286,9 @@ pub(super) fn plan(
     let own: Vec<&str> = own.map(|(name, _)| name.as_str()).collect();
     if !own.is_empty() {
         text.push_str(&row(&own.join(" "), "not compared: runs its own graph file"));
+    }
+    if !retired.is_empty() {
+        text.push_str(&row(&retired.join(" "), "not compared: decommissioned, but still runs"));
     }
     if !is_empty {
         let newest = newest.unwrap_or_default();

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until, timeout};
 
+use crate::fleet::ask::plain;
 use crate::fleet::known::{Known, read_deploys, update_host};
 use crate::stderr::tell;
 use quorate_base::ident::HostName;
@@ -19,6 +20,8 @@ use quorate_exchange::exchange::records::keys;
 
 /// The interval between progress lines, which list the hosts that have not finished.
 const PROGRESS: Duration = Duration::from_secs(1);
+/// After this time, the progress lines give a reason, and also go to a log.
+const LONG: Duration = Duration::from_secs(15);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE: Duration = Duration::from_secs(5);
 /// How long the store may take for the last request, after the time limit has passed.
@@ -50,6 +53,13 @@ pub(super) async fn wait(
         let states = progress::states_since(&before.hosts, &hosts, &deploys, None);
         let pending = rollout::awaited(&states, testers, start.elapsed() < SILENCE);
         let Some(left) = limit.checked_sub(start.elapsed()) else {
+            if limit >= LONG && states.values().any(|state| matches!(state, HostState::Busy(_))) {
+                let seconds = limit.as_secs();
+                tell(format_args!(
+                    "waited    {seconds} s, and the hosts go on; see `quorate deploy status`, or \
+                     pass a longer --wait\n"
+                ));
+            }
             // Find out which hosts lag behind with the exports, so that the others are not blamed.
             let is_vague = states.values().any(|state| *state == HostState::Busy(None));
             if is_vague
@@ -89,13 +99,24 @@ pub(super) async fn wait(
                         tell(format_args!("waiting   for {host}, which is {pause}\n"));
                     }
                 }
-                let line = format!("waiting   for {}\n", pending.join(", "));
-                if line != shown && std::io::stderr().is_terminal() {
+                let is_long = start.elapsed() >= LONG;
+                let line = match states.values().find_map(reason).filter(|_| is_long) {
+                    Some(why) => format!("waiting   for {}: {}\n", pending.join(", "), plain(why)),
+                    None => format!("waiting   for {}\n", pending.join(", ")),
+                };
+                if line != shown && (is_long || std::io::stderr().is_terminal()) {
                     tell(&line);
                     shown = line;
                 }
             }
         }
+    }
+}
+
+fn reason(state: &HostState) -> Option<&str> {
+    match state {
+        HostState::Busy(why) => why.as_deref(),
+        _ => None,
     }
 }
 

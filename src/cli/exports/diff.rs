@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::{Listing, counted, request_listing};
 use crate::cli::agents::Which;
 use crate::cli::check;
+use crate::cli::connection::Connection;
 use crate::cli::inventory::Listed;
 use crate::cli::request::{CommandError, ask, document};
 use crate::protocol::socket::Topic;
@@ -41,15 +42,16 @@ pub(super) fn run(which: &Which, file: &Path, json: bool) -> Result<String, Comm
         return Err(CommandError::unexpected());
     }
     let host = HostName::parse(&host).map_err(|why| CommandError::failed(why.to_string()))?;
-    let Answer::Policy(view) = ask(which, &Request::Policy)? else {
+    let here = Connection::here(which.clone());
+    let Answer::Policy(view) = ask(&here, &Request::Policy)? else {
         return Err(CommandError::unexpected());
     };
-    let Answer::Hosts(hosts) = ask(which, &Request::Hosts)? else {
+    let Answer::Hosts(hosts) = ask(&here, &Request::Hosts)? else {
         return Err(CommandError::unexpected());
     };
     let from = Some(host.to_string());
     let own = Request::Exports { from, channel: None, kind: None, name: None, in_full: true };
-    let own = request_listing(which, &own)?;
+    let own = request_listing(&here, &own)?;
     let labels = hosts.into_iter().find(|row| row.host == host.as_str()).map(|row| row.labels);
     let me = ThisHost { labels: labels.unwrap_or_default(), ..ThisHost::new(host) };
     let policy =

@@ -70,7 +70,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        which: Which,
+        connection: Connection,
     },
     /// Show how a graph file would change the exports of this host
     #[command(after_help = format!(
@@ -107,7 +107,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
         #[command(flatten)]
-        which: Which,
+        connection: Connection,
     },
     /// Show or change the policy that limits what each host may export
     Policy(policy::Args),
@@ -139,17 +139,19 @@ pub(super) fn run(args: &Args) -> ExitCode {
                 }
             })
         }
-        Verb::Get { export, from, json, which } => get(which, export, from.as_deref(), *json),
+        Verb::Get { export, from, json, connection } => {
+            get(connection, export, from.as_deref(), *json)
+        }
         Verb::Diff { file, json, which } => diff::run(which, file, *json),
-        Verb::Purge { from, dry_run, json, which, .. } => {
-            purge(which, from.as_deref(), *dry_run, *json)
+        Verb::Purge { from, dry_run, json, connection, .. } => {
+            purge(connection, from.as_deref(), *dry_run, *json)
         }
         Verb::Policy(args) => policy::run(args),
     })
 }
 
-fn request_listing(which: &Which, request: &Request) -> Result<Listing, CommandError> {
-    listing(ask(which, request)?)
+fn request_listing(connection: &Connection, request: &Request) -> Result<Listing, CommandError> {
+    listing(super::request::read(connection, request)?)
 }
 
 fn listing(answer: Answer) -> Result<Listing, CommandError> {
@@ -160,7 +162,7 @@ fn listing(answer: Answer) -> Result<Listing, CommandError> {
 }
 
 fn get(
-    which: &Which,
+    connection: &Connection,
     export: &str,
     from: Option<&str>,
     json: bool,
@@ -177,7 +179,7 @@ fn get(
         name: Some(name.to_owned()),
         in_full: true,
     };
-    let mut found = request_listing(which, &request)?;
+    let mut found = request_listing(connection, &request)?;
     // Filter by name here too, because an older agent ignores the name in the request.
     found.rows.retain(|row| row.name == name);
     if found.rows.is_empty() {
@@ -244,9 +246,14 @@ fn auth(row: &Row) -> &'static str {
     if row.proved { "rbac" } else { "no" }
 }
 
-fn purge(which: &Which, from: Option<&str>, dry: bool, json: bool) -> Result<String, CommandError> {
+fn purge(
+    connection: &Connection,
+    from: Option<&str>,
+    dry: bool,
+    json: bool,
+) -> Result<String, CommandError> {
     let request = Request::Purge { from: from.map(str::to_owned), dry };
-    let Answer::Purged(listing) = ask(which, &request)? else {
+    let Answer::Purged(listing) = ask(connection, &request)? else {
         return Err(CommandError::unexpected());
     };
     if json {

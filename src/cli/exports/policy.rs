@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 use clap::Subcommand;
 
 use super::counted;
-use crate::cli::agents::Which;
 use crate::cli::check;
-use crate::cli::request::{CommandError, EXIT_CODES, ask, document, request_change};
+use crate::cli::connection::Connection;
+use crate::cli::request::{CommandError, EXIT_CODES, document, read as read_site, request_change};
 use quorate_base::ident::HostName;
 use quorate_base::spec::rule::PolicyRule;
 use quorate_exchange::exchange::records::record::shown;
@@ -81,7 +81,7 @@ struct Ask {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    which: Which,
+    connection: Connection,
 }
 
 #[derive(clap::Args)]
@@ -99,10 +99,10 @@ pub(super) fn run(args: &Args) -> Result<String, CommandError> {
         Verb::Check(args) => check(args),
         Verb::Set(args) => {
             let policy = serde_json::from_slice(&policy::encode(&read(&args.file)?)).ok();
-            request_change(&args.ask.which, &Request::SetPolicy { policy }, args.ask.json)
+            request_change(&args.ask.connection, &Request::SetPolicy { policy }, args.ask.json)
         }
         Verb::Clear(ask) => {
-            request_change(&ask.which, &Request::SetPolicy { policy: None }, ask.json)
+            request_change(&ask.connection, &Request::SetPolicy { policy: None }, ask.json)
         }
     }
 }
@@ -124,7 +124,7 @@ fn read(file: &Path) -> Result<Vec<PolicyRule>, CommandError> {
 }
 
 fn show(ask: &Ask) -> Result<String, CommandError> {
-    let Answer::Policy(view) = super::ask(&ask.which, &Request::Policy)? else {
+    let Answer::Policy(view) = read_site(&ask.connection, &Request::Policy)? else {
         return Err(CommandError::unexpected());
     };
     if ask.json {
@@ -153,13 +153,13 @@ fn check(args: &WithFile) -> Result<String, CommandError> {
     let rules = read(&args.file)?;
     let count = rules.len();
     let judge = Policy::Rules(rules).judge().map_err(CommandError::failed)?;
-    let which = &args.ask.which;
+    let connection = &args.ask.connection;
     let all =
         Request::Exports { from: None, channel: None, kind: None, name: None, in_full: false };
-    let Answer::Exports(listing) = ask(which, &all)? else {
+    let Answer::Exports(listing) = read_site(connection, &all)? else {
         return Err(CommandError::unexpected());
     };
-    let Answer::Hosts(hosts) = ask(which, &Request::Hosts)? else {
+    let Answer::Hosts(hosts) = read_site(connection, &Request::Hosts)? else {
         return Err(CommandError::unexpected());
     };
     let hosts = hosts.into_iter().filter_map(|row| {

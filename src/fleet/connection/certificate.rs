@@ -11,7 +11,7 @@ use crate::fleet::CommandError;
 use quorate_base::state_file::{Survives, write};
 use quorate_cluster::runtime::Deployer;
 use quorate_cluster::tls::Secret;
-use quorate_cluster::tls::token::digest;
+use quorate_cluster::tls::token::{Token, digest};
 
 /// The name of the directory that holds the certificates. Its parent directory also holds this
 /// user's state directories, which are named after hosts. No host can be named `.deployer`, so the
@@ -109,6 +109,15 @@ pub(super) fn remembered() -> Vec<Remembered> {
     let mut known: Vec<Remembered> = all(&[]).into_iter().filter_map(one).collect();
     known.sort_by(|one, other| one.name.cmp(&other.name));
     known
+}
+
+/// The name of the remembered cluster that has the CA of this token.
+pub(crate) fn name_of_authority(token: &Token) -> Option<String> {
+    let saved = all(&[]).into_iter().find(|saved| saved.deployer.trusts(token))?;
+    remembered()
+        .into_iter()
+        .find(|cluster| cluster.folder == saved.folder)
+        .map(|cluster| cluster.name)
 }
 
 /// The name from `quorate cluster use`.

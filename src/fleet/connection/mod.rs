@@ -3,15 +3,19 @@
 //! each cluster for which it has one.
 
 mod certificate;
+pub(crate) mod portable;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use self::certificate::{Remembered, Saved};
-pub(crate) use self::certificate::{choose, parse_name};
+pub(crate) use self::certificate::{choose, name_of_authority, parse_name};
+use self::portable::PortableLogin;
 use crate::fleet::CommandError;
 use crate::fleet::invitation::{Invitation, voter_urls};
+use crate::fleet::progress::warn;
+use crate::fleet::recipient::Recipient;
 use crate::protocol::socket;
 use crate::stderr::tell;
 use quorate_base::ident::listed;
@@ -26,6 +30,8 @@ use quorate_cluster::tls::Secret;
 const STARTING: Duration = Duration::from_secs(10);
 /// If the store does not answer a deployer within this time, the command looks for the reason.
 const AT_ONCE: Duration = Duration::from_secs(1);
+/// A command warns this long before the end of a login that cannot be renewed.
+const NOTICE: Duration = Duration::from_hours(30 * 24);
 
 /// What the user has said about a cluster and about this machine's certificate for it.
 pub(crate) struct Login {
@@ -63,6 +69,28 @@ impl Connected {
         let mut others = voter_urls(&*self.store).await.map_err(crate::fleet::known::silent)?;
         others.retain(|url| !self.access.urls.contains(url));
         Ok(StoreAccess { urls: [self.access.urls.clone(), others].concat(), ..self.access.clone() })
+    }
+
+    /// Who carries out the requests of this command.
+    pub(crate) async fn recipient(&self) -> Result<Recipient, CommandError> {
+        Ok(match &self.state_dir {
+            Some(folder) => Recipient::Agent(folder.clone()),
+            None => {
+                let access = Box::new(self.with_all_voters().await?);
+                Recipient::Voters { access, by: self.by.clone() }
+            }
+        })
+    }
+
+    /// Adds hosts that are about to get a vote, also for the next command. Otherwise, this machine
+    /// would lose the cluster together with the only voter that it knows.
+    pub(crate) fn expect_voters(&mut self, urls: Vec<String>) {
+        let saved = certificate::all(&self.access.urls).into_iter().find(|saved| saved.knows_seed);
+        self.access.urls.extend(urls);
+        if let Some(saved) = saved.filter(|_| self.state_dir.is_none()) {
+            saved.note_voters(&self.access.urls);
+        }
+        self.store = connect(self.access.clone());
     }
 
     /// Tells the user which cluster a command is about to change, if there is a choice.
@@ -137,6 +165,12 @@ impl Login {
         }
         if access.urls.iter().all(|url| url.starts_with("http://")) {
             return Ok(access);
+        }
+        if self.token_file.is_none()
+            && self.cluster.is_none()
+            && let Some(login) = PortableLogin::of_environment()?
+        {
+            return with_portable(access, port, login.deployer()).await;
         }
         let deployer = self.certificate(&mut access, port).await?;
         if !self.seeds.is_empty() {
@@ -247,6 +281,41 @@ impl Login {
         }
         Err(locked_out(missing))
     }
+}
+
+/// The clusters to which this machine is logged in, for a message.
+pub(crate) fn logins() -> Vec<String> {
+    if matches!(PortableLogin::of_environment(), Ok(Some(_))) {
+        return vec![format!("the cluster in {}", portable::VARIABLE)];
+    }
+    certificate::remembered().into_iter().map(|cluster| cluster.name).collect()
+}
+
+/// Uses the login from the environment. If the cluster does not answer, the error says why.
+async fn with_portable(
+    access: StoreAccess,
+    port: Option<u16>,
+    deployer: Deployer,
+) -> Result<StoreAccess, CommandError> {
+    let variable = portable::VARIABLE;
+    let next = "get another with `quorate cluster auth issue`";
+    let access = with_certificate(access, deployer.clone());
+    let store = connect(access.clone());
+    if !matches!(tokio::time::timeout(AT_ONCE, voter_urls(&*store)).await, Ok(Ok(_))) {
+        let why = match deployer.standing(&access.urls, port, "login").await {
+            Standing::Fits | Standing::Unknown => return Ok(access),
+            Standing::Failed(why) => return Err(CommandError::failed(why.to_string())),
+            Standing::Revoked => "was revoked".to_owned(),
+            Standing::Expired(at) => format!("expired on {}", date_to_minute(at)),
+            Standing::OtherAuthority => "is from another cluster, or from a replaced CA".to_owned(),
+        };
+        return Err(CommandError::failed(format!("the login in {variable} {why}; {next}")));
+    }
+    let soon = UNIX_EPOCH.elapsed().unwrap_or_default() + NOTICE;
+    if let Some(at) = deployer.expiry().filter(|at| deployer.is_due() && *at < soon.as_secs()) {
+        warn(&format!("the login in {variable} expires on {}; {next}", date_to_minute(at)));
+    }
+    Ok(access)
 }
 
 /// Gets a certificate, and remembers the cluster. Returns its name on this machine.

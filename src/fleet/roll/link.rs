@@ -1,4 +1,4 @@
-//! The way to the hosts of a job: through the store, or over ssh for agents that know no jobs.
+//! The way to the hosts of a job: through the store, or over ssh for old or dead agents.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::fleet::CommandError;
 use crate::fleet::ask::{Answers, Asking, NoAnswer};
 use crate::fleet::lock::Lock;
-use crate::fleet::ssh::{Destination, Input, Package, Session};
+use crate::fleet::ssh::{Destination, Input, Package, Server, Session};
 use crate::protocol::status::Status;
 use quorate_base::ident::HostName;
 use quorate_base::seal::PublicKey;
@@ -32,21 +32,49 @@ pub(crate) struct SshHost {
     state_dir: String,
     /// The UUID of its cluster.
     pub(super) cluster: Option<String>,
+    /// Whether its service is not running.
+    pub(crate) is_down: bool,
 }
 
 impl SshHost {
+    /// The program of `runner` does the job, and `package` is what it installs.
     pub(crate) async fn open(
         destination: &Destination,
+        runner: &Package,
         package: &Package,
     ) -> Result<(HostName, SshHost), CommandError> {
         let session = Session::open(destination).await?;
-        session.upload(package).await?;
-        let program = package.program();
-        let Status { host, state_dir, cluster, .. } =
-            session.json(&[&program, "status", "--json"], Input::None).await?;
-        let name = HostName::parse(&host).map_err(|_| CommandError::unexpected())?;
-        let cluster = cluster.map(|cluster| cluster.uuid);
-        Ok((name, SshHost { session, program, package: package.path(), state_dir, cluster }))
+        session.upload(runner).await?;
+        if package.sha256 != runner.sha256 {
+            session.send(package, "etcd").await?;
+        }
+        let program = runner.program();
+
+        let is_active = ["systemctl", "--quiet", "is-active", "quorate.service"];
+        let is_down = !session.run(&is_active, Input::None).await?.is_success();
+        let Server { name, state_dir, cluster } = if is_down {
+            session.server().await?
+        } else {
+            let Status { host, state_dir, cluster, .. } =
+                session.json(&[&program, "status", "--json"], Input::None).await?;
+            let cluster = cluster.map(|cluster| cluster.uuid);
+            Server { name: HostName::parse(&host).ok(), state_dir, cluster }
+        };
+        if is_down && cluster.is_none() {
+            return Err(CommandError::failed("it is in no cluster; run `quorate host add`"));
+        }
+        let (name, package) = (name.ok_or_else(CommandError::unexpected)?, package.path());
+        Ok((name, SshHost { session, program, package, state_dir, cluster, is_down }))
+    }
+
+    pub(super) async fn start(&self, job: &Job) -> Result<JobState, NoAnswer> {
+        let text = serde_json::json!(job).to_string();
+        let words = ["job", "start", &self.state_dir, &self.package];
+        self.ask(&words, Input::Whole(text.as_bytes())).await
+    }
+
+    pub(super) async fn state(&self, id: &JobId) -> Result<JobState, NoAnswer> {
+        self.ask(&["job", "state", &self.state_dir, &id.to_string()], Input::None).await
     }
 
     async fn ask<T: DeserializeOwned>(
@@ -82,7 +110,7 @@ impl Link {
     }
 
     /// Asks the hosts to start the job. A host that is late may have started it.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         &self,
         hosts: &[HostName],
         job: &Job,
@@ -94,30 +122,34 @@ impl Link {
         let sealed = new_key().and_then(|sender| job.seal(&sender, &keys));
         let sealed =
             sealed.ok_or_else(|| CommandError::failed("a host has an invalid public key"))?;
-        let limit = if matches!(job.task, Task::Package(_)) { PACKAGE_PATIENCE } else { PATIENCE };
+        let limit = if job.task.package().is_some() { PACKAGE_PATIENCE } else { PATIENCE };
         let asking = Asking { lock, ..Asking::new(&*self.store, limit) };
-        let text = serde_json::json!(job).to_string();
-        let over_ssh = async |host: &SshHost| {
-            host.ask(
-                &["job", "start", &host.state_dir, &host.package],
-                Input::Whole(text.as_bytes()),
-            )
-            .await
-        };
+        let over_ssh = async |host: &SshHost| host.start(job).await;
         self.ask(hosts, asking, &Query::StartJob(sealed), over_ssh).await
     }
 
     /// Asks for the state of a job. A host may wait `seconds` for its end.
-    pub(super) async fn states(
+    pub(crate) async fn states(
         &self,
         hosts: &[HostName],
         id: &JobId,
         seconds: u64,
     ) -> Result<Answers<JobState>, CommandError> {
-        let over_ssh = async |host: &SshHost| {
-            host.ask(&["job", "state", &host.state_dir, &id.to_string()], Input::None).await
-        };
+        let over_ssh = async |host: &SshHost| host.state(id).await;
         let query = Query::Job { id: id.clone(), seconds };
+        self.ask(hosts, Asking::new(&*self.store, PATIENCE), &query, over_ssh).await
+    }
+
+    /// Asks what the hosts have run as this job.
+    pub(super) async fn tasks(
+        &self,
+        hosts: &[HostName],
+        id: &JobId,
+    ) -> Result<Answers<Option<Task>>, CommandError> {
+        let over_ssh = async |host: &SshHost| {
+            host.ask(&["job", "task", &host.state_dir, &id.to_string()], Input::None).await
+        };
+        let query = Query::JobTask(id.clone());
         self.ask(hosts, Asking::new(&*self.store, PATIENCE), &query, over_ssh).await
     }
 

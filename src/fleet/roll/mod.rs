@@ -1,14 +1,16 @@
 //! Takes a job from host to host, for `exec`, `host reboot` and `host upgrade`.
 //!
 //! `link` reaches the hosts, `turn` keeps other callers out, and `gate` chooses each batch.
+//! `seen` knows the failures that `--resume` may pass.
 //! `restart` takes a restart from agent to agent. Both rolls `wait` for a healthy cluster.
 
 pub(crate) mod gate;
 pub(crate) mod link;
 pub(crate) mod restart;
+mod seen;
 #[cfg(test)]
 mod simulation;
-mod turn;
+pub(crate) mod turn;
 mod wait;
 
 use std::collections::BTreeMap;
@@ -16,16 +18,17 @@ use std::time::Duration;
 
 use serde::Serialize;
 
-use self::link::Link;
+use self::link::{Link, SshHost};
 use self::turn::Turn;
 use self::wait::{Look, until_open};
 use super::CommandError;
 use super::ask::{self, Answers, NoAnswer, plain};
 use super::known::{Known, silent};
-use super::progress::{Waiting, say};
+use super::progress::{Waiting, say, warn};
 use super::summary::converged;
 use crate::fleet::roll::gate::{Gate, Next, View};
 use crate::protocol::status::{State, Status};
+use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, counted, listed};
 use quorate_base::seal::PublicKey;
 use quorate_cluster::report::Report;
@@ -39,6 +42,8 @@ use quorate_exchange::jobs::{Job, JobState, Outcome, Task};
 const POLL_SECONDS: u64 = 3;
 /// How long a silent host counts as busy at least. An agent may take five minutes to stop.
 const MARK: Duration = Duration::from_secs(600);
+/// How long the store may take for the note about shown failures.
+const NOTE: Duration = Duration::from_secs(5);
 
 /// How far a host has got.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize)]
@@ -58,12 +63,29 @@ pub(crate) struct Row {
     pub(crate) state: Stage,
     pub(crate) text: String,
     pub(crate) result: Option<Outcome>,
+    /// What is wrong with the host, in words that are the same for each caller.
+    #[serde(skip)]
+    failures: Vec<String>,
 }
 
 impl Row {
     pub(crate) fn new(state: Stage, text: impl Into<String>) -> Row {
-        Row { state, text: text.into(), result: None }
+        Row { state, text: text.into(), result: None, failures: Vec::new() }
     }
+
+    /// The row of a job that has ended. `if_well` is its state after a success.
+    fn ended(outcome: Outcome, if_well: Stage) -> Row {
+        let text = outcome.end.to_string();
+        let (state, failures) = match outcome.end.is_success() {
+            true => (if_well, Vec::new()),
+            false => (Stage::Failed, vec![text.clone()]),
+        };
+        Row { state, text, result: Some(outcome), failures }
+    }
+}
+
+pub(crate) fn has_begun(rows: &BTreeMap<HostName, Row>) -> bool {
+    rows.values().any(|row| !matches!(row.state, Stage::NotStarted | Stage::Skipped))
 }
 
 /// A job on its way over the hosts.
@@ -95,9 +117,10 @@ impl Roll<'_> {
             .collect()
     }
 
-    /// Whether the job may have started on a host.
-    pub(crate) fn has_begun(&self) -> bool {
-        self.rows.values().any(|row| !matches!(row.state, Stage::NotStarted | Stage::Skipped))
+    /// Call this after the user has got the rows. Without the note, `--resume` stops once more.
+    pub(crate) async fn note_shown_failures(&self) {
+        let note = seen::note(&*self.link.store, &self.job.id, &self.rows);
+        drop(tokio::time::timeout(NOTE, note).await);
     }
 
     fn finish(&mut self, host: HostName, row: Row) {
@@ -144,7 +167,7 @@ impl Roll<'_> {
                 done = self.admit().await.map(drop);
             }
             done.map_err(|error| {
-                if self.has_begun() { CommandError::late(error.sentence) } else { error }
+                if has_begun(&self.rows) { CommandError::late(error.sentence) } else { error }
             })?;
         }
         Ok(())
@@ -171,6 +194,10 @@ impl Roll<'_> {
     async fn admit(&mut self) -> Result<BTreeMap<HostName, PublicKey>, CommandError> {
         let known = Known::read(&*self.link.store).await?;
         let published = Keys::of(self.link.store.range(&seal_keys_prefix()).await.map_err(silent)?);
+        let ability = match self.job.task {
+            Task::Etcd(_) => Ability::Removal,
+            _ => Ability::Jobs,
+        };
         let mut keys = BTreeMap::new();
         let mut unavailable = Vec::new();
         for host in &self.hosts(Stage::NotStarted) {
@@ -179,7 +206,10 @@ impl Roll<'_> {
                 unavailable.extend(pause().map(|why| (host.clone(), why)));
                 continue;
             }
-            match (known.job_obstacle(host).or_else(pause), published.get(host, known.auth_since)) {
+            match (
+                known.obstacle_to(ability, host).or_else(pause),
+                published.get(host, known.auth_since),
+            ) {
                 (None, Some(key)) => keys.extend([(host.clone(), *key)]),
                 (why, _) => {
                     unavailable.push((host.clone(), why.unwrap_or("has no key yet".into())))
@@ -208,10 +238,30 @@ impl Roll<'_> {
             let why = "no selected host has started this job; check the ID, or leave out --resume";
             return Err(CommandError::failed(why));
         }
-        let ended = states.iter().filter(|(_, state)| matches!(state, Ok(JobState::Ended(_))));
-        let accepted = ended.filter(|_| !self.job.task.is_upgrade()).map(|(host, _)| host.clone());
-        let accepted = accepted.collect();
-        self.follow(states, &Answers::new()).await.map(|()| accepted)
+        self.compare_tasks(&states.keys().cloned().collect::<Vec<_>>()).await?;
+
+        self.follow(states, &Answers::new()).await?;
+        if self.job.task.is_upgrade() {
+            return Ok(Vec::new());
+        }
+        seen::hosts(&*self.link.store, &self.job.id, &self.rows).await
+    }
+
+    /// Fails if these hosts have run something else under the ID of this job.
+    async fn compare_tasks(&self, hosts: &[HostName]) -> Result<(), CommandError> {
+        let tasks = self.link.tasks(hosts, &self.job.id).await?;
+        let tasks: Vec<Task> = tasks.into_values().flatten().flatten().collect();
+        if let Some(other) = tasks.iter().find(|task| !task.is_like(&self.job.task)) {
+            return Err(CommandError::usage(format!(
+                "job {} was another command: {}; repeat that one, or leave out --resume",
+                self.job.id,
+                plain(&other.to_string())
+            )));
+        }
+        if tasks.is_empty() {
+            warn("the agents are too old to say whether this job was the same command");
+        }
+        Ok(())
     }
 
     async fn run_batch(
@@ -321,11 +371,11 @@ impl Roll<'_> {
             for (host, status) in statuses.map_err(|why| lost_store = Some(why)).unwrap_or_default()
             {
                 let earlier = before.get(&host).and_then(|status| status.as_ref().ok());
-                let Some((state, text)) = status.ok().and_then(|now| judge(earlier, &now)) else {
-                    continue;
-                };
+                let Ok(now) = status else { continue };
+                let Some((state, text)) = judge(earlier, &now) else { continue };
                 let Some(row) = self.rows.remove(&host) else { continue };
-                self.finish(host, Row { state, text: format!("{}, {text}", row.text), ..row });
+                let text = format!("{}, {text}", row.text);
+                self.finish(host, Row { state, text, failures: failures(&now), ..row });
             }
             let open = self.hosts(Stage::Started);
             if open.is_empty() || !waiting.again(&format!("for {}", listed(&open))).await {
@@ -345,7 +395,8 @@ impl Roll<'_> {
             let Some(row) = self.rows.remove(&host) else { continue };
             let missing = if row.result.is_some() { "has not converged" } else { "gave no result" };
             let text = format!("{}, but {missing} within --wait", row.text);
-            self.finish(host, Row { state: Stage::Failed, text, ..row });
+            let failures = vec![missing.to_owned()];
+            self.finish(host, Row { state: Stage::Failed, text, failures, ..row });
         }
         Ok(())
     }
@@ -357,12 +408,7 @@ impl Roll<'_> {
             Err(_) if self.rows[&host].state == Stage::Started => return,
             Err(_) => Row::new(Stage::Started, "may have started"),
             Ok(JobState::Ended(outcome)) => {
-                let state = match self.gate {
-                    _ if !outcome.end.is_success() => Stage::Failed,
-                    Some(_) => Stage::Started,
-                    None => Stage::Done,
-                };
-                Row { state, text: outcome.end.to_string(), result: Some(outcome) }
+                Row::ended(outcome, if self.gate.is_some() { Stage::Started } else { Stage::Done })
             }
         };
         if row.state == Stage::Started {
@@ -373,17 +419,35 @@ impl Roll<'_> {
     }
 }
 
+/// Runs an upgrade on a host whose agent is down. That needs no cluster, and costs no quorum.
+pub(crate) async fn revive(name: &HostName, host: &SshHost, job: &Job, wait: Duration) -> Row {
+    let mut waiting = Waiting::new(wait);
+    let mut state = host.start(job).await;
+    loop {
+        match state {
+            Ok(JobState::Ended(outcome)) => return Row::ended(outcome, Stage::Done),
+            Ok(JobState::Absent) => return Row::new(Stage::Failed, "has not started the job"),
+            _ if waiting.again(&format!("for {name}, whose agent was down")).await => {}
+            _ => {
+                return Row::new(
+                    Stage::Failed,
+                    "may have started, but gave no result within --wait",
+                );
+            }
+        }
+        state = host.state(&job.id).await;
+    }
+}
+
+/// The failed resources of a host, and the deploy that it rejects.
+fn failures(status: &Status) -> Vec<String> {
+    let rejected = status.deploy.iter().flat_map(|deploy| &deploy.rejected);
+    let rejected = rejected.map(|deploy| format!("deploy {}", deploy.id));
+    status.resources_in(State::Failed).map(|resource| resource.id.clone()).chain(rejected).collect()
+}
+
 /// Judges a host after its job. Returns `None` until it has converged.
 fn judge(before: Option<&Status>, now: &Status) -> Option<(Stage, String)> {
-    let failures = |status: &Status| -> Vec<String> {
-        let rejected = status.deploy.iter().flat_map(|deploy| &deploy.rejected);
-        let rejected = rejected.map(|deploy| format!("deploy {}", deploy.id));
-        status
-            .resources_in(State::Failed)
-            .map(|resource| resource.id.clone())
-            .chain(rejected)
-            .collect()
-    };
     let old = before.map(failures).unwrap_or_default();
     let new: Vec<String> = failures(now).into_iter().filter(|name| !old.contains(name)).collect();
     now.converged.then(|| match new[..] {

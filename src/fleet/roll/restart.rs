@@ -1,5 +1,5 @@
 //! Restarts all agents one at a time, for `cluster roll` and `cluster authority change`. A restart
-//! is no job: it needs only the socket of the local agent, and reaches every host.
+//! is no job: it also reaches the hosts that run their own graph file.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -8,10 +8,10 @@ use super::link::Link;
 use super::turn::Turn;
 use super::wait::{Look, until_open};
 use crate::fleet::connection::Connected;
+use crate::fleet::recipient::Recipient;
 use crate::fleet::{CommandError, lock};
-use quorate_cluster::report::Report;
+use quorate_cluster::requests::Request;
 use quorate_cluster::requests::roll::{self, NextRestart};
-use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::store_access;
 
 /// How often to poll the cluster. Polling is needed because there is no event that signals when the
@@ -20,8 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// A restart on its way over the agents.
 pub(crate) struct Restart<'a> {
-    /// Sends a request to the local agent.
-    pub(crate) ask: &'a dyn Fn(&Request) -> Result<Answer, CommandError>,
+    pub(crate) recipient: &'a Recipient,
     /// Gets each line about the progress.
     pub(crate) tell: &'a dyn Fn(&str),
     /// How long the cluster must have been healthy before each restart.
@@ -38,7 +37,7 @@ impl Restart<'_> {
         let store = store_access::connect(connected.with_all_voters().await?);
         let link = Link { store, ssh: BTreeMap::new() };
         let turn = Turn::take(&link, &connected.by, self.timeout).await?;
-        let first = self.report()?;
+        let first = self.recipient.report().await?;
         roll::may_begin(&first, self.allow_gap).map_err(CommandError::refused)?;
 
         let done = self.restart_each(&turn, &roll::before(&first)).await;
@@ -56,7 +55,7 @@ impl Restart<'_> {
         while let Some(host) = self.next_host(before, &done, &mut told).await? {
             turn.confirm().await?;
             (self.tell)(&format!("restarting {host}"));
-            (self.ask)(&Request::Restart { host: host.clone() })?;
+            self.recipient.cluster(Request::Restart { host: host.clone() }).await?;
             done.push(host);
         }
         Ok(done)
@@ -84,18 +83,21 @@ impl Restart<'_> {
             std::thread::sleep(CHECK_INTERVAL);
             Ok(())
         };
-        until_open(async |calm| Ok(self.look(before, done.last(), calm)), again).await
+        until_open(async |calm| Ok(self.look(before, done.last(), calm).await), again).await
     }
 
-    fn look(
+    async fn look(
         &self,
         before: &BTreeMap<String, u64>,
         last: Option<&String>,
         calm: Duration,
     ) -> Look<Option<String>> {
-        // The report comes from this host's agent, which cannot answer during its own restart.
-        let Ok(report) = self.report() else {
-            return Look::Unhealthy("the agent of this host has not restarted yet".into());
+        let report = match (self.recipient.report().await, self.recipient) {
+            (Ok(report), _) => report,
+            (Err(_), Recipient::Agent(_)) => {
+                return Look::Unhealthy("the agent of this host has not restarted yet".into());
+            }
+            (Err(error), _) => return Look::Unhealthy(error.sentence),
         };
         let is_well = roll::well(&report, self.allow_gap).is_ok();
         let is_calm = is_well && calm >= self.pause;
@@ -106,12 +108,5 @@ impl Restart<'_> {
             NextRestart::Wait(why) => why,
         };
         if is_well { Look::Healthy(why) } else { Look::Unhealthy(why) }
-    }
-
-    fn report(&self) -> Result<Report, CommandError> {
-        match (self.ask)(&Request::Status)? {
-            Answer::Status(report) => Ok(*report),
-            _ => Err(CommandError::unexpected()),
-        }
     }
 }

@@ -41,7 +41,7 @@ fn mark_of(host: &str) -> String {
 /// The right to take hosts down.
 pub(crate) struct Turn<'a> {
     link: &'a Link,
-    pub(super) lock: Lock,
+    pub(crate) lock: Lock,
 }
 
 impl<'a> Turn<'a> {

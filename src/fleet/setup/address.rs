@@ -56,6 +56,11 @@ pub(super) async fn towards(seeds: &[Url], limit: Duration) -> Result<IpAddr, Co
     }
 }
 
+/// Whether this machine has the address.
+pub(super) fn is_own(address: IpAddr) -> bool {
+    std::net::UdpSocket::bind((address, 0)).is_ok()
+}
+
 /// Checks that the agent and its etcd can listen on the address.
 pub(super) fn has_free_ports(address: IpAddr) -> Result<(), CommandError> {
     match (2379..=2381).try_for_each(|port| check_port(SocketAddr::new(address, port), "--address"))

@@ -1,52 +1,78 @@
 //! `init` and `join`: makes this machine a host of a cluster, or leaves its service as it was.
+//!
+//! Both succeed only if the cluster sees the host. On a host that is in a cluster already, they
+//! change nothing if it is well, and otherwise start it again with the new token and flags.
 
 mod address;
 mod service;
+mod settings;
+mod standing;
+mod vote;
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use self::service::{Before, systemctl};
+use self::service::Before;
+pub(crate) use self::settings::SIZE;
+use self::settings::{Settings, TOKEN};
+use self::standing::Standing;
 use super::ask::plain;
 use super::invitation::Invitation;
-use super::progress::{Waiting, interruptible};
+use super::progress::{Waiting, interruptible, say, warn};
+use super::recipient::Recipient;
 use super::ssh::{Input, Package, Session};
 use super::summary::{Summary, converged};
 use super::{CommandError, EXIT_HOSTS};
-use crate::agent::Surroundings;
-use crate::installation::{PROGRAM, controls_systemd};
-use crate::protocol::status::{self, Role, State, Status, StoreState};
-use quorate_base::ident::HostName;
+use crate::installation::etcd::{self, Unpacked};
+use crate::installation::service::{self as unit, systemctl};
+use crate::installation::{self, PROGRAM, controls_systemd, identity, state_dir};
+use crate::protocol::socket::{self, Accept};
+use crate::protocol::status::{self, Health, Role, State, Status, StoreState};
+use quorate_base::ident::{HostName, listed};
 use quorate_base::state_file::{Survives, write};
-use quorate_cluster::runtime::{state_folder, trusts};
-use quorate_cluster::state_folder::StateIdentity;
+use quorate_cluster::etcd::flags::Version;
+use quorate_cluster::report::Cluster;
+use quorate_cluster::runtime::etcd::process::Found;
+use quorate_cluster::runtime::state_folder::{self, reset};
+use quorate_cluster::runtime::{HostCertificate, Verdict, trusts};
+use quorate_exchange::exchange::requests::{Answer, AuthVerb, Request};
 
-/// Holds the token until the host has its certificate.
-const TOKEN: &str = "/run/quorate-token";
+/// How long a host that is in a cluster may take to show that it is well.
+const GRACE: Duration = Duration::from_secs(15);
+
+const OTHER_CLUSTER: &str = "this host is in another cluster; take it out of that one with \
+     `quorate host remove`, or with `quorate cluster leave`, `systemctl stop quorate` and \
+     `quorate state reset`";
 
 /// What the user has asked for.
+#[derive(Default)]
 pub(crate) struct Setup {
     /// `None` creates a cluster.
     pub(crate) invitation: Option<Invitation>,
-    pub(crate) size: u16,
+    pub(crate) size: Option<u16>,
+    pub(crate) auth: bool,
     pub(crate) address: Option<IpAddr>,
     pub(crate) hostname: Option<HostName>,
     pub(crate) zone: Option<String>,
     pub(crate) no_server: bool,
     pub(crate) keep_graph: bool,
+    /// The archive of a release of etcd.
+    pub(crate) etcd: Option<PathBuf>,
     pub(crate) wait: Duration,
 }
 
-/// The state directory of the service.
-pub(crate) fn state_dir(host: &HostName) -> PathBuf {
-    let state_directory = Some("/var/lib/quorate".into());
-    Surroundings { state_directory, ..Surroundings::default() }.state_dir(host)
-}
-
-pub(super) fn identity(state_dir: &Path) -> Option<StateIdentity> {
-    StateIdentity::parse(&fs::read_to_string(state_dir.join("identity.json")).ok()?).ok()
+/// A host that its cluster sees.
+struct Entered {
+    /// What the command has done, for the user.
+    text: String,
+    changed: bool,
+    cluster: Box<Cluster>,
+    /// Why the host cannot be a voter.
+    obstacle: Option<String>,
+    warnings: Vec<String>,
 }
 
 fn is_in_cluster(state_dir: &Path) -> bool {
@@ -77,76 +103,208 @@ impl Setup {
             let why = "this command needs root and systemd; without them, use `quorate run`";
             return Err(CommandError::refused(why));
         }
+        installation::use_umask_of_service();
         let nameless = || CommandError::refused("this machine has no valid name; pass --hostname");
         let name = self.hostname.clone().or_else(machine_name).ok_or_else(nameless)?;
+        let lock = interruptible("the service is as before", service::lock(self.wait)).await?;
+        unit::reload().await?;
+
         let folder = state_dir(&name);
-        let changed = !is_in_cluster(&folder);
-        let done = if changed {
-            let name = self.hostname.clone().or_else(|| owner(&folder)).unwrap_or(name);
-            let address = interruptible("the service is as before", self.prepare()).await?;
-            self.enter(&folder, &name, address).await?;
-            let verb = if self.invitation.is_some() { "joined" } else { "created the cluster" };
-            format!("{verb} as {name} at {address}")
-        } else if self
-            .invitation
-            .as_ref()
-            .is_none_or(|invitation| trusts(&folder, &invitation.token))
-        {
-            if status::ask(&folder).is_err() {
-                systemctl("start").await?;
-            }
-            drop(fs::remove_file(TOKEN));
-            "already in the cluster".to_owned()
-        } else {
-            return Err(CommandError::refused(
-                "this host is in another cluster; to leave that one, run `quorate cluster leave`, \
-                 `systemctl stop quorate` and `quorate state reset`",
-            ));
+        let mut entered = match is_in_cluster(&folder) {
+            true => self.repeat(&folder).await?,
+            false => self.enter_first(&folder, name).await?,
         };
-        let status = interruptible("the host stays in the cluster", self.settle(&folder)).await?;
+        let stays = "the host stays in the cluster";
+        if self.invitation.is_none() {
+            interruptible(stays, self.protect(&folder, &mut entered)).await?;
+        }
+        drop(lock);
+
+        let Entered { mut text, changed, obstacle, mut warnings, .. } = entered;
+        if let Some(obstacle) = obstacle {
+            text += ", but cannot work as a voter";
+            warnings.push(obstacle);
+        }
+        warnings.iter().for_each(|warning| warn(warning));
+        let status = interruptible(stays, self.settle(&folder)).await?;
         let problem = problem(&status);
         let code = if problem.is_some() { EXIT_HOSTS } else { 0 };
-        let text = format!("{done}; {}", problem.unwrap_or_else(|| converged(&status)));
-        Ok(Summary { host: status.host, code, text, changed, events: Vec::new() })
+        let text = format!("{text}; {}", problem.unwrap_or_else(|| converged(&status)));
+        Ok(Summary { host: status.host, code, text, changed, events: Vec::new(), warnings })
     }
 
-    /// Makes all checks, and then installs what is missing. Returns the address of this host.
-    async fn prepare(&self) -> Result<IpAddr, CommandError> {
-        if let Some(why) = service::own_graph().await?.filter(|_| !self.keep_graph) {
-            let next = "remove that, or pass --keep-graph to do without deploys";
-            return Err(CommandError::refused(format!("{why}; {next}")));
-        }
-        let address = match &self.invitation {
-            Some(invitation) => {
-                self.address.unwrap_or(address::towards(&invitation.seeds, self.wait).await?)
+    async fn enter_first(&self, folder: &Path, name: HostName) -> Result<Entered, CommandError> {
+        let name = self.hostname.clone().or_else(|| owner(folder)).unwrap_or(name);
+        let prepare = async {
+            if let Some(why) = service::own_graph().await?.filter(|_| !self.keep_graph) {
+                let next = "remove that, or pass --keep-graph to do without deploys";
+                return Err(CommandError::refused(format!("{why}; {next}")));
             }
-            None => self.address.map_or_else(address::of_first_host, Ok)?,
+            let address = self.choose_address().await?;
+            if !self.no_server {
+                address::has_free_ports(address)?;
+            }
+            let settings = Settings::first(self, &name, address);
+            let verdict = self.prepare(folder, &settings).await?;
+            Ok((address, settings, verdict))
         };
-        if !self.no_server {
-            address::has_free_ports(address)?;
-            service::install_etcd().await?;
+        let (address, settings, verdict) =
+            interruptible("the service is as before", prepare).await?;
+
+        let verb = if self.invitation.is_some() { "joined" } else { "created the cluster" };
+        let text = format!("{verb} as {name} at {address}");
+        self.enter(folder, &name, &settings, &verdict, text).await
+    }
+
+    /// For a host that is in a cluster, as far as its files know.
+    async fn repeat(&self, folder: &Path) -> Result<Entered, CommandError> {
+        let unchanged = "the service is as before";
+        let examined = interruptible(unchanged, self.examine(folder)).await?;
+        let (mut entered, was_seen) = match examined {
+            Some(entered) if !self.can_lift_obstacle(&entered).await? => (entered, true),
+            examined => (self.mend(folder, examined.is_some()).await?, false),
+        };
+
+        if was_seen {
+            entered.warnings = settings::unused_flags(self, &unit::environment().await?);
+            entered.warnings.extend(self.unused_etcd().await?);
+        }
+        let name = owner(folder);
+        if let Some(name) = name.filter(|name| self.hostname.as_ref().is_some_and(|it| it != name))
+        {
+            let next = "to rename it, run `quorate host remove` first";
+            entered.warnings.push(format!("--hostname is not used: the host stays {name}; {next}"));
+        }
+        if self.keep_graph && service::saved().follows {
+            entered.warnings.push("--keep-graph is not used: the host receives deploys".to_owned());
+        }
+        if let Some(size) = self.size.filter(|size| entered.cluster.desired != Some(*size)) {
+            let next = format!("run `quorate cluster size {size}`");
+            entered.warnings.push(format!("--ideal-cluster-size is not used; {next}"));
+        }
+        Ok(entered)
+    }
+
+    /// Starts a stopped agent. Returns `None` if the cluster does not see it.
+    async fn examine(&self, folder: &Path) -> Result<Option<Entered>, CommandError> {
+        if status::ask(folder).is_err() && unit::launch("start").await.is_err() {
+            return Ok(None);
+        }
+        let mut waiting = Waiting::new(GRACE.min(self.wait));
+        let cluster = loop {
+            match standing::of(folder).await {
+                Standing::Seen(cluster) => break cluster,
+                Standing::Decommissioned(host) => return Err(decommissioned(&host)),
+                Standing::Unseen(why) if waiting.again(&why).await => {}
+                Standing::Unseen(_) => return Ok(None),
+            }
+        };
+        if let Some(invitation) = &self.invitation
+            && !standing::is_invited_by(folder, invitation, &cluster).await
+        {
+            return Err(CommandError::refused(OTHER_CLUSTER));
+        }
+
+        // An interrupted command may have left these two undone.
+        drop(fs::remove_file(TOKEN));
+        if service::saved() != Settings::default() {
+            systemctl("enable").await?;
+        }
+        Ok(Some(Entered {
+            text: "already in the cluster".to_owned(),
+            changed: false,
+            cluster,
+            obstacle: vote::obstacle(folder, self.wait).await,
+            warnings: Vec::new(),
+        }))
+    }
+
+    /// Whether the host cannot be a voter, and a flag may be the user's answer to that.
+    async fn can_lift_obstacle(&self, entered: &Entered) -> Result<bool, CommandError> {
+        Ok(entered.obstacle.is_some()
+            && (!settings::unused_flags(self, &unit::environment().await?).is_empty()
+                || self.unused_etcd().await?.is_some()))
+    }
+
+    /// Starts the agent again, with the token and the flags of this command.
+    async fn mend(&self, folder: &Path, was_seen: bool) -> Result<Entered, CommandError> {
+        let name = reset::owner(folder).map_err(CommandError::failed)?;
+        let prepare = async {
+            let saved = service::saved();
+            let is_lost =
+                settings::address(&saved.variables).is_some_and(|it| !address::is_own(it));
+            let address = if is_lost { Some(self.choose_address().await?) } else { self.address };
+            let settings = saved.with(self, address);
+            let verdict = self.prepare(folder, &settings).await?;
+            Ok((settings, verdict))
+        };
+        let (settings, verdict) = interruptible("the service is as before", prepare).await?;
+
+        // The seeds may have a new CA. Only an attempt tells that from another cluster.
+        let is_stranger = HostCertificate::path(folder).exists()
+            && self.invitation.as_ref().is_some_and(|it| !trusts(folder, &it.token));
+        let text = if was_seen { "restarted with the new settings" } else { "back in the cluster" };
+        match self.enter(folder, &name, &settings, &verdict, text.to_owned()).await {
+            Err(error) if is_stranger && error.code != super::EXIT_INTERRUPTED => {
+                Err(CommandError::refused(format!("{OTHER_CLUSTER} ({})", error.sentence)))
+            }
+            entered => entered,
+        }
+    }
+
+    async fn choose_address(&self) -> Result<IpAddr, CommandError> {
+        match &self.invitation {
+            Some(invitation) => {
+                let on_route = address::towards(&invitation.seeds, self.wait).await?;
+                Ok(self.address.unwrap_or(on_route))
+            }
+            None => self.address.map_or_else(address::of_first_host, Ok),
+        }
+    }
+
+    /// Asks the seeds about an old certificate, and then installs what is missing.
+    async fn prepare(&self, folder: &Path, settings: &Settings) -> Result<Verdict, CommandError> {
+        let verdict = match &self.invitation {
+            Some(invitation) => standing::verdict(folder, invitation).await,
+            None => Verdict::NoObjection,
+        };
+        if let Verdict::Refused(why) = &verdict {
+            return Err(CommandError::failed(plain(why)));
+        }
+        if !settings::is_client(&settings.variables) && !settings::is_client(&unit::defaults()) {
+            self.install_etcd(folder).await?;
         }
         service::install().await?;
-        Ok(address)
+        Ok(verdict)
     }
 
-    fn variables(&self, name: &HostName, address: IpAddr) -> Vec<(&'static str, String)> {
-        let url = |port| format!("https://{}", SocketAddr::new(address, port));
-        let mut variables = match &self.invitation {
-            Some(invitation) => {
-                vec![("SEEDS", invitation.urls().join(",")), ("TOKEN_FILE", TOKEN.to_owned())]
-            }
-            None => vec![("IDEAL_CLUSTER_SIZE", self.size.to_string())],
-        };
-        if self.no_server {
-            variables.push(("NO_SERVER", "true".to_owned()));
-        } else {
-            variables.extend([("CLIENT_URLS", url(2379)), ("SERVER_URLS", url(2380))]);
+    async fn install_etcd(&self, folder: &Path) -> Result<(), CommandError> {
+        if let Some(archive) = &self.etcd {
+            let of_data = identity(folder).and_then(|identity| Version::parse(&identity.etcd?));
+            return Ok(Unpacked::from(archive).await?.install(of_data.as_slice())?);
         }
-        // The host keeps its name if the machine gets another one.
-        variables.push(("HOSTNAME", name.to_string()));
-        variables.extend(self.zone.clone().map(|zone| ("ZONE", zone)));
-        variables
+        if let Found::Program(_) = etcd::of_service().await? {
+            return Ok(());
+        }
+        say("installing", "etcd");
+        etcd::install_package().await.map_err(|why| {
+            let or_client = if self.invitation.is_some() { ", or pass --no-server" } else { "" };
+            CommandError::failed(format!(
+                "cannot install etcd: {}; pass --etcd with a release from \
+                 https://github.com/etcd-io/etcd/releases{or_client}",
+                plain(&why.0)
+            ))
+        })
+    }
+
+    /// A warning if `--etcd` has another version than the service.
+    async fn unused_etcd(&self) -> Result<Option<String>, CommandError> {
+        let Some(archive) = &self.etcd else { return Ok(None) };
+        let wanted = Unpacked::from(archive).await?.version;
+        let is_same =
+            matches!(etcd::of_service().await?, Found::Program(it) if it.version == wanted);
+        let next = "to install it without losing the quorum, run `quorate host upgrade --etcd`";
+        Ok((!is_same).then(|| format!("--etcd is not used: the host keeps its etcd; {next}")))
     }
 
     /// Restarts the service with the new settings, and takes them back if the host does not get in.
@@ -154,51 +312,93 @@ impl Setup {
         &self,
         folder: &Path,
         name: &HostName,
-        address: IpAddr,
-    ) -> Result<(), CommandError> {
+        settings: &Settings,
+        verdict: &Verdict,
+        text: String,
+    ) -> Result<Entered, CommandError> {
         let before = Before::read().await;
-        let former_name = owner(folder).or_else(machine_name);
+        let (was_in_cluster, former_name) =
+            (is_in_cluster(folder), owner(folder).or_else(machine_name));
         let attempt = async {
             systemctl("stop").await?;
             rename(folder, name)?;
+            drop_the_past(folder, name, verdict)?;
             if let Some(Invitation { token, .. }) = &self.invitation {
                 write(Path::new(TOKEN), token.text().expose().as_bytes(), Survives::PowerFailure)
                     .map_err(CommandError::of("save the token"))?;
             }
-            service::configure(&self.variables(name, address), self.keep_graph).await?;
+            service::configure(settings).await?;
             // The agent joins even if this command is killed, and must then survive a reboot.
             systemctl("enable").await?;
-            drop(systemctl("start").await);
-            self.wait_for_role(folder).await
+            unit::launch("start").await?;
+            self.wait_until_seen(folder).await
         };
-        let entered = interruptible("run the command again", attempt).await;
+        let seen = interruptible("run the command again", attempt).await;
         drop(fs::remove_file(TOKEN));
-        if entered.is_err() && !is_in_cluster(folder) {
+        if seen.is_err() && (was_in_cluster || !is_in_cluster(folder)) {
             systemctl("stop").await?;
             former_name.iter().try_for_each(|name| rename(folder, name))?;
             before.restore().await?;
         }
-        entered
+        let cluster = seen.map_err(|error| with_overrides(error, settings))?;
+
+        let look = async { Ok(vote::obstacle(folder, self.wait).await) };
+        let obstacle = interruptible("the host stays in the cluster", look).await?;
+        Ok(Entered { text, changed: true, cluster, obstacle, warnings: Vec::new() })
     }
 
-    async fn wait_for_role(&self, folder: &Path) -> Result<(), CommandError> {
+    async fn wait_until_seen(&self, folder: &Path) -> Result<Box<Cluster>, CommandError> {
         let mut waiting = Waiting::new(self.wait);
         loop {
             let status = match status::ask(folder) {
                 Err(_) if systemctl("is-active").await.is_err() => {
-                    return Err(service::last_error().await);
+                    return Err(unit::last_error().await.into());
                 }
                 status => status.unwrap_or_default(),
             };
-            let has_read = status.store.state == StoreState::Live || rejects(&status);
-            if has_read && status.has_quorum() && is_in_cluster(folder) {
-                return Ok(());
+            let mut why =
+                status.reason.clone().unwrap_or("the agent has not reached the cluster".into());
+            // After a restore, the agent does not trust the exports in the store.
+            let has_read = status.store.state != StoreState::Syncing || rejects(&status);
+            if has_read && status.has_quorum() {
+                match standing::of(folder).await {
+                    Standing::Seen(cluster) => return Ok(cluster),
+                    Standing::Decommissioned(host) => return Err(decommissioned(&host)),
+                    Standing::Unseen(reason) => why = reason,
+                }
             }
-            let why = status.reason.as_deref().unwrap_or("the agent has not reached the cluster");
-            if status.role == Role::Blocked || !waiting.again(why).await {
-                return Err(CommandError::failed(plain(why)));
+            if status.role == Role::Blocked || !waiting.again(&why).await {
+                let next = match self.invitation {
+                    None if status.role != Role::Blocked => {
+                        "; if the cluster works without this host, run `quorate join` with a new \
+                         token"
+                    }
+                    _ => "",
+                };
+                return Err(CommandError::failed(format!("{}{next}", plain(&why))));
             }
         }
+    }
+
+    /// Enables authentication, or warns that it is off.
+    async fn protect(&self, folder: &Path, entered: &mut Entered) -> Result<(), CommandError> {
+        let is_on = entered.cluster.protected.is_some();
+        if !self.auth && !is_on {
+            entered.warnings.push(
+                "authentication is off, so every host can change all others; pass --auth, or run \
+                 `quorate cluster auth enable`"
+                    .to_owned(),
+            );
+            return Ok(());
+        }
+        let verb =
+            if is_on { AuthVerb::Status } else { AuthVerb::Enable { channels: BTreeSet::new() } };
+        let answer = Recipient::Agent(folder.to_owned()).site(Request::Auth(verb)).await?;
+        let Answer::Auth(state) = answer else { return Err(CommandError::unexpected()) };
+        entered.changed |= !is_on;
+        let next = "`quorate host upgrade --etcd FILE` does that";
+        entered.warnings.extend(state.warning.map(|warning| format!("{warning}; {next}")));
+        Ok(())
     }
 
     /// Returns the status after the deploy, or at the time limit.
@@ -206,16 +406,58 @@ impl Setup {
         let mut waiting = Waiting::new(self.wait);
         loop {
             let status = status::ask(folder).unwrap_or_default();
-            if status.converged || rejects(&status) || !waiting.again(reason_to_wait(&status)).await
-            {
+            // A host that manages nothing can lose nothing to a restored store.
+            let has_accepted = distrusts(&status)
+                && status.converged
+                && status.resources.is_empty()
+                && socket::ask_to_accept(folder, Accept::Store).is_ok_and(|it| it.doubted);
+            let is_settled = (status.converged && !has_accepted) || rejects(&status);
+            if is_settled || !waiting.again(reason_to_wait(&status)).await {
                 return Ok(status);
             }
         }
     }
 }
 
+/// Archives what keeps a stopped agent out of the cluster of the seeds.
+fn drop_the_past(folder: &Path, name: &HostName, verdict: &Verdict) -> Result<(), CommandError> {
+    match verdict {
+        Verdict::OtherCluster => drop(reset::run(folder, name, "rejoin", false)?),
+        Verdict::Revoked => {
+            let removed = fs::remove_file(HostCertificate::path(folder));
+            removed.map_err(CommandError::of("delete the revoked certificate"))?;
+        }
+        Verdict::NoObjection | Verdict::Refused(_) => {}
+    }
+    Ok(())
+}
+
+/// The error for a name that only an operator may let in again.
+pub(crate) fn decommissioned(host: &HostName) -> CommandError {
+    CommandError::failed(format!(
+        "{host} was decommissioned or expelled; to let it in again, run `quorate host decommission \
+         {host} --undo`, and repeat this command"
+    ))
+}
+
+/// Names the user's own settings that have kept ours from counting.
+fn with_overrides(error: CommandError, settings: &Settings) -> CommandError {
+    let mut names = unit::defaults();
+    names.retain(|name, value| settings.variables.get(name).is_some_and(|ours| ours != value));
+    if names.is_empty() || error.code == super::EXIT_INTERRUPTED {
+        return error;
+    }
+    let note = format!("{} overrides {}", unit::DEFAULTS, listed(names.keys()));
+    CommandError { sentence: format!("{}; note that {note}", error.sentence), ..error }
+}
+
 fn rejects(status: &Status) -> bool {
     status.deploy.as_ref().is_some_and(|deploy| deploy.rejected.is_some())
+}
+
+/// Whether the agent keeps its old deploy and exports, because the store was restored.
+fn distrusts(status: &Status) -> bool {
+    status.store.state == StoreState::Stale && status.health == Health::Degraded
 }
 
 fn reason_to_wait(status: &Status) -> &str {
@@ -225,6 +467,13 @@ fn reason_to_wait(status: &Status) -> &str {
 fn problem(status: &Status) -> Option<String> {
     if let Some(rejected) = status.deploy.as_ref().and_then(|deploy| deploy.rejected.as_ref()) {
         return Some(format!("rejected deploy {}: {}", rejected.id, rejected.why));
+    }
+    if distrusts(status) {
+        return Some(
+            "it keeps its deploy and exports from before the restore; to drop them, run `quorate \
+             collect accept --store` on it"
+                .to_owned(),
+        );
     }
     if !status.converged {
         return Some(format!("not ready after --wait: {}", reason_to_wait(status)));
@@ -244,8 +493,8 @@ pub(crate) async fn over_ssh(
     words: &[String],
     input: Input<'_>,
 ) -> Result<Summary, CommandError> {
-    if !session.run(&["test", "-e", PROGRAM], Input::None).await?.0 {
-        session.script("install", package, Input::None).await?;
+    if !session.run(&["test", "-e", PROGRAM], Input::None).await?.is_success() {
+        session.install(package).await?;
     }
     let program = package.program();
     let words = [&program].into_iter().chain(words).map(String::as_str).chain(["--json"]);

@@ -56,7 +56,7 @@ fn engine_each_host_reboots_once_despite_a_killed_caller() {
 }
 
 #[test]
-fn engine_upgrade_stops_at_an_agent_that_does_not_start() {
+fn engine_upgrade_goes_back_if_the_agent_does_not_start() {
     let laptop = Servers::bare(3);
     laptop.sh(VOTERS);
     laptop.until(HEALTHY);
@@ -74,8 +74,74 @@ fn engine_upgrade_stops_at_an_agent_that_does_not_start() {
 
     laptop.write("/new/q/usr/bin/quorate", "#!/bin/sh\n[ $1 = --version ] && echo quorate 9\n");
     laptop.sh(pack);
-    laptop.expect(&format!("{upgrade} --on all --wait 30"), 6, "not started");
-    laptop.until("quorate cluster status | grep '2 of 3 up'");
+    laptop.expect(&format!("{upgrade} --on all"), 6, "runs again");
+    laptop.until(HEALTHY);
+
+    laptop.on("h3", "systemctl stop quorate; install /bin/false /usr/bin/quorate");
+    laptop.expect("quorate host upgrade --package /usr/bin/quorate ssh://h3", 0, "upgraded to");
+    laptop.until(HEALTHY);
+}
+
+/// Packs the laptop's etcd as its makers do.
+const PACK_ETCD: &str = "tar -C /usr/local -I 'gzip -1' -cf /etcd.tgz bin/etcd";
+
+#[test]
+fn engine_laptop_adds_and_removes_voters_and_loses_no_write() {
+    let laptop = Servers::bare(4);
+    let files =
+        "find / -xdev \\( -ipath '*quorate*' -o -ipath '*etcd*' \\) ! -path '/var/lib/quorate*'";
+    let before = laptop.on("h3", files);
+    laptop.sh(PACK_ETCD);
+    assert!(
+        !laptop.expect(&format!("{VOTERS} --auth --etcd /etcd.tgz"), 0, "as h4").contains("warn")
+    );
+    laptop.until(HEALTHY);
+    laptop.write("/writer", include_str!("writer.sh"));
+    laptop.sh("systemd-run --unit writer --setenv HOME=/root sh /writer write");
+
+    laptop.sh("quorate new /site; quorate deploy /site");
+    laptop.sh("useradd -m ann; quorate cluster token --reader --with-seeds >/reader");
+    let plan = "su ann -c 'quorate login --token-file - && quorate deploy plan /site' </reader";
+    laptop.expect(plan, 0, "logged in");
+    laptop.expect("su ann -c 'quorate host remove --yes h3'", 1, "only those who may deploy");
+
+    laptop.expect("quorate host add --etcd /etcd.tgz ssh://h5", 0, "joined as h5");
+    laptop.expect("quorate host remove h3 --uninstall --yes", 0, "and uninstalled");
+    laptop.until(HEALTHY);
+    assert_eq!(laptop.on("h3", &format!("{files} | grep -v ^/tmp/quorate-demo || true")), before);
+    assert_eq!(laptop.on("h3", "grep -rl 'PRIVATE KEY' /var/lib/quorate || true"), "");
+    println!("{}", laptop.on("h3", "find /var/lib/quorate"));
+
+    laptop.expect("quorate host add --etcd /etcd.tgz ssh://h3", 0, "joined as h3");
+    laptop.cluster(&["kill", "h4"]);
+    laptop.expect("quorate host remove h4 --yes", 0, "authority change");
+    laptop.until(HEALTHY);
+    laptop.expect("systemctl stop writer; sh /writer check", 0, "none is lost");
+}
+
+#[test]
+fn engine_add_and_remove_end_well_after_each_interruption() {
+    let laptop = Servers::bare(3);
+    laptop.sh(PACK_ETCD);
+    laptop.sh("quorate host add --init --auth --etcd /etcd.tgz ssh://h2 ssh://h3");
+    laptop.write("/interrupt", include_str!("interrupt.sh"));
+    let add = "quorate host add --etcd /etcd.tgz ssh://h4";
+    let remove = "quorate host remove --yes --uninstall h4";
+    for lines in 1.. {
+        let interrupt = |command| laptop.sh(&format!("bash /interrupt {lines} {command}"));
+        let mut said = interrupt(add);
+        laptop.expect(add, 0, "converged");
+        laptop.until(HEALTHY);
+
+        said += &interrupt(remove);
+        laptop.expect(remove, 0, "is removed");
+        laptop.until("quorate cluster status | grep '2 of 2 up'");
+        laptop.on("h4", "! test -e /usr/bin/quorate && ! grep -r 'PRIVATE KEY' /var/lib/quorate");
+        println!("{said}");
+        if !said.contains("killed after") {
+            break;
+        }
+    }
 }
 
 #[test]
@@ -103,7 +169,7 @@ fn engine_join_keeps_applied_files_and_hides_its_token() {
     assert!(!laptop.on("h3", "sort -u /root/seen; journalctl").contains(&hash));
 
     laptop.expect("quorate host add --init --cluster own --keep-graph ssh://h4", 0, "created");
-    for command in ["cluster token", "host label h4 a=b"] {
+    for command in ["cluster token", "host label h4 a=b", "cluster size 3"] {
         laptop.expect(&format!("quorate {command} --cluster own"), 3, "on a member");
     }
 }

@@ -19,17 +19,21 @@ pub enum Ability {
     Puppet,
     /// Running roles in mcl.
     Mcl,
+    /// Taking itself off its host, and installing an etcd.
+    Removal,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 4] = [Ability::Undo, Ability::Jobs, Ability::Puppet, Ability::Mcl];
+    pub const OWN: [Ability; 5] =
+        [Ability::Undo, Ability::Jobs, Ability::Puppet, Ability::Mcl, Ability::Removal];
 
     fn features(self) -> &'static str {
         match self {
             Ability::Jobs => "jobs",
             Ability::Mcl => "mcl",
             Ability::Puppet => "`puppet`",
+            Ability::Removal => "`host remove` and `--etcd`",
             Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
         }
     }

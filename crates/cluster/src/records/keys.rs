@@ -383,12 +383,15 @@ pub struct MemberRecord {
 }
 
 /// The record under the key `issued/H`: the public keys of the certificates issued to host H.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IssuedRecord {
     /// The format version ([`VERSION`]).
     pub v: u32,
     /// The public keys of the host's certificates, as SHA-256 hashes.
     pub keys: BTreeSet<String>,
+    /// For each of these keys whose login a deployer has created, the key of that deployer.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub creators: BTreeMap<String, String>,
 }
 
 /// The record under the key `revoked/KEY`: a revoked certificate.

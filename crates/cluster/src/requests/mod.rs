@@ -60,6 +60,8 @@ pub enum Request {
         /// How many machines may use the token.
         uses: u16,
     },
+    /// Create a token for a deployer or a reader, with further terms.
+    LoginToken(LoginTerms),
     /// Like [`Request::SharedToken`], and each host that joins gets labels.
     LabelledToken {
         /// How many seconds the token is valid.
@@ -133,6 +135,22 @@ pub enum Request {
     },
 }
 
+/// The terms of a token for a machine without an agent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginTerms {
+    /// How many seconds the token is valid.
+    pub seconds: u64,
+    /// How many machines may use the token.
+    pub uses: u16,
+    /// Whether they may only read.
+    pub reader: bool,
+    /// How many seconds their certificates are valid, if not as long as usual.
+    pub lasts: Option<u64>,
+    /// The SHA-256 of the key of the deployer that asks. Only a voter sets it.
+    #[serde(skip)]
+    pub creator: Option<String>,
+}
+
 impl Request {
     /// How long the agent may take to answer.
     pub fn patience(&self) -> Duration {
@@ -140,6 +158,7 @@ impl Request {
             Request::Status | Request::Explain | Request::History | Request::Token { .. } => 10,
             Request::SharedToken { .. } | Request::DeployerToken { .. } => 10,
             Request::ReaderToken { .. } | Request::LabelledToken { .. } => 10,
+            Request::LoginToken(_) => 10,
             // These requests may save a snapshot. Saving is slow if the store is large or the disk
             // is slow.
             Request::SnapshotSave | Request::Size { .. } | Request::Remove { .. } => 300,

@@ -41,8 +41,11 @@ mod tls;
 mod topology;
 
 pub use tls::deployer::{Deployer, Standing};
+pub use tls::host_certificate::{HostCertificate, Verdict};
 pub use tls::mint;
-pub use tls::{secret_line, trusts};
+pub use tls::ports::closed_among;
+pub use tls::signature::sign;
+pub use tls::{first_line, secret_line, trusts};
 
 pub use self::requests::Operator;
 pub use self::startup::check;
@@ -260,6 +263,8 @@ struct Context {
     /// Sends commands to the agent.
     orders: mpsc::Sender<AgentOrder>,
     signals: Signals,
+    /// Says that the seeds are in another cluster, if only they have answered at the start.
+    foreign_seeds: Option<String>,
 }
 
 /// The cluster flags, with defaults filled in.
@@ -363,6 +368,7 @@ impl Context {
 
     /// Sets the role of this host. Logs the role if the role or the reason has changed.
     fn say(&self, role: Role, reason: Option<String>) {
+        let reason = reason.or_else(|| self.foreign_seeds.clone());
         self.status.send_if_modified(|status| {
             let new = status.role != role || status.reason != reason;
             if new {

@@ -16,6 +16,8 @@ pub const FLAG: &str = "--join-port";
 pub const CERTIFICATE: &str = "/1/certificate";
 /// The URL path at which a host requests the CA's key.
 pub const AUTHORITY: &str = "/1/authority";
+/// The path at which a host asks a voter to try its ports.
+pub const PORTS: &str = "/1/ports";
 /// The default join port is the client port plus this offset. The offset is not 1, because the
 /// client port plus 1 is usually the peer port.
 const OFFSET: u16 = 2;
@@ -66,6 +68,13 @@ pub struct KeyRequest {
 pub struct KeyGrant {
     /// The key, in PEM form.
     pub key: String,
+}
+
+/// Asks a voter to connect to the ports of a host. The answer lists the URLs that it cannot reach.
+#[derive(Serialize, Deserialize)]
+pub struct PortsRequest {
+    /// The host.
+    pub host: String,
 }
 
 /// The answer to a rejected request.

@@ -29,8 +29,9 @@ pub struct Token {
 }
 
 impl Token {
-    /// Reads `ID.SECRET.HASH`.
+    /// Reads `ID.SECRET.HASH`. Ignores the seeds that `--with-seeds` appends.
     pub fn parse(text: &str) -> Result<Token, TlsError> {
+        let text = text.split_once('@').map_or(text, |(token, _seeds)| token);
         let parts: Vec<&str> = text.trim().split('.').collect();
         let hex = |part: &str| part.bytes().all(|b| matches!(b, b'0'..=b'9' | b'a'..=b'f'));
         match parts.as_slice() {
@@ -120,6 +121,12 @@ pub struct TokenRecord {
     /// The labels that a host gets when it joins.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub labels: BTreeMap<String, String>,
+    /// The SHA-256 of the key of the deployer that has asked for this login.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub creator: Option<String>,
+    /// How many seconds the certificate of this login is valid, if not as long as usual.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lasts: Option<u64>,
 }
 
 impl TokenRecord {
@@ -132,7 +139,8 @@ impl TokenRecord {
             _ if !self.labels.is_empty() => "labels:",
             _ => "",
         };
-        digest(format!("{kind}{}", secret.expose()).as_bytes())
+        let terms = if self.creator.is_some() || self.lasts.is_some() { "terms:" } else { "" };
+        digest(format!("{terms}{kind}{}", secret.expose()).as_bytes())
     }
 
     /// Sets the hash. Call this after the fields for the kind of token are set.
@@ -393,6 +401,17 @@ mod tests {
         let usual = token.record("h1", 10, 1);
         let deployer = judge(Some(&usual), &token.secret, ("deployer:ann", "k"), now);
         assert_eq!(deployer, Judged::Refuse(JoinRefusal::OtherUse { deployer: false }));
+    }
+
+    #[test]
+    fn older_voter_rejects_a_login_that_it_could_not_trace() {
+        let token = token();
+        let record = TokenRecord { creator: Some("k".into()), ..token.deployer_record("h1", 9, 1) };
+        let record = record.with_hash(&token.secret);
+        let judged = |record| judge(Some(record), &token.secret, ("deployer:ann", "k2"), 5);
+        assert!(matches!(judged(&record), Judged::Admit(_)));
+        let unaware = TokenRecord { creator: None, ..record.clone() };
+        assert_eq!(judged(&unaware), Judged::Refuse(JoinRefusal::Unknown));
     }
 
     #[test]

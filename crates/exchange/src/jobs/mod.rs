@@ -1,7 +1,9 @@
-//! Jobs: commands, reboots and upgrades that a host runs at most once.
+//! Jobs: commands, reboots, upgrades and removals that a host runs at most once.
 //!
 //! This file has their formats. `agent::jobs` runs a job on a host, and `fleet::roll` takes it from
 //! host to host.
+
+pub mod removal;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -106,11 +108,37 @@ pub enum Task {
     Package(String),
     /// Installs this version of quorate from the host's repository.
     Version(String),
+    /// Installs the archive of etcd that has this SHA-256.
+    Etcd(String),
+    /// Stops the agent for good, and deletes its keys.
+    Remove {
+        /// Whether the programs go too.
+        uninstall: bool,
+    },
 }
 
 impl Task {
     pub fn is_upgrade(&self) -> bool {
-        matches!(self, Task::Package(_) | Task::Version(_))
+        matches!(self, Task::Package(_) | Task::Version(_) | Task::Etcd(_))
+    }
+
+    /// The SHA-256 of the file that travels with the job.
+    pub fn package(&self) -> Option<&str> {
+        match self {
+            Task::Package(sha256) | Task::Etcd(sha256) => Some(sha256),
+            _ => None,
+        }
+    }
+
+    /// Whether the result of one task can stand for that of the other. Time limits may differ.
+    pub fn is_like(&self, other: &Task) -> bool {
+        match (self, other) {
+            (
+                Task::Command { words, user, .. },
+                Task::Command { words: same, user: as_user, .. },
+            ) => words == same && user == as_user,
+            _ => self == other,
+        }
     }
 }
 
@@ -126,6 +154,9 @@ impl fmt::Display for Task {
             Task::Reboot { if_needed: true } => f.write_str("reboot if needed"),
             Task::Package(sha256) => write!(f, "upgrade to the package {sha256}"),
             Task::Version(version) => write!(f, "upgrade to version {version}"),
+            Task::Etcd(sha256) => write!(f, "upgrade to the etcd in {sha256}"),
+            Task::Remove { uninstall: false } => f.write_str("remove the host"),
+            Task::Remove { uninstall: true } => f.write_str("remove the host, and uninstall"),
         }
     }
 }
@@ -185,11 +216,32 @@ pub struct Outcome {
     pub stdout: String,
     /// The end of its standard error.
     pub stderr: String,
+    /// How many bytes are missing from the start of standard output.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub stdout_cut: u64,
+    /// The same for standard error.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub stderr_cut: u64,
+    /// Whether a process of the command lives on, and its further output is dropped.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub background: bool,
+}
+
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 impl From<End> for Outcome {
     fn from(end: End) -> Self {
-        Outcome { v: VERSION, end, stdout: String::new(), stderr: String::new() }
+        Outcome {
+            v: VERSION,
+            end,
+            stdout: String::new(),
+            stderr: String::new(),
+            stdout_cut: 0,
+            stderr_cut: 0,
+            background: false,
+        }
     }
 }
 

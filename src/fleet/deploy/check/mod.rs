@@ -38,6 +38,8 @@ const PROBLEM_MAX: usize = 400;
 pub(crate) struct Checked {
     /// The hosts that the checked deploy or rollback is meant for.
     pub(crate) hosts: Vec<HostName>,
+    /// The decommissioned hosts that it reaches too. Their facts are gone, so they get no check.
+    pub(crate) retired: Vec<HostName>,
     pub(crate) mistakes: Vec<Mistake>,
     /// The mistakes as text for a terminal.
     pub(crate) report: String,
@@ -133,7 +135,25 @@ pub(crate) async fn check(
     }
     let mut checked = compare(known, &change, &switches, &deploys);
     checked.warnings.insert_str(0, &unreadable);
-    Ok(Checked { damaged, ..checked })
+    let retired = retired_targets(known, change.after);
+    if !retired.is_empty() {
+        checked.warnings += &format!(
+            "warning: this also changes {}: a decommissioned host applies deploys for as long as \
+             its agent runs, and nothing checks them; stop it with `quorate host remove`\n",
+            names(&retired)
+        );
+    }
+    Ok(Checked { damaged, retired, ..checked })
+}
+
+/// The decommissioned hosts that still run, and get another deploy.
+fn retired_targets(known: &Known, after: &Deploys) -> Vec<HostName> {
+    let assigned = |deploys: &Deploys, host| deploys.of_host(host).map(|(id, _)| id);
+    let followers = known.retired.iter().filter(|(_, host)| host.follows()).map(|(name, _)| name);
+    followers
+        .filter(|name| assigned(after, name) != assigned(&known.deploys, name))
+        .cloned()
+        .collect()
 }
 
 fn switch(known: &Known, change: &Change<'_>, name: &HostName) -> Switch {

@@ -3,7 +3,7 @@
 //! that uses the agent's state directory.
 
 use std::collections::{HashMap, VecDeque};
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
@@ -30,6 +30,8 @@ use crate::membership::after_exit::Cause;
 pub const SUBCOMMAND: &str = "etcd-child";
 /// A path of the running program. It works even after the program's file was replaced or deleted.
 pub const THIS_PROGRAM: &str = "/proc/self/exe";
+/// The etcd that `--etcd` installs. The agent prefers it to the one on `PATH`.
+pub const OWN_ETCD: &str = "/usr/lib/quorate/etcd";
 /// How many of the last log lines are kept, to find the cause of an exit.
 const LINES_KEPT: usize = 200;
 /// The size at which `etcd.log` is renamed to `etcd.log.1`. A file of this size holds several days
@@ -85,8 +87,8 @@ pub fn exec_child(args: Vec<OsString>) -> io::Error {
 /// An etcd program.
 #[derive(Clone, Debug)]
 pub struct Program {
-    pub(crate) path: PathBuf,
-    pub(crate) version: Version,
+    pub path: PathBuf,
+    pub version: Version,
 }
 
 /// The result of the search for an etcd program.
@@ -107,20 +109,33 @@ impl Found {
 }
 
 /// Finds the etcd program. A path from the caller takes precedence over `QUORATE_ETCD`. If neither
-/// is set, the function searches `PATH`. Fails if the caller or `QUORATE_ETCD` names an unusable
-/// program.
+/// is set, the function takes [`OWN_ETCD`] or searches `PATH`. Fails if the caller or
+/// `QUORATE_ETCD` names an unusable program.
 ///
 /// The function runs `etcd --version` to check the program. If `hurry` is false, this command runs
 /// at the lowest CPU priority, and is repeated at normal priority if it takes too long.
 pub async fn find(given: Option<&Path>, hurry: bool) -> Result<Found, StartError> {
     let named = std::env::var_os("QUORATE_ETCD").filter(|name| !name.is_empty());
-    if let Some(path) = given.map(Path::to_path_buf).or(named.map(PathBuf::from)) {
+    let named = given.map(Path::to_path_buf).or(named.map(PathBuf::from));
+    find_in(named, &std::env::var_os("PATH").unwrap_or_default(), hurry).await
+}
+
+/// Like [`find`], with the values that `QUORATE_ETCD` and `PATH` have for another process.
+pub async fn find_in(
+    named: Option<PathBuf>,
+    search_path: &OsStr,
+    hurry: bool,
+) -> Result<Found, StartError> {
+    if let Some(path) = named {
         return match examine(path, hurry).await? {
             Ok(program) => Ok(Found::Program(program)),
             Err(why) => Err(StartError::NoEtcd { why }),
         };
     }
-    let Some(path) = on_path() else {
+    let directories = std::env::split_paths(search_path).filter(|path| path != Path::new(""));
+    let on_path = directories.map(|directory| directory.join("etcd"));
+    let mut candidates = [PathBuf::from(OWN_ETCD)].into_iter().chain(on_path);
+    let Some(path) = candidates.find(|file| file.is_file()) else {
         return Ok(Found::Nothing("no etcd program was found on PATH".into()));
     };
     Ok(match examine(path, hurry).await? {
@@ -171,11 +186,6 @@ async fn asked(path: &Path, priority: Option<i32>) -> io::Result<Output> {
         process::setpriority_process(Some(id), priority).ok();
     }
     child.wait_with_output().await
-}
-
-fn on_path() -> Option<PathBuf> {
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path).map(|dir| dir.join("etcd")).find(|file| file.is_file())
 }
 
 pub(crate) fn scrubbed(mut command: Command) -> Command {

@@ -15,7 +15,6 @@ use etcd_client::{
 use crate::address::Url;
 use crate::etcd::users::{self, AuthRecord, ROOT, Right, SHARED, Slot};
 use crate::etcd_store::{Access, Cause, ChannelOptions, RequestError};
-use crate::protections::Protections;
 use crate::records::keys::{self, PerHost};
 use crate::runtime::requests::{Operator, expel};
 use crate::runtime::{Context, now_seconds};
@@ -274,9 +273,7 @@ async fn asks(agent: &Context) -> Result<bool, String> {
 
 /// Lists the deployers and readers that have a certificate which is not revoked.
 pub(in crate::runtime) async fn outsiders(agent: &Context) -> Result<Vec<String>, String> {
-    let prefixes = [PerHost::Issued.all(), keys::revocations()];
-    let found = agent.store.read_many(&prefixes).await.map_err(|why| why.to_string())?.0;
-    Ok(found.into_iter().flatten().collect::<Protections>().deployers().into_iter().collect())
+    Ok(expel::logins(agent).await?.deployers().into_iter().collect())
 }
 
 /// Brings the users of a restored etcd up to date: adds those in `admitted`, and removes those in

@@ -29,24 +29,29 @@ const ASK: Duration = Duration::from_secs(3);
 const OUTCOME: &str = "recovery.json";
 
 /// Recovers the cluster while this host's agent is stopped. `path` is the agent's state directory.
-/// This function starts its own async runtime.
+/// This function starts its own async runtime. Without `etcd`, it looks for the program.
 ///
 /// # Errors
-/// Fails if the state directory cannot be opened, the runtime cannot start, or [`run`] fails.
-pub fn offline(path: &Path, host: &HostName, wanted: &Recovery) -> Result<String, Failure> {
+/// Fails if the state directory cannot be opened, the runtime cannot start, or the recovery fails.
+pub fn offline(
+    path: &Path,
+    host: &HostName,
+    wanted: &Recovery,
+    etcd: Option<&Path>,
+) -> Result<String, Failure> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build();
     let runtime = runtime.map_err(|why| why.to_string())?;
     let folder = state_folder::open(path, host).map_err(|why| match why.exit_code() {
         1 => Failure::Failed(why.to_string()),
         _ => Failure::Refused(why.to_string()),
     })?;
-    runtime.block_on(run(&folder, wanted))
+    runtime.block_on(run(&folder, wanted, etcd))
 }
 
 /// Runs a recovery while the agent restarts. Saves the outcome in the state directory `path`, where
 /// [`outcome`] finds it under the ID `request`.
 pub fn and_note(path: &Path, host: &HostName, request: &str, wanted: &Recovery) {
-    let result = offline(path, host, wanted);
+    let result = offline(path, host, wanted, None);
     let done = result.is_ok();
     let said = match result {
         Ok(said) => said,
@@ -79,8 +84,12 @@ pub fn outcome(path: &Path, request: &str) -> Option<Outcome> {
 /// # Errors
 /// If the recovery fails, the error gives the reason in one sentence. The etcd data is unchanged,
 /// unless the error says otherwise.
-pub async fn run(folder: &StateFolder, wanted: &Recovery) -> Result<String, Failure> {
-    let found = process::find(None, true).await.and_then(process::Found::program);
+async fn run(
+    folder: &StateFolder,
+    wanted: &Recovery,
+    etcd: Option<&Path>,
+) -> Result<String, Failure> {
+    let found = process::find(etcd, true).await.and_then(process::Found::program);
     let etcd = found.map_err(|why| why.to_string())?;
     process::end_orphans(&folder.etcd_dir()).await;
     match wanted {

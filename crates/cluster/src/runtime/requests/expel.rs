@@ -1,12 +1,14 @@
 //! Revokes the certificates of a host, immediately and permanently, and ends tokens.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::Operator;
 use crate::leader::writes::SWEEP;
+use crate::protections::Protections;
 use crate::records::keys::{
     self, HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord,
 };
+use crate::runtime::tls::signature;
 use crate::runtime::{Context, now_seconds};
 use crate::tls::token::TokenRecord;
 use quorate_base::store::{Entry, Op, Store, StoreError, Txn};
@@ -44,6 +46,17 @@ impl Operator {
         revoke(&agent, host).await
     }
 
+    /// Returns the SHA-256 of the key that has signed `text`.
+    ///
+    /// # Errors
+    /// Fails unless that is the key of a deployer whose certificate is not revoked.
+    pub async fn signing_deployer(&self, signed: &str, text: &str) -> Result<String, String> {
+        let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
+        let logins = logins(&agent).await?;
+        let key = signature::signer(signed, text).filter(|key| logins.is_deployer(key));
+        key.ok_or_else(|| "only a deployer with a valid login may create another login".to_owned())
+    }
+
     /// Ends all tokens that `host` has used or created. `host` can also name a deployer: a machine
     /// that runs `quorate deploy` without an agent. Returns how many of them were still usable.
     ///
@@ -55,20 +68,34 @@ impl Operator {
     }
 }
 
-/// Revokes all certificates of a host or a deployer.
+/// Reads which keys were issued, and which were revoked.
+pub(in crate::runtime) async fn logins(agent: &Context) -> Result<Protections, String> {
+    let prefixes = [PerHost::Issued.all(), keys::revocations()];
+    let found = agent.store.read_many(&prefixes).await.map_err(|why| why.to_string())?.0;
+    Ok(found.into_iter().flatten().collect())
+}
+
+/// Revokes all certificates of a host or a deployer, and the logins that it has created.
 pub(in crate::runtime) async fn revoke(agent: &Context, host: &str) -> Result<Revoked, String> {
     if !agent.tls.by_authority() {
         return Ok(Revoked::default());
     }
-    let (keys, had_key) = keys_of(agent, host).await.map_err(|why| why.to_string())?;
-    let record = RevokedRecord { v: keys::VERSION, host: host.into(), at: now_seconds() };
-    let put = |key: &String| Op::Put {
-        key: keys::revoked(key),
-        value: keys::write(&record),
-        lease: None,
-    };
-    write(agent, &keys.iter().map(put).collect::<Vec<_>>()).await?;
-    Ok(Revoked { by_authority: true, certificates: keys.len(), had_key })
+    let (own, had_key) = keys_of(agent, host).await.map_err(|why| why.to_string())?;
+
+    // A login can create another one until its own revocation is stored.
+    let mut open: BTreeMap<_, _> = own.iter().map(|key| (key.clone(), host.to_owned())).collect();
+    let mut done = BTreeSet::new();
+    while !open.is_empty() {
+        let put = |(key, name): (&String, &String)| {
+            let record = RevokedRecord { v: keys::VERSION, host: name.clone(), at: now_seconds() };
+            Op::Put { key: keys::revoked(key), value: keys::write(&record), lease: None }
+        };
+        write(agent, &open.iter().map(put).collect::<Vec<_>>()).await?;
+        done.extend(open.into_keys());
+        open = logins(agent).await?.created_by(&done);
+        open.retain(|key, _| !done.contains(key));
+    }
+    Ok(Revoked { by_authority: true, certificates: own.len(), had_key })
 }
 
 /// Ends the tokens that `ends` selects. Returns how many of them were still usable.

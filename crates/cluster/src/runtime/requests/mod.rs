@@ -8,7 +8,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::etcd::snapshots;
-use super::tls::{self, TokenUse, mint_shared};
+use super::tls::{self, mint_like};
 use super::{Context, now_seconds, store_access, topology};
 use crate::Role;
 use crate::etcd::snapshot::ASKED;
@@ -16,9 +16,9 @@ use crate::leader::explanation::Explanation;
 use crate::records::keys;
 use crate::report::{self, Facts, Report};
 use crate::requests::permit::RequestContext;
-use crate::requests::{Answer, Request};
+use crate::requests::{Answer, LoginTerms, Request};
 use crate::tls::succession::Step;
-use crate::tls::token::NewToken;
+use crate::tls::token::{NewToken, TokenRecord};
 use crate::topology::records::Records;
 use quorate_base::store::Store;
 
@@ -82,8 +82,8 @@ impl Operator {
     ) -> Result<NewToken, String> {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         let terms = (Duration::from_secs(seconds), uses);
-        let use_for = (TokenUse::AskedJoin, shared, labels);
-        mint_shared(agent.store.as_ref(), agent.folder.path(), &agent.host, terms, use_for).await
+        let kind = TokenRecord { asked: true, ..for_hosts(shared, labels) };
+        mint_like(agent.store.as_ref(), agent.folder.path(), &agent.host, terms, kind).await
     }
 
     /// Answers a request within its time limit.
@@ -114,26 +114,26 @@ impl Operator {
 type Served = Result<Answer, Answer>;
 
 async fn serve(agent: &Context, request: &Request) -> Served {
-    let no_labels = &BTreeMap::new();
     match request {
         Request::Status => Ok(Answer::Status(Box::new(status(agent).await))),
         Request::Explain => explain(agent).await,
-        Request::Token { seconds, uses } => {
-            token(agent, (*seconds, *uses), (TokenUse::Join, &[], no_labels)).await
-        }
-        Request::DeployerToken { seconds, uses } => {
-            token(agent, (*seconds, *uses), (TokenUse::Deploy, &[], no_labels)).await
+        &Request::Token { seconds, uses } => {
+            token(agent, (seconds, uses), TokenRecord::default()).await
         }
         Request::SharedToken { seconds, uses, shared } => {
-            token(agent, (*seconds, *uses), (TokenUse::Join, shared, no_labels)).await
+            token(agent, (*seconds, *uses), for_hosts(shared, &BTreeMap::new())).await
         }
         Request::LabelledToken { seconds, uses, shared, labels } => {
-            token(agent, (*seconds, *uses), (TokenUse::Join, shared, labels)).await
+            token(agent, (*seconds, *uses), for_hosts(shared, labels)).await
         }
-        Request::ReaderToken { seconds, uses } => {
-            may_admit_reader(agent).await.map_err(Answer::Refused)?;
-            token(agent, (*seconds, *uses), (TokenUse::Read, &[], no_labels)).await
+        &Request::DeployerToken { seconds, uses } => {
+            login_token(agent, LoginTerms { seconds, uses, ..LoginTerms::default() }).await
         }
+        &Request::ReaderToken { seconds, uses } => {
+            let terms = LoginTerms { seconds, uses, reader: true, ..LoginTerms::default() };
+            login_token(agent, terms).await
+        }
+        Request::LoginToken(terms) => login_token(agent, terms.clone()).await,
         Request::Size { n, dry } => size::answer(agent, *n, *dry).await,
         Request::Leave { host, dry } => members::leave(agent, host.as_deref(), *dry).await,
         Request::Remove { host, force, dry } => members::remove(agent, host, *force, *dry).await,
@@ -232,20 +232,36 @@ async fn explain(agent: &Context) -> Served {
     Ok(Answer::Explain(Box::new(explanation)))
 }
 
-/// `quorate cluster token`: creates a token for joining or for deploying.
-async fn token(
-    agent: &Context,
-    (seconds, uses): (u64, u16),
-    use_for: (TokenUse, &[String], &BTreeMap<String, String>),
-) -> Served {
-    let (host, terms) = (&agent.host, (Duration::from_secs(seconds), uses));
-    let made = mint_shared(agent.store.as_ref(), agent.folder.path(), host, terms, use_for).await;
-    let made = made.map_err(Answer::Refused)?;
-    let kind = match use_for.0 {
-        TokenUse::Join | TokenUse::AskedJoin => "join",
-        TokenUse::Deploy => "deployer",
-        TokenUse::Read => "reader",
+fn for_hosts(shared: &[String], labels: &BTreeMap<String, String>) -> TokenRecord {
+    TokenRecord { shared: shared.to_vec(), labels: labels.clone(), ..TokenRecord::default() }
+}
+
+async fn login_token(agent: &Context, terms: LoginTerms) -> Served {
+    let LoginTerms { seconds, uses, reader, lasts, creator } = terms;
+    if reader {
+        may_admit_reader(agent).await.map_err(Answer::Refused)?;
+    }
+    let kind = TokenRecord {
+        deployer: true,
+        reader,
+        lasts: lasts.map(|seconds| seconds.min(crate::tls::lifetime::AUTHORITY)),
+        asked: creator.is_some(),
+        creator,
+        ..TokenRecord::default()
     };
+    token(agent, (seconds, uses), kind).await
+}
+
+/// `quorate cluster token`: creates a token for joining or for deploying.
+async fn token(agent: &Context, (seconds, uses): (u64, u16), record: TokenRecord) -> Served {
+    let kind = match record {
+        TokenRecord { reader: true, .. } => "reader",
+        TokenRecord { deployer: true, .. } => "deployer",
+        _ => "join",
+    };
+    let (host, terms) = (&agent.host, (Duration::from_secs(seconds), uses));
+    let made = mint_like(agent.store.as_ref(), agent.folder.path(), host, terms, record).await;
+    let made = made.map_err(Answer::Refused)?;
     tracing::info!(uses, lifetime_seconds = seconds, "{kind} token created");
     Ok(Answer::Token(made))
 }

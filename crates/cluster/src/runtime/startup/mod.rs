@@ -30,9 +30,9 @@ use super::{
 use crate::address::{self, Addresses, Typed, Url};
 use crate::etcd::flags::Version;
 use crate::etcd_store::{Endpoints, EtcdStore};
-use crate::startup::{self, DataOwner, Start, StartFacts};
+use crate::startup::{self, Contact, DataOwner, Start, StartFacts};
 use crate::state_folder::Phase;
-use crate::tls::TlsError;
+use crate::tls::{TlsError, TlsFlags};
 use crate::{ClusterStatus, Role, StartError};
 
 /// How long a starting agent tries to reserve its host name in the store. If this time runs out,
@@ -95,7 +95,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     }
     let (identity, known) = (folder.identity(), contact::remembered(&folder, &addresses));
     let (rpc, data) = (Rpc::new(Arc::clone(&tls.access)), folder.data());
-    let cold = identity.phase == Phase::Member && data == DataOwner::Ours;
+    let cold = identity.phase == Phase::Member && data == DataOwner::Ours && !tls.changes_authority;
     let contact = contact::make(&rpc, &known, (&addresses, &identity), &tls, cold).await?;
     let facts = StartFacts {
         phase: identity.phase,
@@ -106,6 +106,11 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         server: server.kind(),
     };
     let mut first = startup::decide(facts);
+    // The certificate of another cluster must not replace the one that fits this host's data.
+    if tls.changes_authority && facts.contact == Contact::Foreign {
+        first = Start::RefuseForeign;
+    }
+    let foreign_seeds = foreign_seeds(&contact, &addresses);
     // Do not start etcd if the existing data is too old for a direct upgrade to this etcd version.
     // Exception: if the cluster has no leader, start etcd anyway and let etcd check the data. The
     // other members may need this member for a quorum.
@@ -139,6 +144,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         Endpoints::with_access(known, identity.cluster_id, ours, Arc::clone(&tls.access));
     let (orderer, ordered) = mpsc::channel(ORDERS);
     let agent = agent(&config, addresses, listen, server, folder, (endpoints, rpc, tls, orderer))?;
+    let agent = Arc::new(Context { foreign_seeds, ..agent });
     // If the cluster has a leader, reserve this host's name in the store right away. Without a
     // leader, the write would time out. Waiting for that timeout would delay the start of this
     // host's etcd. The other members may need this etcd for a quorum.
@@ -186,10 +192,26 @@ fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<
         let (seed, name) = (seed.text.clone(), seed.host.clone());
         return Err(StartError::SeedIsHere { seed, name, host: config.host.to_string() });
     }
+    let TlsFlags { token, token_file, .. } = &config.flags.tls;
+    if first == Start::Found && (token.is_some() || token_file.is_some()) {
+        return Err(StartError::TokenWithoutSeeds);
+    }
     if first == Start::Found && config.flags.seeds.iter().any(|seed| !seed.is_empty()) {
         tracing::info!("all addresses in --seeds belong to this host: creating a cluster");
     }
     Ok(())
+}
+
+/// A member starts although only another cluster answers, because its own may be down. Returns the
+/// text that tells the user.
+fn foreign_seeds(contact: &contact::Contacted, addresses: &Addresses) -> Option<String> {
+    let (url, _) = contact.stranger.as_ref().filter(|_| contact.answer == Contact::Foreign)?;
+    addresses.seeds.iter().any(|seed| seed.text == *url).then(|| {
+        format!(
+            "seed {url} is in another cluster than this host; correct `--seeds`, or stop the \
+             agent and run `quorate cluster rejoin` to join the seed's cluster"
+        )
+    })
 }
 
 /// Whether this host can run etcd.
@@ -308,7 +330,7 @@ fn agent(
     server: Server,
     folder: Arc<state_folder::StateFolder>,
     (endpoints, rpc, tls, orders): StartContext,
-) -> Result<Arc<Context>, StartError> {
+) -> Result<Context, StartError> {
     let system = |what, source| StartError::Io { what, path: std::path::PathBuf::new(), source };
     let starter = match &config.child_program {
         Some(path) => path.clone(),
@@ -331,7 +353,7 @@ fn agent(
     if let Some(url) = addresses.client.first().and_then(|url| Url::parse("", url, 1).ok()) {
         tls.access.set_alias(&own_url, &url.host);
     }
-    Ok(Arc::new(Context {
+    Ok(Context {
         host: config.host.to_string(),
         instance: identity.instance,
         machine: state_folder::machine(),
@@ -359,7 +381,8 @@ fn agent(
         orders,
         signals: Signals::new(identity.cluster_uuid.is_some()),
         folder,
-    }))
+        foreign_seeds: None,
+    })
 }
 
 /// Returns the URL at which this host reaches its own etcd.

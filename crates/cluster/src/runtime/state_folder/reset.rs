@@ -1,11 +1,11 @@
 //! Makes a state directory forget its cluster: everything that belonged to the cluster goes into
-//! `archive/`. Nothing is deleted.
+//! `archive/`. Only the removal of a host deletes something: its keys.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use crate::StartError;
-use crate::runtime::{now_seconds, state_folder};
+use crate::runtime::{now_seconds, state_folder, tls};
 use crate::state_folder::StateIdentity;
 use quorate_base::ident::HostName;
 
@@ -20,7 +20,8 @@ const MOVED: [&str; 6] =
 const OTHERS: [&str; 7] =
     ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.
-const OWN: [&str; 2] = ["seal.key", "kinds"];
+const OWN: [&str; 2] = [SEAL_KEY, "kinds"];
+const SEAL_KEY: &str = "seal.key";
 const IDENTITY: &str = "identity.json";
 
 /// The result of a reset.
@@ -80,6 +81,38 @@ pub fn forget(path: &Path, host: &HostName, why: &str, keep: Keep) -> Result<Res
     let next = StateIdentity::new(instance, host.to_string(), state_folder::machine());
     let stored = folder.update(|one| *one = next).map_err(failed)?;
     Ok(Reset { archive, cluster: before.cluster_uuid, instance: stored.instance })
+}
+
+/// Forgets the cluster of a removed host, and deletes all keys, also those in older archives. The
+/// generated passwords stay, because the managed files still have them.
+///
+/// # Errors
+/// The directory is in use by an agent, or the file system reported an error.
+pub fn after_removal(path: &Path, host: &HostName) -> Result<(), StartError> {
+    let is_of_cluster = state_folder::open(path, host)?.identity().is_of_cluster();
+    if is_of_cluster {
+        forget(path, host, "removed", Keep { identity: true, others: false })?;
+    }
+    let archives = fs::read_dir(path.join("archive")).into_iter().flatten().flatten();
+    for folder in archives.map(|entry| entry.path()).chain([path.to_owned()]) {
+        delete_keys(&folder).map_err(|source| StartError::Io {
+            what: "cannot delete the keys in",
+            path: folder.clone(),
+            source,
+        })?;
+    }
+    Ok(())
+}
+
+fn delete_keys(folder: &Path) -> io::Result<()> {
+    if !folder.is_dir() {
+        return Ok(());
+    }
+    tls::host_certificate::delete_keys(folder)?;
+    match fs::remove_file(folder.join(SEAL_KEY)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
 }
 
 fn set_aside<'a>(

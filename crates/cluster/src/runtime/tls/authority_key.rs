@@ -76,7 +76,7 @@ async fn take_again(agent: &Context) {
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
     while agent.tls.holds_key()
-        && let Err(Denied::Unable(why)) = grant::enter(agent, &agent.tls.host, &key).await
+        && let Err(Denied::Unable(why)) = grant::enter(agent, &agent.tls.host, &key, None).await
     {
         tracing::debug!(why, "cannot register this host's certificate in the store yet");
         tokio::time::sleep(AGAIN).await;

@@ -7,11 +7,11 @@ use futures_util::future::join_all;
 
 use super::files::{self, Material};
 use super::join_client::{self, Failed};
-use super::{authority, config, pin, probe};
+use super::{authority, check, config, pin, probe};
 use crate::address::Url;
 use crate::runtime::now_seconds;
 use crate::tls::join::{self, Grant, Request};
-use crate::tls::token::Token;
+use crate::tls::token::{Token, digest};
 use crate::tls::{Secret, TlsError, names};
 
 /// The certificate of a deployer, in PEM form.
@@ -122,6 +122,17 @@ impl Deployer {
         }
     }
 
+    /// Whether the token is for the CA of this certificate.
+    pub fn trusts(&self, token: &Token) -> bool {
+        let authorities = check::certificates(self.authority.as_bytes()).unwrap_or_default();
+        authorities.iter().any(|authority| digest(authority) == token.authority)
+    }
+
+    /// When the certificate expires, in seconds since 1970.
+    pub fn expiry(&self) -> Option<u64> {
+        self.material().validity().map(|validity| validity.until)
+    }
+
     /// Whether it is time to renew the certificate.
     pub fn is_due(&self) -> bool {
         let validity = self.material().validity();
@@ -151,16 +162,18 @@ async fn request(
     let public = authority::public(key).map_err(Failed::Silent)?;
     let request = Request::new(token, &names::deployer(name), &[], &public);
     let trusted = if token.is_some() { "the CA in the token" } else { "the previously trusted CA" };
-    let mut last = "no seed answers".to_owned();
+    let mut last = Failed::Silent("no seed answers".to_owned());
     for seed in seeds {
         let url =
             Url::parse("--seeds", seed, 2379).map_err(|why| Failed::Silent(why.to_string()))?;
         let Some(at) = join::beside(&url, port) else { continue };
         let config = config().map_err(Failed::Silent)?;
         match join_client::post(&at, join::CERTIFICATE, &request, (config, trusted)).await {
-            Err(Failed::Silent(why)) => last = why,
+            Err(Failed::Silent(_)) if matches!(last, Failed::Refused(_)) => {}
+            // An older voter rejects a kind of token that a newer one knows.
+            Err(failed) if token.is_some() || matches!(failed, Failed::Silent(_)) => last = failed,
             answer => return answer,
         }
     }
-    Err(Failed::Silent(last))
+    Err(last)
 }

@@ -129,7 +129,28 @@ fn refusal(flags: Flags, trust: &Trust, cert: &Path, name: &str, fault: Fault) -
 fn text(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
     let bad = |why| TlsError::File { flag, file: file.to_owned(), why };
     let bytes = std::fs::read(file).map_err(|error| bad(error.to_string()))?;
-    String::from_utf8(bytes).map(Secret::new).map_err(|_| bad("it is not text".into()))
+    decode(bytes).ok_or_else(|| bad("it is not text".into()))
+}
+
+/// Reads UTF-8, or the UTF-16 that PowerShell writes. Drops a byte order mark.
+fn decode(bytes: Vec<u8>) -> Option<Secret> {
+    let mut text = match bytes.strip_prefix(b"\xff\xfe") {
+        Some(rest) => {
+            let units = rest.as_chunks().0.iter().map(|pair| u16::from_le_bytes(*pair));
+            char::decode_utf16(units).collect::<Result<_, _>>().ok()?
+        }
+        None => String::from_utf8(bytes).ok()?,
+    };
+    if text.starts_with('\u{feff}') {
+        text.remove(0);
+    }
+    Some(Secret::new(text))
+}
+
+/// The first line that is not empty.
+pub fn first_line(text: &str) -> Option<Secret> {
+    let mut lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
+    lines.find(|line| !line.is_empty()).map(Secret::from)
 }
 
 /// Reads a file that other users must not be able to read or change.
@@ -149,13 +170,10 @@ pub(super) fn secret(flag: &'static str, file: &Path) -> Result<Secret, TlsError
     text(flag, file)
 }
 
-/// Reads a token or a password from the first line of a file.
+/// Reads a token or a password from a file.
 pub fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
-    let text = secret(flag, file)?;
-    match text.expose().lines().next().map(str::trim).filter(|line| !line.is_empty()) {
-        Some(line) => Ok(Secret::from(line)),
-        None => Err(TlsError::File { flag, file: file.to_owned(), why: "it is empty".into() }),
-    }
+    let empty = || TlsError::File { flag, file: file.to_owned(), why: "it is empty".into() };
+    first_line(secret(flag, file)?.expose()).ok_or_else(empty)
 }
 
 /// Makes the paths in `files` absolute, because etcd and the agent have different working
@@ -163,4 +181,18 @@ pub fn line(flag: &'static str, file: &Path) -> Result<Secret, TlsError> {
 pub(super) fn absolute(files: &Files) -> Files {
     let path = |path: &PathBuf| std::path::absolute(path).unwrap_or_else(|_| path.clone());
     Files { cert: path(&files.cert), key: path(&files.key), authority: path(&files.authority) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn token_file_is_read_as_editors_save_it() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for bytes in [&b"ab\n"[..], b"\xef\xbb\xbfab", b"\r\n ab \r\n", b"\xff\xfea\0b\0\r\0\n\0"] {
+            std::fs::write(&file, bytes).unwrap();
+            assert_eq!(line("--token-file", file.path()), Ok(Secret::from("ab")), "{bytes:?}");
+        }
+    }
 }

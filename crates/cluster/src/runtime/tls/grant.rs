@@ -2,7 +2,7 @@
 //! the sender's identity. It also rejects decommissioned hosts, revoked keys, and names that belong
 //! to other hosts.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
@@ -70,7 +70,7 @@ impl Asker {
     }
 
     /// Whether the sender presented a certificate that is valid for `name`.
-    fn holds(&self, agent: &Context, name: &str) -> Result<bool, Denied> {
+    pub(super) fn holds(&self, agent: &Context, name: &str) -> Result<bool, Denied> {
         let material = agent.tls.material().ok_or(JoinRefusal::Stranger)?;
         let roots = check::certificates(material.authority.as_bytes());
         let roots = roots.and_then(|found| check::roots(&found)).map_err(Denied::Unable)?;
@@ -221,8 +221,13 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
 
 /// Adds `key`, the hash of a public key, to the [`IssuedRecord`] of `host` in the store. Call this
 /// before issuing the certificate, because a certificate can be revoked only if its key is on
-/// record.
-pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), Denied> {
+/// record. `creator` is the key of the deployer that has created this login.
+pub(super) async fn enter(
+    agent: &Context,
+    host: &str,
+    key: &str,
+    creator: Option<&str>,
+) -> Result<(), Denied> {
     let place = PerHost::Issued.of(host);
     for _ in 0..TRIES {
         let issued = agent.store.range(&PerHost::Issued.all()).await?.entries;
@@ -236,15 +241,18 @@ pub(super) async fn enter(agent: &Context, host: &str, key: &str) -> Result<(), 
         }
         let entry = issued.into_iter().find(|entry| entry.key == place);
         let known: Option<IssuedRecord> = entry.as_ref().and_then(|one| keys::read(&one.value));
-        let mut keys = known.map_or_else(BTreeSet::new, |known| known.keys);
-        if !keys.insert(key.to_owned()) {
+        let mut record = IssuedRecord { v: keys::VERSION, ..known.unwrap_or_default() };
+        if !record.keys.insert(key.to_owned()) {
             return Ok(());
+        }
+        if let Some(creator) = creator {
+            record.creators.insert(key.to_owned(), creator.to_owned());
         }
         let when = match entry {
             Some(entry) => Compare::Revision(place.clone(), entry.revision),
             None => Compare::Missing(place.clone()),
         };
-        let value = keys::write(&IssuedRecord { v: keys::VERSION, keys });
+        let value = keys::write(&record);
         let put = Op::Put { key: place.clone(), value, lease: None };
         if agent.store.txn(Txn { when: vec![when], then: vec![put] }).await?.applied {
             return Ok(());
@@ -258,7 +266,7 @@ pub(super) fn digest_of(public: &[u8]) -> String {
     digest(public)
 }
 
-async fn one(agent: &Context, key: &str) -> Result<Option<Entry>, StoreError> {
+pub(super) async fn one(agent: &Context, key: &str) -> Result<Option<Entry>, StoreError> {
     let found = agent.store.range(key).await?;
     Ok(found.entries.into_iter().find(|entry| entry.key == key))
 }

@@ -24,13 +24,13 @@ use tokio_rustls::TlsAcceptor;
 
 use super::grant::{self, Asker, Denied};
 use super::join_client::BODY_MAX;
-use super::{authority, config};
+use super::{authority, config, ports};
 use crate::records::keys::{self, PerHost};
 use crate::runtime::etcd::users;
 use crate::runtime::{Context, now_seconds};
 use crate::tls::join::{self, Grant, JoinRefused, KeyGrant, KeyRequest};
 use crate::tls::lifetime::Validity;
-use crate::tls::token::{self, JoinRefusal, Judged};
+use crate::tls::token::{self, JoinRefusal, Judged, TokenRecord};
 use crate::tls::{Secret, names};
 use quorate_base::store::{Compare, Op, Store, Txn};
 
@@ -178,6 +178,7 @@ async fn answer(
     let granted = match (&head.method, head.uri.path()) {
         (&Method::POST, join::CERTIFICATE) => certificate(agent, asker, &body).await.map(json),
         (&Method::POST, join::AUTHORITY) => key(agent, asker, &body).await.map(json),
+        (&Method::POST, join::PORTS) => ports::try_for(agent, asker, &body).await.map(json),
         _ => Err(JoinRefusal::Form.into()),
     };
     let (status, bytes) = match granted {
@@ -227,7 +228,7 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
         return Err(stranger);
     }
     grant::in_service(agent, host, &[&wanted, &shown]).await?;
-    let shared = record.map(|record| record.shared).unwrap_or_default();
+    let TokenRecord { shared, creator, lasts, .. } = record.unwrap_or_default();
     grant::own_names(agent, host, (&request.names, &shared), asker).await?;
     let is_deployer = names::is_outsider(host);
     if is_deployer && (request.member || !request.names.is_empty()) {
@@ -242,13 +243,15 @@ async fn certificate(agent: &Context, asker: &Asker, body: &[u8]) -> Result<Gran
     if let Some(token) = &request.token {
         admit(agent, token, host, &wanted).await?;
     }
-    grant::enter(agent, host, &wanted).await?;
+    grant::enter(agent, host, &wanted, creator.as_deref()).await?;
+    // The key is on record now. So a later revocation of the creator finds it.
+    grant::not_revoked(agent, host, creator.as_deref().as_slice()).await?;
     users::expect(agent, host).await.map_err(Denied::Unable)?;
     let broken = |why: &str| Denied::Unable(why.to_owned());
     let authority =
         agent.tls.authority().ok_or_else(|| broken("this host does not have the CA key yet"))?;
     let authority = authority.map_err(|why| broken(&why))?;
-    let validity = Validity::new(now_seconds(), agent.tls.lifetime);
+    let validity = Validity::new(now_seconds(), lasts.unwrap_or(agent.tls.lifetime));
     let issued = match is_deployer {
         true => authority.deployer(host, &public, validity),
         false => authority.issue_as(request.member, host, &request.names, &public, validity),

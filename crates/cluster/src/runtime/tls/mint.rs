@@ -1,6 +1,5 @@
 //! Creates join tokens. Only a cluster with its own CA uses them.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -17,19 +16,6 @@ use quorate_base::store::{Compare, Op, Store, Txn};
 /// is rejected as expired, not as unknown.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3600);
 
-/// The purpose of a token.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::runtime) enum TokenUse {
-    /// The token lets a host join the cluster.
-    Join,
-    /// The same, and a deployer has asked for it.
-    AskedJoin,
-    /// The token is for a deployer: a machine that runs `quorate deploy` but has no agent.
-    Deploy,
-    /// The token is for a reader: a machine without an agent that may change nothing.
-    Read,
-}
-
 /// Creates a join token, for `quorate cluster token`. The parameter `terms` holds the token's
 /// lifetime and the number of hosts that may use it. The parameter `state` is this host's state
 /// directory, and `host` is this host's name.
@@ -42,20 +28,16 @@ pub async fn mint(
     host: &str,
     terms: (Duration, u16),
 ) -> Result<NewToken, String> {
-    mint_shared(store, state, host, terms, (TokenUse::Join, &[], &BTreeMap::new())).await
+    mint_like(store, state, host, terms, TokenRecord::default()).await
 }
 
-/// Creates a token for joining or for deploying.
-///
-/// The parameter `shared` lists DNS names and addresses that several hosts may use. Normally, a
-/// host cannot get a certificate for a name that another running host uses. This token lifts that
-/// restriction for the names in `shared`.
-pub(in crate::runtime) async fn mint_shared(
+/// Creates a token of any kind. The fields of `kind` say whom it admits.
+pub(in crate::runtime) async fn mint_like(
     store: &dyn Store,
     state: &Path,
     host: &str,
     (ttl, uses): (Duration, u16),
-    (use_for, shared, labels): (TokenUse, &[String], &BTreeMap<String, String>),
+    kind: TokenRecord,
 ) -> Result<NewToken, String> {
     let file = folder(state).join(AUTHORITY_CERT);
     let authority = std::fs::read(&file).map_err(|_| {
@@ -76,14 +58,7 @@ pub(in crate::runtime) async fn mint_shared(
     secret.copy_from_slice(rest);
     let token = Token::new(id, secret, authority);
     let until = now_seconds().saturating_add(ttl.as_secs());
-    let record = TokenRecord {
-        shared: shared.to_vec(),
-        labels: labels.clone(),
-        deployer: matches!(use_for, TokenUse::Deploy | TokenUse::Read),
-        asked: use_for == TokenUse::AskedJoin,
-        reader: use_for == TokenUse::Read,
-        ..token.record(host, until, uses)
-    };
+    let record = TokenRecord { v: keys::VERSION, until, limit: uses, by: host.to_owned(), ..kind };
     let record = record.with_hash(&token.secret);
     let failed = |error: quorate_base::store::StoreError| error.to_string();
     let lease = store.grant(ttl.saturating_add(REMEMBERED)).await.map_err(failed)?;

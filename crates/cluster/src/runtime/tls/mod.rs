@@ -27,26 +27,29 @@ mod config;
 pub(super) mod deployer;
 mod files;
 mod grant;
+pub(super) mod host_certificate;
 mod join;
 mod join_client;
 mod join_server;
 mod mint;
 mod pin;
+pub(super) mod ports;
 mod prepare;
 mod probe;
 mod renewal;
 mod revoked;
+pub(super) mod signature;
 pub(super) mod succession;
 pub(super) mod throwaway;
 
 use authority::Authority;
 pub(super) use authority_key::resume;
 use files::Material;
-pub use files::line as secret_line;
+pub use files::{first_line, line as secret_line};
 pub(super) use join::obtained;
 pub use mint::mint;
+pub(super) use mint::mint_like;
 pub use mint::trusts;
-pub(super) use mint::{TokenUse, mint_shared};
 pub(super) use prepare::prepare;
 pub(super) use renewal::become_member;
 
@@ -92,6 +95,8 @@ pub(super) struct Credentials {
     lifetime: u64,
     /// A description of the trusted CAs, for error messages.
     trusted: String,
+    /// Whether the join token has made this host give up the CA in its state directory.
+    pub(super) changes_authority: bool,
 }
 
 /// The data for a certificate request to the cluster's CA.

@@ -47,6 +47,7 @@ pub(in crate::runtime) fn prepare(
         member: AtomicBool::new(false),
         lifetime: flags.lifetime.map_or(HOST, |lifetime| lifetime.as_secs()),
         trusted: String::new(),
+        changes_authority: false,
     };
     match credentials.plan.clone() {
         Plan::Plain => {}
@@ -131,6 +132,7 @@ fn of_authority(
     if issued.as_ref().is_some_and(|material| is_replaced(credentials, material, flags)) {
         tracing::warn!("the join token is for a new CA; requesting a certificate from that CA");
         *credentials.key.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
+        credentials.changes_authority = true;
         issued = None;
     }
     // Read the join token only if this host has no certificate. Once the host has a certificate,

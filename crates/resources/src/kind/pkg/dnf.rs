@@ -220,7 +220,7 @@ impl Manager for Dnf {
         let mut simulation = Simulation::default();
         for command in self.commands(goals)? {
             let mut args: Vec<&str> = command.iter().map(String::as_str).collect();
-            args.extend(["--assumeno", "--color=never"]);
+            args.extend(["--assumeno", "--setopt=color=never"]);
             args.extend(dry_run.then_some("--cacheonly"));
             args.extend(goals.iter().any(|goal| goal.allow_untrusted).then_some("--nogpgcheck"));
             args.extend((command[1] != "remove").then_some("--allowerasing"));

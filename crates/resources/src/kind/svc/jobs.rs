@@ -58,7 +58,7 @@ pub(super) async fn run(unit: &Unit, job: Job, before: &Status) -> Result<(), Er
             let has_tried =
                 before.started.is_none() || unit.status().await?.started != before.started;
             if has_tried {
-                ended(name, &service)
+                ended(name, &service).await
             } else {
                 format!(
                     "{name} has started too often, so systemd rejects another start; see {log}, \
@@ -106,7 +106,7 @@ pub(super) async fn stays_up(unit: &Unit) -> Result<(), Error> {
                 )
                 .into());
             }
-            Phase::Down | Phase::AwaitsRestart => return Err(ended(name, &service).into()),
+            Phase::Down | Phase::AwaitsRestart => return Err(ended(name, &service).await.into()),
         }
     }
     unit.end_probation();
@@ -119,7 +119,7 @@ pub(super) async fn part_stays_up(part: &Unit) -> Result<(), Error> {
 }
 
 /// The error for a unit that should run, but has ended.
-fn ended(name: &UnitName, service: &Service) -> String {
+async fn ended(name: &UnitName, service: &Service) -> String {
     let seconds = service.lifetime.unwrap_or_default().as_secs_f64();
     let how = match service.exit {
         Exit::Code(code) => format!("exited with {code} after {seconds:.1} s"),
@@ -134,5 +134,9 @@ fn ended(name: &UnitName, service: &Service) -> String {
         Exit::Timeout => "did not start in time".to_owned(),
         Exit::Unknown => "failed to start or ended at once".to_owned(),
     };
-    format!("{name} {how}; see {}", name.journalctl())
+    let log = name.journalctl();
+    match name.last_line().await {
+        Some(line) => format!("{name} {how}; see {log}, where its last line is: {line}"),
+        None => format!("{name} {how}; see {log}"),
+    }
 }

@@ -7,6 +7,10 @@ use super::Scope;
 
 /// The longest name that systemd accepts, in bytes.
 const BYTES_MAX: usize = 255;
+/// How much of a unit's log an error quotes, in characters.
+const LINE_MAX: usize = 200;
+/// An error does not wait longer for the journal.
+const JOURNAL_PATIENCE: std::time::Duration = std::time::Duration::from_secs(2);
 
 const SUFFIXES: [&str; 11] = [
     "service",
@@ -102,6 +106,21 @@ impl UnitName {
     /// The command that shows the log of this unit, quoted for a message.
     pub(in crate::kind) fn journalctl(&self) -> String {
         format!("`journalctl{} -u {self}`", self.scope.option())
+    }
+
+    /// The last line that the programs of a system unit have logged since its last start.
+    pub(in crate::kind) async fn last_line(&self) -> Option<String> {
+        const SCRIPT: &str = "id=$(systemctl show --value -p InvocationID -- \"$1\") && \
+            journalctl --sync && journalctl -q -ocat -n1 \"_SYSTEMD_INVOCATION_ID=$id\"";
+        if self.scope != Scope::System {
+            return None;
+        }
+        let mut command = tokio::process::Command::new("/bin/sh");
+        command.args(["-c", SCRIPT, "sh", &self.to_string()]).kill_on_drop(true);
+        let output = tokio::time::timeout(JOURNAL_PATIENCE, command.output()).await.ok()?.ok()?;
+        let mut line = String::from_utf8_lossy(&output.stdout).trim().to_owned();
+        quorate_base::secrets::hide_in(&mut line);
+        (!line.is_empty()).then(|| quorate_base::ident::shown_up_to(&line, LINE_MAX))
     }
 
     /// Names the unit in a message about two resources that manage it.

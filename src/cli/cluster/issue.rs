@@ -1,0 +1,83 @@
+//! `quorate cluster auth issue` makes a login for a CI job.
+
+use super::{CommandError, EXIT_CODES, print, print_json, token};
+use crate::cli::connection::Connection;
+use crate::fleet::ask::plain;
+use crate::fleet::connection::block_on;
+use crate::fleet::connection::portable::PortableLogin;
+use crate::fleet::invitation::Invitation;
+use quorate_base::ident::HostName;
+use quorate_cluster::requests::LoginTerms;
+use quorate_cluster::runtime::Deployer;
+use quorate_cluster::time::date_to_minute;
+
+const HELP: &str = "\
+Examples:
+  quorate cluster auth issue ci >login   make a login that may deploy
+  quorate cluster auth issue review --reader
+                                         make one that may only read and plan
+  QUORATE_LOGIN=$(cat login) quorate deploy site/
+                                         use a login, without any other file
+  quorate cluster auth revoke ci         end it
+
+Store the line as a secret of your CI. It has the addresses of today's voters; if all of them are \
+replaced, pass --seeds. A login also ends with the one that has issued it, and with the CA.";
+
+/// How long the token lasts that this command itself uses.
+const TOKEN_SECONDS: u64 = 60;
+const DAY_SECONDS: u64 = 24 * 3600;
+
+/// Arguments of `cluster auth issue`.
+#[derive(clap::Args)]
+#[command(after_help = format!("{HELP}\n\n{EXIT_CODES}"))]
+pub(super) struct Args {
+    /// Name of the login
+    #[arg(value_parser = HostName::parse)]
+    name: HostName,
+    /// The login may read and plan, but change nothing
+    #[arg(long)]
+    reader: bool,
+    /// How many days the login lasts
+    #[arg(long, value_name = "N", default_value_t = 365)]
+    #[arg(value_parser = clap::value_parser!(u64).range(1..=3650))]
+    days: u64,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+    let (seeds, deployer) = block_on(async {
+        let connected = args.connection.open().await?;
+        connected.announce();
+        let lasts = Some(args.days * DAY_SECONDS);
+        let terms = LoginTerms {
+            seconds: TOKEN_SECONDS,
+            uses: 1,
+            reader: args.reader,
+            lasts,
+            creator: None,
+        };
+        let made = token::for_login(&connected, terms).await?;
+        let invitation = Invitation::parse(connected.with_seeds(&made.token).await?.expose())?;
+        let (seeds, name) = (invitation.urls(), args.name.as_str());
+        let deployer =
+            Deployer::with_token(&seeds, args.connection.join_port, name, &invitation.token);
+        let deployer = deployer.await.map_err(|why| CommandError::of("log in")(plain(&why)))?;
+        Ok((seeds, deployer))
+    })?;
+
+    let expires = deployer.expiry().map(date_to_minute);
+    let login = PortableLogin::new(seeds, deployer).text();
+    if args.json {
+        let name = args.name.as_str();
+        let login = login.expose();
+        return print_json(
+            &serde_json::json!({"v": 1, "name": name, "login": login, "expires": expires}),
+        );
+    }
+    print(&format!("{}\n", login.expose()))
+}

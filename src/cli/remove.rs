@@ -1,0 +1,125 @@
+//! `quorate host remove` takes a host out of its cluster, and stops its service.
+
+use std::cell::RefCell;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use super::connection::Connection;
+use super::request::{CommandError, document, finish_with, print};
+use crate::fleet::ask::plain;
+use crate::fleet::connection::block_on;
+use crate::fleet::progress::{interruptible, line, warn};
+use crate::fleet::removal::{Removal, Rest, Subject};
+use crate::fleet::{EXIT_HOSTS, lock};
+use crate::stderr::tell;
+use quorate_base::ident::HostName;
+
+const HELP: &str = "\
+Examples:
+  quorate host remove h3 --dry-run    only show the steps
+  quorate host remove h3              remove h3, whether it runs or is dead
+  quorate host remove h3 --uninstall  also take quorate off the server
+  quorate host remove ssh://admin@h3  reach a host that takes no jobs
+
+The host loses its vote, its certificates and its exports. Its service stops for good. The files \
+that it has managed stay, and so does its state directory, without the keys of the host and the \
+CA. You can repeat the command. `quorate host add` lets the name in again.
+
+Exit codes:
+  0    the host is removed
+  1    you have not confirmed, or another error occurred
+  2    invalid command line
+  3    the host is unknown or paused, or the cluster cannot spare it
+  4    not finished within --wait
+  6    the host has not stopped, or has not uninstalled
+  130  interrupted";
+
+/// Arguments of `host remove`.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub(super) struct Args {
+    /// The name of the host, or its server as ssh://HOST or ssh://USER@HOST:PORT
+    #[arg(value_parser = parse_subject)]
+    host: Subject,
+    /// Also remove what `host add` has installed
+    #[arg(long)]
+    uninstall: bool,
+    /// Do not ask
+    #[arg(long, short)]
+    yes: bool,
+    /// Only show the steps
+    #[arg(long)]
+    dry_run: bool,
+    /// How long to wait for each step
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    wait: u32,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    connection: Connection,
+}
+
+fn parse_subject(text: &str) -> Result<Subject, String> {
+    if text.starts_with("ssh:") {
+        return text.parse().map(Subject::Server).map_err(|why| why.to_string());
+    }
+    HostName::parse(text).map(Subject::Name).map_err(|why| why.to_string())
+}
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> ExitCode {
+    finish_with(block_on(async {
+        let done = interruptible("to go on, run the command again", args.remove()).await;
+        lock::release().await;
+        done
+    }))
+}
+
+impl Args {
+    async fn remove(&self) -> Result<(String, u8), CommandError> {
+        let connected = self.connection.open().await?;
+        connected.announce();
+        let wait = Duration::from_secs(self.wait.into());
+        let removal = Removal::prepare(&self.host, self.uninstall, wait, connected).await?;
+        let (host, steps) = (&removal.host, removal.steps());
+        let mut json = serde_json::json!({"v": 1, "host": host.as_str(), "steps": steps});
+        let numbered =
+            (1..).zip(&steps).map(|(number, step)| format!("{number:3}. {}\n", plain(step)));
+        let numbered: String = numbered.collect();
+        if self.dry_run {
+            return Ok((if self.json { document(&json)? } else { numbered }, 0));
+        }
+        tell(numbered);
+        if !self.yes {
+            confirm(host).await?;
+        }
+
+        let done = RefCell::new(Vec::new());
+        let note = |text: &str| match self.json {
+            true => done.borrow_mut().push(text.to_owned()),
+            false => print(&line(host, text)),
+        };
+        let Rest { advice, is_failure } = removal.run(&note).await?;
+        advice.iter().for_each(|text| warn(text));
+        json["done"] = done.take().into();
+        json["warnings"] = advice.into();
+        let output = if self.json { document(&json)? } else { String::new() };
+        Ok((output, if is_failure { EXIT_HOSTS } else { 0 }))
+    }
+}
+
+async fn confirm(host: &HostName) -> Result<(), CommandError> {
+    tell(format_args!("Remove {host}? [y/N] "));
+    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
+    let Ok(Some(Ok(answer))) = answer else {
+        tell("\n");
+        return Err(CommandError::failed(
+            "nothing was changed; to go on without a question, pass --yes",
+        ));
+    };
+    if !["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+        return Err(CommandError::failed("nothing was changed"));
+    }
+    Ok(())
+}

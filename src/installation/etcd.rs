@@ -1,0 +1,134 @@
+//! The etcd of the service: finds it, and installs one from a package or from a release.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+
+use super::{Error, put, run, script, service};
+use quorate_cluster::StartError;
+use quorate_cluster::etcd::flags::Version;
+use quorate_cluster::runtime::etcd::process::{self, Found, OWN_ETCD};
+
+/// Where the script unpacks a release.
+const UNPACKED: &str = "/usr/lib/quorate/etcd.new";
+/// Names the package of etcd that quorate has installed, so that it can remove it again.
+const PACKAGE_NOTE: &str = "/usr/lib/quorate/etcd-package";
+
+/// Looks where the service looks. The `PATH` of `sudo` can be another one.
+pub(crate) async fn of_service() -> Result<Found, Error> {
+    let variables = service::environment().await?;
+    let named = variables.get("QUORATE_ETCD").map(PathBuf::from);
+    let search_path = variables.get("PATH").cloned().unwrap_or_default();
+    let found = process::find_in(named, search_path.as_ref(), true).await;
+    found.map_err(|error| Error(error.to_string()))
+}
+
+/// Installs the system's package of etcd with a `pkg` resource. The error says why there is still
+/// no usable etcd.
+pub(crate) async fn install_package() -> Result<(), Error> {
+    let name = if Path::new("/etc/debian_version").exists() { "etcd-server" } else { "etcd" };
+    let was_there = Path::new("/usr/bin/etcd").exists();
+    if !was_there {
+        put(PACKAGE_NOTE, name.as_bytes(), 0o644)?;
+        // The package would start its own etcd on the same ports.
+        run(&["systemctl", "mask", "etcd.service"]).await?;
+    }
+
+    let graph =
+        format!("{{graph: etcd, resources: {{pkg: [{{name: {name}, state: installed}}]}}}}");
+    let apply = "echo \"$1\" | QUORATE_LOG=error \"$0\" run --tmp-prefix -t 0 yaml - 2>&1 || true";
+    let log =
+        run(&["sh", "-c", apply, &format!("/proc/{}/exe", std::process::id()), &graph]).await?;
+    let Found::Nothing(why) = of_service().await? else { return Ok(()) };
+
+    if !was_there && !Path::new("/usr/bin/etcd").exists() {
+        run(&["systemctl", "unmask", "etcd.service"]).await?;
+        drop(fs::remove_file(PACKAGE_NOTE));
+    }
+    Err(Error(log.lines().next().unwrap_or(&why).to_owned()))
+}
+
+/// An etcd from the archive of a release. It is not in use yet, and dropping the value deletes it.
+pub(crate) struct Unpacked {
+    pub(crate) version: Version,
+}
+
+impl Unpacked {
+    pub(crate) async fn from(archive: &Path) -> Result<Unpacked, Error> {
+        if let Some(named) = service::environment().await?.get("QUORATE_ETCD")
+            && named != OWN_ETCD
+        {
+            return Err(Error(format!(
+                "the service would still run {named}; remove QUORATE_ETCD from its settings"
+            )));
+        }
+        script("unpack etcd", "unpack-etcd", &[archive.as_ref()]).await?;
+        let why = match process::find(Some(Path::new(UNPACKED)), true).await {
+            Ok(Found::Program(program)) => return Ok(Unpacked { version: program.version }),
+            Ok(Found::Nothing(why)) | Err(StartError::NoEtcd { why }) => why,
+            Err(error) => error.to_string(),
+        };
+        drop(fs::remove_file(UNPACKED));
+        Err(Error(format!("{why}; take a release of etcd for linux and this processor")))
+    }
+
+    /// Whether it is the same program as this one.
+    pub(crate) fn is_like(&self, program: &Path) -> bool {
+        matches!((fs::read(program), fs::read(UNPACKED)), (Ok(old), Ok(new)) if old == new)
+    }
+
+    /// Makes it the etcd of the service's next start. `in_use` has the versions that it must work
+    /// with: that of this host's data, and those of the members.
+    pub(crate) fn install(self, in_use: &[Version]) -> Result<(), Error> {
+        may_follow(self.version, in_use)?;
+        let directory = Path::new(OWN_ETCD).parent().unwrap_or(Path::new("/"));
+        fs::rename(UNPACKED, OWN_ETCD)
+            .and_then(|()| File::open(directory)?.sync_all())
+            .map_err(Error::of(format!("write {OWN_ETCD}")))
+    }
+}
+
+impl Drop for Unpacked {
+    fn drop(&mut self) {
+        drop(fs::remove_file(UNPACKED));
+    }
+}
+
+/// The series of a version, such as 3.5.
+pub(crate) fn series(version: Version) -> (u16, u16) {
+    (version.major, version.minor)
+}
+
+fn may_follow(new: Version, in_use: &[Version]) -> Result<(), Error> {
+    for old in in_use {
+        let Some(step) = new.step_before(*old) else { continue };
+        let next = if series(new) < series(*old) {
+            format!("etcd cannot go back to an earlier series; stay with {step}")
+        } else {
+            format!("upgrade all members to {step} first")
+        };
+        return Err(Error(format!("etcd {new} cannot follow {old}; {next}")));
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn etcd_skips_no_series_and_goes_back_across_none() {
+        let version = |text| Version::parse(text).unwrap();
+        for (new, in_use, wanted) in [
+            ("3.5.30", "3.4.23 3.5.30", ""),
+            ("3.5.16", "3.5.30", ""),
+            ("3.6.11", "3.5.30 3.4.23", "upgrade all members to 3.5 first"),
+            ("3.6.11", "3.5.16", "upgrade all members to 3.5 (at least 3.5.26) first"),
+            ("3.5.30", "3.5.30 3.6.11", "stay with 3.6"),
+        ] {
+            let in_use: Vec<_> = in_use.split(' ').map(version).collect();
+            let said = may_follow(version(new), &in_use).err().map(|error| error.0);
+            assert_eq!(said.is_some(), !wanted.is_empty(), "{new}: {said:?}");
+            assert!(said.unwrap_or_default().ends_with(wanted), "{new}");
+        }
+    }
+}
