@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::time::Duration;
 
 use tokio::sync::Mutex;
 
@@ -42,6 +43,9 @@ Exit codes:
   2    invalid command line
   6    a host has failed
   130  interrupted";
+
+/// How long a remembered cluster may take to show that it still works.
+const ANSWER: Duration = Duration::from_secs(5);
 
 /// Arguments of `host add`.
 #[derive(clap::Args)]
@@ -166,6 +170,9 @@ impl Args {
         if was_in_cluster && let Ok(invitation) = invite().await {
             self.must_keep_name(&invitation)?;
         }
+        if !was_in_cluster {
+            self.must_lack_cluster().await?;
+        }
 
         let mut words = [vec!["init".to_owned()], self.host.words()].concat();
         words.extend(self.auth.then(|| "--auth".to_owned()));
@@ -179,6 +186,9 @@ impl Args {
         let invitation = invite().await?;
         self.must_keep_name(&invitation)?;
         let is_repeated = connection::name_of_authority(&invitation.token).is_some();
+        if !is_repeated {
+            self.must_spare_logins(&invitation.urls()).await?;
+        }
         if !is_repeated && !self.label.is_empty() {
             let labels: Vec<String> =
                 self.label.iter().map(|(key, value)| format!("{key}={value}")).collect();
@@ -196,6 +206,38 @@ impl Args {
         self.warn_about_labels(&mut summary, session, &connected).await?;
         *cluster = Some(name);
         Ok(summary)
+    }
+
+    /// Fails if the cluster exists without the first server, as after the removal of that one.
+    async fn must_lack_cluster(&self) -> Result<(), CommandError> {
+        self.must_spare_logins(&[]).await?;
+        for other in &self.servers[1..] {
+            // A server that does not answer fails by itself later.
+            let server = async { Session::open(other).await?.server().await };
+            if server.await.is_ok_and(|server| server.cluster.is_some()) {
+                return Err(CommandError::refused(format!(
+                    "{} is in a cluster already; to add this server to it, leave out --init and \
+                     --auth",
+                    other.host
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a login with these seeds would cost this machine its key for a working cluster.
+    async fn must_spare_logins(&self, seeds: &[String]) -> Result<(), CommandError> {
+        for name in connection::replaced_by(self.cluster.as_deref(), seeds) {
+            let voters =
+                async { Connection::to(Some(name.clone())).open().await?.with_all_voters().await };
+            if let Ok(Ok(_)) = tokio::time::timeout(ANSWER, voters).await {
+                return Err(CommandError::refused(format!(
+                    "the cluster {name} still works, and a new one would replace this machine's \
+                     login; leave out --init and --auth, or set XDG_STATE_HOME to keep both"
+                )));
+            }
+        }
+        Ok(())
     }
 
     /// Fails if `--cluster` would rename a cluster that this machine knows.

@@ -66,7 +66,7 @@ pub(super) struct HostFlags {
     /// cluster; for the first host, its main address if that is private]
     #[arg(long, value_name = "IP")]
     pub(super) address: Option<IpAddr>,
-    /// Name of the host in the cluster [default: the name of its machine]
+    /// Name of the host in the cluster [default: its earlier name, or that of its machine]
     #[arg(long, value_name = "NAME", value_parser = HostName::parse)]
     pub(super) hostname: Option<HostName>,
     /// Failure zone of the host, such as a rack; voters are spread over zones

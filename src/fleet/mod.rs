@@ -2,6 +2,7 @@
 
 pub(crate) mod ask;
 pub(crate) mod connection;
+mod copy;
 pub(crate) mod deploy;
 mod error;
 pub(crate) mod findings;

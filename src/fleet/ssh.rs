@@ -283,9 +283,9 @@ impl Session {
             echo "$0""#;
         let found = self.must("read its state", &["sh", "-c", script, STATE], Input::None).await?;
         let mut parts = found.splitn(3, '\n');
-        let [machine, state_dir, identity] = [(); 3].map(|()| parts.next().unwrap_or_default());
+        let [own_name, state_dir, identity] = [(); 3].map(|()| parts.next().unwrap_or_default());
         let identity = StateIdentity::parse(identity).ok();
-        let name = identity.as_ref().map_or(machine, |identity| &identity.hostname);
+        let name = identity.as_ref().map_or(own_name, |identity| &identity.hostname);
         Ok(Server {
             name: HostName::parse(name).ok(),
             state_dir: state_dir.to_owned(),

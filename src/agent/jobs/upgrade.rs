@@ -39,10 +39,12 @@ pub(super) async fn quorate(folder: &JobFolder, wanted: Option<&str>) -> Result<
     let before = status::ask(state_dir).ok();
     let old =
         [(PROGRAM, 0o755), (UNIT, 0o644)].map(|(path, mode)| (path, fs::read(path).ok(), mode));
-    // Two builds can have the same version.
-    if before.as_ref().is_some_and(|before| before.version == version)
-        && old[0].1 == fs::read(package.with_extension("program")).ok()
-    {
+    // Two builds can have the same version, and somebody may have replaced only the file.
+    let new = fs::read(package.with_extension("program")).ok();
+    let runs_new = |agent: &Status| {
+        agent.version == version && fs::read(format!("/proc/{}/exe", agent.pid)).ok() == new
+    };
+    if old[0].1 == new && before.as_ref().is_some_and(runs_new) {
         return Ok(End::NotNeeded);
     }
 

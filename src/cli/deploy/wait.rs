@@ -20,8 +20,10 @@ use quorate_exchange::exchange::records::keys;
 
 /// The interval between progress lines, which list the hosts that have not finished.
 const PROGRESS: Duration = Duration::from_secs(1);
-/// After this time, the progress lines give a reason, and also go to a log.
+/// After this time, the progress lines give a reason.
 const LONG: Duration = Duration::from_secs(15);
+/// After this time, they also go to a log. A usual deploy then prints the same on a slow machine.
+const VERY_LONG: Duration = Duration::from_mins(3);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE: Duration = Duration::from_secs(5);
 /// How long the store may take for the last request, after the time limit has passed.
@@ -104,7 +106,8 @@ pub(super) async fn wait(
                     Some(why) => format!("waiting   for {}: {}\n", pending.join(", "), plain(why)),
                     None => format!("waiting   for {}\n", pending.join(", ")),
                 };
-                if line != shown && (is_long || std::io::stderr().is_terminal()) {
+                let is_shown = start.elapsed() >= VERY_LONG || std::io::stderr().is_terminal();
+                if line != shown && is_shown {
                     tell(&line);
                     shown = line;
                 }

@@ -2,6 +2,7 @@
 //! machine has one certificate for each cluster.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -191,6 +192,31 @@ pub(super) fn may_name(seeds: &[String], name: &str) -> Result<(), CommandError>
          key, or set XDG_STATE_HOME to keep both",
         other.name
     )))
+}
+
+/// Forgets the seeds of a removed host, whose server may become part of another cluster.
+pub(crate) fn replace_seeds(gone: &[String], voters: &[String]) {
+    let is_gone = |url: &str| gone.iter().any(|gone| plain(gone) == plain(url));
+    for cluster in remembered().into_iter().filter(|it| it.seeds.iter().any(|url| is_gone(url))) {
+        let urls = cluster.seeds.iter().chain(voters).filter(|url| !is_gone(url));
+        let urls: BTreeSet<&str> = urls.map(|url| plain(url)).collect();
+        let text: String = urls.into_iter().flat_map(|url| [url, "\n"]).collect();
+        // The name may come from the first seed. A read-only home keeps both as they are.
+        for (file, text) in [(NAME, &cluster.name), (URLS, &text)] {
+            if !text.is_empty() {
+                drop(write(&cluster.folder.join(file), text.as_bytes(), Survives::PowerFailure));
+            }
+        }
+    }
+}
+
+/// The remembered clusters that a login with this name or these seeds would replace.
+pub(crate) fn replaced_by(name: Option<&str>, seeds: &[String]) -> Vec<String> {
+    let is_replaced = |it: &Remembered| {
+        Some(&*it.name) == name
+            || it.seeds.iter().any(|url| seeds.iter().any(|it| plain(it) == url))
+    };
+    remembered().into_iter().filter(is_replaced).map(|cluster| cluster.name).collect()
 }
 
 fn plain(url: &str) -> &str {

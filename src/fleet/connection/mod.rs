@@ -10,7 +10,9 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
 use self::certificate::{Remembered, Saved};
-pub(crate) use self::certificate::{choose, name_of_authority, parse_name};
+pub(crate) use self::certificate::{
+    choose, name_of_authority, parse_name, replace_seeds, replaced_by,
+};
 use self::portable::PortableLogin;
 use crate::fleet::CommandError;
 use crate::fleet::invitation::{Invitation, voter_urls};

@@ -11,13 +11,14 @@ use std::time::{Duration, UNIX_EPOCH};
 use self::plan::{Situation, Way};
 use super::CommandError;
 use super::ask::{NoAnswer, plain};
-use super::connection::Connected;
+use super::connection::{self, Connected};
+use super::invitation::voter_urls;
 use super::known::{Known, read_key, silent};
 use super::progress::Waiting;
 use super::recipient::Recipient;
 use super::roll::link::Link;
 use super::roll::turn::Turn;
-use super::ssh::{Destination, Input, Package, Session};
+use super::ssh::{Destination, Input, Package, Server, Session};
 use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::store::Store;
@@ -61,6 +62,8 @@ pub(crate) struct Removal {
     recipient: Recipient,
     link: Link,
     ssh: Option<Ssh>,
+    /// The URLs at which the host has answered clients.
+    urls: Vec<String>,
     situation: Situation,
 }
 
@@ -94,7 +97,9 @@ impl Removal {
         }
 
         let store = store_access::connect(connected.with_all_voters().await?);
+        let member = listed(&cluster, &host).and_then(|listed| listed.member.as_ref());
         let mut removal = Removal {
+            urls: member.map(|member| member.client.clone()).unwrap_or_default(),
             host,
             uninstall,
             wait,
@@ -106,6 +111,9 @@ impl Removal {
         };
         removal.situation = removal.look(&cluster).await?;
         removal.check(&cluster)?;
+        if let Some(Ssh { session, state_dir, .. }) = &removal.ssh {
+            super::copy::refuse(session, state_dir, &*removal.link.store, &removal.host).await?;
+        }
         Ok(removal)
     }
 
@@ -159,7 +167,8 @@ impl Removal {
             }
             (Some(None), _) if is_listed => {
                 format!(
-                    "this server is in no cluster, so another one is the cluster's {host}; to remove that one, pass its name"
+                    "this server is in no cluster, so another one is the cluster's {host}; to \
+                     remove that one, pass its name"
                 )
             }
             (None, _) if !situation.is_known => {
@@ -167,7 +176,8 @@ impl Removal {
             }
             (_, Way::Order(why)) if self.uninstall => {
                 format!(
-                    "cannot uninstall through the cluster, because {host} takes no job ({why}); pass ssh://{host}"
+                    "cannot uninstall through the cluster, because {host} takes no job ({why}); \
+                     pass ssh://{host}"
                 )
             }
             _ => return Ok(()),
@@ -189,6 +199,8 @@ impl Removal {
         let turn = Turn::take(&self.link, &self.by, self.wait).await?;
         if self.take_vote().await? {
             done("is no member any more");
+            let voters = voter_urls(&*self.link.store).await.map_err(silent)?;
+            connection::replace_seeds(&self.urls, &voters);
         }
 
         turn.confirm().await?;
@@ -381,7 +393,7 @@ async fn log_in(server: &Destination) -> Result<(HostName, Ssh), CommandError> {
     session.upload(&package).await?;
     let server = session.server().await?;
     let host = server.name.ok_or_else(|| CommandError::failed("the server has no valid name"))?;
-    let (state_dir, cluster) = (server.state_dir, server.cluster);
+    let Server { state_dir, cluster, .. } = server;
     Ok((host, Ssh { session, program: package.program(), state_dir, cluster }))
 }
 

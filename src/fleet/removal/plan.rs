@@ -86,7 +86,7 @@ impl Situation {
         uninstall: bool,
     ) -> Vec<String> {
         let flag = if uninstall { " --uninstall" } else { "" };
-        let over_ssh = format!("`quorate host remove{flag} ssh://{host}`");
+        let over_ssh = format!("`quorate host remove{flag} ssh://{host}`, with its name for ssh");
         let mut advice = match progress {
             Some(Progress::Uninstalled) => return Vec::new(),
             Some(Progress::Stopped) if !uninstall => return Vec::new(),
@@ -102,8 +102,8 @@ impl Situation {
         };
         if self.was_member && self.has_certificate {
             advice.push(format!(
-                "{host} was a member, so its disk has the key of the CA; unless you wipe that disk, \
-                 run `quorate cluster authority change` on a voter"
+                "{host} was a member, so its disk has the key of the CA; unless you wipe that \
+                 disk, run `quorate cluster authority change` on a voter"
             ));
         }
         advice

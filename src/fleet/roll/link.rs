@@ -52,13 +52,13 @@ impl SshHost {
 
         let is_active = ["systemctl", "--quiet", "is-active", "quorate.service"];
         let is_down = !session.run(&is_active, Input::None).await?.is_success();
-        let Server { name, state_dir, cluster } = if is_down {
-            session.server().await?
+        let (name, state_dir, cluster) = if is_down {
+            let Server { name, state_dir, cluster } = session.server().await?;
+            (name, state_dir, cluster)
         } else {
             let Status { host, state_dir, cluster, .. } =
                 session.json(&[&program, "status", "--json"], Input::None).await?;
-            let cluster = cluster.map(|cluster| cluster.uuid);
-            Server { name: HostName::parse(&host).ok(), state_dir, cluster }
+            (HostName::parse(&host).ok(), state_dir, cluster.map(|cluster| cluster.uuid))
         };
         if is_down && cluster.is_none() {
             return Err(CommandError::failed("it is in no cluster; run `quorate host add`"));
@@ -94,6 +94,14 @@ pub(crate) struct Link {
 }
 
 impl Link {
+    /// Fails if one of the servers has only a copy of its host's state.
+    pub(super) async fn refuse_copies(&self) -> Result<(), CommandError> {
+        let each = self.ssh.iter().map(|(name, SshHost { session, state_dir, .. })| {
+            crate::fleet::copy::refuse(session, state_dir, &*self.store, name)
+        });
+        join_all(each).await.into_iter().collect()
+    }
+
     async fn ask<T: DeserializeOwned>(
         &self,
         hosts: &[HostName],

@@ -186,7 +186,7 @@ impl Roll<'_> {
             Some((host, _)) => {
                 Err(CommandError::failed(format!("{host} is not in this cluster; check --cluster")))
             }
-            None => Ok(report),
+            None => self.link.refuse_copies().await.map(|()| report),
         }
     }
 

@@ -83,6 +83,10 @@ fn owner(state_dir: &Path) -> Option<HostName> {
     HostName::parse(&identity(state_dir)?.hostname).ok()
 }
 
+fn has_lost_address(saved: &Settings) -> bool {
+    settings::address(&saved.variables).is_some_and(|address| !address::is_own(address))
+}
+
 fn machine_name() -> Option<HostName> {
     HostName::parse(nix::unistd::gethostname().ok()?.to_str()?).ok()
 }
@@ -130,7 +134,7 @@ impl Setup {
         let problem = problem(&status);
         let code = if problem.is_some() { EXIT_HOSTS } else { 0 };
         let text = format!("{text}; {}", problem.unwrap_or_else(|| converged(&status)));
-        Ok(Summary { host: status.host, code, text, changed, events: Vec::new(), warnings })
+        Ok(Summary { host: status.host, code, text, changed, warnings, ..Summary::default() })
     }
 
     async fn enter_first(&self, folder: &Path, name: HostName) -> Result<Entered, CommandError> {
@@ -219,10 +223,11 @@ impl Setup {
         }))
     }
 
-    /// Whether the host cannot be a voter, and a flag may be the user's answer to that.
+    /// Whether the host cannot be a voter, and a flag or a new address may be the answer to that.
     async fn can_lift_obstacle(&self, entered: &Entered) -> Result<bool, CommandError> {
         Ok(entered.obstacle.is_some()
-            && (!settings::unused_flags(self, &unit::environment().await?).is_empty()
+            && (has_lost_address(&service::saved())
+                || !settings::unused_flags(self, &unit::environment().await?).is_empty()
                 || self.unused_etcd().await?.is_some()))
     }
 
@@ -231,8 +236,7 @@ impl Setup {
         let name = reset::owner(folder).map_err(CommandError::failed)?;
         let prepare = async {
             let saved = service::saved();
-            let is_lost =
-                settings::address(&saved.variables).is_some_and(|it| !address::is_own(it));
+            let is_lost = has_lost_address(&saved);
             let address = if is_lost { Some(self.choose_address().await?) } else { self.address };
             let settings = saved.with(self, address);
             let verdict = self.prepare(folder, &settings).await?;

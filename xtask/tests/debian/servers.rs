@@ -59,6 +59,13 @@ impl Servers {
         Servers(nodes)
     }
 
+    /// Gives the laptop `/etcd.tgz`, with an etcd that enforces permissions.
+    pub(crate) fn get_etcd(&self) {
+        let runtime = tokio::runtime::Runtime::new().unwrap();
+        let archive = runtime.block_on(lab::image::etcd_archive()).unwrap();
+        self.cluster(&["cp", archive.to_str().unwrap(), "h1:/etcd.tgz"]);
+    }
+
     /// Runs a script that must succeed on a server.
     #[track_caller]
     pub(crate) fn on(&self, server: &str, script: &str) -> String {

@@ -49,6 +49,22 @@ pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
     Ok(etcd)
 }
 
+/// Packs the newest etcd like a release of its makers, and returns the path of the archive.
+///
+/// # Errors
+/// The same as for [`programs`].
+pub async fn etcd_archive() -> anyhow::Result<PathBuf> {
+    let etcd = etcd_of_release(SUITES[SUITES.len() - 1]).await?;
+    let target = crate::paths::target();
+    let packed = tempfile::NamedTempFile::new_in(&target)?;
+    let mut tar = tokio::process::Command::new("tar");
+    tar.args(["-I", "gzip -1", "-cf"]).arg(packed.path()).arg("-C").arg(etcd.with_file_name(".."));
+    anyhow::ensure!(tar.arg("bin/etcd").status().await?.success(), "tar cannot pack etcd");
+    let archive = target.join("etcd.tar.gz");
+    packed.persist(&archive)?;
+    Ok(archive)
+}
+
 async fn unpack(apt: &Apt, suite: Option<&str>, home: &Path) -> anyhow::Result<()> {
     apt.update(suite, b"").await?;
     apt.get(&[&["download"], &PACKAGES[..]].concat()).await?;

@@ -39,7 +39,7 @@ pub(crate) use apt::Purpose;
 pub(crate) use archive::{IMAGE_KEY, LABELS};
 pub use debian::{Debian, package_name, system as debian_system};
 pub use elf::{c_library, cut};
-pub use fetch::{SUITES, arch, etcd_of_release};
+pub use fetch::{SUITES, arch, etcd_archive, etcd_of_release};
 pub use sources::Given;
 pub use tools::tools;
 
@@ -54,6 +54,8 @@ pub struct Args {
 enum Verb {
     /// Build the image and load it into Docker or Podman
     Build(Build),
+    /// Pack an etcd that enforces permissions as target/etcd.tar.gz, for `quorate host add --etcd`
+    Etcd,
 }
 
 #[derive(clap::Args)]
@@ -88,7 +90,13 @@ pub struct Loaded {
 
 /// Runs the command.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let Verb::Build(build) = args.verb;
+    let Verb::Build(build) = args.verb else {
+        return crate::interrupt::block_on(async |_| {
+            etcd_archive().await?;
+            Ui::new(false, false).line("archive", "target/etcd.tar.gz");
+            Ok(ExitCode::SUCCESS)
+        });
+    };
     build.given.debian_image.select();
     crate::interrupt::block_on(async move |_| {
         let ui = Ui::new(false, false);

@@ -8,6 +8,7 @@ use super::etcd::private::{Private, access_of, copy};
 use super::etcd::rpc::{Member, Rpc};
 use super::etcd::{process, snapshots};
 use super::state_folder::{self, StateFolder};
+use super::{HostCertificate, Verdict};
 use crate::address;
 use crate::etcd::flags::host_of;
 use crate::etcd_store::EtcdStore;
@@ -186,6 +187,9 @@ async fn survey(
             identity.hostname
         )));
     }
+    if from.is_none() {
+        must_not_be_shut_out(folder, others.clone()).await?;
+    }
     let (rpc, cluster) = (Rpc::new(access_of(folder)), identity.cluster_id);
     let asked = others.map(|one| async {
         // An etcd that was started without a quorum answers only at its peer port.
@@ -210,6 +214,29 @@ async fn survey(
         others,
         named: from.clone(),
     })
+}
+
+/// Fails if the other voters only seem to be down, because they have revoked this host.
+async fn must_not_be_shut_out(
+    folder: &StateFolder,
+    others: impl Iterator<Item = &KnownMember>,
+) -> Result<(), Failure> {
+    let Some(certificate) = HostCertificate::read(folder.path(), folder.identity()) else {
+        return Ok(());
+    };
+    let urls = others.flat_map(|one| &one.client).filter(|url| url.starts_with("https"));
+    let urls = urls.filter_map(|url| address::Url::parse("", url, address::CLIENT_PORT).ok());
+    let certificate = &certificate;
+    let ask = |url| async move { tokio::time::timeout(ASK, certificate.verdict(&[url])).await };
+    let verdicts = futures_util::future::join_all(urls.map(ask)).await;
+    if verdicts.iter().flatten().any(|it| matches!(it, Verdict::Revoked | Verdict::Refused(_))) {
+        return Err(Failure::Refused(
+            "the other voters are up, but refuse this host; a recovery would make a second \
+             cluster; to let the host in again, run `quorate host add`"
+                .to_owned(),
+        ));
+    }
+    Ok(())
 }
 
 /// Copies the etcd data to `archive/`, and returns the path of the copy.
