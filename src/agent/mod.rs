@@ -20,6 +20,7 @@ mod private_files;
 pub(crate) mod puppet;
 pub mod requests;
 mod restart;
+mod secret_files;
 mod settings;
 mod shutdown;
 mod systemd;

@@ -53,6 +53,9 @@ pub(super) struct Args {
     /// Only show what would change
     #[arg(long)]
     noop: bool,
+    /// Also show the lines that files would lose and gain
+    #[arg(long, requires = "noop")]
+    diff: bool,
     /// Give each host this label
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
@@ -153,7 +156,7 @@ impl Args {
             .then_some(Decision::Apply)
             .or(self.forget_undos.then_some(Decision::Forget));
         let secrets = self.secrets(source, &host)?;
-        let input = once::input(&source.directory, host.me.labels, secrets, undos);
+        let input = once::input(&source.directory, host.me.labels, secrets, (undos, self.diff));
         let wait = self.wait.to_string();
         let mut words =
             vec![program, "run", "stdin", "--hostname", name.as_str(), "--max-runtime", &wait];

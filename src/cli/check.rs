@@ -41,6 +41,9 @@ this machine without its live values, so no command starts.
 A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
 Nothing is applied, but its facts and functions run.";
 
+/// For how many of the hosts in its groups a site is expanded without `--hosts`.
+const NAMED_HOSTS_MAX: usize = 500;
+
 /// Arguments of `check`.
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
@@ -172,6 +175,9 @@ fn check_site<'h>(
     findings.add(None, &reading.sources, &reading.findings);
     let (Some(source), memo) = (reading.source, &mut Memo::default()) else { return };
     let mut hosts = hosts.peekable();
+    if hosts.peek().is_none() && is_alone {
+        warn_for_named_hosts(&source, findings);
+    }
     if hosts.peek().is_none() && source.needs().abilities.contains(&Ability::Undo) {
         let host = expand::Host { me: &any_host(), facts: &Facts::default(), private: None };
         let program = source.for_host(host, memo).program;
@@ -179,6 +185,24 @@ fn check_site<'h>(
     }
     for host in hosts {
         findings.add(Some(&host.me.host), &reading.sources, &on_host(&source, host, memo));
+    }
+}
+
+/// Expands a site for the hosts that its groups name. Their facts are a guess, so an error only
+/// counts as a warning.
+fn warn_for_named_hosts(source: &expand::Source, findings: &mut Findings) {
+    let names = source.named_hosts();
+    let Some(first) = names.first() else { return };
+    let mut host = Listed::like_this_machine(first.clone());
+    let memo = &mut Memo::default();
+    for name in names.into_iter().take(NAMED_HOSTS_MAX) {
+        host.me.host = name;
+        let mut errors = source.for_host(host.host(), memo).findings;
+        errors.retain(Diagnostic::is_error);
+        for error in &mut errors {
+            error.severity = Severity::Warning;
+        }
+        findings.add(Some(&host.me.host), source.sources(), &errors);
     }
 }
 

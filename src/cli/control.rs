@@ -21,6 +21,7 @@ const RETRY: &str = "\
 Examples:
   quorate retry              do the same as SIGHUP on this host
   quorate retry --on 'web*'  do that on other hosts
+  quorate retry --all        also run each guard, and repair what it finds
 
 The agent reads its graph file again, and runs each failed resource. The command does not wait for \
 the results; `quorate status` shows them.";
@@ -49,6 +50,9 @@ pub(super) struct Common {
 #[derive(clap::Args)]
 #[command(after_help = format!("{RETRY}\n\n{EXIT_CODES}"))]
 pub(super) struct Retry {
+    /// Also check all other resources again, except for commands without a guard
+    #[arg(long)]
+    pub(super) all: bool,
     #[command(flatten)]
     pub(super) common: Common,
 }

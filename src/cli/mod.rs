@@ -229,6 +229,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Status(args) => status::run(&args),
         Command::Events(args) => events::run(&args),
         Command::Copy(args) => copy::run(&args),
+        Command::Retry(args) if args.all => control::run(&args.common, Query::RetryAll),
         Command::Retry(args) => control::run(&args.common, Query::Retry),
         Command::Undo(args) => undo::run(&args),
         Command::Pause(args) => control::pause(&args),

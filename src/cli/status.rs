@@ -303,6 +303,9 @@ fn render(status: &Status) -> String {
             ),
         );
     }
+    for resource in status.resources.iter().filter(|it| !it.in_loop.is_empty()) {
+        line("", crate::protocol::status::loop_message(&resource.id, &resource.in_loop));
+    }
     for resource in status.resources_in(State::Blocked) {
         line("", format!("{} waits for {}", resource.id, resource.blocked_by.join(", ")));
     }

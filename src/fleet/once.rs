@@ -26,7 +26,7 @@ use quorate_base::events::{Action, Listing, Selection};
 use quorate_base::ident::counted;
 use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::{Directory, SITE_FILE};
-use quorate_exchange::questions::{Decision, Query};
+use quorate_exchange::questions::{Decision, Difference, Query};
 
 /// How often to look for the socket of the starting agent.
 const LOOK: Duration = Duration::from_millis(20);
@@ -39,6 +39,9 @@ struct Header {
     secrets: BTreeMap<String, Secret>,
     /// What to do with held undos.
     undos: Option<Decision>,
+    /// Whether to show the lines that a dry run would change.
+    #[serde(default)]
+    diff: bool,
     bytes: u64,
 }
 
@@ -47,9 +50,9 @@ pub(crate) fn input(
     directory: &Directory,
     labels: BTreeMap<String, String>,
     secrets: BTreeMap<String, Secret>,
-    undos: Option<Decision>,
+    (undos, diff): (Option<Decision>, bool),
 ) -> Vec<u8> {
-    let header = Header { labels, secrets, undos, bytes: directory.data().len() as u64 };
+    let header = Header { labels, secrets, undos, diff, bytes: directory.data().len() as u64 };
     [serde_json::json!(header).to_string().as_bytes(), b"\n", directory.data()].concat()
 }
 
@@ -76,7 +79,7 @@ fn unpack(directory: &Directory, root: &Path) -> io::Result<()> {
 
 /// Applies the site, with the state directory that the service would have.
 pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
-    let (Header { labels, secrets, undos, .. }, directory) =
+    let (Header { labels, secrets, undos, diff, .. }, directory) =
         receive().map_err(CommandError::of("receive the site"))?;
     installation::use_umask_of_service();
     std::env::set_current_dir("/").map_err(CommandError::of("enter /"))?;
@@ -118,7 +121,11 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
     let start_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let noop = settings.noop;
     std::thread::spawn(move || {
-        if let Ok(Some(summary)) = observe(&state_dir, start_ms, noop, undos) {
+        if let Ok(Some(mut summary)) = observe(&state_dir, start_ms, noop, undos) {
+            if diff {
+                summary.lines = changed_lines(&state_dir);
+                summary.lines.iter().for_each(|line| tell(plain(line) + "\n"));
+            }
             drop(sender.send(summary));
             stop();
         }
@@ -135,6 +142,18 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
         Err(_) => {
             Err(CommandError { code: code.max(1), sentence: "the agent has stopped early".into() })
         }
+    }
+}
+
+/// What the files would lose and gain.
+fn changed_lines(state_dir: &Path) -> Vec<String> {
+    let reply = socket::ask_query(state_dir, Query::Lines).map_err(|why| why.to_string()).flatten();
+    let differences = reply.and_then(|reply| {
+        serde_json::from_value::<Vec<Difference>>(reply).map_err(|why| why.to_string())
+    });
+    match differences {
+        Ok(differences) => differences.into_iter().flat_map(|it| it.lines).collect(),
+        Err(why) => vec![format!("cannot compare the files: {why}")],
     }
 }
 

@@ -17,6 +17,9 @@ pub(crate) struct Summary {
     /// What has happened to each resource.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) events: Vec<String>,
+    /// What the files would lose and gain, as a unified diff.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) lines: Vec<String>,
     /// They are printed on standard error too.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) warnings: Vec<String>,

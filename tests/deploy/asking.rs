@@ -1,6 +1,7 @@
 //! Tests the questions to other hosts: `--on`, the errors of a failed deploy, and `plan --live`.
 
 use std::fs;
+use std::os::unix::fs::PermissionsExt as _;
 
 use quorate::store::Store as _;
 use serde_json::Value;
@@ -77,6 +78,63 @@ fn live_plan_names_overwritten_files_and_changes_nothing() {
         (None, Some("old".into()))
     );
     assert_eq!(cluster.stored(), [[0; 0], [0; 0]]);
+}
+
+#[test]
+fn live_plan_runs_guards_and_retry_of_all_repairs() {
+    let cluster = Cluster::new();
+    let site = "graph: g
+resources:
+  exec:
+  - {name: grant, hosts: [h2], cmd: touch OUT/h2/grant, nifcmd: test -e OUT/h2/grant}
+  - {name: reload, hosts: [h2], cmd: touch OUT/h2/reloaded, refreshonly: true}
+  - {name: bare, hosts: [h2], shell: /bin/sh, cmd: echo ran >>OUT/h2/bare}
+edges: [{from: {kind: exec, name: grant}, to: {kind: exec, name: reload}, notify: true}]
+";
+    cluster.write("site.yaml", site);
+    fs::create_dir_all(cluster.path("h2", "")).unwrap();
+    cluster.deploy(&[]).exits(0);
+    let plan = || cluster.deploy(&["plan", "--live"]).exits(0);
+    plan().says("h1 h2 h3  nothing would change");
+
+    fs::remove_file(cluster.path("h2", "grant")).unwrap();
+    fs::remove_file(cluster.path("h2", "reloaded")).unwrap();
+    let said = plan().says("exec[grant]: ").says("exec[reload]: ").says(", after exec[grant]");
+    assert!(!said.out.contains("exec[bare]"), "{}", said.out);
+    run(&cluster, &["retry", "--all", "--on", "all"]).exits(0).says("checking 2 resources again");
+    cluster.gets("h2", "reloaded", "");
+    assert_eq!(cluster.file("h2", "bare").unwrap(), "ran\n");
+}
+
+#[test]
+fn live_plan_shows_the_lines_of_public_files_only() {
+    let cluster = Cluster::new();
+    let site = "graph: g
+resources:
+  file:
+  - {name: OUT/h2/open, hosts: [h2], content: \"kept\\n\"}
+  - {name: OUT/h2/closed, hosts: [h2], content: \"\", mode: '0644'}
+  line: [{name: l, hosts: [h2], file: OUT/h2/edited, content: gained}]
+";
+    cluster.write("site.yaml", site);
+    fs::create_dir_all(cluster.path("h2", "")).unwrap();
+    for (name, text, mode) in
+        [("open", "kept\nlost\n", 0o644), ("closed", "hunter2\n", 0o600), ("edited", "", 0o644)]
+    {
+        fs::write(cluster.path("h2", name), text).unwrap();
+        fs::set_permissions(cluster.path("h2", name), fs::Permissions::from_mode(mode)).unwrap();
+    }
+    // Each directory of the test must let all users pass.
+    for folder in cluster.path("h2", "open").ancestors().skip(1) {
+        let mode = folder.metadata().unwrap().permissions().mode();
+        if mode & 0o011 != 0o011 && folder.starts_with(cluster.directory().parent().unwrap()) {
+            fs::set_permissions(folder, fs::Permissions::from_mode(mode | 0o011)).unwrap();
+        }
+    }
+    let said = cluster.deploy(&["plan", "--live", "--diff"]).exits(0).says("  -lost\n");
+    let said = said.says("  +gained\n").says("closed is not shown: not all users can read it");
+    assert!(!said.all().contains("hunter2"), "{}", said.all());
+    assert!(!cluster.deploy(&["plan", "--live"]).exits(0).out.contains("-lost"));
 }
 
 #[test]

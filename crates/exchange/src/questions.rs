@@ -47,6 +47,8 @@ pub enum Query {
     },
     /// The same as SIGHUP.
     Retry,
+    /// Like [`Query::Retry`], and check each resource again that does not act each time.
+    RetryAll,
     /// Change nothing for a while.
     Pause {
         /// For how long.
@@ -106,7 +108,13 @@ pub enum Query {
     DryRun {
         /// The SHA-256 of the encoded directory.
         sha256: String,
+        /// Whether to return the lines that files would lose and gain.
+        #[serde(default)]
+        diff: bool,
     },
+    /// Check the files of the running graph, and return a list of [`Difference`] with their lines.
+    /// Only the socket takes this.
+    Lines,
 }
 
 /// What an operator decides about the undos that wait.
@@ -140,7 +148,7 @@ pub struct CopyText {
 }
 
 /// A resource that is not as a directory describes it.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Difference {
     /// `KIND[NAME]`.
     pub resource: String,
@@ -150,6 +158,9 @@ pub struct Difference {
     pub failed: bool,
     /// The existing files whose content would be replaced.
     pub overwrites: Vec<String>,
+    /// What the files would lose and gain, as a unified diff.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lines: Vec<String>,
 }
 
 /// The answer of an agent, or why it has none.

@@ -72,7 +72,7 @@ impl Bindings {
 
     pub(super) fn bound(&self) -> Bound<'_> {
         let Bindings { vars, params, outputs, me, item, overruled, role, .. } = self;
-        Bound { vars, params, outputs, me, item: item.as_ref(), overruled, role }
+        Bound { vars, params, outputs, me, item: item.as_ref(), overruled, failing: &[], role }
     }
 
     /// Compiles a text of the rule as the site has compiled it.
@@ -104,12 +104,12 @@ impl Includes for &Bindings {
 fn pack(value: &Value) -> Field {
     let tagged = |tag: &str, inner| Field::Map(BTreeMap::from([(tag.to_owned(), inner)]));
     match value {
-        Value::None => Field::Map(BTreeMap::new()),
+        Value::None | Value::Hidden => Field::Map(BTreeMap::new()),
         Value::Bool(value) => Field::Bool(*value),
         Value::Word(value) => tagged("word", Field::Bool(*value)),
         Value::Int(number) => Field::Int(*number),
         Value::Float(number) => tagged("float", Field::Int(number.0.to_bits().cast_signed())),
-        Value::Date(text) => tagged("date", Field::Str(text.clone())),
+        Value::Unquoted(text) => tagged("date", Field::Str(text.clone())),
         Value::Str(text) => Field::Str(text.clone()),
         Value::List(items) => Field::List(items.iter().map(pack).collect()),
         Value::Map(map) => {
@@ -122,7 +122,7 @@ fn unpack(field: &Field) -> Value {
     match field {
         Field::List(items) => Value::List(items.iter().map(unpack).collect()),
         Field::Map(tagged) => match tagged.values().next() {
-            Some(Field::Str(text)) => Value::Date(text.clone()),
+            Some(Field::Str(text)) => Value::Unquoted(text.clone()),
             Some(Field::Bool(value)) => Value::Word(*value),
             Some(Field::Int(bits)) => Value::Float(Float(f64::from_bits(bits.cast_unsigned()))),
             Some(Field::List(flat)) => {

@@ -23,6 +23,7 @@ mod filters;
 mod lint;
 pub mod matching;
 mod names;
+mod numeral;
 mod parse;
 mod places;
 mod site;

@@ -33,6 +33,8 @@ pub struct Bound<'a> {
     pub item: Option<&'a Value>,
     /// The parameters whose default loses to a variable of the same name, sorted.
     pub overruled: &'a [String],
+    /// The parameters whose default has an error.
+    pub failing: &'a [String],
     /// Empty outside of a role.
     pub role: &'a str,
 }
@@ -49,6 +51,7 @@ impl<'a> Bound<'a> {
             me: &NONE,
             item,
             overruled: &[],
+            failing: &[],
             role: "",
         }
     }
@@ -57,6 +60,11 @@ impl<'a> Bound<'a> {
     pub fn winner(self, name: &str) -> &'static str {
         let is_overruled = self.overruled.binary_search_by(|it| it.as_str().cmp(name)).is_ok();
         if is_overruled { "vars" } else { "params" }
+    }
+
+    /// Whether a bare name means a default that has an error.
+    pub(super) fn fails(self, name: &str) -> bool {
+        self.failing.iter().any(|failing| failing == name) && self.winner(name) == "params"
     }
 
     /// The parameter or the variable that a bare name means.
@@ -98,6 +106,8 @@ pub enum Wanted {
 /// The budget of an expansion, and what its templates did.
 pub struct Work {
     left: usize,
+    /// The budget of [`Work::aside`].
+    spare: usize,
     /// The line and the result of each condition since the caller emptied the set.
     pub trail: BTreeSet<(usize, bool)>,
     /// The lines of the last template whose result cannot be meant, each with a warning.
@@ -110,6 +120,7 @@ impl Default for Work {
     fn default() -> Self {
         Work {
             left: EXPANSION_BUDGET,
+            spare: EXPANSION_BUDGET,
             trail: BTreeSet::new(),
             surprises: BTreeSet::new(),
             warnings: Vec::new(),
@@ -129,6 +140,14 @@ impl Work {
         self.left -= reserve;
         let result = task(self);
         self.left += reserve;
+        result
+    }
+
+    /// Runs a task that only compares results. It has its own budget, and leaves no traces.
+    pub fn aside<T>(&mut self, task: impl FnOnce(&mut Work) -> T) -> T {
+        let mut other = Work { left: self.spare, spare: 0, ..Work::default() };
+        let result = task(&mut other);
+        self.spare = other.left;
         result
     }
 

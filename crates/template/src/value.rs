@@ -8,8 +8,9 @@ use std::sync::Arc;
 
 use indexmap::{Equivalent, IndexMap};
 
-use super::Dialect;
+use super::eval::Number;
 use super::vars::{Scalar, Val};
+use super::{Dialect, numeral};
 use quorate_base::spec;
 
 /// Values by name. Hosts and declarations share them without copies.
@@ -25,10 +26,13 @@ pub enum Value {
     Int(i64),
     Float(Float),
     Str(String),
-    /// A text such as `2024-01-31` without quotes. In YAML, it stays without them.
-    Date(String),
+    /// A text without quotes that YAML takes for a date or a number, such as `2024-01-31` or
+    /// `0.50`.
+    Unquoted(String),
     List(Vec<Value>),
     Map(Dict),
+    /// Stands for a secret inside a list or a map. A template can move it, but not read it.
+    Hidden,
 }
 
 impl Value {
@@ -50,15 +54,25 @@ impl Value {
                 .map(|it| if it.is_ascii_digit() { b'0' } else { it })
                 .eq(*b"0000-00-00") =>
             {
-                Value::Date(text.to_owned())
+                Value::Unquoted(text.to_owned())
             }
             "True" | "TRUE" => Value::Bool(true),
             "False" | "FALSE" => Value::Bool(false),
             "yes" | "Yes" | "YES" | "on" | "On" | "ON" => Value::Word(true),
             "no" | "No" | "NO" | "off" | "Off" | "OFF" => Value::Word(false),
-            _ => {
-                fraction().filter(|_| text.contains('.')).map_or_else(|| text.into(), Value::Float)
+            _ if let Some(number) = fraction().filter(|_| text.contains('.')) => {
+                Value::Float(number)
             }
+            _ if numeral::parse(text).is_some() => Value::Unquoted(text.to_owned()),
+            _ => text.into(),
+        })
+    }
+
+    /// The number that Ansible reads where this is a text such as `0.50` or `0644`.
+    pub fn numeral(&self) -> Option<Value> {
+        Some(match Val::from(self).numeral()? {
+            Number::Whole(number) => Value::Int(number),
+            Number::Fraction(number) => Value::Float(Float(number)),
         })
     }
 
@@ -73,8 +87,8 @@ impl Value {
             Value::Bool(value) | Value::Word(value) => value.to_string(),
             Value::Int(number) => number.to_string(),
             Value::Float(number) => number.to_string(),
-            Value::Str(text) | Value::Date(text) => text,
-            Value::None | Value::List(_) | Value::Map(_) => String::new(),
+            Value::Str(text) | Value::Unquoted(text) => text,
+            Value::None | Value::List(_) | Value::Map(_) | Value::Hidden => String::new(),
         }
     }
 
@@ -82,10 +96,12 @@ impl Value {
     pub(super) fn into_field(self) -> Option<spec::Value> {
         let entry = |(key, value): (Value, Value)| Some((key.into_text(), value.into_field()?));
         Some(match self {
-            Value::None => return None,
+            Value::None | Value::Hidden => return None,
             Value::Bool(value) | Value::Word(value) => spec::Value::Bool(value),
             Value::Int(number) => spec::Value::Int(number),
-            Value::Float(_) | Value::Str(_) | Value::Date(_) => spec::Value::Str(self.into_text()),
+            Value::Float(_) | Value::Str(_) | Value::Unquoted(_) => {
+                spec::Value::Str(self.into_text())
+            }
             Value::List(items) => {
                 spec::Value::List(items.into_iter().filter_map(Value::into_field).collect())
             }
@@ -170,6 +186,11 @@ pub struct Dict(Box<IndexMap<Value, Value>>);
 impl Dict {
     pub(super) fn get(&self, key: Scalar<'_>) -> Option<&Value> {
         self.0.get(&key)
+    }
+
+    /// The value of a key of any type.
+    pub fn value_of(&self, key: &Value) -> Option<&Value> {
+        self.0.get(key)
     }
 
     pub fn iter(&self) -> indexmap::map::Iter<'_, Value, Value> {

@@ -99,8 +99,10 @@ pub(crate) enum Val<'v> {
     Float(f64),
     /// A string borrowed from the template or its variables.
     Text(&'v str),
-    /// See [`super::Value::Date`].
-    Date(&'v str),
+    /// See [`super::Value::Unquoted`].
+    Unquoted(&'v str),
+    /// See [`super::Value::Hidden`].
+    Hidden,
     /// A string created during evaluation.
     Made(Rc<str>),
     /// A relative path that the `subpath` filter has checked.
@@ -160,7 +162,8 @@ impl<'v> From<&'v super::Value> for Val<'v> {
         use super::Value;
         match value {
             Value::None => Val::None,
-            Value::Date(text) => Val::Date(text),
+            Value::Hidden => Val::Hidden,
+            Value::Unquoted(text) => Val::Unquoted(text),
             Value::Bool(value) => Val::Bool(*value),
             Value::Word(value) => Val::Word(*value),
             Value::Int(number) => Val::Int(*number),
@@ -209,7 +212,7 @@ impl<'v> Val<'v> {
         match self {
             Val::Bool(value) | Val::Word(value) => Some(Scalar::Bool(*value)),
             Val::Int(value) => Some(Scalar::Int(*value)),
-            Val::Text(text) | Val::Date(text) => Some(Scalar::Text(text)),
+            Val::Text(text) | Val::Unquoted(text) => Some(Scalar::Text(text)),
             Val::Made(text) | Val::Subpath(text) => Some(Scalar::Text(text)),
             _ => None,
         }
@@ -271,6 +274,7 @@ impl<'v> Val<'v> {
     pub(super) fn named(&self) -> &'static str {
         match self {
             Val::None => "null",
+            Val::Hidden => "a secret",
             Val::Float(_) => "a fraction",
             Val::Undefined(_) | Val::Blank => "no value",
             Val::Omit => "`omit`",
@@ -280,7 +284,7 @@ impl<'v> Val<'v> {
             Val::Tuple(_) => "a tuple",
             Val::Bool(_) | Val::Word(_) => "true or false",
             Val::Int(_) => "a number",
-            Val::Text(_) | Val::Date(_) | Val::Made(_) | Val::Subpath(_) => "a string",
+            Val::Text(_) | Val::Unquoted(_) | Val::Made(_) | Val::Subpath(_) => "a string",
             Val::Items(_) | Val::Values(_) | Val::List(_) => "a list",
             Val::Map(_) | Val::Entries(_) => "a map",
         }

@@ -1,12 +1,14 @@
 //! Checks this host against a directory that is not deployed, for `quorate deploy plan --live`.
 //!
-//! The resources run one after the other, and change nothing. Guards and outputs are executed.
+//! The resources run one after the other, and change nothing. Guards and outputs are executed. A
+//! resource that would get a refresh runs with one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::lines::Comparer;
 use super::reader::Reader;
 use super::storage::Storage;
 use crate::agent::exchange::read_all;
@@ -16,6 +18,7 @@ use crate::agent::executor::received::ReceivedValues;
 use crate::agent::executor::runs::Runs;
 use crate::agent::graph_file::read::ParsedFile;
 use crate::agent::puppet::exports_for;
+use crate::agent::secret_files::{paths_with_secret, sealing_hosts};
 use crate::agent::undo::{Preview, in_source, owners};
 use quorate_base::diag::Diagnostic;
 use quorate_base::facts::Facts;
@@ -29,7 +32,8 @@ use quorate_exchange::questions::{Difference, WaitingUndo};
 use quorate_resources::engine::{RunId, VertexId, timeout_message};
 use quorate_resources::graph::{Graph, Vertex, ranks};
 use quorate_resources::kind::ledger::{Fate, Ledger, UNDO};
-use quorate_resources::kind::{Context, Outcome, PathsInGraph};
+use quorate_resources::kind::puppet::PUPPET;
+use quorate_resources::kind::{self, Context, Outcome, PathsInGraph, Previews, SentValues};
 use quorate_resources::undo::{self, Certainty, History, Situation};
 use quorate_site::expand::OUTPUT;
 use quorate_site::expand::mcl::{Answers, Mode};
@@ -40,7 +44,12 @@ const EXPANSIONS: usize = 8;
 
 /// What a dry run needs to know about its host.
 pub(in crate::agent) struct DryRun {
-    pub(in crate::agent) reader: Reader,
+    /// `None` if the host runs its own graph file. Deployers have no rights there.
+    pub(in crate::agent) reader: Option<Reader>,
+    /// The directory of that graph file.
+    pub(in crate::agent) own_site: Option<PathBuf>,
+    /// The files into which `running` may write a secret.
+    pub(in crate::agent) with_secret: BTreeSet<PathBuf>,
     pub(in crate::agent) me: ThisHost,
     pub(in crate::agent) facts: Arc<Facts>,
     pub(in crate::agent) answers: Arc<Answers>,
@@ -63,24 +72,41 @@ impl Drop for Scratch {
 }
 
 impl DryRun {
-    /// Returns the differences. Leaves out the resources that the host has applied already.
+    /// Returns the differences. Of the resources that the host has applied already, only those run
+    /// whose state it cannot watch.
     pub(in crate::agent) async fn of(
-        self,
+        &self,
         directory: Directory,
+        diff: bool,
     ) -> Result<Vec<Difference>, String> {
+        let reader =
+            self.reader.clone().ok_or("it runs its own graph file, so it makes no dry run")?;
         let folder = Scratch(self.around.state_dir.join("dry-run"));
         // Only one dry run is under way at a time, so this is the leftover of a killed agent.
         drop(tokio::fs::remove_dir_all(&folder.0).await);
-        self.check(Storage::new(&folder.0), directory).await
+        let reader = Reader { storage: Storage::new(&folder.0), ..reader };
+        self.check(reader, directory, diff.then_some(&folder.0)).await
     }
 
+    /// Returns the differences of the files that the running graph manages, with their lines.
+    pub(in crate::agent) async fn of_running_files(&self) -> Vec<Difference> {
+        let (graph, state_dir) = (&self.running, &self.around.state_dir);
+        let comparer =
+            Comparer::new(graph, self.with_secret.clone(), state_dir, self.own_site.clone());
+        let is_file = |it: &Vertex| it.id.kind() == "file" || it.resource.adds_to().is_some();
+        let mut differences = self.run(graph, is_file, Some(comparer)).await.0;
+        differences.retain(|difference| !difference.lines.is_empty());
+        differences
+    }
+
+    /// `diff` is the directory with the files of the site, if the asker wants to see lines.
     async fn check(
         &self,
-        storage: Storage,
+        reader: Reader,
         directory: Directory,
+        diff: Option<&PathBuf>,
     ) -> Result<Vec<Difference>, String> {
-        let prepared =
-            Reader { storage, ..self.reader.clone() }.load(None, Some(directory)).await?;
+        let prepared = reader.load(None, Some(directory)).await?;
         let (mut source, _) = prepared.loaded.map_err(|refused| refused.summary)?;
         let exports = read_all(&*self.around.store).await.map_err(|error| error.to_string())?;
         let first_error = |findings: Vec<Diagnostic>| {
@@ -108,12 +134,12 @@ impl DryRun {
                 source.puppet.as_ref().filter(|it| !it.is_current() && uncompiled.is_empty())
             {
                 spliced.worker().offer(Some(exports_for(&self.me.host, planner.collected())));
-                uncompiled = self.run(&graph, |it| it.id == compiler).await.0;
+                uncompiled = self.run(&graph, |it| it.id == compiler, None).await.0;
                 source.adopt_catalog()?;
                 continue;
             }
             let is_open = |it: &Vertex| it.id.kind() == OUTPUT && !outputs.contains_key(&it.id);
-            let (_, sent) = self.run(&graph, is_open).await;
+            let (_, sent) = self.run(&graph, is_open, None).await;
             let before = outputs.len();
             outputs.extend(sent.into_iter().filter_map(|(id, sent)| match sent.get("value")? {
                 Value::Str(value) if id.kind() == OUTPUT => Some((id, value.clone())),
@@ -123,22 +149,31 @@ impl DryRun {
                 break;
             }
         }
-        let is_new = |it: &Vertex| {
+        let is_due = |it: &Vertex| {
             let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
+            let has_guard =
+                matches!(it.id.kind(), "exec" | PUPPET) && !it.resource.acts_each_time();
             it.id != compiler
                 && !outputs.contains_key(&it.id)
-                && (is_changed || self.unsettled.contains(&it.id))
+                && (is_changed || has_guard || self.unsettled.contains(&it.id))
         };
-        let differences = self.run(&graph, is_new).await.0;
+        let comparer = diff.map(|site| {
+            let mut with_secret =
+                paths_with_secret(&graph, source.secret_holders(), &sealing_hosts(&exports));
+            with_secret.extend(self.with_secret.iter().cloned());
+            Comparer::new(&graph, with_secret, &self.around.state_dir, Some(site.clone()))
+        });
+        let differences = self.run(&graph, is_due, comparer).await.0;
         Ok([uncompiled, differences, self.undos(graph, &source).await].concat())
     }
 
-    /// Runs the chosen resources, and those that send values. Returns the differences of the
-    /// chosen ones, and the sent values.
+    /// Runs the chosen resources, those that would follow them, and those that send values.
+    /// Returns the differences of the first two, and the sent values.
     async fn run(
         &self,
         graph: &Arc<Graph>,
         is_chosen: impl Fn(&Vertex) -> bool,
+        mut comparer: Option<Comparer>,
     ) -> (Vec<Difference>, BTreeMap<ResourceId, Fields>) {
         let received = graph.vertices.values().flat_map(|vertex| vertex.receives.values());
         let senders: BTreeSet<&ResourceId> = received.map(|receive| &receive.from).collect();
@@ -147,38 +182,40 @@ impl DryRun {
             .with_copies(move || copying.copied_directories());
         let (mut runs, mut found) = (Runs::new(), Vec::new());
         let mut sent: BTreeMap<ResourceId, Fields> = BTreeMap::new();
-        for vertex in in_order(graph).filter(|it| is_chosen(it) || senders.contains(&it.id)) {
-            let id = VertexId { resource: vertex.id.clone(), generation: 0 };
-            let values = vertex.receives.iter().filter_map(|(field, receive)| {
-                Some((field.clone(), sent.get(&receive.from)?.get(&receive.key)?.clone()))
-            });
-            let (result, replaced) =
-                match ReceivedValues::default().resource(&id, vertex, values.collect()).result {
-                    Ok(resource) => {
-                        let context = self.around.dry_context(graph, &vertex.id, managed.clone());
-                        let context = Context { within: vertex.origin.within(), ..context };
-                        let cancels = context.cancel.clone().drop_guard();
-                        runs.start(id, RunId(0), resource, context, None);
-                        let limit = vertex.meta.timeout.unwrap_or(Duration::MAX);
-                        if let Ok(mut ended) = tokio::time::timeout(limit, runs.next()).await {
-                            let Some(ended) = ended.pop() else { continue };
-                            sent.insert(vertex.id.clone(), ended.sent);
-                            (ended.result, ended.replaced)
-                        } else {
-                            drop(cancels);
-                            runs.next().await;
-                            (Err(timeout_message(limit)), Vec::new())
-                        }
-                    }
-                    Err(why) => (Ok(Outcome::NotYet(why)), Vec::new()),
-                };
+        let mut effects = Effects::of(graph);
+        for vertex in in_order(graph) {
+            let notifier = effects.refreshes.get(&vertex.id).copied();
+            let follows = effects.after_change.contains(&vertex.id);
+            if follows {
+                effects.pass_on(&vertex.id);
+            }
+            let is_listed = is_chosen(vertex)
+                || notifier.is_some()
+                || (follows && vertex.resource.follows_changes());
+            if !is_listed && !senders.contains(&vertex.id) {
+                continue;
+            }
+
+            let previews = Previews::default();
+            let mut context = self.around.dry_context(graph, &vertex.id, managed.clone());
+            (context.within, context.refresh) = (vertex.origin.within(), notifier.is_some());
+            if comparer.is_some() {
+                context.outbox = SentValues::with_previews(previews.clone());
+            }
+            let (result, overwrites) = run_one(vertex, context, &mut runs, &mut sent).await;
+            let is_border = vertex.resource.is_border();
+            if is_listed && matches!(result, Ok(Outcome::WouldChange(_) | Outcome::Changed(_))) {
+                effects.change(&vertex.id, notifier.filter(|_| is_border).unwrap_or(&vertex.id));
+            }
+
             let text = result.as_ref().map_or_else(|why| Some(why.clone()), describe);
-            found.extend(text.filter(|_| is_chosen(vertex)).map(|text| Difference {
-                resource: vertex.id.to_string(),
-                text,
-                failed: result.is_err(),
-                overwrites: replaced.iter().map(|it| it.path.display().to_string()).collect(),
-            }));
+            let Some(mut text) = text.filter(|_| is_listed && !is_border) else { continue };
+            if let Some(notifier) = notifier.filter(|_| result.is_ok()) {
+                text += &format!(", after {notifier}");
+            }
+            let lines = lines_of(previews.take(), &mut comparer).await;
+            let (resource, failed) = (vertex.id.to_string(), result.is_err());
+            found.push(Difference { resource, text, failed, overwrites, lines });
         }
         (found, sent)
     }
@@ -203,11 +240,79 @@ impl DryRun {
         let difference = |WaitingUndo { resource, held, plan }| Difference {
             resource: format!("{UNDO}[{resource}]"),
             text: held.map(|why| format!("held, because {why}: ")).unwrap_or_default() + &plan,
-            failed: false,
-            overwrites: Vec::new(),
+            ..Difference::default()
         };
         preview.run(Duration::MAX).await.into_iter().map(difference).collect()
     }
+}
+
+/// What the changes so far would mean for the later resources.
+struct Effects<'g> {
+    /// The successors of each resource, and whether it refreshes them.
+    successors: BTreeMap<&'g ResourceId, Vec<(&'g ResourceId, bool)>>,
+    /// The resources that would get a refresh, each with its first cause.
+    refreshes: BTreeMap<&'g ResourceId, &'g ResourceId>,
+    /// The resources that come after a change, also through others.
+    after_change: BTreeSet<&'g ResourceId>,
+}
+
+impl<'g> Effects<'g> {
+    fn of(graph: &'g Graph) -> Self {
+        let mut successors: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for ((from, to), edge) in &graph.edges {
+            successors.entry(from).or_default().push((to, edge.notify));
+        }
+        Effects { successors, refreshes: BTreeMap::new(), after_change: BTreeSet::new() }
+    }
+
+    fn pass_on(&mut self, id: &ResourceId) {
+        self.after_change.extend(self.successors.get(id).into_iter().flatten().map(|it| it.0));
+    }
+
+    fn change(&mut self, id: &ResourceId, cause: &'g ResourceId) {
+        self.pass_on(id);
+        for (successor, notifies) in self.successors.get(id).into_iter().flatten() {
+            if *notifies {
+                self.refreshes.entry(successor).or_insert(cause);
+            }
+        }
+    }
+}
+
+/// Checks one resource. Also returns the files that it would overwrite.
+async fn run_one(
+    vertex: &Arc<Vertex>,
+    context: Context,
+    runs: &mut Runs,
+    sent: &mut BTreeMap<ResourceId, Fields>,
+) -> (Result<Outcome, String>, Vec<String>) {
+    let id = VertexId { resource: vertex.id.clone(), generation: 0 };
+    let values = vertex.receives.iter().filter_map(|(field, receive)| {
+        Some((field.clone(), sent.get(&receive.from)?.get(&receive.key)?.clone()))
+    });
+    let resource = match ReceivedValues::default().resource(&id, vertex, values.collect()).result {
+        Ok(resource) => resource,
+        Err(why) => return (Ok(Outcome::NotYet(why)), Vec::new()),
+    };
+    let cancels = context.cancel.clone().drop_guard();
+    runs.start(id, RunId(0), resource, context, Duration::ZERO);
+    let limit = vertex.meta.timeout.unwrap_or(Duration::MAX);
+    let Ok(mut ended) = tokio::time::timeout(limit, runs.next()).await else {
+        drop(cancels);
+        runs.next().await;
+        return (Err(timeout_message(limit)), Vec::new());
+    };
+    let Some(ended) = ended.pop() else { return (Ok(Outcome::Unchanged), Vec::new()) };
+    sent.insert(vertex.id.clone(), ended.sent);
+    (ended.result, ended.replaced.iter().map(|it| it.path.display().to_string()).collect())
+}
+
+async fn lines_of(previews: Vec<kind::Preview>, comparer: &mut Option<Comparer>) -> Vec<String> {
+    let Some(mut taken) = comparer.take_if(|_| !previews.is_empty()) else { return Vec::new() };
+    let compare = move || (previews.iter().flat_map(|it| taken.lines(it)).collect(), Some(taken));
+    let lines;
+    (lines, *comparer) = tokio::task::spawn_blocking(compare).await.unwrap_or_default();
+    lines
 }
 
 /// The resources of a graph, each after its predecessors.

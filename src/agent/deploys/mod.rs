@@ -4,6 +4,7 @@
 
 mod dry_run;
 mod follower;
+mod lines;
 mod reader;
 mod storage;
 mod trial;

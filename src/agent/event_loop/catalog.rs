@@ -10,6 +10,7 @@ use crate::protocol::EXIT_FAILED;
 use quorate_base::events::Cause;
 use quorate_resources::engine::Event;
 use quorate_resources::graph::{Vertex, catalog};
+use quorate_resources::kind::Outcome;
 use quorate_resources::kind::puppet::{PUPPET, Recheck};
 
 impl Agent {
@@ -55,12 +56,15 @@ impl Agent {
         self.executor.feed(Event::Pause).await;
         self.apply_desired().await;
         if let Some(recheck) = recheck {
+            let failed = self.executor.engine.summary().failed;
             let is_due = |it: &Vertex| {
-                let is_command = matches!(it.id.name().split('[').next(), Some("Exec" | "Notify"));
+                let is_worth_it = recheck == Recheck::All
+                    || !it.resource.acts_each_time()
+                    || failed.iter().any(|failure| failure.id == it.id);
                 it.id.kind() == PUPPET
                     && it.is_of_catalog()
                     && !it.resource.is_border()
-                    && (recheck == Recheck::All || !is_command)
+                    && is_worth_it
             };
             self.executor.touch_all(is_due).await;
         }
@@ -80,6 +84,9 @@ impl Agent {
         // Newer inputs have replaced this compilation.
         if self.executor.engine.vertex(&run.vertex).is_none() {
             return;
+        }
+        if matches!(run.result, Ok(Outcome::WouldChange(_))) {
+            return self.run_catalog(false).await;
         }
         let watches = run.resource.watches();
         let adopt = |_| Arc::make_mut(&mut self.graph_file.source).adopt_catalog();

@@ -1,5 +1,6 @@
 //! Carries out what an operator asks for.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use serde_json::json;
@@ -9,11 +10,14 @@ use crate::agent::deploys::DryRun;
 use crate::agent::executor::RunSurroundings;
 use crate::agent::pause::Switched;
 use crate::agent::requests::operator::Control;
+use crate::agent::secret_files::{paths_with_secret, sealing_hosts};
+use crate::agent::settings::Input;
 use quorate_base::events::Action;
 use quorate_base::ident::counted;
 use quorate_base::store::read_only::ReadOnlyStore;
 use quorate_exchange::exchange::convergence::Pause;
 use quorate_resources::engine::State;
+use quorate_resources::graph::Vertex;
 
 impl Agent {
     /// Ignores errors of the replies, because the asker may have gone.
@@ -26,6 +30,16 @@ impl Agent {
                 self.retry().await;
                 drop(reply.send(Ok(json!(format!("retrying {failed}")))));
             }
+            Control::RetryAll(reply) => {
+                tracing::info!("checking all resources again on request");
+                self.retry().await;
+                let is_check =
+                    |it: &Vertex| !it.resource.acts_each_time() && !it.resource.is_border();
+                let count = self.executor.running.graph.vertices.values().filter(|it| is_check(it));
+                let count = counted(count.count(), "resource");
+                self.executor.touch_all(is_check).await;
+                drop(reply.send(Ok(json!(format!("checking {count} again")))));
+            }
             Control::Pause(pause, reply) => {
                 drop(reply.send(self.set_pause(pause).await.map(|text| json!(text))));
             }
@@ -33,7 +47,7 @@ impl Agent {
             Control::Decide(decision, entries, reply) => {
                 drop(reply.send(self.decide_undos(decision, &entries).await));
             }
-            Control::DryRun(reply) => drop(reply.send(self.dry_run())),
+            Control::DryRun(reply) => drop(reply.send(Box::new(self.dry_run()))),
         }
     }
 
@@ -57,12 +71,19 @@ impl Agent {
         }
     }
 
-    /// Returns `None` if the host runs its own graph file. Deployers have no rights there.
-    pub(super) fn dry_run(&self) -> Option<DryRun> {
+    fn dry_run(&self) -> DryRun {
         let store = ReadOnlyStore::new(self.store.clone(), "this is a dry run".to_owned());
         let unsettled = self.executor.engine.vertices().filter(|it| it.state != State::Ok);
-        Some(DryRun {
-            reader: self.deploys.as_ref()?.reader.clone(),
+        let running = &self.executor.running.graph;
+        let sealing = sealing_hosts(&self.exchange.tasks.exports.borrow().exports);
+        let holders = self.graph_file.source.secret_holders();
+        DryRun {
+            reader: self.deploys.as_ref().map(|deploys| deploys.reader.clone()),
+            own_site: match &self.settings.input {
+                Input::Yaml(file) => file.parent().map(Path::to_owned),
+                _ => None,
+            },
+            with_secret: paths_with_secret(running, holders, &sealing),
             me: self.exchange.me.clone(),
             puppet: self.settings.puppet.clone(),
             ledger: self.executor.safeguards.ledger.clone(),
@@ -76,6 +97,6 @@ impl Agent {
                 labels: Some(Arc::new(self.exchange.me.labels.clone())),
                 ..self.executor.surroundings.clone()
             },
-        })
+        }
     }
 }

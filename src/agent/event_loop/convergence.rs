@@ -154,6 +154,10 @@ impl Agent {
             };
             all.push(format!("{} {what}", one.id.resource));
         }
+        all.extend(self.executor.brake.waiting().map(|id| format!("{id} is waiting for its turn")));
+        if self.inputs.is_waiting() {
+            all.push("new exports or live values are waiting for their turn".to_owned());
+        }
         if self.is_undecided() {
             all.push("the newest deploy is being read from the store".to_owned());
         } else if !self.has_exchanged() {
@@ -183,7 +187,10 @@ impl Agent {
     /// regardless of `--converged-timeout`.
     pub(super) fn has_settled(&self) -> bool {
         let restarts = self.own_service.is_restarting() && !self.shutdown.is_running();
-        let quiet = self.executor.engine.is_quiescent() && !restarts;
+        let quiet = self.executor.engine.is_quiescent()
+            && self.executor.brake.waiting().next().is_none()
+            && !self.inputs.is_waiting()
+            && !restarts;
         self.convergence.is_complete && quiet && !self.exchange.has_new_exports()
     }
 
@@ -286,7 +293,10 @@ impl Agent {
     pub(super) fn log_convergence(&mut self) -> Option<Event> {
         let quiet = self.executor.is_quiet();
         // New exports may be waiting to be applied. In that case, the agent has not converged yet.
-        let more = quiet && (self.exchange.has_new_exports() || self.live.has_news());
+        let more = quiet
+            && (self.exchange.has_new_exports()
+                || self.live.has_news()
+                || self.inputs.is_waiting());
         if quiet == self.convergence.is_logged || more {
             return None;
         }

@@ -4,6 +4,7 @@
 //! components in the folder above know neither the agent nor its loop.
 
 mod apply;
+mod busy_inputs;
 mod catalog;
 mod control;
 mod convergence;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
+use self::busy_inputs::{BusyInputs, Input};
 use self::convergence::Convergence;
 use super::deploys::{DeployEvent, DeployFollower};
 use super::desired::DesiredState;
@@ -74,6 +76,7 @@ struct Agent {
     /// Watches the store for new deploys. Set only if the agent is in a cluster and has no graph
     /// file of its own.
     deploys: Option<DeployFollower>,
+    inputs: BusyInputs,
     desired: DesiredState,
     undos: Undos,
     own_service: Arc<OwnService>,
@@ -124,7 +127,9 @@ impl Agent {
                 event = next_deploy(&mut self.deploys) => LoopEvent::Deploy(event),
                 event = self.exchange.next() => LoopEvent::Exchange(event),
                 Ok(()) = self.facts.changed() => LoopEvent::Facts,
-                () = self.live.next(), if self.live.is_used() => LoopEvent::Answers,
+                () = self.live.next(), if self.live.is_used() && !self.inputs.is_waiting() => {
+                    LoopEvent::Answers
+                }
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
                 Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
                 Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
@@ -134,6 +139,7 @@ impl Agent {
             };
             let only_reads = matches!(event, LoopEvent::Request(_));
             self.handle(event).await;
+            self.take_inputs().await;
             self.review_undos().await;
             self.executor.sync_at_rest();
             self.report_deploy_activity();
@@ -195,9 +201,9 @@ impl Agent {
             }
             LoopEvent::FileRead(loaded) => self.take_file(*loaded).await,
             LoopEvent::Facts => self.facts_changed().await,
-            LoopEvent::Answers => self.answers_changed().await,
+            LoopEvent::Answers => self.input_changed(Input::Answers),
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
-            LoopEvent::Exchange(ExchangeEvent::Exports) => self.exports_changed().await,
+            LoopEvent::Exchange(ExchangeEvent::Exports) => self.input_changed(Input::Exports),
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
             // These events need no handler. They only affect whether the agent has converged, and
             // the loop checks for convergence after every event.
@@ -236,7 +242,9 @@ impl Agent {
         let look = self.desired.next_look(self.executor.clock.start);
         let waits = self.convergence.waits_due;
         let reload = self.graph_file.waits_until.filter(|_| self.exchange.site.complete);
-        [self.executor.next_due(), look, waits, reload, self.shutdown.deadline(), self.pause.ends]
+        let (runs, turn) =
+            (self.executor.next_due(), self.inputs.next_due(self.executor.clock.start));
+        [runs, turn, look, waits, reload, self.shutdown.deadline(), self.pause.ends]
             .into_iter()
             .flatten()
             .min()

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use super::Agent;
 use crate::agent::copies::{mark_of, set_mark};
 use crate::agent::executor::runs::RunEnd;
+use crate::agent::secret_files::{may_hold_secret, sealing_hosts};
 use quorate_base::ident::ResourceId;
-use quorate_exchange::exchange::Content;
 use quorate_resources::graph::Origin;
 use quorate_resources::kind::Outcome;
 
@@ -23,7 +23,17 @@ impl Agent {
             {
                 set_mark(&self.state_dir, &path, true);
             }
-            if (!has_written && run.replaced.is_empty()) || run.vertex.resource.kind() != "file" {
+            // The line stays in its file after it has left the site.
+            if let Some(path) = run.resource.adds_to().filter(|_| has_written)
+                && self.may_hold_secret(&run.vertex.resource)
+            {
+                set_mark(&self.state_dir, path, true);
+            }
+            let is_file = matches!(
+                run.vertex.resource.kind(),
+                "file" | quorate_resources::kind::puppet::PUPPET
+            );
+            if (!has_written && run.replaced.is_empty()) || !is_file {
                 continue;
             }
             let is_secret = self.may_hold_secret(&run.vertex.resource);
@@ -44,18 +54,12 @@ impl Agent {
     fn may_hold_secret(&mut self, id: &ResourceId) -> bool {
         let running = &self.executor.running;
         let Some(vertex) = running.graph.vertices.get(id) else { return true };
-        let holders = self.graph_file.source.secret_holders();
-        let Origin::Collected { from, .. } = &vertex.origin else {
-            return !vertex.receives.is_empty()
-                || holders.is_some_and(|it| it.resources.contains(id));
-        };
-        // A rule can rename and join exports, so each sealed export of these hosts counts.
         let (generation, sealing) = &mut self.executor.copies.sealing;
-        if std::mem::replace(generation, running.generation) != running.generation {
-            let view = self.exchange.tasks.exports.borrow();
-            let sealed = view.exports.iter().filter(|it| matches!(it.content, Content::Sealed(_)));
-            *sealing = sealed.map(|export| export.address.from.clone()).collect();
+        if matches!(vertex.origin, Origin::Collected { .. })
+            && std::mem::replace(generation, running.generation) != running.generation
+        {
+            *sealing = sealing_hosts(&self.exchange.tasks.exports.borrow().exports);
         }
-        holders.is_some_and(|it| it.has_rule) || from.iter().any(|host| sealing.contains(host))
+        may_hold_secret(vertex, self.graph_file.source.secret_holders(), sealing)
     }
 }

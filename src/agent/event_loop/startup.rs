@@ -346,6 +346,7 @@ impl RunningAgent {
             graph_file: GraphFile::new(&settings, source, extras),
             exchange: Exchange::new(tasks, host, noop, granted, heard),
             deploys,
+            inputs: Default::default(),
             desired,
             shutdown: Shutdown::new(&settings, executor.clock.start),
             executor,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
@@ -201,7 +201,8 @@ impl Agent {
             note: self.executor.notes.of(id),
             since_ms: Some(self.unix_ms(view.since)),
             next_retry_ms: view.retry.map(|next| self.unix_ms(next.at)),
-            changed_back: self.executor.runs.flapping.changed_back(id, Instant::now()),
+            changed_back: self.executor.brake.fight_of(self.executor.now(), id),
+            in_loop: self.executor.loop_of(view.id),
             retries_left: view.retry.and_then(|next| next.left),
         }
     }

@@ -2,10 +2,10 @@
 //! commands.
 
 mod batch;
+mod braking;
 mod causes;
 pub(crate) mod disk_sync;
 mod failed_changes;
-pub(crate) mod flapping;
 #[cfg(test)]
 mod kept_tests;
 pub(crate) mod log_once;
@@ -47,8 +47,9 @@ use quorate_base::spec::Fields;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Change, Store};
 use quorate_exchange::exchange::{Address, Export};
-use quorate_resources::engine::{Command, Engine, Event, Options, State, Timestamp, VertexId};
-use quorate_resources::graph::{Graph, Vertex};
+use quorate_resources::engine::brake::{Brake, Start};
+use quorate_resources::engine::{Command, Engine, Event, Options, State, VertexId};
+use quorate_resources::graph::{Graph, Vertex, catalog};
 use quorate_resources::kind::ledger::Ledger;
 use quorate_resources::kind::{
     Context, InGraph, KernelFile, Notes, OpenDirectories, PathsInGraph, SentValues, Watch,
@@ -62,6 +63,7 @@ const BATCH: usize = 256;
 /// The running graph, its engine, and everything that its resources need.
 pub(super) struct Executor {
     pub(super) engine: Engine,
+    pub(super) brake: Brake,
     pub(super) running: RunningGraph,
     pub(super) watches: Watches,
     pub(super) runs: Runs,
@@ -232,6 +234,7 @@ impl Executor {
         }
         Executor {
             engine,
+            brake: Brake::default(),
             running: RunningGraph::default(),
             watches,
             runs: Runs::new(),
@@ -284,6 +287,7 @@ impl Executor {
                     self.run_ended(ended).await;
                 }
                 self.start_more().await;
+                self.release_events().await;
             }
             ExecutorEvent::Mounts => {
                 self.prerequisites.mount_changes = None;
@@ -334,12 +338,13 @@ impl Executor {
 
     /// Whether the engine has been idle for the convergence timeout.
     pub(super) fn is_quiet(&self) -> bool {
-        self.engine_says.is_quiet
+        self.engine_says.is_quiet && self.brake.waiting().next().is_none()
     }
 
     /// The time when the next timer is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        self.engine_says.wake_at.into_iter().chain(self.watches.next_tick()).min()
+        let turn = self.brake.next_due().map(|due| self.clock.start + due.0);
+        [self.engine_says.wake_at, self.watches.next_tick(), turn].into_iter().flatten().min()
     }
 
     /// Handles all timers that are due.
@@ -349,6 +354,7 @@ impl Executor {
         for vertex in self.watches.due(now) {
             self.feed(Event::Touched(vertex)).await;
         }
+        self.release_events().await;
         if self.engine_says.wake_at.is_some_and(|at| at <= now) {
             self.engine_says.wake_at = None;
             self.feed(Event::Due).await;
@@ -369,10 +375,13 @@ impl Executor {
             self.engine_says.is_ending = true;
             self.notes.announce_stop();
         }
+        if matches!(event, Event::Revive) {
+            self.brake.revive(self.now(), |_| true);
+        }
         let mut first = Some(event);
         let mut events = VecDeque::new();
         while let Some(event) = first.take().or_else(|| events.pop_front()) {
-            let now = Timestamp(self.clock.start.elapsed());
+            let now = self.now();
             let mut to_watch = Vec::new();
             for command in self.engine.step(now, event) {
                 match command {
@@ -435,6 +444,7 @@ impl Executor {
             vertices.filter(|id| wanted.contains(&id.resource)).cloned().collect();
         for vertex in all {
             self.causes.expect(&vertex.resource, self.causes.input);
+            self.brake.grant(&vertex.resource);
             self.feed(Event::Touched(vertex)).await;
         }
     }
@@ -474,7 +484,7 @@ impl Executor {
             self.feed(Event::Watching { vertex: vertex.clone(), error }).await;
         }
         if happened && self.failed_changes.admits_event(&vertex) {
-            self.feed(Event::Touched(vertex)).await;
+            self.wake(vertex, Event::Touched).await;
         }
     }
 
@@ -493,7 +503,7 @@ impl Executor {
                 && (CONTENT.iter().any(has) || !one.receives.is_empty())
         };
         if self.engine.vertex(&vertex).is_some_and(manages_content) {
-            self.feed(Event::Written(vertex)).await;
+            self.wake(vertex, Event::Written).await;
         }
     }
 
@@ -519,7 +529,7 @@ impl Executor {
             }
         };
         for vertex in touched {
-            self.feed(Event::Touched(vertex)).await;
+            self.wake(vertex, Event::Touched).await;
         }
     }
 
@@ -564,12 +574,12 @@ impl Executor {
                 self.received.forget(&vertex);
                 self.prerequisites.refused.remove(&vertex);
                 self.failed_changes.forget(&vertex);
+                self.brake.forget(self.now(), &vertex.resource);
                 if !self.running.graph.vertices.contains_key(&vertex.resource) {
                     self.logged.forget(&vertex.resource);
                     self.notes.forget(&vertex.resource);
                     self.causes.take(&vertex.resource);
                     self.held_refreshes.remove(&vertex.resource);
-                    self.runs.flapping.forget(&vertex.resource);
                 }
             }
             Command::Run { vertex, run, refresh, received } => {
@@ -638,6 +648,11 @@ impl Executor {
             true => self.held_refreshes.extend(refresh.then(|| vertex.resource.clone())),
             false => refresh |= self.held_refreshes.remove(&vertex.resource),
         }
+        let Start { delay, only_checks } = self.brake_start(&vertex, refresh, &*resource);
+        apply &= !only_checks;
+        // A dry run of the compiler would bring a new catalog too.
+        let is_skipped = only_checks && catalog::is_compiler(&vertex.resource);
+        let guarded = if is_skipped { Some(catalog::outdated()) } else { guarded };
         let is_stale = !polled && (rearm || resource.watches_are_stale());
         let armed = if is_stale { self.rearm(&vertex, &*resource).await } else { None };
         let around = &self.surroundings;
@@ -665,7 +680,9 @@ impl Executor {
         };
         let resource = guarded.unwrap_or(resource);
         self.failed_changes.run_starts(&vertex, &*resource);
-        self.runs.start(vertex, run, resource, context, timeout);
+        // The delay counts towards the timeout.
+        let delay = timeout.map_or(delay, |timeout| delay.min(timeout / 4));
+        self.runs.start(vertex, run, resource, context, delay);
         armed
     }
 

@@ -3,11 +3,8 @@
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use tokio::time::Instant;
-
 use super::Executor;
 use super::causes::NotableRun;
-use super::flapping::Ended;
 use super::log_once::ResultChange;
 use super::runs::RunEnd;
 use quorate_base::ident::ResourceId;
@@ -97,30 +94,6 @@ impl Executor {
         }
     }
 
-    /// Logs a warning if another program or host keeps changing a resource's file or key.
-    fn note_flapping(&mut self, finished: &RunEnd) {
-        let vertex = &finished.vertex;
-        let changed = matches!(finished.result, Ok(Outcome::Changed(_))) && !finished.refreshed;
-        let flapping_cause = if changed { self.flapping_cause(vertex) } else { None };
-        let ended = match &finished.result {
-            Ok(Outcome::Unchanged) => Ended::InVain,
-            _ if flapping_cause.is_some() => Ended::Repaired,
-            _ => Ended::Busy,
-        };
-        let repairs = self.runs.flapping.note(vertex, ended, Instant::now());
-        let Some((times, flapping_cause)) = repairs.zip(flapping_cause) else { return };
-        let id = &vertex.resource;
-        tracing::warn!("{id} had to be corrected {times} times in a row: {flapping_cause}");
-    }
-
-    /// Returns a hint about what may be overwriting this resource's file or key. Returns `None` if
-    /// the content comes from an input such as `recv` or a `source` file. Frequent changes can then
-    /// be normal, because the input itself may change often.
-    fn flapping_cause(&mut self, vertex: &VertexId) -> Option<&'static str> {
-        let one = self.engine.vertex(vertex).filter(|one| one.receives.is_empty())?;
-        kind::find(vertex.resource.kind())?.flapping_cause(&one.fields)
-    }
-
     /// Logs a warning if the resource `id` cannot send a value that another resource needs.
     fn note_withheld(&mut self, id: &ResourceId, sent: &Fields, withheld: Withheld) {
         let reasons = withheld.clone();
@@ -168,7 +141,10 @@ impl Executor {
             Err(_) => "failed",
         };
         self.counters.record_run(id.kind(), result, ended.took);
-        self.note_flapping(&ended);
+        if self.failed_changes.run_ended(&ended.vertex, &ended.resource, ended.result.is_err()) {
+            self.wake(ended.vertex.clone(), Event::Touched).await;
+        }
+        self.brake_end(&ended);
         let is_border = ended.resource.is_border();
         if !is_border {
             ended.span.in_scope(|| {
@@ -192,15 +168,18 @@ impl Executor {
         if ended.result.is_ok() && !secrets::is_empty() {
             self.warn_about_open_secret(&ended.vertex, &*ended.resource);
         }
-        let unblocks = matches!(ended.result, Ok(Outcome::Changed(_)))
+        let has_changed = matches!(ended.result, Ok(Outcome::Changed(_)));
+        let has_changed_catalog = has_changed
+            && !is_border
+            && self.running.graph.vertices.get(id).is_some_and(|it| it.is_of_catalog());
+        let unblocks = has_changed
             && self.engine.count(State::Failed) > 0
             && (kind::find(id.kind()).is_some_and(|kind| kind.unblocks)
                 || id.kind() == UNDO
-                || (!is_border
-                    && self.running.graph.vertices.get(id).is_some_and(|it| it.is_of_catalog())));
+                || has_changed_catalog);
         let unblocker = unblocks.then(|| id.clone());
-        if self.failed_changes.run_ended(&ended.vertex, &ended.resource, ended.result.is_err()) {
-            self.feed(Event::Touched(ended.vertex.clone())).await;
+        if has_changed_catalog {
+            self.wake_followers(&ended.vertex).await;
         }
         let RunEnd { vertex, run, result, sent, withheld, .. } = ended;
         self.note_withheld(&vertex.resource, &sent, withheld);

@@ -12,7 +12,6 @@ use tokio_util::sync::CancellationToken;
 use tracing::Instrument;
 
 use super::batch::{Batches, StagedRun};
-use super::flapping::Flapping;
 use super::run_queue::{READY, RunQueue};
 use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
@@ -68,8 +67,6 @@ pub(crate) struct Runs {
     /// The number of runs that were submitted to the pool and whose results are still outstanding.
     ready: usize,
     tokens: BTreeMap<RunId, CancellationToken>,
-    /// Tracks the resources whose changes are repeatedly undone by another program or host.
-    pub(in crate::agent) flapping: Flapping,
 }
 
 impl Runs {
@@ -84,7 +81,6 @@ impl Runs {
             late: BTreeMap::new(),
             ready: 0,
             tokens: BTreeMap::new(),
-            flapping: Flapping::default(),
         }
     }
 
@@ -95,22 +91,16 @@ impl Runs {
         self.pool.set_loop(turn);
     }
 
-    /// Starts a run. [`Runs::cancel`] triggers the cancellation token in `context`.
-    ///
-    /// This run is delayed if the resource has had many runs in quick succession, each ending in a
-    /// change or a failure. The delay counts towards `timeout`, and is at most a quarter of
-    /// `timeout`.
+    /// Starts a run after `delay`. [`Runs::cancel`] triggers the cancellation token in `context`.
     pub(crate) fn start(
         &mut self,
         vertex: VertexId,
         run: RunId,
         resource: Arc<dyn Resource>,
         mut context: Context,
-        timeout: Option<Duration>,
+        delay: Duration,
     ) {
         self.tokens.insert(run, context.cancel.clone());
-        let delay = self.flapping.delay(&vertex.resource, Instant::now());
-        let delay = limit_delay(delay, timeout);
         let span = span(&vertex.resource, run);
         if delay.is_zero() && resource.blocks() {
             let spare = (vertex.clone(), resource.clone(), span.clone());
@@ -307,15 +297,9 @@ fn span(resource: &ResourceId, run: RunId) -> tracing::Span {
     )
 }
 
-/// Caps `delay` at a quarter of `timeout`.
-fn limit_delay(delay: Duration, timeout: Option<Duration>) -> Duration {
-    timeout.map_or(delay, |timeout| delay.min(timeout / 4))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::executor::flapping::Ended;
     use crate::agent::test_run::context;
     use quorate_resources::kind::Watch;
 
@@ -337,7 +321,7 @@ mod tests {
     async fn panic_in_a_resource_fails_only_its_run() {
         let mut runs = Runs::new();
         let vertex = VertexId { resource: ResourceId::new("noop", "n"), generation: 1 };
-        runs.start(vertex.clone(), RunId(7), Arc::new(Panics), context(), None);
+        runs.start(vertex.clone(), RunId(7), Arc::new(Panics), context(), Duration::ZERO);
         let finished = runs.next().await.remove(0);
         assert_eq!((finished.vertex, finished.run), (vertex, RunId(7)));
         assert_eq!(
@@ -372,21 +356,16 @@ mod tests {
         for blocks in [false, true] {
             let mut runs = Runs::new();
             let vertex = VertexId { resource: ResourceId::new("noop", "n"), generation: 1 };
-            let now = Instant::now();
-            runs.flapping.note(&vertex, Ended::Busy, now);
-            while runs.flapping.delay(&vertex.resource, now).is_zero() {}
-            runs.start(vertex, RunId(7), Arc::new(Never { blocks }), context(), None);
+            runs.start(
+                vertex,
+                RunId(7),
+                Arc::new(Never { blocks }),
+                context(),
+                Duration::from_secs(3600),
+            );
             runs.cancel(RunId(7));
             let finished = runs.next().await.remove(0);
             assert_eq!(finished.result, Err("cancelled".to_owned()), "blocks: {blocks}");
         }
-    }
-
-    #[test]
-    fn delay_uses_at_most_a_quarter_of_the_timeout() {
-        let seconds = Duration::from_secs;
-        assert_eq!(limit_delay(seconds(5), None), seconds(5));
-        assert_eq!(limit_delay(seconds(5), Some(seconds(4))), seconds(1));
-        assert_eq!(limit_delay(seconds(5), Some(seconds(3600))), seconds(5));
     }
 }

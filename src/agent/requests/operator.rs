@@ -30,10 +30,11 @@ const PREVIEW: Duration = Duration::from_secs(2);
 pub(in crate::agent) enum Control {
     OwnStatus(oneshot::Sender<Box<Status>>),
     Retry(oneshot::Sender<Reply>),
+    RetryAll(oneshot::Sender<Reply>),
     /// Begins a pause, or ends it with `None`.
     Pause(Option<Pause>, oneshot::Sender<Reply>),
-    /// Asks for the inputs of a dry run. A host with its own graph file has none.
-    DryRun(oneshot::Sender<Option<DryRun>>),
+    /// Asks for the inputs of a dry run.
+    DryRun(oneshot::Sender<Box<DryRun>>),
     /// Asks for the undos that wait.
     Undos(oneshot::Sender<Preview>),
     Decide(Decision, Vec<Entry>, oneshot::Sender<Result<(), String>>),
@@ -61,6 +62,7 @@ impl Answerer {
                 Ok(json!(read.await.map_err(|_| STOPPING)??))
             }
             Query::Retry => self.control(Control::Retry).await?,
+            Query::RetryAll => self.control(Control::RetryAll).await?,
             Query::Resume => self.control(|reply| Control::Pause(None, reply)).await?,
             Query::Pause { seconds, message, by } => {
                 let until = since_1970().as_secs() + 1 + seconds.min(pause::LONGEST.as_secs());
@@ -84,10 +86,14 @@ impl Answerer {
             | Query::ForDeployer { .. }
             | Query::HostToken { .. }
             | Query::Label { .. } => Err("this question must come through the store".to_owned()),
-            Query::DryRun { .. } => {
-                let own = "it runs its own graph file, so it makes no dry run";
-                let run = self.control(Control::DryRun).await?.ok_or(own)?;
-                Ok(json!(run.of(directory.ok_or("the directory has not arrived whole")?).await?))
+            Query::DryRun { diff, .. } => {
+                let run = self.control(Control::DryRun).await?;
+                Ok(json!(
+                    run.of(directory.ok_or("the directory has not arrived whole")?, diff).await?
+                ))
+            }
+            Query::Lines => {
+                Ok(json!(self.control(Control::DryRun).await?.of_running_files().await))
             }
         }
     }

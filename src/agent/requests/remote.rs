@@ -178,7 +178,7 @@ impl Remote {
                     let signature = question.signature.as_deref().unwrap_or_default();
                     terms.creator = Some(voter.signing_deployer(signature, &question.key).await?);
                 }
-                let answer = voter.answer(request).await;
+                let answer = Box::pin(voter.answer(request)).await;
                 (json!(answer), !matches!(answer, cluster::Answer::Refused(_)))
             }
             socket::Question::Site(request) => {
@@ -199,7 +199,8 @@ impl Remote {
             return Err("it runs its own graph file; run this command on that host".to_owned());
         }
         let sha256 = match &query {
-            Query::DryRun { sha256 } => sha256,
+            Query::DryRun { sha256, .. } => sha256,
+            Query::Lines => return Err("it takes this question only on its own host".to_owned()),
             Query::Status if question.reads_reports => return self.answerer.own_status().await,
             Query::StartJob(job) => {
                 return Ok(json!(self.jobs.start(id, job).await.map_err(|why| why.to_string())?));

@@ -15,12 +15,12 @@ use quorate_exchange::questions::{Difference, Query};
 /// Adds the results of the dry runs to the output `plan`. The exit code is 1 if one is missing.
 pub(super) async fn add_to(
     plan: String,
-    json: bool,
+    (json, diff): (bool, bool),
     (directory, limit): (&Directory, Duration),
     hosts: BTreeMap<HostName, KnownHost>,
     connected: &Connected,
 ) -> Answer {
-    let query = Query::DryRun { sha256: directory.sha256().to_owned() };
+    let query = Query::DryRun { sha256: directory.sha256().to_owned(), diff };
     let answers = remote::ask::<Vec<Difference>>(connected, &hosts, &query, Some(directory), limit);
     let answers = answers.await?;
     let code = if answers.values().all(Result::is_ok) { 0 } else { EXIT_FAILED };
@@ -35,10 +35,19 @@ pub(super) async fn add_to(
         lines.extend(all.iter().map(|difference| (host, sentence(difference))));
     }
     let (lines, silent) = (remote::lines(lines), remote::unanswered(&answers));
-    Ok((format!("{plan}\ndry run on the hosts:\n{lines}{silent}"), code))
+    let mut text = format!("{plan}\ndry run on the hosts:\n{lines}{silent}");
+    let changes = answers.iter().filter_map(|(host, all)| {
+        let lines: Vec<String> = all.iter().flatten().flat_map(|it| it.lines.clone()).collect();
+        (!lines.is_empty()).then_some((host, lines))
+    });
+    let changes = remote::blocks(changes);
+    if !changes.is_empty() {
+        text += &format!("\nlines that the hosts would lose and gain:\n{changes}");
+    }
+    Ok((text, code))
 }
 
-fn sentence(Difference { resource, text, failed, overwrites }: &Difference) -> String {
+fn sentence(Difference { resource, text, failed, overwrites, .. }: &Difference) -> String {
     match overwrites.len() {
         _ if *failed => format!("{resource} fails: {text}"),
         0 => format!("{resource}: {text}"),

@@ -509,7 +509,8 @@ async fn plan(
         tell(format_args!("warning: the dry runs get no secrets: {}\n", error.sentence));
     });
     let directory = sealed.as_ref().unwrap_or(&source.directory);
-    live::add_to(plan, json, (directory, limit), known.among(&checked.hosts), connected).await
+    live::add_to(plan, (json, diff), (directory, limit), known.among(&checked.hosts), connected)
+        .await
 }
 
 /// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.

@@ -196,6 +196,9 @@ pub struct ResourceStatus {
     /// How many times in a row another program has undone this resource's changes. `None` if the
     /// count is below 10, or if the agent has not repaired the resource in the last minute.
     pub changed_back: Option<u32>,
+    /// The members of a loop, if the agent leaves this resource as it is to end that loop.
+    #[serde(rename = "loop", skip_serializing_if = "Vec::is_empty")]
+    pub in_loop: Vec<String>,
     /// The number of retries left, including the next one. `None` if retries are unlimited.
     pub retries_left: Option<u32>,
 }
@@ -211,6 +214,15 @@ pub struct StoreStatus {
     /// When the view became stale, in seconds since 1970. `None` if the view is current, or if the
     /// agent has never read the store.
     pub stale_since: Option<u64>,
+}
+
+/// Explains why a resource with [`ResourceStatus::in_loop`] is left as it is.
+pub(crate) fn loop_message(id: &str, members: &[String]) -> String {
+    let cause = match members {
+        [] | [_] => "each of its changes leads to another".to_owned(),
+        _ => format!("{} keep undoing each other's changes", quorate_base::ident::listed(members)),
+    };
+    format!("{id} is in a loop, so the agent leaves it: {cause}; mend that, or run `quorate retry`")
 }
 
 impl Status {

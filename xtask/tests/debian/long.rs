@@ -77,21 +77,26 @@ fn engine_upgrade_goes_back_if_the_agent_does_not_start() {
     laptop.expect(&format!("{upgrade} --on all"), 6, "runs again");
     laptop.until(HEALTHY);
 
-    laptop.on("h3", "systemctl stop quorate; install /bin/false /usr/bin/quorate");
+    laptop.on("h3", "systemctl stop quorate; cp /bin/false /usr/bin/quorate");
     laptop.expect("quorate host upgrade --package /usr/bin/quorate ssh://h3", 0, "upgraded to");
     laptop.until(HEALTHY);
-}
 
-/// Packs the laptop's etcd as its makers do.
-const PACK_ETCD: &str = "tar -C /usr/local -I 'gzip -1' -cf /etcd.tgz bin/etcd";
+    // h4 becomes a clone of h2, with its machine ID.
+    laptop.sh("ssh h4 'sudo systemctl stop quorate; sudo rm -r /var/lib/quorate'
+        ssh h2 sudo tar -C / -c --exclude etcd var/lib/quorate etc/machine-id |
+            ssh h4 sudo tar -C / -x --overwrite");
+    for command in ["remove --yes", "upgrade --allow-gap --package /usr/bin/quorate"] {
+        laptop.expect(&format!("quorate host {command} ssh://h4"), 3, "only a copy of its state");
+    }
+}
 
 #[test]
 fn engine_laptop_adds_and_removes_voters_and_loses_no_write() {
     let laptop = Servers::bare(4);
-    let files =
-        "find / -xdev \\( -ipath '*quorate*' -o -ipath '*etcd*' \\) ! -path '/var/lib/quorate*'";
-    let before = laptop.on("h3", files);
-    laptop.sh(PACK_ETCD);
+    // With fuse-overlayfs, a file of the image comes back when its replacement is deleted.
+    let files = "find / -xdev \\( -ipath '*quorate*' -o -ipath '*etcd*' \\) \
+                 ! -path '/var/lib/quorate*' -newer /etc/sudoers.d/admin";
+    laptop.get_etcd();
     assert!(
         !laptop.expect(&format!("{VOTERS} --auth --etcd /etcd.tgz"), 0, "as h4").contains("warn")
     );
@@ -108,7 +113,7 @@ fn engine_laptop_adds_and_removes_voters_and_loses_no_write() {
     laptop.expect("quorate host add --etcd /etcd.tgz ssh://h5", 0, "joined as h5");
     laptop.expect("quorate host remove h3 --uninstall --yes", 0, "and uninstalled");
     laptop.until(HEALTHY);
-    assert_eq!(laptop.on("h3", &format!("{files} | grep -v ^/tmp/quorate-demo || true")), before);
+    assert_eq!(laptop.on("h3", &format!("{files} | grep -v ^/tmp/quorate-demo || true")), "");
     assert_eq!(laptop.on("h3", "grep -rl 'PRIVATE KEY' /var/lib/quorate || true"), "");
     println!("{}", laptop.on("h3", "find /var/lib/quorate"));
 
@@ -122,7 +127,7 @@ fn engine_laptop_adds_and_removes_voters_and_loses_no_write() {
 #[test]
 fn engine_add_and_remove_end_well_after_each_interruption() {
     let laptop = Servers::bare(3);
-    laptop.sh(PACK_ETCD);
+    laptop.get_etcd();
     laptop.sh("quorate host add --init --auth --etcd /etcd.tgz ssh://h2 ssh://h3");
     laptop.write("/interrupt", include_str!("interrupt.sh"));
     let add = "quorate host add --etcd /etcd.tgz ssh://h4";
@@ -136,7 +141,8 @@ fn engine_add_and_remove_end_well_after_each_interruption() {
         said += &interrupt(remove);
         laptop.expect(remove, 0, "is removed");
         laptop.until("quorate cluster status | grep '2 of 2 up'");
-        laptop.on("h4", "! test -e /usr/bin/quorate && ! grep -r 'PRIVATE KEY' /var/lib/quorate");
+        laptop.on("h4", "! [ /usr/bin/quorate -nt /etc/sudoers.d/admin ]");
+        laptop.on("h4", "! grep -r 'PRIVATE KEY' /var/lib/quorate");
         println!("{said}");
         if !said.contains("killed after") {
             break;
@@ -206,6 +212,16 @@ fn engine_site_test_finds_a_command_without_a_guard() {
 fn engine_edits_of_manifests_are_followed() {
     let node = puppet::nodes(&["--nodes", "1", "--no-agents"]);
     puppet::run(&node, "h1", include_str!("puppet/running.sh"));
+}
+
+#[test]
+fn engine_each_edit_ends_as_under_puppet() {
+    let nodes = puppet::nodes(&["--nodes", "2", "--no-agents"]);
+    let script = include_str!("puppet/edits.sh");
+    let expected = puppet::run(&nodes, "h2", script);
+    println!("{expected}");
+    assert_eq!(expected.matches("state ").count(), 11);
+    puppet::run(&nodes, "h1", &format!("EXPECTED='{expected}'\n{script}"));
 }
 
 #[test]

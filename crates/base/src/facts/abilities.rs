@@ -21,15 +21,24 @@ pub enum Ability {
     Mcl,
     /// Taking itself off its host, and installing an etcd.
     Removal,
+    /// Loading defaults as they are, and the other additions to sites of that version.
+    Defaults,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 5] =
-        [Ability::Undo, Ability::Jobs, Ability::Puppet, Ability::Mcl, Ability::Removal];
+    pub const OWN: [Ability; 6] = [
+        Ability::Undo,
+        Ability::Jobs,
+        Ability::Puppet,
+        Ability::Mcl,
+        Ability::Removal,
+        Ability::Defaults,
+    ];
 
     fn features(self) -> &'static str {
         match self {
+            Ability::Defaults => "the way in which this site uses defaults, lists of files or `*`",
             Ability::Jobs => "jobs",
             Ability::Mcl => "mcl",
             Ability::Puppet => "`puppet`",

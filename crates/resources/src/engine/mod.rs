@@ -10,6 +10,7 @@
 //! keeps counts of its unfinished and its failed predecessors. When a vertex changes, only its
 //! successors need to update their counts.
 
+pub mod brake;
 mod convergence;
 mod event;
 mod graph_amend;

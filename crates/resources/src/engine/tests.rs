@@ -1,5 +1,6 @@
 //! Tests of the engine.
 
+mod braking;
 mod catalogs;
 mod checks;
 mod graph_changes;

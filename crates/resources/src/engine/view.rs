@@ -240,6 +240,16 @@ impl Engine {
         open.iter().find(|at| !later.contains(at)).map(|at| self.slots[*at].id.resource.clone())
     }
 
+    /// The chosen vertices among those that come after this one.
+    pub fn chosen_after(
+        &mut self,
+        vertex: &VertexId,
+        is_chosen: impl Fn(&Vertex) -> bool,
+    ) -> Vec<VertexId> {
+        let later = self.all_after([vertex].into_iter()).into_iter().map(|at| &self.slots[at]);
+        later.filter(|slot| is_chosen(&slot.vertex)).map(|slot| slot.id.clone()).collect()
+    }
+
     fn all_after<'v>(&mut self, vertices: impl Iterator<Item = &'v VertexId>) -> BTreeSet<usize> {
         let mut next: Vec<usize> = vertices.filter_map(|vertex| self.find(vertex)).collect();
         let mut later = BTreeSet::new();

@@ -29,10 +29,20 @@ const CLASS: &str = "class";
 const PARAMS: &str = "params";
 pub(crate) const ENVIRONMENT: &str = "environment";
 const MANIFEST: &str = "manifest";
+const COMPILER: &str = "catalog";
 
 /// The resource that compiles the catalog.
 pub fn compiler() -> ResourceId {
-    id("catalog")
+    id(COMPILER)
+}
+
+/// What runs in the place of the compiler while each catalog would change the facts again.
+pub fn outdated() -> Arc<dyn Resource> {
+    Arc::new(Idle::Outdated)
+}
+
+pub fn is_compiler(id: &ResourceId) -> bool {
+    id.kind() == PUPPET && id.name() == COMPILER
 }
 
 fn spec(id: ResourceId, fields: Fields, resource: Arc<dyn Resource>) -> ResourceSpec {

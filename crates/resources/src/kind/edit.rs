@@ -17,7 +17,7 @@ use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinke
 use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, missing};
 use super::ledger::{Effect, Job, Notes, Part, Verb, digest};
-use super::{Context, Outcome, Validation, line_end, lines};
+use super::{Context, Outcome, Preview, Validation, line_end, lines};
 use quorate_base::disk::CHANGES;
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
@@ -124,6 +124,9 @@ pub(super) fn part(
         }
         if cx.apply && new.is_some() {
             cx.before_change()?;
+        }
+        if let Some((previews, new)) = cx.outbox.previews().zip(new) {
+            previews.add(Preview::of(path, new));
         }
         let staged = cx.validation.as_ref().zip(new).filter(|_| cx.apply);
         staged.map_or(Ok(()), |(validation, new)| validation.stage(at, Some(&digest(new))))

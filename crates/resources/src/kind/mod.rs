@@ -50,6 +50,7 @@ mod output;
 mod own_moves;
 mod password;
 mod pkg;
+mod preview;
 mod print;
 pub mod process;
 pub mod puppet;
@@ -89,11 +90,14 @@ pub use self::managed_object::{Aspect, Conflict, conflict};
 pub use self::mount::awaited::AwaitedMounts;
 pub use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub(crate) use self::noop::idle;
+pub use self::obstacle::OTHER_WRITER;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
+pub use self::preview::{Preview, Previews};
 pub use self::refreshes::Refreshes;
 pub use self::relations::OwnRestart;
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
+use self::replaced::read_content;
 pub use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
 pub use self::source::{Reporter, Source};
 pub use self::systemd::end_waits_for_the_agent;
@@ -539,7 +543,7 @@ impl Context {
 /// The values that one run sends to other resources. A value is sent only if its key is listed in
 /// [`Kind::sends`].
 #[derive(Clone, Debug, Default)]
-pub struct SentValues(Arc<Mutex<Outbox>>);
+pub struct SentValues(Arc<Mutex<Outbox>>, Option<Previews>);
 
 /// The last part has the replaced files, and the size of their content.
 type Outbox = (Fields, Withheld, (Vec<Replaced>, u64));
@@ -549,6 +553,16 @@ type Outbox = (Fields, Withheld, (Vec<Replaced>, u64));
 pub type Withheld = BTreeMap<&'static str, &'static str>;
 
 impl SentValues {
+    /// For a dry run that also says which content it would write.
+    pub fn with_previews(previews: Previews) -> Self {
+        SentValues(Arc::default(), Some(previews))
+    }
+
+    /// Set if the agent wants the content that a dry run would write.
+    fn previews(&self) -> Option<&Previews> {
+        self.1.as_ref()
+    }
+
     /// Stores a value under the name `key`. If the run succeeds, other resources can receive the
     /// value.
     pub fn put(&self, key: &str, value: Value) {
@@ -712,6 +726,14 @@ pub trait Resource: Send + Sync + Debug {
     /// Runs on the agent's loop, so it must be quick.
     fn observe(&self) -> Option<u64> {
         None
+    }
+    /// Whether a run acts whatever it finds, as a command without a guard does.
+    fn acts_each_time(&self) -> bool {
+        false
+    }
+    /// Whether the resource runs again after a change of any resource before it.
+    fn follows_changes(&self) -> bool {
+        false
     }
     /// Whether a failed run is worth repeating after a resource of `kind` has changed.
     fn is_unblocked_by(&self, _kind: &str) -> bool {

@@ -6,7 +6,7 @@ use std::path::Path;
 use rustix::fs::{AtFlags, CWD, StatxAttributes, StatxFlags, statx};
 
 /// Advice for a file that another program keeps changing.
-pub(super) const OTHER_WRITER: &str =
+pub const OTHER_WRITER: &str =
     "another program also writes to this file; `auditctl -w PATH -p wa` shows which program";
 
 /// Advice to append to the system's error text. Empty if there is no advice for this error.

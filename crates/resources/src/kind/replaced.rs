@@ -2,8 +2,10 @@
 
 use std::fs::{self, File, Metadata};
 use std::io::Read as _;
-use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
+
+use nix::fcntl::OFlag;
 
 /// The largest content that is kept, in bytes.
 pub const COPY_BYTES_MAX: u64 = 1 << 20;
@@ -69,4 +71,14 @@ impl OldFile {
             sources: self.sources,
         }
     }
+}
+
+/// The content of a regular file that is small enough for a copy. Follows no link at the end.
+pub(super) fn read_content(path: &Path) -> Option<Vec<u8>> {
+    let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
+    path.symlink_metadata().ok().filter(Metadata::is_file)?;
+    let file = File::options().read(true).custom_flags(flags).open(path).ok()?;
+    let mut content = Vec::new();
+    let size = file.take(COPY_BYTES_MAX + 1).read_to_end(&mut content).ok()?;
+    (size as u64 <= COPY_BYTES_MAX).then_some(content)
 }

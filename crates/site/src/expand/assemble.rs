@@ -355,6 +355,7 @@ impl<'w> Assembler<'w> {
     /// Finds what a link names on this host.
     fn members_of(&mut self, link: &Link, frame: usize) -> Vec<Member> {
         let found = match &link.target {
+            Target::Resource(id) if let Some(members) = self.matching(id) => return members,
             Target::Resource(id) => self.resource(&self.walk.qualified(frame, id), link.span),
             Target::Output(id) => Some(Member::Resource(id.clone())),
             Target::Rule(name) => match self.rules.iter().position(|rule| *rule.id == **name) {
@@ -370,6 +371,24 @@ impl<'w> Assembler<'w> {
             Target::Like(_) => None,
         };
         found.into_iter().collect()
+    }
+
+    /// The resources that a name with a `*` stands for, and the failures that stand for such
+    /// resources. `None` for any other name.
+    fn matching(&mut self, id: &ResourceId) -> Option<Vec<Member>> {
+        if !id.name().contains('*') || self.has(id) {
+            return None;
+        }
+        let pattern = self.walk.source.ends.wildcard(id)?;
+        self.named += self.program.resources.len() / 16;
+        let applied = self.program.resources.iter().filter(|spec| !is_hidden(spec));
+        let ids = applied.map(|spec| &spec.id).filter(|id| pattern.matches(id));
+        let could_match = |declared: &Pattern| match declared {
+            Pattern::Exact(name) => pattern.matches(name),
+            open => open.matches(id),
+        };
+        let failed = self.failures.values().filter(|it| it.patterns.iter().any(could_match));
+        Some(ids.chain(failed.map(|failed| &failed.id)).cloned().map(Member::Resource).collect())
     }
 
     /// Finds what a `notify` reaches. The `refresh` of a role can name another role.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use serde_json::json;
 
 use super::Source;
-use super::declaration::{Open, Relation};
+use super::declaration::{Body, Declaration, Open, Relation, What};
 use super::ends::Target;
 use super::evaluate::{Failure, Scope, Taint};
 use super::fill::{Expanded, Item, Link, Made};
@@ -16,8 +16,12 @@ use crate::yaml::tree::node::{Entry, Node};
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::rule::Terms;
+use quorate_resources::graph::{ResourceSpec, catalog};
 use quorate_resources::kind::puppet::{KIND, PUPPET};
 use quorate_template::{Value, Work};
+
+/// The directory with the node blocks.
+const MANIFESTS: &str = "puppet/manifests";
 
 /// What holds for all classes of a site.
 #[derive(Default)]
@@ -25,6 +29,8 @@ pub(super) struct SitePuppet {
     /// The place of the directory `puppet/`, if a role needs it and the site has it.
     environment: Option<String>,
     terms: Arc<Terms>,
+    /// The key `nodes`, and its place.
+    nodes: Option<(bool, Span)>,
     /// Whether any file has a key that only an agent with the ability `puppet` knows.
     pub(super) is_used: bool,
 }
@@ -42,6 +48,14 @@ impl Source {
     }
 }
 
+/// The declaration that has Puppet compile `environment` on a host, also without a class.
+fn whole_catalog(environment: &str, span: Span) -> Declaration {
+    let uses = catalog::program_of(environment, true).resources.into_iter();
+    let items = uses.map(|spec| Item::new(Made::Resource(ResourceSpec { span, ..spec })));
+    let body = Body::Fixed(Arc::new(Expanded::of(items.collect())));
+    Declaration { what: What::Resource(&KIND), span, selector: None, body, gone: None }
+}
+
 fn is_class(name: &str) -> bool {
     name.split("::").all(|part| {
         part.starts_with(|letter: char| letter.is_ascii_lowercase())
@@ -53,8 +67,13 @@ impl Reader<'_> {
     pub(super) fn site_puppet(&mut self, entries: &[Entry]) -> Option<()> {
         self.puppet.is_used |= entries.iter().any(|entry| &*entry.key.text == PUPPET);
         let value = find(entries, PUPPET).filter(|value| self.is_literal(PUPPET, value))?;
-        let entries = expect::map(value, "`puppet`", "with `export`", &mut self.sink)?;
-        self.check_keys(entries, " in `puppet`", &["export"]);
+        let entries = expect::map(value, "`puppet`", "with `export` or `nodes`", &mut self.sink)?;
+        self.check_keys(entries, " in `puppet`", &["export", "nodes"]);
+        if let Some(nodes) = find(entries, "nodes") {
+            self.needs_defaults = true;
+            let is_on = scalar::boolean("nodes", nodes, &mut self.sink);
+            self.puppet.nodes = is_on.map(|is_on| (is_on, nodes.span));
+        }
         let terms = expect::map(find(entries, "export")?, "`export`", "of terms", &mut self.sink)?;
         self.check_keys(terms, " in `puppet.export`", &["to", "lifetime", "seal"]);
         let term = |it: &Entry| match &*it.key.text {
@@ -66,6 +85,25 @@ impl Reader<'_> {
         self.puppet.terms =
             Arc::new(Terms { when_ready: false, ..export::read(&KIND, &terms, &mut self.sink) });
         Some(())
+    }
+
+    /// Gives every host a catalog if the site asks for its node blocks. Warns if nothing runs them.
+    pub(super) fn node_blocks(&mut self, site: Span) {
+        let has_class = self.roles.iter().any(|role| role.class.is_some());
+        match self.puppet.nodes {
+            Some((true, span)) => match self.files.locate(PUPPET) {
+                Ok(environment) => {
+                    self.roles[0].declarations.push(whole_catalog(&environment, span))
+                }
+                Err(why) => self.sink.add(Diagnostic::error(span, why)),
+            },
+            None if !has_class && self.files.locate(MANIFESTS).is_ok() => {
+                let found = Diagnostic::warning(site, format!("no host applies {MANIFESTS}"));
+                let help = "write `puppet: {nodes: true}` to apply its node blocks, or `false`";
+                self.sink.add(found.with_help(help));
+            }
+            Some((false, _)) | None => {}
+        }
     }
 
     /// Returns the index of the role `name`, whose class is `value`.
@@ -135,12 +173,7 @@ pub(super) fn expand(
         return Err(Failure::Other(found.with_help("use a fact of Puppet, or `Deferred`")));
     }
     let params = if all.is_unknown { all.stamped(&params) } else { params };
-    let spec = quorate_resources::graph::catalog::use_of_class(
-        class,
-        &params,
-        source.puppet.environment.as_deref(),
-        span,
-    );
+    let spec = catalog::use_of_class(class, &params, source.puppet.environment.as_deref(), span);
     let links =
         vec![Link { relation: Relation::Notify, target: Target::Resource(spec.id.clone()), span }];
     let items = vec![Item::new(Made::Resource(spec)), Item { links, ..Item::new(Made::Refresh) }];
@@ -150,11 +183,11 @@ pub(super) fn expand(
 /// Keeps the order of maps, because Puppet does.
 pub(super) fn json_of(value: Value) -> String {
     match value {
-        Value::None => "null".to_owned(),
+        Value::None | Value::Hidden => "null".to_owned(),
         Value::Bool(flag) | Value::Word(flag) => flag.to_string(),
         Value::Int(number) => number.to_string(),
         Value::Float(_) => json!(value.into_text().parse::<f64>().ok()).to_string(),
-        Value::Str(text) | Value::Date(text) => json!(text).to_string(),
+        Value::Str(text) | Value::Unquoted(text) => json!(text).to_string(),
         Value::List(items) => {
             format!("[{}]", Vec::from_iter(items.into_iter().map(json_of)).join(","))
         }

@@ -143,11 +143,10 @@ impl Reader<'_> {
     ) -> Declaration {
         self.check_not_empty(entries);
         let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
+        let items = Purpose::new("for_each", Usage::Items);
         let for_each = find(entries, "for_each").map(|value| match &value.data {
-            Data::Scalar { .. } if !has_templates(value) => {
-                self.expression(value, &structure("for_each"))
-            }
-            _ => self.data(value, &structure("for_each")),
+            Data::Scalar { .. } if !has_templates(value) => self.expression(value, &items),
+            _ => self.data(value, &items),
         });
         self.frame.has_item = for_each.is_some();
         let test = find(entries, "if").map(|value| self.expression(value, &structure("if")));
@@ -186,6 +185,9 @@ impl Reader<'_> {
         let entries = expect::map(item, &subject, "with a `name`", &mut self.sink)?;
         let span = find(entries, "name").map_or(item.span, |name| name.span);
         let what = What::Resource(kind);
+        if let Some(Data::Scalar { text, .. }) = find(entries, "state").map(|state| &state.data) {
+            self.needs_defaults |= fill::own_state(kind, text).is_some();
+        }
         let output = (kind.name() == OUTPUT).then(|| self.output_name(entries)).flatten();
         let is_special = |entry: &Entry| {
             let has_group =
@@ -320,6 +322,7 @@ impl Reader<'_> {
     /// Compiles the file that `template` names.
     fn template_file(&mut self, value: &Node, purpose: &Purpose) -> Form {
         let path = (!value.is_null()).then(|| self.path("template", value)).flatten();
+        let path = path.map(|path| self.in_templates(&path).unwrap_or(path));
         let Some((file, path)) = path.and_then(|path| Some((self.load(&path, value.span)?, path)))
         else {
             return self.form(&scalar(value.span, "", true), purpose);
@@ -327,6 +330,17 @@ impl Reader<'_> {
         let source = self.sources.locate(file).1.to_owned();
         let shape = self.text(&source, file, purpose, Origin::File(&path));
         Form { span: value.span, shape }
+    }
+
+    /// The path below `templates/`, if only that has the file.
+    fn in_templates(&mut self, path: &str) -> Option<String> {
+        self.try_load(path).err()?;
+        let folder = &self.frame.folder;
+        let other = format!("{folder}templates/{}", path.strip_prefix(folder)?);
+        self.files.read(&other).ok()?;
+        self.paths.remove(path);
+        self.needs_defaults = true;
+        Some(other)
     }
 
     /// Renames the key `template`, whose result is the content.

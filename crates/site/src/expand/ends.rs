@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashSet};
 use super::Source;
 use super::declaration::{Body, Declaration, Open, Relation, What, field_of};
 use super::evaluate::Scope;
-use super::fill::{Link, Made, items_of};
+use super::fill::{Link, LoopItem, Made, items_of};
 use super::form::{Form, Shape};
 use super::read::Role;
 use super::values::{brief, one_line};
@@ -82,6 +82,12 @@ pub(super) enum Pattern {
 }
 
 impl Pattern {
+    /// The names that a target with a `*` means, such as `file[/etc/sites/*]`.
+    pub(super) fn of_wildcard(id: &ResourceId) -> Option<Pattern> {
+        let (start, end) = id.name().split_once('*')?;
+        Some(Pattern::Open(id.kind().to_owned(), [start, end].map(str::to_owned)))
+    }
+
     pub(super) fn matches(&self, id: &ResourceId) -> bool {
         match self {
             Pattern::Exact(own) => own == id,
@@ -174,9 +180,9 @@ pub(super) fn patterns_here(
         Some(list) => items_of(list, scope, work).ok()?.into_iter().map(Some).collect(),
         None => vec![None],
     };
-    let named = |item: &Option<Value>| {
-        let name =
-            Scope { item: item.as_ref(), ..scope }.value(open.field("name")?, work).ok()?.0?;
+    let named = |item: &Option<LoopItem>| {
+        let scope = item.as_ref().map_or(scope, |item| item.scope(scope));
+        let name = scope.value(open.field("name")?, work).ok()?.0?;
         Some(Pattern::Exact(ResourceId::new(kind.name(), name_of(&name))))
     };
     items.iter().map(named).collect()
@@ -233,7 +239,27 @@ impl Index {
     }
 
     fn may_exist(&self, id: &ResourceId) -> bool {
-        self.exact.contains(id) || self.open.iter().any(|(_, pattern)| pattern.matches(id))
+        self.exact.contains(id)
+            || self.open.iter().any(|(_, pattern)| pattern.matches(id))
+            || self.wildcard(id).is_some()
+    }
+
+    /// The pattern of a target with a `*`, if some host can have such resources. A resource can
+    /// also have a `*` in its name, and then wins.
+    pub(super) fn wildcard(&self, id: &ResourceId) -> Option<Pattern> {
+        let wildcard = Pattern::of_wildcard(id).filter(|_| !self.exact.contains(id))?;
+        let Pattern::Open(_, [start, end]) = &wildcard else { return None };
+        let overlaps = |(_, declared): &(usize, Pattern)| match declared {
+            Pattern::Open(kind, [own_start, own_end]) => {
+                kind == id.kind()
+                    && (start.starts_with(own_start) || own_start.starts_with(start))
+                    && (end.ends_with(own_end) || own_end.ends_with(end))
+            }
+            other => other.matches(id),
+        };
+        let exists =
+            self.open.iter().any(overlaps) || self.exact.iter().any(|it| wildcard.matches(it));
+        exists.then_some(wildcard)
     }
 
     /// Reports an end that does not exist. `here` are the names that the host has.
@@ -292,6 +318,18 @@ impl Source {
             }));
         }
         Ok(at + 1)
+    }
+
+    /// Whether a literal end has a `*` that stands for several names.
+    pub(super) fn has_wildcard(&self) -> bool {
+        let links = self.open_declarations().flat_map(|(.., open)| &open.links);
+        let mut ends = links.flat_map(|(_, form)| form.items()).filter_map(Form::constant);
+        ends.any(|end| match Target::parse(&end, Span::default()) {
+            Ok(Target::Resource(id)) => {
+                id.name().contains('*') && self.ends.wildcard(&id).is_some()
+            }
+            _ => false,
+        })
     }
 
     /// Reports the literal ends that no host can have.

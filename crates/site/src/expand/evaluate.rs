@@ -1,12 +1,14 @@
 //! Evaluates the templates of a site, and follows secrets and outputs through them.
 //!
 //! A template counts as reading every name in it, also in a branch that it does not take. So the
-//! plan and the host agree on which fields are secret.
+//! plan and the host agree on which fields are secret. [`super::masks`] has the exception: the open
+//! parts of a list or a map.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::differences::Twins;
 use super::form::{Form, Shape, Text, hash};
 use quorate_base::diag::{Diagnostic, Sources};
 use quorate_base::ident::{ResourceId, listed};
@@ -38,6 +40,8 @@ pub(super) struct Taint {
     pub(super) is_unknown: bool,
     /// Differs whenever the real value behind a placeholder may differ.
     pub(super) stamp: u64,
+    /// If only parts of a list or a map are secret: the value with [`Value::Hidden`] for these.
+    pub(super) masked: Option<Arc<Value>>,
 }
 
 impl Taint {
@@ -50,6 +54,7 @@ impl Taint {
         self.outputs.extend(other.outputs.iter().cloned());
         self.is_unknown |= other.is_unknown;
         self.stamp = hash(&(self.stamp, other.stamp));
+        self.masked = None;
     }
 
     /// The text that stands for the value, such as `<secret db_password>`.
@@ -90,6 +95,14 @@ pub(super) struct Names {
     pub(super) notes: BTreeMap<String, Note>,
     /// See [`Bound::overruled`].
     pub(super) overruled: Vec<String>,
+    /// See [`Bound::failing`].
+    pub(super) failing: Vec<String>,
+    /// The variables that have only the default of a role, and so overrule nothing.
+    pub(super) inherited: BTreeSet<String>,
+    /// The variables that exist only because an override sets the default of a role.
+    pub(super) overridden: BTreeSet<String>,
+    /// The values that Ansible would have in place of these.
+    pub(super) differences: BTreeMap<String, Twins>,
 }
 
 /// A value with its origins. `None` stands for no value, and for `omit`.
@@ -100,10 +113,40 @@ impl Names {
         let (value, note) = match outcome {
             Ok((value, taint)) => (value, (!taint.is_empty()).then_some(Note::Tainted(taint))),
             Err(Failure::Undefined(why)) => (None, Some(Note::Unset(why))),
-            Err(Failure::Other(why)) => (None, Some(Note::Failed(why))),
+            Err(Failure::Other(why)) => {
+                self.failing.push(name.to_owned());
+                (None, Some(Note::Failed(why)))
+            }
         };
         self.values.extend(value.map(|value| (name.to_owned(), value)));
         self.notes.extend(note.map(|note| (name.to_owned(), note)));
+    }
+
+    /// Takes over all that `other` knows about a name.
+    pub(super) fn copy(&mut self, name: &str, other: &Names) {
+        if let Some(value) = other.values.get(name) {
+            self.values.insert(name.to_owned(), value.clone());
+        }
+        if let Some(note) = other.notes.get(name) {
+            self.notes.insert(name.to_owned(), note.clone());
+            if let Note::Failed(_) = note {
+                self.failing.push(name.to_owned());
+            }
+        }
+        if let Some(differences) = other.differences.get(name) {
+            self.differences.insert(name.to_owned(), differences.clone());
+        }
+    }
+
+    /// A copy with only the names that a template reads.
+    pub(super) fn read_by(&self, text: &Text) -> Names {
+        let mut part = Names { overruled: self.overruled.clone(), ..Names::default() };
+        for name in text.template.reads.iter().filter_map(|read| read.keys.first()) {
+            if !part.has(name) {
+                part.copy(name, self);
+            }
+        }
+        part
     }
 
     pub(super) fn has(&self, name: &str) -> bool {
@@ -137,6 +180,8 @@ pub(super) struct Scope<'a> {
     pub(super) outputs: &'a Names,
     pub(super) me: &'a Named,
     pub(super) item: Option<&'a Value>,
+    /// Set if the item has a secret.
+    pub(super) item_note: Option<&'a Note>,
     pub(super) sources: &'a Sources,
     pub(super) dialect: Dialect,
     /// Empty outside of a role.
@@ -153,15 +198,17 @@ impl<'a> Scope<'a> {
             me,
             item,
             overruled: &params.overruled,
+            failing: &params.failing,
             role,
         }
     }
 
-    fn note(self, read: &Read) -> Option<&'a Note> {
+    pub(super) fn note(self, read: &Read) -> Option<&'a Note> {
         let names = match read.root.as_str() {
             "vars" => self.vars,
             "params" => self.params,
             "outputs" => self.outputs,
+            "item" => return self.item_note,
             _ => return None,
         };
         names.notes.get(read.keys.first()?)
@@ -169,7 +216,7 @@ impl<'a> Scope<'a> {
 
     /// The reads of a template. A bare name can mean both a parameter and a variable, and reads
     /// only the one that wins here.
-    fn reads(self, text: &Text) -> impl Iterator<Item = &Read> {
+    pub(super) fn reads(self, text: &Text) -> impl Iterator<Item = &Read> {
         text.template.reads.iter().filter(move |read| {
             match (&read.bare, read.root.as_str(), read.keys.first()) {
                 (Some(_), root @ ("vars" | "params"), Some(name)) if self.params.has(name) => {
@@ -196,14 +243,26 @@ impl<'a> Scope<'a> {
         (value, self.note(read).cloned(), self.bound().winner(first) == "vars")
     }
 
+    /// Whether a name with an error fails a template in every branch. As in Ansible, the default
+    /// of a role fails it only where it is evaluated.
+    fn fails_at_once(self, text: &Text, read: &Read) -> bool {
+        let (Some(bare), Some(name)) = (&read.bare, read.keys.first()) else { return true };
+        if self.params.has(name) && self.bound().winner(name) != read.root {
+            return false;
+        }
+        text.is_late || read.root != "params" || bare.split('.').next() != Some(name)
+    }
+
     /// Finds the secrets and outputs that a template reads, and checks that it may read them.
     pub(super) fn taint(self, text: &Text) -> Result<Taint, Failure> {
         let mut taint = Taint::default();
         for read in self.reads(text) {
             let place = || text.place_of(read, self.sources);
             let found = match self.note(read) {
+                Some(Note::Failed(_)) if !self.fails_at_once(text, read) => continue,
                 Some(Note::Failed(why)) => why.clone().with_related(place(), "read here"),
-                Some(Note::Tainted(_)) if read.is_only_tested => continue,
+                // A rule takes the whole item along.
+                Some(Note::Tainted(_)) if read.is_only_tested && read.root != "item" => continue,
                 Some(Note::Tainted(more)) => {
                     text.purpose.check(more, place).map_err(Failure::Other)?;
                     taint.add(more);
@@ -228,6 +287,17 @@ impl<'a> Scope<'a> {
         text: &Text,
         work: &mut Work,
     ) -> Result<(Option<Value>, Taint), Failure> {
+        match self.open_parts(text, work) {
+            Some(masks) => masks.scope(self).text_with_taint(text, work),
+            None => self.text_with_taint(text, work),
+        }
+    }
+
+    fn text_with_taint(
+        self,
+        text: &Text,
+        work: &mut Work,
+    ) -> Result<(Option<Value>, Taint), Failure> {
         let taint = self.taint(text)?;
         // A secret or an output stays a text, whatever it spells.
         let is_hidden = text.wanted == Wanted::Variable && !taint.is_empty();
@@ -246,6 +316,9 @@ impl<'a> Scope<'a> {
                 work.warnings
                     .push(Diagnostic::warning(text.place_of_line(line, self.sources), warning));
             }
+        }
+        if taint.is_empty() && result.is_ok() {
+            self.compare_with_ansible(text, work);
         }
         match result {
             // The real value may work where its placeholder does not.
@@ -289,7 +362,14 @@ impl<'a> Scope<'a> {
         };
         let is_meant = |read: &&Read| (read.written() + ".").starts_with(&format!("{name}."));
         let meant = self.reads(text).filter(is_meant);
-        Err(Failure::Undefined(match meant.min_by_key(|read| read.line.abs_diff(line)) {
+        let meant = meant.min_by_key(|read| read.line.abs_diff(line));
+        if let Some(read) = meant
+            && let Some(Note::Failed(why)) = self.note(read)
+        {
+            let place = text.place_of(read, self.sources);
+            return Err(Failure::Other(why.clone().with_related(place, "read here")));
+        }
+        Err(Failure::Undefined(match meant {
             Some(read) if self.input(read).0.is_none() && read.root != "item" => {
                 self.missing(text, read)
             }
@@ -362,6 +442,9 @@ impl<'a> Scope<'a> {
             }
             Ok(value)
         })?;
+        if !all.is_empty() && all.outputs.is_empty() {
+            all.masked = value.as_ref().and_then(|value| self.mask(form, value, work));
+        }
         Ok((value, all))
     }
 
@@ -370,7 +453,7 @@ impl<'a> Scope<'a> {
         let (found, help) = match self.value(test, work)?.0 {
             Some(Value::Bool(holds) | Value::Word(holds)) => return Ok(holds),
             Some(Value::None) => return Ok(false),
-            Some(Value::Str(_) | Value::Date(_)) => {
+            Some(Value::Str(_) | Value::Unquoted(_) | Value::Hidden) => {
                 ("a text", "compare it, or convert it with `| bool`")
             }
             Some(Value::Int(_) | Value::Float(_)) => ("a number", "compare it, as in `> 0`"),

@@ -8,8 +8,11 @@ use std::sync::Arc;
 use super::assemble::RULES_MAX;
 use super::declaration::{Declaration, Open, Relation, What};
 use super::ends::{Target, successors};
-use super::evaluate::{Failure, Names, Scope, Taint};
-use super::form::{Consumer, Field, Form, Shape, Text, Usage, entry, hash, node, scalar, typed};
+use super::evaluate::{Failure, Names, Note, Scope, Taint};
+use super::form::{
+    Consumer, Field, Form, Purpose, Shape, Text, Usage, entry, hash, node, scalar, typed,
+};
+use super::masks::hides_something;
 use super::read::Role;
 use super::values::brief;
 use super::{Files, Source};
@@ -56,7 +59,7 @@ pub(super) struct Expanded {
 pub(super) struct Item {
     pub(super) made: Made,
     pub(super) links: Vec<Link>,
-    /// The value of `item`.
+    /// The value of `item`, without its secrets.
     pub(super) item: Option<Value>,
 }
 
@@ -122,7 +125,25 @@ pub(super) fn read_resource(
 ) -> Option<(ResourceSpec, bool)> {
     let (mut specs, mut shelf) = (Vec::with_capacity(1), ReadSoFar::usual(kind));
     resource::read(kind::all(), kind, item, &mut specs, &mut shelf, sink);
-    specs.pop().map(|spec| (spec, !shelf.damaged.is_empty()))
+    let mut spec = specs.pop()?;
+    if let Some(state) = kind::str_field(&spec.fields, "state").and_then(|it| own_state(kind, it)) {
+        spec.fields.insert("state", quorate_base::spec::Value::Str(state.to_owned()));
+    }
+    Some((spec, !shelf.damaged.is_empty()))
+}
+
+/// quorate's word for a `state` in the words of Ansible.
+pub(super) fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
+    Some(match (kind.name(), state) {
+        ("svc", "started") => "running",
+        ("pkg", "present") => "installed",
+        ("pkg", "absent") => "uninstalled",
+        ("pkg", "latest") => "newest",
+        ("file" | "line" | "setting" | "user" | "group" | "ssh:authorized_key", "present") => {
+            "exists"
+        }
+        _ => return None,
+    })
 }
 
 /// Builds a resource, and resolves the paths of its input files. Returns the errors and warnings.
@@ -158,7 +179,7 @@ pub(super) fn literal_rule(form: &Form) -> Option<Node> {
         Shape::Text(text) if text.is_late && text.directory.is_none() => {
             return Some(scalar(form.span, text.source(), false));
         }
-        Shape::Text(_) | Shape::Value(_) | Shape::Dict(_) => return None,
+        Shape::Text(_) | Shape::Value(_) | Shape::Dict { .. } => return None,
         Shape::List(items) => {
             let items = items.iter().map(|item| literal_rule(item).map(Rc::new));
             Data::List(items.collect::<Option<_>>()?)
@@ -176,10 +197,13 @@ pub(super) fn literal_rule(form: &Form) -> Option<Node> {
 fn node_of(value: Value, span: Span, consumer: Consumer) -> Node {
     let inner = |value| node_of(value, span, consumer);
     let data = match value {
-        Value::None | Value::Bool(_) | Value::Word(_) | Value::Int(_) | Value::Float(_) => {
-            Data::Scalar { text: value.into_text(), plain: true }
-        }
-        Value::Str(text) | Value::Date(text) => {
+        Value::None
+        | Value::Hidden
+        | Value::Bool(_)
+        | Value::Word(_)
+        | Value::Int(_)
+        | Value::Float(_) => Data::Scalar { text: value.into_text(), plain: true },
+        Value::Str(text) | Value::Unquoted(text) => {
             let plain = text.len() <= 20 && text.is_ascii() && typed(&text, true).is_some();
             let text = if consumer == Consumer::Resource { text } else { Template::quote(&text) };
             Data::Scalar { text, plain }
@@ -214,7 +238,7 @@ pub(super) fn expand(
     work.trail.clear();
     let earlier = work.warnings.len();
     let items = open.for_each.as_ref().map(|list| items_of(list, context.scope, work));
-    let items: Box<dyn Iterator<Item = Option<Value>>> = match items {
+    let items: Box<dyn Iterator<Item = Option<LoopItem>>> = match items {
         None => Box::new([None].into_iter()),
         Some(Ok(items)) => {
             all.items.reserve_exact(items.len());
@@ -229,7 +253,7 @@ pub(super) fn expand(
     };
     all.findings.extend(work.warnings.drain(earlier..).take(FINDINGS_MAX - 1));
     for item in items {
-        let scope = Scope { item: item.as_ref(), ..context.scope };
+        let scope = item.as_ref().map_or(context.scope, |item| item.scope(context.scope));
         let mut filler = Filler::new(Context { scope, ..context }, work);
         let made = filler.item(declaration, open);
         let Filler { mut sink, links, taint, .. } = filler;
@@ -245,7 +269,7 @@ pub(super) fn expand(
             sink.found.into_iter().take(FINDINGS_MAX - all.findings.len().min(FINDINGS_MAX - 1))
         {
             if let (Some(item), Some(list)) = (&item, &open.for_each) {
-                found.related.push((list.span, format!("for the item {}", brief(item))));
+                found.related.push((list.span, format!("for the item {}", brief(item.shown()))));
             }
             let is_new = !all.findings.iter().any(|other| other.span == found.span);
             let is_first_error = found.is_error() && all.error().is_none();
@@ -255,6 +279,7 @@ pub(super) fn expand(
         }
         all.secrets.extend(taint.secrets);
         all.is_partial |= made.is_none();
+        let item = item.map(LoopItem::into_shown);
         all.items.extend(made.map(|made| Item { made, links, item }));
         work.keep(ITEM_BYTES);
         // The caller reports both limits.
@@ -267,15 +292,62 @@ pub(super) fn expand(
     all
 }
 
+/// One item of `for_each`.
+pub(super) struct LoopItem {
+    value: Value,
+    /// Set if a part of the value is secret.
+    note: Option<Note>,
+}
+
+impl LoopItem {
+    pub(super) fn scope<'a>(&'a self, outer: Scope<'a>) -> Scope<'a> {
+        Scope { item: Some(&self.value), item_note: self.note.as_ref(), ..outer }
+    }
+
+    /// The value without its secrets.
+    fn shown(&self) -> &Value {
+        match &self.note {
+            Some(Note::Tainted(taint)) => taint.masked.as_deref().unwrap_or(&Value::Hidden),
+            _ => &self.value,
+        }
+    }
+
+    fn into_shown(self) -> Value {
+        if self.note.is_some() { self.shown().clone() } else { self.value }
+    }
+}
+
 pub(super) fn items_of(
     list: &Form,
     scope: Scope<'_>,
     work: &mut Work,
-) -> Result<Vec<Value>, Diagnostic> {
+) -> Result<Vec<LoopItem>, Diagnostic> {
+    let (value, mut taint) = scope.value(list, work)?;
+    if taint.is_empty() {
+        let values = values_of(value, list.span)?.into_iter();
+        return Ok(values.map(|value| LoopItem { value, note: None }).collect());
+    }
+    let Some(mask) = taint.masked.take() else {
+        return Err(Purpose::new("for_each", Usage::Items).cannot_read(list.span, &taint.names()));
+    };
+    let masks = values_of(Some(Arc::unwrap_or_clone(mask)), list.span)?;
+    let mut items = Vec::with_capacity(masks.len());
+    for (value, mask) in values_of(value, list.span)?.into_iter().zip(masks) {
+        let note = hides_something(&mask).then(|| {
+            let masked = (mask != Value::Hidden).then(|| Arc::new(mask));
+            Note::Tainted(Taint { masked, ..taint.clone() })
+        });
+        items.push(LoopItem { value, note });
+    }
+    Ok(items)
+}
+
+/// The items of a list, or the entries of a map.
+fn values_of(all: Option<Value>, span: Span) -> Result<Vec<Value>, Diagnostic> {
     let pair = |(key, value)| {
         Value::Map([("key".into(), key), ("value".into(), value)].into_iter().collect())
     };
-    let message = match scope.value(list, work)?.0 {
+    let message = match all {
         Some(Value::List(items)) if items.len() <= RESOURCES_MAX => return Ok(items),
         Some(Value::Map(map)) if map.iter().len() <= RESOURCES_MAX => {
             return Ok(map.into_iter().map(pair).collect());
@@ -285,7 +357,7 @@ pub(super) fn items_of(
         }
         _ => "`for_each` gives a single value, not a list or a map".to_owned(),
     };
-    Err(Diagnostic::error(list.span, message))
+    Err(Diagnostic::error(span, message))
 }
 
 /// The resource that fails in place of a declaration.
@@ -404,7 +476,7 @@ impl<'a> Filler<'a> {
                 Data::Scalar { text: text.clone(), plain: *plain }
             }
             // Only variables, parameters and items have these.
-            Shape::Value(_) | Shape::Dict(_) => return None,
+            Shape::Value(_) | Shape::Dict { .. } => return None,
             Shape::Text(text) => {
                 let filled = self.text(text, form.span);
                 return self.report(filled).flatten();
@@ -569,7 +641,9 @@ impl<'a> Filler<'a> {
             Some((_, Ok((Some(number @ (Value::Int(_) | Value::Float(_))), _)))) => {
                 number.into_text()
             }
-            Some((_, Ok((Some(Value::Str(name) | Value::Date(name)), _)))) if !name.is_empty() => {
+            Some((_, Ok((Some(Value::Str(name) | Value::Unquoted(name)), _))))
+                if !name.is_empty() =>
+            {
                 name
             }
             Some((_, Err(failure))) => return self.report(Err(failure)),

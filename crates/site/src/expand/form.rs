@@ -32,8 +32,11 @@ pub(super) enum Shape {
     Map(Vec<Field>),
     /// A scalar in a variable, a parameter or an item.
     Value(Value),
-    /// A map in such a place.
-    Dict(Vec<(Value, Form)>),
+    /// A map in such a place. The entries after the first `own` come from `<<`.
+    Dict {
+        entries: Vec<(Value, Form)>,
+        own: usize,
+    },
 }
 
 /// An entry of a map.
@@ -69,6 +72,8 @@ pub(super) struct Purpose {
 pub(super) enum Usage {
     /// The value decides which resources exist, or where they act.
     Structure,
+    /// The items of `for_each`. Parts of them can be secret.
+    Items,
     /// The value of a variable or a parameter.
     Value,
     /// The value of a field.
@@ -103,6 +108,9 @@ impl Purpose {
     pub(super) fn check(&self, taint: &Taint, place: impl Fn() -> Span) -> Result<(), Diagnostic> {
         match (self.usage, taint.secrets.first()) {
             (Usage::Structure, _) if !taint.is_empty() => {
+                Err(self.cannot_read(place(), &taint.names()))
+            }
+            (Usage::Items, _) if !taint.outputs.is_empty() => {
                 Err(self.cannot_read(place(), &taint.names()))
             }
             (Usage::Field(kind, field), Some(secret)) if !kind.sealable().contains(&field.name) => {
@@ -171,7 +179,9 @@ impl Form {
     pub(super) fn each_text<'f>(&'f self, visit: &mut impl FnMut(&'f Text)) {
         match &self.shape {
             Shape::Scalar { .. } | Shape::Value(_) => {}
-            Shape::Dict(entries) => entries.iter().for_each(|(_, form)| form.each_text(visit)),
+            Shape::Dict { entries, .. } => {
+                entries.iter().for_each(|(_, form)| form.each_text(visit))
+            }
             Shape::Text(text) => visit(text),
             Shape::List(items) => items.iter().for_each(|item| item.each_text(visit)),
             Shape::Map(fields) => fields.iter().for_each(|field| field.form.each_text(visit)),
@@ -213,7 +223,7 @@ impl Form {
                 Value::Map(Dict::from_iter(map).sorted())
             }
             Shape::Value(value) => value.clone(),
-            Shape::Dict(entries) => {
+            Shape::Dict { entries, .. } => {
                 let mut map = Vec::with_capacity(entries.len());
                 for (key, form) in entries {
                     map.extend(form.value(template)?.map(|value| (key.clone(), value)));
@@ -294,7 +304,8 @@ impl Reader<'_> {
                 }
                 let entry =
                     |it: Field| (self.key(&it), self.typed(it.form, none().or(Some("".into()))));
-                Shape::Dict(fields.into_iter().map(entry).collect())
+                let own = fields.partition_point(|field| field.span.start >= form.span.start);
+                Shape::Dict { entries: fields.into_iter().map(entry).collect(), own }
             }
             other => other,
         };
@@ -414,7 +425,8 @@ impl Reader<'_> {
         for read in &template.reads {
             match (read.root.as_str(), read.keys.first(), purpose.usage) {
                 ("vars", Some(name), _) => drop(self.read_variables.insert(name.clone())),
-                ("outputs", Some(name), Usage::Structure)
+                ("me", key, _) => self.uses_labels |= key.is_none_or(|key| key == "labels"),
+                ("outputs", Some(name), Usage::Structure | Usage::Items)
                     if !read.is_only_tested
                         && declared.outputs.is_some_and(|it| it.contains(name)) =>
                 {

@@ -1,15 +1,18 @@
 //! The groups of a site, and the selection of hosts by name, label and group.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use super::Source;
 use super::form::{Purpose, Usage, entry, has_templates, node, scalar};
 use super::read::Reader;
 use super::values::one_line;
+use super::variables::NamedValue;
 use crate::yaml::rules::select;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar as yaml_scalar};
 use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::HostName;
 use quorate_base::spec::HostSelector;
 use quorate_template::matching::{Globs, Hosts, ThisHost};
 
@@ -43,6 +46,20 @@ pub(super) fn groups_of<'g>(groups: &'g Groups, me: &ThisHost) -> Vec<&'g str> {
     own.map(|(name, _)| name.as_str()).collect()
 }
 
+/// Whether a pattern of a group matches only itself.
+fn is_name(pattern: &str) -> bool {
+    HostName::parse(pattern).is_ok()
+}
+
+impl Source {
+    /// The hosts that the groups name. Empty if the site needs the labels of a host.
+    #[doc(hidden)]
+    pub fn named_hosts(&self) -> BTreeSet<HostName> {
+        let groups = self.groups.values().filter(|_| !self.uses_labels);
+        groups.flat_map(|it| &it.patterns).filter_map(|name| HostName::parse(name).ok()).collect()
+    }
+}
+
 fn empty(key: &str, span: Span) -> Diagnostic {
     Diagnostic::error(span, format!("`{key}` is empty")).with_help("give it a value, or remove it")
 }
@@ -59,7 +76,9 @@ impl Reader<'_> {
 
     /// Reads the value of `groups`.
     pub(super) fn read_groups(&mut self, value: &Rc<Node>) {
-        for Entry { key, value } in self.entries("groups", value) {
+        let named = self.named_values("groups", value).unwrap_or_default();
+        for NamedValue { entry: Entry { key, value }, mistake, .. } in named {
+            mistake.into_iter().for_each(|found| self.sink.add(found));
             let lead = format!("the group `{}`", key.text);
             let patterns = match &value.data {
                 _ if value.is_null() || !self.is_literal(&key.text, &value) => Vec::new(),
@@ -96,8 +115,14 @@ impl Reader<'_> {
             }
             for entry in entries {
                 match &*entry.key.text {
-                    "groups" => groups = self.group_names(&entry.value),
-                    "labels" => rest = Some(node(value.span, Data::Map(vec![entry.clone()]))),
+                    "groups" => {
+                        groups = self.group_names(&entry.value);
+                        self.check_common_host(&groups, entry.value.span);
+                    }
+                    "labels" => {
+                        self.uses_labels = true;
+                        rest = Some(node(value.span, Data::Map(vec![entry.clone()])));
+                    }
                     _ => self.sink.unknown_key("", &entry.key, " in `hosts`", ["groups", "labels"]),
                 }
             }
@@ -109,6 +134,19 @@ impl Reader<'_> {
         let form = self.form(value, &Purpose::new("hosts", Usage::Structure));
         let shown = form.constant().as_ref().map(one_line).unwrap_or_default();
         Some(Selector { hosts, groups, shown })
+    }
+
+    /// Warns if no host can be in all of these groups.
+    fn check_common_host(&mut self, names: &[String], span: Span) {
+        let groups: Vec<&Group> = names.iter().filter_map(|name| self.groups.get(name)).collect();
+        let mut lists = groups.iter().filter(|group| group.patterns.iter().all(|it| is_name(it)));
+        let Some(list) = lists.next().filter(|_| groups.len() > 1) else { return };
+        let is_in_all = |host: &String| groups.iter().all(|group| group.globs.matches(host));
+        if !list.patterns.iter().any(is_in_all) {
+            let found = Diagnostic::warning(span, "no host is in all of these groups");
+            self.sink
+                .add(found.with_help("to select the hosts of each, declare a group with them all"));
+        }
     }
 
     /// Reads one name of a group, or a list of them.

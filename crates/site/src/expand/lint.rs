@@ -70,7 +70,7 @@ impl<'s> Search<'s> {
             }),
             (Shape::Value(value), None) => usage.is_surprising(value),
             (Shape::List(items), Some(None)) => items.iter().any(below),
-            (Shape::Dict(entries), Some(key)) => {
+            (Shape::Dict { entries, .. }, Some(key)) => {
                 let key = key.map(Value::from);
                 entries
                     .iter()

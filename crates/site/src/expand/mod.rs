@@ -7,20 +7,23 @@
 //! | file | for |
 //! |---|---|
 //! | `read`, `declaration`, `form` | compile the files, their declarations and their texts |
+//! | `variables`, `inherited` | compile the values of variables, overrides and parameters |
 //! | `hosts` | groups, and the key `hosts` |
 //! | `values`, `evaluate` | the variables of a host; one template with its secrets and outputs |
+//! | `masks` | the open parts of a value that has secrets |
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
 //! | `classes` | the roles that are classes of Puppet |
 //! | `mcl` | the roles that are programs in mcl |
 //! | `undo_keys` | the keys `gone`, `rollback` and `forget` |
-//! | `exposure`, `lint` | warn about the ways of secrets, and about surprising values |
+//! | `exposure`, `lint`, `differences` | warn about the ways of secrets, and surprising values |
 //! | `explain` | says where a value or a resource comes from |
 
 mod assemble;
 mod classes;
 mod declaration;
+mod differences;
 mod ends;
 mod evaluate;
 mod explain;
@@ -28,11 +31,14 @@ mod exposure;
 mod fill;
 mod form;
 mod hosts;
+mod inherited;
 mod lint;
+mod masks;
 pub mod mcl;
 mod read;
 mod undo_keys;
 mod values;
+mod variables;
 mod walk;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,7 +49,8 @@ pub use self::declaration::USE_KEYS;
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub use self::read::role_of_path;
-pub use self::read::{OVERRIDE_KEYS, ROLE_KEYS, SITE_KEYS};
+pub use self::read::{ROLE_KEYS, SITE_KEYS};
+pub use self::variables::OVERRIDE_KEYS;
 pub use self::walk::Memo;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::{Ability, Facts, Needs};
@@ -101,6 +108,9 @@ pub struct Source {
     variables: values::Variables,
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
+    uses_labels: bool,
+    /// Whether only an agent with [`Ability::Defaults`] can read the site.
+    needs_defaults: bool,
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
@@ -230,6 +240,7 @@ impl Source {
                 .into_iter()
                 .chain(self.puppet.is_used.then_some(Ability::Puppet))
                 .chain(self.uses_mcl().then_some(Ability::Mcl))
+                .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))
                 .collect(),
         }
     }

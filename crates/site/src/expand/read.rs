@@ -6,11 +6,11 @@ use std::sync::{Arc, LazyLock};
 
 use super::declaration::Declaration;
 use super::ends::Index;
-use super::form::{Frame, Purpose, Usage, node};
+use super::form::{Frame, node};
 use super::hosts::Groups;
 use super::undo_keys::{self, GONE, SiteUndo};
-use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
-use super::{Files, OUTPUT, Reading, Roles, Secret, Source};
+use super::values::{Override, Variables};
+use super::{Files, OUTPUT, Reading, Roles, Source};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
@@ -37,8 +37,6 @@ pub const SITE_KEYS: [&str; 10] = [
 /// The keys of a role, besides `gone`.
 pub const ROLE_KEYS: [&str; 7] =
     ["comment", "params", "resources", "edges", "collect", "roles", "refresh"];
-/// The keys of an override.
-pub const OVERRIDE_KEYS: [&str; 5] = ["hosts", "if", "set", "add", "secrets"];
 
 /// The names that the file of a role can have. The first one wins.
 const ROLE_FILES: [&str; 2] = ["role.yaml", "role.mcl"];
@@ -84,6 +82,9 @@ pub(super) struct Reader<'a> {
     pub(super) variables: BTreeSet<String>,
     pub(super) read_variables: BTreeSet<String>,
     pub(super) groups: Groups,
+    pub(super) uses_labels: bool,
+    /// Whether the site needs an agent with the ability `defaults`.
+    pub(super) needs_defaults: bool,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
     pub(super) roles: Vec<Role>,
@@ -93,7 +94,7 @@ pub(super) struct Reader<'a> {
     open_roles: Vec<String>,
     /// The span of the whole text of each file that was read.
     texts: BTreeMap<String, Span>,
-    paths: BTreeSet<String>,
+    pub(super) paths: BTreeSet<String>,
 }
 
 impl Source {
@@ -119,6 +120,8 @@ impl<'a> Reader<'a> {
             variables: BTreeSet::new(),
             read_variables: BTreeSet::new(),
             groups: Groups::new(),
+            uses_labels: false,
+            needs_defaults: false,
             undo: SiteUndo::default(),
             puppet: Default::default(),
             roles: vec![Role::default()],
@@ -135,6 +138,7 @@ impl<'a> Reader<'a> {
         site: Option<(String, Variables, Vec<Override>)>,
         files: Arc<dyn Files>,
     ) -> Reading {
+        let Reader { uses_labels, needs_defaults, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
@@ -150,6 +154,8 @@ impl<'a> Reader<'a> {
                 variables,
                 overrides,
                 groups,
+                uses_labels,
+                needs_defaults,
                 undo,
                 puppet,
                 roles,
@@ -159,6 +165,7 @@ impl<'a> Reader<'a> {
         if let Some(source) = &mut source {
             source.warnings = source.lint();
             source.warnings.iter().for_each(|found| sink.add(found.clone()));
+            source.check_read_mistakes(&mut sink);
             source.check_ends(&mut sink);
             source.exposures().into_iter().for_each(|found| sink.add(found));
         }
@@ -246,7 +253,7 @@ impl Reader<'_> {
         Some(format!("{}{path}", self.frame.folder))
     }
 
-    fn bytes(&mut self, path: &str, named: Span) -> Option<Vec<u8>> {
+    pub(super) fn bytes(&mut self, path: &str, named: Span) -> Option<Vec<u8>> {
         self.paths.insert(path.to_owned());
         let read = self.files.read(path);
         read.map_err(|why| self.sink.add(Diagnostic::error(named, why))).ok()
@@ -272,21 +279,6 @@ impl Reader<'_> {
             }
         };
         Err(format!("cannot read {path}: {why}"))
-    }
-
-    /// The entries of a map, or of the YAML file that `value` names.
-    pub(super) fn entries(&mut self, key: &str, value: &Rc<Node>) -> Vec<Entry> {
-        let value = match &value.data {
-            Data::Scalar { .. } => {
-                let file = self.path(key, value).and_then(|path| self.load(&path, value.span));
-                file.and_then(|file| self.parse_optional(file))
-            }
-            _ => Some(value.clone()),
-        };
-        let (subject, shape) = (format!("`{key}`"), "of names, or the path of a YAML file");
-        value
-            .and_then(|it| expect::owned_map(it, &subject, shape, &mut self.sink))
-            .unwrap_or_default()
     }
 
     /// Reports a name that is not declared.
@@ -360,24 +352,16 @@ impl Reader<'_> {
             self.read_groups(groups);
         }
         self.site_puppet(entries);
-        let declared = find(entries, "vars").map(|it| self.entries("vars", it)).unwrap_or_default();
-        self.variables = declared.iter().map(|entry| entry.key.text.to_string()).collect();
-        self.frame.has_vars = true;
-        let variables = self.variables_of("vars", &declared);
-        let overrides = find(entries, "overrides").map_or(&[][..], |value| {
-            expect::list(value, "`overrides`", "of overrides", &mut self.sink)
-        });
-        let overrides: Vec<Override> =
-            overrides.iter().filter_map(|item| self.one_override(item, &variables)).collect();
-        values::cycles("vars", &variables, &overrides).into_iter().for_each(|it| self.sink.add(it));
+        let (variables, overrides) = self.site_variables(entries)?;
         self.roles[0] = self.body(Role::default(), entries);
+        self.node_blocks(language.span);
         if roles == Roles::All && self.sink.errors == 0 {
             self.unused_roles();
         }
         for (name, variable) in
             variables.iter().filter(|_| self.sink.errors == 0).collect::<Vec<_>>()
         {
-            if !self.read_variables.contains(name) {
+            if !self.read_variables.contains(name) && !variable.is_inherited {
                 let found =
                     Diagnostic::warning(variable.span, format!("nothing reads vars.{name}"));
                 self.sink.add(found);
@@ -397,71 +381,6 @@ impl Reader<'_> {
                 self.sink.add(found.with_help(format!("add `- role: {name}` under `roles`")));
             }
         }
-    }
-
-    /// Reads the entries of `vars` or `params`.
-    fn variables_of(&mut self, root: &str, entries: &[Entry]) -> Variables {
-        let what = if root == "vars" { "a variable" } else { "a parameter" };
-        let variable = |Entry { key, value }: &Entry| {
-            self.is_name(what, &key.text, key.span);
-            let default = self.definition(root, key, value);
-            (key.text.to_string(), Variable { span: key.span, default })
-        };
-        entries.iter().map(variable).collect()
-    }
-
-    fn definition(&mut self, root: &str, key: &Key, value: &Node) -> Definition {
-        let purpose = Purpose::new(&format!("{root}.{}", key.text), Usage::Value);
-        Definition::new(self.data(value, &purpose))
-    }
-
-    fn one_override(&mut self, item: &Node, variables: &Variables) -> Option<Override> {
-        let entries = expect::map(item, "an override", "with `hosts` and `set`", &mut self.sink)?;
-        self.check_keys(entries, " in an override", &OVERRIDE_KEYS);
-        self.check_not_empty(entries);
-        let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
-        self.frame.has_vars = false;
-        let purpose = Purpose::new("if", Usage::Structure);
-        let test = find(entries, "if").map(|test| self.expression(test, &purpose));
-        self.frame.has_vars = true;
-        let mut changes = Vec::new();
-        for verb in ["set", "add", "secrets"] {
-            let Some(value) = find(entries, verb) else { continue };
-            if verb == "secrets" && (test.is_some() || find(entries, "hosts").is_none()) {
-                let found = Diagnostic::error(value.span, "`secrets` needs `hosts`, and no `if`");
-                self.sink.add(found.with_help("a host could change its facts to get the secret"));
-            }
-            for Entry { key, value } in self.entries(verb, value) {
-                if !self.is_known("variable", &key.text, key.span, variables.keys()) {
-                    continue;
-                }
-                let action = match verb {
-                    "set" => Some(Action::Set(self.definition("vars", &key, &value))),
-                    "add" => Some(Action::Add(self.definition("vars", &key, &value))),
-                    _ => self.secret(&key, &value).map(Action::Secret),
-                };
-                let name = key.text.to_string();
-                changes.extend(action.map(|action| Change { name, span: key.span, action }));
-            }
-        }
-        for change in &changes {
-            let found = variables.get(&change.name).and_then(|it| change.wrong_shape(it));
-            found.into_iter().for_each(|found| self.sink.add(found));
-        }
-        Some(Override { selector, test, changes })
-    }
-
-    fn secret(&mut self, key: &Key, value: &Node) -> Option<Secret> {
-        let path = self.path("secrets", value)?;
-        let encrypted = self.bytes(&path, value.span)?;
-        let starts = [&b"age-encryption.org/"[..], b"-----BEGIN AGE ENCRYPTED FILE-----"];
-        if !starts.iter().any(|start| encrypted.trim_ascii_start().starts_with(start)) {
-            let found = Diagnostic::error(value.span, format!("{path} is not encrypted with age"));
-            let help = format!("every host could read it; run `age -R admins.txt -o {path}`");
-            self.sink.add(found.with_help(help));
-        }
-        let variable = key.text.to_string();
-        Some(Secret { variable, path, encrypted: encrypted.into(), span: value.span })
     }
 
     /// Reads a role once, and returns its index. `named` is the place of its use.
@@ -528,23 +447,20 @@ impl Reader<'_> {
         let inner = Frame { folder: folder.clone(), has_vars: true, ..Frame::default() };
         let outer = std::mem::replace(&mut self.frame, inner);
         self.open_roles.push(name.to_owned());
-        let declared = find(entries, "params").map(|it| self.entries("params", it));
-        let declared = declared.unwrap_or_default();
-        let names = declared.iter().map(|entry| entry.key.text.to_string());
-        self.frame.params = Some(names.chain(["name".to_owned()]).collect());
-        let mut params = self.variables_of("params", &declared);
-        if let Some(Variable { span, .. }) = params.remove("name") {
-            let found = Diagnostic::error(span, "`params.name` is the `name` of the role's use");
-            self.sink.add(found.with_help("remove this parameter"));
-        }
-        values::cycles("params", &params, &[]).into_iter().for_each(|found| self.sink.add(found));
         let is_empty = is_blank(self.sources.locate(file).1);
-        let role =
-            Role { name: name.to_owned(), folder, params, gone, is_empty, ..Role::default() };
-        let role = self.body(role, entries);
+        let role = self.role_params(entries).map(|mut params| {
+            let own_name = params.remove("name");
+            let name = name.to_owned();
+            let role = Role { name, folder, params, gone, is_empty, ..Role::default() };
+            let role = self.body(role, entries);
+            if let Some(own_name) = own_name {
+                self.check_name_parameter(&role, own_name.span);
+            }
+            role
+        });
         self.open_roles.pop();
         self.frame = outer;
-        Some(role)
+        role
     }
 
     /// Reads the declarations of the site or of a role.
@@ -594,7 +510,7 @@ impl Includes for Reader<'_> {
     }
 }
 
-fn role_files(name: &str) -> [String; 2] {
+pub(super) fn role_files(name: &str) -> [String; 2] {
     ROLE_FILES.map(|file| format!("roles/{name}/{file}"))
 }
 

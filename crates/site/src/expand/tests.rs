@@ -1,6 +1,7 @@
 //! Tests the expansion of sites whose files are in memory.
 
 mod changes;
+mod defaults;
 mod exposure;
 mod language3;
 mod mcl;

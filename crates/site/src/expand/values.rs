@@ -4,13 +4,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use super::differences::Difference;
 use super::evaluate::{Failure, Names, Outcome, Scope, Taint};
 use super::form::{Form, hash};
 use super::hosts::{Selector, groups_of};
+use super::masks::mask_of;
 use super::{Host, Private, Secret, Source};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::shown;
-use quorate_template::{Dialect, Dict, Named, Value, Work};
+use quorate_template::{Dialect, Dict, Named, Read, Value, Work};
 
 /// How long a chain of variables can be in which each reads the next.
 const CHAIN_MAX: usize = 100;
@@ -21,13 +23,18 @@ pub(super) type Variables = BTreeMap<String, Variable>;
 pub(super) struct Variable {
     pub(super) span: Span,
     pub(super) default: Definition,
+    /// Whether the site does not declare this variable, which has the default of a role.
+    pub(super) is_inherited: bool,
 }
 
 /// A value as a file gives it.
 pub(super) struct Definition {
     pub(super) form: Form,
     /// The value, if it is the same on all hosts.
-    constant: Option<Arc<Value>>,
+    pub(super) constant: Option<Arc<Value>>,
+    /// The first error in the value. It counts only where a host reads the value.
+    pub(super) mistake: Option<Diagnostic>,
+    pub(super) differences: BTreeSet<Difference>,
 }
 
 pub(super) struct Override {
@@ -61,10 +68,43 @@ pub(super) type Changes<'s> = BTreeMap<&'s str, Vec<Applied<'s>>>;
 
 impl Definition {
     pub(super) fn new(form: Form) -> Self {
-        Definition { constant: form.constant().map(Arc::new), form }
+        let constant = form.constant().map(Arc::new);
+        Definition { constant, form, mistake: None, differences: BTreeSet::new() }
+    }
+
+    pub(super) fn spoil(&mut self, mistake: Diagnostic) {
+        self.constant = None;
+        self.mistake.get_or_insert(mistake);
+    }
+
+    /// The names that the value needs.
+    pub(super) fn reads(&self) -> Vec<&Read> {
+        if self.constant.is_some() || self.mistake.is_some() {
+            Vec::new()
+        } else {
+            self.form.reads()
+        }
+    }
+
+    /// Stores the result of this definition under `name`, and what Ansible would have instead.
+    fn store(&self, name: &str, outcome: Outcome, names: &mut Names) {
+        if let Ok((value, taint)) = &outcome
+            && taint.is_empty()
+        {
+            for difference in &self.differences {
+                if let Some(twin) = difference.twin(&self.form, value.as_deref()) {
+                    let twins = names.differences.entry(name.to_owned()).or_default();
+                    twins.push((*difference, Arc::new(twin)));
+                }
+            }
+        }
+        names.set(name, outcome);
     }
 
     pub(super) fn evaluate(&self, scope: Scope<'_>, work: &mut Work) -> Outcome {
+        if let Some(mistake) = &self.mistake {
+            return Err(Failure::Other(mistake.clone()));
+        }
         if self.constant.is_some() {
             return Ok((self.constant.clone(), Taint::default()));
         }
@@ -78,7 +118,9 @@ fn shape(value: &Value) -> &'static str {
         Value::Map(_) => "a map",
         Value::None => "null",
         Value::Bool(_) | Value::Word(_) => "true or false",
-        Value::Int(_) | Value::Float(_) | Value::Str(_) | Value::Date(_) => "a single value",
+        Value::Int(_) | Value::Float(_) | Value::Str(_) | Value::Unquoted(_) | Value::Hidden => {
+            "a single value"
+        }
     }
 }
 
@@ -111,9 +153,14 @@ pub(super) fn same_shape(
 }
 
 impl Variable {
+    pub(super) fn new(span: Span, default: Definition) -> Self {
+        Variable { span, default, is_inherited: false }
+    }
+
     /// Checks that a value keeps the shape of a literal default.
     pub(super) fn check(&self, name: &str, value: &Value, span: Span) -> Result<(), Diagnostic> {
-        let Some(default) = &self.default.constant else { return Ok(()) };
+        let default = self.default.constant.as_ref().filter(|_| !self.is_inherited);
+        let Some(default) = default else { return Ok(()) };
         let checked = same_shape(name, default, value, span);
         checked.map_err(|found| found.with_related(self.span, "declared here"))
     }
@@ -167,25 +214,39 @@ impl Change {
             return Ok((new, taint));
         }
         let (old, earlier) = before?;
-        if !earlier.is_empty() {
-            taint.add(&earlier);
-        }
-        let (Some(old), Some(new)) = (&old, &new) else { return Ok((old.or(new), taint)) };
-        let sum = match (&**old, &**new) {
-            (Value::List(old), Value::List(new)) => Value::List([&old[..], new].concat()),
-            (Value::Map(old), Value::Map(new)) => {
-                let both: Dict = old.clone().into_iter().chain(new.clone()).collect();
-                Value::Map(if scope.dialect == Dialect::Site3 { both } else { both.sorted() })
-            }
-            (Value::None, new) => new.clone(),
-            (old, new) => {
-                let (name, old, new) = (&self.name, shape(old), shape(new));
-                let message = format!("cannot add {new} to vars.{name}, which is {old}");
-                return Err(Failure::Other(Diagnostic::error(self.span, message)));
-            }
+        let (Some(old), Some(new)) = (&old, &new) else {
+            return Ok(if old.is_some() { (old, earlier) } else { (new, taint) });
         };
-        Ok((Some(Arc::new(sum)), taint))
+        let Some(both) = sum(old, new, scope.dialect) else {
+            let (name, old, new) = (&self.name, shape(old), shape(new));
+            let message = format!("cannot add {new} to vars.{name}, which is {old}");
+            return Err(Failure::Other(Diagnostic::error(self.span, message)));
+        };
+        if !earlier.is_empty() || !taint.is_empty() {
+            let [old, new] = [(old, &earlier), (new, &taint)].map(|(value, taint)| {
+                if taint.is_empty() { value.clone() } else { mask_of(taint) }
+            });
+            if !earlier.is_empty() {
+                taint.add(&earlier);
+            }
+            taint.masked =
+                sum(&old, &new, scope.dialect).filter(|it| *it != Value::Hidden).map(Arc::new);
+        }
+        Ok((Some(Arc::new(both)), taint))
     }
+}
+
+/// The result of `add`. `None` if the two shapes do not fit.
+fn sum(old: &Value, new: &Value, dialect: Dialect) -> Option<Value> {
+    Some(match (old, new) {
+        (Value::List(old), Value::List(new)) => Value::List([&old[..], new].concat()),
+        (Value::Map(old), Value::Map(new)) => {
+            let both: Dict = old.clone().into_iter().chain(new.clone()).collect();
+            Value::Map(if dialect == Dialect::Site3 { both } else { both.sorted() })
+        }
+        (Value::None, new) => new.clone(),
+        _ => return None,
+    })
 }
 
 fn secret_value(secret: &Secret, private: Option<&Private>) -> Outcome {
@@ -225,6 +286,8 @@ struct Order<'v> {
     open: Vec<&'v str>,
     seen: BTreeSet<&'v str>,
     sorted: Vec<&'v str>,
+    /// Each variable that closes a cycle or ends too long a chain, with the error.
+    faults: Vec<(&'v str, Diagnostic)>,
 }
 
 impl<'v> Order<'v> {
@@ -233,61 +296,71 @@ impl<'v> Order<'v> {
         variables: &'v Variables,
         changes: &'v Changes<'v>,
         names: impl IntoIterator<Item = &'v str>,
-    ) -> Result<Vec<&'v str>, Diagnostic> {
-        let (open, seen, sorted) = Default::default();
-        let mut order = Order { root, variables, changes, open, seen, sorted };
-        names.into_iter().try_for_each(|name| order.visit(name))?;
-        Ok(order.sorted)
+    ) -> Self {
+        let (open, seen, sorted, faults) = Default::default();
+        let mut order = Order { root, variables, changes, open, seen, sorted, faults };
+        for name in names {
+            order.visit(name);
+        }
+        order
     }
 
-    fn visit(&mut self, name: &'v str) -> Result<(), Diagnostic> {
-        let (Some(variable), root) = (self.variables.get(name), self.root) else { return Ok(()) };
+    fn names(self) -> Result<Vec<&'v str>, Diagnostic> {
+        match self.faults.into_iter().next() {
+            Some((_, fault)) => Err(fault),
+            None => Ok(self.sorted),
+        }
+    }
+
+    fn visit(&mut self, name: &'v str) {
+        let (Some(variable), root) = (self.variables.get(name), self.root) else { return };
         if !self.seen.insert(name) {
-            return Ok(());
+            return;
         }
         let (has_default, changes) = deciding(self.changes.get(name).map_or(&[], Vec::as_slice));
         let definitions = changes.iter().filter_map(|applied| applied.change.definition());
         self.open.push(name);
         for definition in definitions.chain(has_default.then_some(&variable.default)) {
-            let reads =
-                if definition.constant.is_some() { Vec::new() } else { definition.form.reads() };
-            let reads = reads.into_iter().filter(|read| read.root == root);
+            let reads = definition.reads().into_iter().filter(|read| read.root == root);
             for next in reads.filter_map(|read| read.keys.first()) {
-                let span = definition.form.span;
-                if let Some(first) = self.open.iter().position(|open| open == next) {
-                    let others = self.open[first + 1..].iter().copied().chain([next.as_str()]);
-                    let others: Vec<String> = others.map(|it| format!("{root}.{it}")).collect();
-                    let message = format!("{root}.{next} reads {}", others.join(", which reads "));
-                    let help = "to extend a value, use `add` in an override";
-                    return Err(Diagnostic::error(span, message).with_help(help));
+                match self.fault(next, definition.form.span) {
+                    Some(fault) => self.faults.push((name, fault)),
+                    None => self.visit(next),
                 }
-                if self.open.len() > CHAIN_MAX {
-                    let message = format!("more than {CHAIN_MAX} variables read one another");
-                    return Err(Diagnostic::error(span, message));
-                }
-                self.visit(next)?;
             }
         }
         self.sorted.extend(self.open.pop());
-        Ok(())
+    }
+
+    /// Why the current variable cannot read `next`.
+    fn fault(&self, next: &str, span: Span) -> Option<Diagnostic> {
+        let root = self.root;
+        if let Some(first) = self.open.iter().position(|open| *open == next) {
+            let others = self.open[first + 1..].iter().copied().chain([next]);
+            let others: Vec<String> = others.map(|it| format!("{root}.{it}")).collect();
+            let message = format!("{root}.{next} reads {}", others.join(", which reads "));
+            let help = "to extend a value, use `add` in an override";
+            return Some(Diagnostic::error(span, message).with_help(help));
+        }
+        let message = || format!("more than {CHAIN_MAX} variables read one another");
+        (self.open.len() > CHAIN_MAX).then(|| Diagnostic::error(span, message()))
     }
 }
 
-/// Finds the cycles among the defaults, and those that a single override closes.
-pub(super) fn cycles(root: &str, variables: &Variables, overrides: &[Override]) -> Vec<Diagnostic> {
-    if let Err(found) =
-        Order::of(root, variables, &Changes::new(), variables.keys().map(|it| &**it))
-    {
-        return vec![found];
+/// Finds the defaults that close a cycle.
+pub(super) fn cycles(root: &str, variables: &Variables) -> Vec<(String, Diagnostic)> {
+    let none = Changes::new();
+    let order = Order::of(root, variables, &none, variables.keys().map(String::as_str));
+    order.faults.into_iter().map(|(name, fault)| (name.to_owned(), fault)).collect()
+}
+
+/// Finds a cycle that a single override closes.
+pub(super) fn cycle_of(from: &Override, variables: &Variables) -> Option<Diagnostic> {
+    let mut changes = Changes::new();
+    for change in &from.changes {
+        changes.entry(&change.name).or_default().push(Applied { from, change, failure: None });
     }
-    let closed = |from: &Override| {
-        let mut changes = Changes::new();
-        for change in &from.changes {
-            changes.entry(&change.name).or_default().push(Applied { from, change, failure: None });
-        }
-        Order::of(root, variables, &changes, changes.keys().copied()).err()
-    };
-    overrides.iter().filter_map(closed).collect()
+    Order::of("vars", variables, &changes, changes.keys().copied()).names().err()
 }
 
 /// The host and its variables.
@@ -309,6 +382,7 @@ impl<'s> HostValues<'s> {
             outputs: none,
             me: &self.me,
             item: None,
+            item_note: None,
             sources,
             dialect: source.dialect,
             role: "",
@@ -378,7 +452,7 @@ impl Source {
         let mut values = self.changes_of(host, work);
         let changes = std::mem::take(&mut values.changes);
         let names = self.variables.keys().map(String::as_str);
-        for name in Order::of("vars", &self.variables, &changes, names)? {
+        for name in Order::of("vars", &self.variables, &changes, names).names()? {
             let (variable, scope) = (&self.variables[name], values.scope(self));
             let (has_default, applied) = deciding(changes.get(name).map_or(&[], Vec::as_slice));
             let mut outcome = Ok((None, Taint::default()));
@@ -391,7 +465,17 @@ impl Source {
                     None => change.apply(variable, outcome, (scope, host.private), work),
                 };
             }
-            values.vars.set(name, outcome);
+            if variable.is_inherited {
+                let vars = &mut values.vars;
+                let set =
+                    if applied.is_empty() { &mut vars.inherited } else { &mut vars.overridden };
+                set.insert(name.to_owned());
+            }
+            match applied.last().map(|applied| &applied.change.action) {
+                None => variable.default.store(name, outcome, &mut values.vars),
+                Some(Action::Set(last)) => last.store(name, outcome, &mut values.vars),
+                Some(Action::Add(_) | Action::Secret(_)) => values.vars.set(name, outcome),
+            }
         }
         Ok(HostValues { changes, ..values })
     }
@@ -406,17 +490,26 @@ pub(super) fn with_defaults(
 ) -> Names {
     let (none, names) = (Changes::new(), declared.keys().map(String::as_str));
     if scope.dialect == Dialect::Site3 {
-        let loses = |name: &&String| scope.vars.has(name) && !params.has(name);
+        let vars = scope.vars;
+        // An override without a value takes the default away, as it does that of a variable.
+        let is_set = |name: &str| vars.has(name) || vars.overridden.contains(name);
+        let loses =
+            |name: &&String| is_set(name) && !vars.inherited.contains(*name) && !params.has(name);
         let overruled: Vec<String> = declared.keys().filter(loses).cloned().collect();
-        params.overruled.retain(|name| scope.vars.has(name));
+        // Such an override is meant for the parameter, so `params.NAME` has its value too.
+        for name in overruled.iter().filter(|name| vars.overridden.contains(*name)) {
+            params.copy(name, vars);
+        }
+        params.overruled.retain(|name| vars.has(name));
         params.overruled.extend(overruled);
         params.overruled.sort();
     }
     // `cycles` has checked the defaults.
-    for name in Order::of("params", declared, &none, names).unwrap_or_default() {
+    for name in Order::of("params", declared, &none, names).sorted {
         if !params.has(name) {
-            let outcome = declared[name].default.evaluate(Scope { params: &params, ..scope }, work);
-            params.set(name, outcome);
+            let default = &declared[name].default;
+            let outcome = default.evaluate(Scope { params: &params, ..scope }, work);
+            default.store(name, outcome, &mut params);
         }
     }
     params
@@ -432,10 +525,11 @@ pub(super) fn one_line(value: &Value) -> String {
     let joined = |parts: Vec<String>| parts.join(", ");
     match value {
         Value::None => "null".to_owned(),
+        Value::Hidden => "<secret>".to_owned(),
         Value::Float(number) => number.to_string(),
         Value::Bool(value) | Value::Word(value) => value.to_string(),
         Value::Int(number) => number.to_string(),
-        Value::Str(text) | Value::Date(text) => {
+        Value::Str(text) | Value::Unquoted(text) => {
             let text = super::without_stamps(text);
             let is_plain = !text.contains(|c: char| c.is_control() || ",[]{}\"#".contains(c))
                 && text.trim() == text

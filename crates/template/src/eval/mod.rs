@@ -63,9 +63,12 @@ pub(crate) fn expected(what: &str, found: &Val<'_>) -> TemplateError {
     }
 }
 
-/// Fails for a name without a value.
+/// Fails for a name without a value, and for a hidden value.
 pub(crate) fn defined(value: &Val<'_>) -> Result<(), TemplateError> {
-    if let Val::Undefined(_) = value { Err(expected("a value", value)) } else { Ok(()) }
+    match value {
+        Val::Undefined(_) | Val::Hidden => Err(expected("a value", value)),
+        _ => Ok(()),
+    }
 }
 
 /// The error for an operation on values of these types.
@@ -278,6 +281,8 @@ impl<'v> Run<'v> {
         Ok(match (name, self.dialect) {
             ("omit", Dialect::Site3) => Some(Val::Omit),
             ("omit", _) => return Err(TemplateError::Omitted),
+            // Unlike an undefined value, this error passes through `default` and `is defined`.
+            _ if bound.fails(name) => return Err(TemplateError::Undefined(name.to_owned())),
             (built_in::FACTS_NAME, Dialect::Site3) => {
                 let facts = built_in::facts(bound);
                 self.pay(facts.len() * 4 * STEP)?;
@@ -380,7 +385,8 @@ impl<'v> Run<'v> {
     ) -> Result<Value, TemplateError> {
         Ok(match (value, value.scalar()) {
             (Val::None, _) => Value::None,
-            (Val::Date(text), _) => Value::Date((*text).to_owned()),
+            (Val::Hidden, _) => Value::Hidden,
+            (Val::Unquoted(text), _) => Value::Unquoted((*text).to_owned()),
             (Val::Word(value), _) => Value::Word(*value),
             (Val::Float(number), _) => Value::Float(Float(*number)),
             (Val::Blank, _) => "".into(),

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use super::{Found, Run, SLOW, STEP, defined, expected, mismatch, wrong};
 use crate::tree::Op;
 use crate::vars::{Entries, Val};
-use crate::{TemplateError, filters};
+use crate::{TemplateError, filters, numeral};
 
 #[derive(Clone, Copy)]
 pub(crate) enum Number {
@@ -43,12 +43,19 @@ impl<'v> Val<'v> {
         }
     }
 
+    /// The number that Ansible reads where this is a text such as `0.50` or `0644`.
+    pub(crate) fn numeral(&self) -> Option<Number> {
+        if let Val::Unquoted(text) = self { numeral::parse(text) } else { None }
+    }
+
     pub(crate) fn number(&self) -> Result<Number, TemplateError> {
-        self.as_number().ok_or_else(|| expected("a number, as `| float` gives it", self))
+        self.as_number()
+            .or_else(|| self.numeral())
+            .ok_or_else(|| expected("a number, as `| float` gives it", self))
     }
 
     pub(crate) fn whole(&self) -> Result<i64, TemplateError> {
-        let Some(Number::Whole(number)) = self.as_number() else {
+        let Some(Number::Whole(number)) = self.as_number().or_else(|| self.numeral()) else {
             return Err(expected("a whole number, as `| int` gives it", self));
         };
         Ok(number)
@@ -66,6 +73,15 @@ pub(crate) fn overflow() -> TemplateError {
 
 pub(crate) fn finite<'v>(number: f64) -> Found<'v> {
     number.is_finite().then_some(Val::Float(number)).ok_or_else(overflow)
+}
+
+/// The numbers of a calculation. Beside a number, a text such as `0.50` is one too.
+fn numbers(a: &Val<'_>, b: &Val<'_>) -> (Option<Number>, Option<Number>) {
+    match (a.as_number(), b.as_number()) {
+        (None, Some(b)) => (a.numeral(), Some(b)),
+        (Some(a), None) => (Some(a), b.numeral()),
+        both => both,
+    }
 }
 
 fn are_alike_lists(a: &Val<'_>, b: &Val<'_>) -> bool {
@@ -111,7 +127,7 @@ impl<'v> Run<'v> {
 
     pub(crate) fn order(&mut self, a: &Val<'v>, b: &Val<'v>) -> Result<Ordering, TemplateError> {
         self.pay(STEP / 2)?;
-        if let Some((a, b)) = a.as_number().zip(b.as_number()) {
+        if let (Some(a), Some(b)) = numbers(a, b) {
             return Ok(a.order(b));
         }
         if let Some((a, b)) = a.as_str().zip(b.as_str()) {
@@ -157,7 +173,12 @@ impl<'v> Run<'v> {
 
     pub(crate) fn operate(&mut self, op: Op, a: &Val<'v>, b: &Val<'v>) -> Found<'v> {
         let is_text = a.as_str().is_some();
-        match (op, a.as_number(), b.as_number()) {
+        let (left, right) = match (op, a.numeral(), b.numeral()) {
+            // Two texts can be added, but no other calculation works with them.
+            (op, Some(left), Some(right)) if op != Op::Plus => (Some(left), Some(right)),
+            _ => numbers(a, b),
+        };
+        match (op, left, right) {
             (Op::Equal, ..) => self.equal(a, b).map(Val::Bool),
             (Op::Less, ..) => Ok(Val::Bool(self.order(a, b)?.is_lt())),
             (Op::Greater, ..) => Ok(Val::Bool(self.order(a, b)?.is_gt())),

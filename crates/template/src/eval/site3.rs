@@ -5,6 +5,7 @@ use std::rc::Rc;
 use super::{Found, Run, SLOW, STEP, defined, expected, short, wrong};
 use crate::filters::Pipe;
 use crate::tree::{Expr, Op};
+use crate::value::Float;
 use crate::vars::{Scalar, Val};
 use crate::{TemplateError, Use, Value};
 
@@ -58,7 +59,11 @@ impl<'v> Run<'v> {
     ) -> Result<Option<Val<'v>>, TemplateError> {
         match (of, key.scalar()) {
             (Val::Undefined(_), _) => Ok(Some(of.clone())),
-            (Val::Blank, _) => Err(expected("a list or a map", of)),
+            (Val::Blank | Val::Hidden, _) => Err(expected("a list or a map", of)),
+            // A key such as `8.2` is kept as its text.
+            (_, None) if let (true, Val::Float(number)) = (of.is_map(), key) => {
+                self.item(of, Scalar::Text(&Float(*number).to_string()))
+            }
             (_, None) => defined(key).map(|()| None),
             (Val::Namespace(frame), Some(Scalar::Text(name))) => {
                 Ok(self.position(*frame, name)?.map(|at| self.frames[*frame].names[at].1.clone()))

@@ -116,7 +116,7 @@ impl<'v> Writer<'_, 'v> {
         };
         // Each space can start an indented line.
         self.run.pay((text.len() + text.matches(char::is_whitespace).count() * depth) * STEP)?;
-        let can_be_plain = matches!(value, Val::Date(_))
+        let can_be_plain = (matches!(value, Val::Unquoted(_)) && value.numeral().is_none())
             || value.as_str().is_none_or(|text| !OTHER_TYPE.is_match(text));
         let is_wide = |letter| letter > '\u{ffff}';
         self.replaced.extend(text.chars().filter(|letter| is_wide(*letter)));

@@ -28,7 +28,7 @@ class { 'early': } -> class { 'late': }
 END
 touch /mnt/made
 quorate run --tmp-prefix puppet paced.pp >log 2>&1 &
-soon grep 'does not keep its state' log
+soon grep 'Service.brief.. had to be corrected\|Service.brief.*loop' log
 soon holds /mnt/ticks 'z a z a'
 rm /mnt/made
 soon says 'Exec./bin/false' quorate status

@@ -241,6 +241,11 @@ impl Resource for Exec {
         true
     }
 
+    fn acts_each_time(&self) -> bool {
+        let Settings { refresh_only, guard, nif, creates, mtimes, .. } = &*self.settings;
+        !refresh_only && guard.is_none() && nif.is_none() && creates.is_none() && mtimes.is_empty()
+    }
+
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let settings = &self.settings;
         let times = match settings.times().await {

@@ -109,6 +109,18 @@ impl<'a> Material<'a> {
         }
     }
 
+    /// The content for a dry run. `None` for a download, and if it is too large.
+    pub(super) fn preview(&mut self, job: &Job<'_>) -> Option<Vec<u8>> {
+        let mut content = Vec::new();
+        let limit = crate::kind::COPY_BYTES_MAX;
+        match self.filling(job).ok()? {
+            Filling::Bytes(bytes) => bytes.take(limit + 1).read_to_end(&mut content).ok()?,
+            Filling::File { file, .. } => file.take(limit + 1).read_to_end(&mut content).ok()?,
+            Filling::Download(..) => return None,
+        };
+        (content.len() as u64 <= limit).then_some(content)
+    }
+
     /// Returns the content to write. A source file is rewound first.
     pub(super) fn filling<'m>(&'m mut self, job: &'m Job<'_>) -> io::Result<Filling<'m>> {
         match self {

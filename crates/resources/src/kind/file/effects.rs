@@ -14,7 +14,7 @@ use nix::errno::Errno;
 use nix::unistd::{Group, User};
 
 use super::super::obstacle::remedy;
-use super::super::{Context, OpenDirectories, Outcome};
+use super::super::{Context, OpenDirectories, Outcome, Preview};
 use super::content::{Material, sources};
 use super::entry::{DirEntry, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
@@ -114,6 +114,15 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         };
         let intent = Intent { path, place, rights, has_content: wanted.has_content(), new };
         save_old_state(&intent, &actions, job).map_err(Trouble::Failed)?;
+    }
+    if let Some(previews) = job.outbox.previews() {
+        if actions.iter().any(|action| matches!(action, Action::Write { .. })) {
+            let (content, sources) = (material.preview(job), sources(&wanted.body));
+            previews.add(Preview { path: path.to_owned(), content, mode: rights.mode, sources });
+        } else if actions.contains(&Action::RemoveFile) && matches!(observed, Observed::File { .. })
+        {
+            previews.add(Preview::of(path, b""));
+        }
     }
     let rewrites = actions.iter().any(|action| matches!(action, Action::Write { new: false, .. }));
     let seen = way.as_ref().filter(|_| rewrites).and_then(|way| DirEntry::of(way).look().ok()?);

@@ -12,8 +12,9 @@ use std::path::{Path, PathBuf};
 use nix::errno::Errno;
 
 use super::super::MoveAnnouncer;
+use super::super::Preview;
 use super::super::directory::missing;
-use super::super::replaced::OldFile;
+use super::super::replaced::{OldFile, read_content};
 use super::entry::{DirEntry, EntryInfo, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::plan::{Ids, Rights};
@@ -134,6 +135,11 @@ impl Mirror<'_> {
             {
                 batch.push(staged);
                 continue;
+            }
+            if let Some(previews) = job.outbox.previews()
+                && let Some(preview) = preview(step, &whole, self.source.as_ref())
+            {
+                previews.add(preview);
             }
             let old = root.as_mut().and_then(|root| old_file(root, self.source.as_ref(), step));
             if let (true, Some(root)) = (job.apply, &mut root) {
@@ -361,6 +367,21 @@ fn record(
         intent.record(recorder, job.state_dir).map_err(Trouble::Failed)?;
     }
     Ok(())
+}
+
+/// The content that a step would leave in the file at `whole`.
+fn preview(step: &Step, whole: &Path, source: Option<&Source>) -> Option<Preview> {
+    match step {
+        Step::Write { path, rights, .. } => {
+            let source = source?.path.join(path);
+            let (content, mode) = (read_content(&source), rights.mode);
+            Some(Preview { path: whole.to_owned(), content, mode, sources: vec![source] })
+        }
+        Step::Remove(_) if whole.symlink_metadata().ok()?.is_file() => {
+            Some(Preview::of(whole, b""))
+        }
+        _ => None,
+    }
 }
 
 /// The existing file whose content the step replaces, with its path in the directory.

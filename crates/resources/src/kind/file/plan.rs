@@ -344,11 +344,13 @@ fn make(form: Form, rights: Rights, new: bool) -> Action {
 }
 
 /// The owner, group and mode for a file that gets new content. Values that the resource does not
-/// declare are taken from the existing file.
+/// declare are taken from the existing file. A new owner or group gets no set-id bit, as with
+/// chown.
 pub(super) fn kept(there: Attributes, rights: Rights) -> Rights {
     let Rights { ids, mode } = rights;
+    let lost_bits = if differences(there, rights).0.is_some() { SET_ID_BITS } else { 0 };
     let ids = Ids { uid: ids.uid.or(Some(there.uid)), gid: ids.gid.or(Some(there.gid)) };
-    Rights { ids, mode: mode.or(Some(there.mode)) }
+    Rights { ids, mode: mode.or(Some(there.mode & !lost_bits)) }
 }
 
 /// Computes the new mode for an existing file whose content is made of fragments. The file must not

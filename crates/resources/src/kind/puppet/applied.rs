@@ -5,7 +5,6 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use serde::Deserialize;
@@ -14,18 +13,13 @@ use serde_json::json;
 use super::catalog::Declared;
 use super::worker::Worker;
 use super::{native, quoted};
-use crate::kind::{self, Context, Hints, Name, Outcome, Resource, Watch, pkg};
+use crate::kind::{
+    self, Context, Hints, Name, Outcome, Replaced, Resource, Watch, pkg, read_content,
+};
 
 /// How often in a row a resource may change what it has just written. It is then not idempotent,
 /// and would wake itself for ever.
 const REPEATS_MAX: u8 = 1;
-/// After this many changes without a rest, a timer replaces the watches. So it does after this many
-/// runs for a busy tree. The resource would otherwise hold up its catalog.
-const RESTLESS_CHANGES: u8 = 5;
-const RESTLESS_CHECKS: u8 = 20;
-const REST: Duration = Duration::from_secs(1);
-/// The first and the longest interval of that timer.
-const TIMER: (Duration, Duration) = (Duration::from_secs(10), Duration::from_mins(30));
 
 #[derive(Deserialize)]
 struct Report {
@@ -49,15 +43,11 @@ enum State {
 #[derive(Clone, Copy)]
 struct LastRun {
     state: State,
-    at: Instant,
     /// See [`Applied::stamp`].
     stamp: Option<u64>,
     repeats: u8,
     /// See [`Worker::round`].
     round: u64,
-    /// The runs with this state since the last rest.
-    streak: u8,
-    timer: Option<Duration>,
 }
 
 pub(crate) struct Applied {
@@ -66,7 +56,6 @@ pub(crate) struct Applied {
     declared: Declared,
     /// A resource of quorate that only lends its watches.
     like: Option<Arc<dyn Resource>>,
-    armed_timer: Mutex<Option<Duration>>,
     last: Mutex<Option<LastRun>>,
 }
 
@@ -84,7 +73,6 @@ impl Applied {
             reference: reference.to_owned(),
             declared: Declared { plain: None, ..declared.clone() },
             like: like.and_then(|(id, fields)| kind::find(id.kind())?.build(&id, &fields).ok()),
-            armed_timer: Mutex::default(),
             last: Mutex::default(),
         }
     }
@@ -113,21 +101,25 @@ impl Applied {
 
     /// The last run, if nothing has happened to the resource since.
     async fn echoed(&self, cx: &Context) -> Option<LastRun> {
-        let last = self.last().filter(|last| !cx.refresh && last.round == self.worker.round())?;
+        let is_same_round = |last: &LastRun| last.round == self.worker.round();
+        let last = self.last().filter(|last| !cx.refresh && is_same_round(last))?;
         (Some(last.stamp?) == self.stamp().await).then_some(last)
     }
 
-    /// The streak and the timer after a run that began at `start`.
-    fn pace(&self, state: State, start: Instant) -> (u8, Option<Duration>) {
-        let last = self.last().filter(|last| last.state == state);
-        let recent = last.filter(|last| start.duration_since(last.at) < REST);
-        let streak = recent.map_or(1, |last| last.streak.saturating_add(1));
-        let timer = match (state, last.and_then(|last| last.timer)) {
-            (State::Changed, Some(timer)) => Some(TIMER.1.min(timer * 2)),
-            (State::Changed, None) => (streak >= RESTLESS_CHANGES).then_some(TIMER.0),
-            _ => (self.declared.is_tree && streak >= RESTLESS_CHECKS).then_some(TIMER.0),
+    /// Whether this is a repair for which the facts are out of date. The next catalog does it.
+    fn must_wait(&self, cx: &Context) -> bool {
+        let is_applied = |last: LastRun| {
+            matches!(last.state, State::Unchanged | State::Changed)
+                && last.round == self.worker.round()
         };
-        (streak, timer)
+        let is_repair = cx.apply && !cx.refresh && !self.declared.is_command;
+        is_repair && self.last().is_some_and(is_applied) && self.worker.puts_off_repairs()
+    }
+
+    /// The content of the file that a run may replace.
+    async fn content(&self) -> Option<Vec<u8>> {
+        let path = self.declared.path.clone().filter(|_| !self.declared.is_sensitive)?;
+        tokio::task::spawn_blocking(move || read_content(Path::new(&path))).await.ok()?
     }
 
     async fn ask(&self, cx: &Context) -> Result<Report, String> {
@@ -158,7 +150,7 @@ fn others(cx: &Context) -> Vec<(&'static str, String)> {
     paths.chain(trees).chain(names).collect()
 }
 
-fn stamp_of(paths: &[String], descends: bool) -> u64 {
+pub(super) fn stamp_of(paths: &[String], descends: bool) -> u64 {
     let mut hasher = DefaultHasher::new();
     let mut open: Vec<PathBuf> = paths.iter().map(PathBuf::from).collect();
     while let Some(path) = open.pop() {
@@ -174,9 +166,6 @@ fn stamp_of(paths: &[String], descends: bool) -> u64 {
 #[async_trait]
 impl Resource for Applied {
     fn watches(&self) -> Vec<Watch> {
-        if let Some(timer) = self.last().and_then(|last| last.timer) {
-            return vec![Watch::Every(timer)];
-        }
         let watch = |path: &String| {
             let path = Path::new(path).into();
             if self.declared.is_tree {
@@ -193,10 +182,12 @@ impl Resource for Applied {
         Hints { path: self.declared.path.as_ref().map(PathBuf::from), directory: false }
     }
 
-    fn watches_are_stale(&self) -> bool {
-        let timer = self.last().and_then(|last| last.timer);
-        let mut armed = self.armed_timer.lock().unwrap_or_else(PoisonError::into_inner);
-        std::mem::replace(&mut *armed, timer) != timer
+    fn acts_each_time(&self) -> bool {
+        self.declared.is_unguarded
+    }
+
+    fn follows_changes(&self) -> bool {
+        self.declared.is_command
     }
 
     fn second_path(&self) -> Option<PathBuf> {
@@ -228,10 +219,12 @@ impl Resource for Applied {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let is_package = self.name_as("pkg").is_some();
-        let (start, round) = (Instant::now(), self.worker.round());
+        let round = self.worker.round();
         let echoed = self.echoed(cx).await;
         // Each installation wakes all packages.
-        if echoed.is_some_and(|last| is_package || last.repeats >= REPEATS_MAX) {
+        if echoed.is_some_and(|last| is_package || last.repeats >= REPEATS_MAX)
+            || self.must_wait(cx)
+        {
             return Ok(Outcome::Unchanged);
         }
         if cx.apply && is_package {
@@ -240,6 +233,7 @@ impl Resource for Applied {
             pkg::await_work_on(unit, "", true, cx).await;
         }
         let before = if is_package { self.stamp().await } else { None };
+        let old = if cx.apply { self.content().await } else { None };
         let Report { state, text, warnings } = match self.ask(cx).await {
             // A deferred value may need what an earlier resource would make.
             Err(why) if !cx.apply => return Ok(Outcome::NotYet(why)),
@@ -255,16 +249,11 @@ impl Resource for Applied {
         if repeats >= REPEATS_MAX && state == State::Changed {
             cx.in_graph.warn("it changes in each run, so the agent ignores its own changes");
         }
-        let (streak, timer) = if cx.refresh { (0, None) } else { self.pace(state, start) };
-        *self.last() =
-            Some(LastRun { state, at: Instant::now(), stamp, repeats, round, streak, timer });
-        if timer.is_some()
-            && let Some(unit) = self.name_as("svc")
+        *self.last() = Some(LastRun { state, stamp, repeats, round });
+        if let (State::Changed, Some(old), Some(path)) = (state, old, &self.declared.path)
+            && self.content().await.as_ref() != Some(&old)
         {
-            return Err(format!(
-                "it does not keep its state; see `journalctl -u {}`",
-                quoted(unit)
-            ));
+            cx.outbox.replaced(Replaced::new(path.into(), old));
         }
         let text = if text.is_empty() { "applied".to_owned() } else { quoted(&text) };
         match (state, &self.declared.place) {

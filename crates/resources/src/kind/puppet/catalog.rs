@@ -56,6 +56,8 @@ pub struct Catalog {
     pub(crate) interval: u64,
     /// The paths of the code and of Hiera's data.
     pub(crate) code: Vec<PathBuf>,
+    /// The directories of external facts.
+    pub(crate) facts: Vec<String>,
     /// For each class of a role, the classes that it includes but does not contain.
     pub(crate) uncontained: BTreeMap<String, Vec<String>>,
 }
@@ -96,6 +98,10 @@ pub(crate) struct Declared {
     pub(crate) watches: Vec<String>,
     pub(crate) is_tree: bool,
     pub(crate) purges: bool,
+    /// An `Exec` that does not wait for a refresh.
+    pub(crate) is_command: bool,
+    /// A `Notify`, or such an `Exec` without a condition.
+    pub(crate) is_unguarded: bool,
     pub(crate) is_sensitive: bool,
     /// The file of which it writes a part, or that it creates.
     pub(crate) target: Option<PathBuf>,

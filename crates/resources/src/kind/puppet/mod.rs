@@ -36,6 +36,7 @@ const MESSAGE_MAX: usize = 1_500;
 pub static KIND: Kind = Kind {
     power: Power::Powerful,
     sealable: &[DATA],
+    flapping_cause: |_| Some("it does not keep its state, or another program changes it"),
     ..Kind::new(PUPPET, &[FieldDef::text(DATA, "the attributes and tags")], build)
 };
 
@@ -101,6 +102,8 @@ pub(crate) enum Idle {
     Border,
     /// A refresh ends here.
     Fragment,
+    /// A compilation that is due, but is left out.
+    Outdated,
 }
 
 #[async_trait]
@@ -114,6 +117,10 @@ impl Resource for Idle {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        Ok(if matches!(self, Idle::Border) { super::passed_on(cx) } else { Outcome::Unchanged })
+        Ok(match self {
+            Idle::Border => super::passed_on(cx),
+            Idle::Fragment => Outcome::Unchanged,
+            Idle::Outdated => Outcome::WouldChange("compiled".to_owned()),
+        })
     }
 }

@@ -11,6 +11,7 @@ require 'delegate'
 require 'digest'
 require 'json'
 require 'socket'
+require 'tempfile'
 require 'tsort'
 
 SETUP = JSON.parse(ENV.delete('QUORATE_SETUP'))
@@ -120,7 +121,7 @@ module Base
     events = Puppet::Transaction::EventManager.method_defined?(:queue_events_for_resource)
     return if Puppet.version.to_i >= 8 && graph && events
 
-    raise "cannot find Puppet 8, only #{Puppet.version}; install puppet-agent, or pass --puppet"
+    raise "cannot find Puppet 8, only #{Puppet.version}; upgrade it, or name another one with --puppet"
   end
 
   def configure
@@ -144,9 +145,20 @@ module Base
       return [environment.override_with(manifest: SETUP['manifest'] || :no_manifest), loader]
     end
     conf = Puppet::Settings::EnvironmentConf.load_from(folder, Puppet[:basemodulepath].split(':'))
-    environment = Puppet::Node::Environment.create(name, (SETUP['modulepath'] || conf.modulepath).split(':'), conf.manifest)
+    modulepath = with_settings(SETUP['modulepath'] || conf.modulepath).split(':')
+    environment = Puppet::Node::Environment.create(name, modulepath, with_settings(conf.manifest))
     [environment, Puppet::Environments::StaticDirectory.new(name, folder, environment)]
   end
+
+  # Replaces names such as $basemodulepath.
+  def with_settings(paths)
+    paths.gsub(/\$\{?(\w+)\}?/) do |whole|
+      name = Regexp.last_match(1)
+      Puppet.settings.include?(name) ? Puppet[name] : whole
+    end
+  end
+
+  def facts = (Facter::Options.external_dir + [Puppet[:pluginfactdest]]).map { File.expand_path(_1) }.uniq
 
   def node(environment)
     name = Puppet[:node_name_value]
@@ -323,7 +335,7 @@ class Outline
   def to_h
     { vertices: @holder.members.map { vertex(*_1) }, edges:, exports: @compiled['exports'].filter_map { export(_1) },
       asked: @compiled['asked'], warnings: @compiled['warnings'] + Log.warnings, interval: Puppet[:runinterval],
-      code: Base.code(@holder.catalog.environment_instance),
+      code: Base.code(@holder.catalog.environment_instance), facts: Base.facts,
       uncontained: @request['classes'].to_h { |name, _| [name, uncontained(name)] } }
   end
 
@@ -398,7 +410,12 @@ class Outline
       twin: (twin(resource) unless sensitive?(data)),
       watches: watches(resource, file), is_tree: !!(file && file[:recurse]), purges: !!Run.purges?(resource),
       plain: (plain(data) if is_alone && file), target: targets(resource).first,
-      is_sensitive: members.one? ? sensitive?(data) : @secrets.any? }
+      is_sensitive: members.one? ? sensitive?(data) : @secrets.any?, **command(resource) }
+  end
+
+  def command(resource)
+    is_command = resource.type == :exec && resource[:refreshonly].to_s != 'true'
+    { is_command:, is_unguarded: resource.type == :notify || (is_command && %i[creates unless onlyif].none? { resource[_1] }) }
   end
 
   def twin(resource)
@@ -439,6 +456,7 @@ class Outline
   # The attributes of a file that quorate's `file` gives the same result, or nil.
   def plain(data)
     given = data.fetch('parameters', {})
+    given = given.except('backup') if given['backup'].to_s == 'false'
     return if (given.keys - PLAIN).any? || sensitive?(data)
 
     given = given.slice('ensure', 'content', 'source', 'target', 'owner', 'group', 'mode')
@@ -465,6 +483,41 @@ class Part < SimpleDelegator
       vertices.each { graph.add_vertex(_1) }
       edges = vertices.one? ? [] : vertices.flat_map(&:builddepends)
       edges.each { graph.add_edge(_1) if graph.vertex?(_1.source) && graph.vertex?(_1.target) }
+    end
+  end
+end
+
+# The process of a run skips Ruby's exit, which would also act for its parents. This stands in for it.
+module Exit
+  @temporary = []
+
+  class << self
+    attr_reader :temporary
+
+    def watch
+      Tempfile.prepend(Temporary)
+      Object.prepend(Handlers)
+    end
+
+    def clean = temporary.each(&:unlink)
+  end
+
+  # Remembers the files that Ruby would delete.
+  module Temporary
+    def initialize(...)
+      super
+      Exit.temporary << self
+    end
+  end
+
+  # Warns about a type or provider that leaves its work for the end.
+  module Handlers
+    private
+
+    def at_exit(&)
+      name = caller.filter_map { _1[%r{/puppet/((?:type|provider)/.+?)\.rb:}, 1] }.first
+      Puppet.warning("its #{name} acts when Puppet exits, which never happens here; for a reboot, use `quorate host reboot`") if name
+      super
     end
   end
 end
@@ -502,6 +555,8 @@ class Run
     refresh(transaction) if @request['refresh'] && @resource.respond_to?(:refresh)
     with_storage { transaction.evaluate }
     judge(transaction).merge(warnings: Log.warnings.map { _1[:message] })
+  ensure
+    Exit.clean
   end
 
   private
@@ -611,6 +666,7 @@ end
 
 def serve_runs(holder, control)
   Log.entries.clear
+  Exit.watch
   Process.warmup if Process.respond_to?(:warmup)
   Forks.serve(control) do |client, request|
     Process.setproctitle('quorate-puppet run')

@@ -14,6 +14,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
+use super::applied::stamp_of;
 use super::catalog::{Catalog, Inputs, Problem};
 use super::process::{Base, Parent};
 use crate::kind::{Context, Outcome, Resource, Watch};
@@ -33,8 +34,8 @@ static KEY: LazyLock<String> = LazyLock::new(|| uuid::Uuid::new_v4().to_string()
 pub enum Recheck {
     /// The `runinterval` has passed.
     All,
-    /// Their providers or sources may have changed.
-    WithoutCommands,
+    /// The code, the data or the facts may have changed. That leaves out what has no guard.
+    Guarded,
 }
 
 /// The `data` of each collected export, by its reference.
@@ -62,6 +63,10 @@ struct State {
     checked: Option<Instant>,
     /// Counts the rechecks.
     round: u64,
+    /// A digest of the external facts when the last compilation has ended.
+    facts: Option<u64>,
+    /// Whether a repair waits for the next compilation.
+    owes_repairs: bool,
 }
 
 /// Compiles catalogs, and applies their resources. It starts no process before it has work.
@@ -104,7 +109,8 @@ impl Worker {
             return Err(Problem::new(format!("a class may be missing; fix the error at {place}")));
         }
         let base = self.state().base.take();
-        let base = base.filter(|base| base.setup == inputs.setup && self.has_news(&exports));
+        let is_usable = self.has_news(&exports) && !self.puts_off_repairs();
+        let base = base.filter(|base| base.setup == inputs.setup && is_usable);
         self.state().used = Some((exports.clone(), None));
         let late = |_| Problem::new("Puppet has not compiled the catalog within 5 minutes");
         let holder = tokio::time::timeout(COMPILATION, self.hold(base, inputs, &exports));
@@ -158,6 +164,8 @@ impl Worker {
         let mut state = self.state();
         let holder = state.current.clone()?;
         let is_first = state.checked.is_none();
+        let owes_repairs = std::mem::take(&mut state.owes_repairs);
+        state.facts = Some(stamp_of(&holder.catalog.facts, true));
         let checked = state.checked.get_or_insert_with(Instant::now);
         // Compilations differ in length.
         let interval = Duration::from_secs(holder.catalog.interval).mul_f32(0.75);
@@ -165,11 +173,21 @@ impl Worker {
             *checked = Instant::now();
             Recheck::All
         } else {
-            (has_compiled && holder.has_new_facts && !is_first)
-                .then_some(Recheck::WithoutCommands)?
+            let is_new = has_compiled && holder.has_new_facts && !is_first;
+            (is_new || owes_repairs).then_some(Recheck::Guarded)?
         };
         state.round += 1;
         Some(recheck)
+    }
+
+    /// Whether an external fact has changed since the last compilation. If so, all resources are
+    /// checked after the next one.
+    pub(super) fn puts_off_repairs(&self) -> bool {
+        let mut state = self.state();
+        let now = state.current.as_ref().map(|holder| stamp_of(&holder.catalog.facts, true));
+        let is_outdated = state.facts.is_some() && state.facts != now;
+        state.owes_repairs |= is_outdated;
+        is_outdated
     }
 
     pub(super) fn round(&self) -> u64 {
@@ -233,7 +251,8 @@ impl Resource for Compiler {
         code.sort();
         code.dedup_by(|below, above| below.starts_with(above));
         let code = code.into_iter().filter(|_| self.worker.follows);
-        code.map(|path| Watch::Tree(path.into())).chain(tick(&catalog)).collect()
+        let paths = code.chain(catalog.facts.iter().map(Into::into));
+        paths.map(|path| Watch::Tree(path.into())).chain(tick(&catalog)).collect()
     }
 
     fn is_unblocked_by(&self, kind: &str) -> bool {

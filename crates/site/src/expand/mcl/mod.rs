@@ -131,6 +131,10 @@ impl Reader<'_> {
         sink.found.into_iter().for_each(|found| self.sink.add(found));
         for (input, span, has_default) in program.inputs() {
             let checked = match input {
+                Input::Labels => {
+                    self.uses_labels = true;
+                    Ok(())
+                }
                 Input::Fact(name) => known("fact", name, quorate_base::facts::NAMES),
                 Input::Variable(name) => {
                     self.read_variables.insert(name.clone());
@@ -139,8 +143,7 @@ impl Reader<'_> {
                 Input::Parameter(name) if name != "name" => {
                     let nothing =
                         Form { span, shape: Shape::Scalar { text: String::new(), plain: true } };
-                    role.params
-                        .insert(name.clone(), Variable { span, default: Definition::new(nothing) });
+                    role.params.insert(name.clone(), Variable::new(span, Definition::new(nothing)));
                     Ok(())
                 }
                 _ => Ok(()),

@@ -55,7 +55,7 @@ fn extend_definitions(defs: &mut Value) {
     }
     defs["template"] = json!({"type": "string", "pattern": "\\{[{%#]"});
     defs["names"] = json!({"anyOf": [{"$ref": "#/$defs/name"}, {"$ref": "#/$defs/texts"}]});
-    defs["values"] = json!({"type": ["object", "string", "null"]});
+    defs["values"] = json!({"type": ["object", "string", "array", "null"]});
     defs["override"] = object(&["hosts", "if", "set", "add", "secrets"], override_key, &[]);
     defs["where"]["properties"]["host_groups"] =
         reference("names", "the exporting host must be in all of these groups");
@@ -115,7 +115,9 @@ fn file_key(key: &str) -> Value {
             "description": "with `undo`, a rollback undoes the changes of this deploy"}),
         "puppet" => json!({"type": ["object", "null"], "additionalProperties": false,
             "properties": {"export": {"type": ["object", "null"],
-                "description": "`to`, `lifetime` and `seal` for all exported resources"}},
+                "description": "`to`, `lifetime` and `seal` for all exported resources"},
+                "nodes": {"type": ["boolean", "null"],
+                    "description": "with `true`, all hosts apply the node blocks in `puppet/`"}},
             "description": "settings for the roles that are classes of Puppet"}),
         "forget" => reference("names", "resources and roles that have left, and are not undone"),
         "refresh" => reference("names", "the resources that a `notify` to this role refreshes"),

@@ -45,7 +45,11 @@ fn refuse(tag: &Tag, span: Span, sink: &mut Findings) {
         format!("{}{}", tag.handle, tag.suffix)
     };
     let found = Diagnostic::error(span, format!("unsupported tag `{name}`"));
-    sink.add(found.with_help("remove the tag; the kind defines the type of each field"));
+    sink.add(found.with_help(match name.as_str() {
+        "!unsafe" => "remove the tag, and put the text between {% raw %} and {% endraw %}",
+        "!vault" => "encrypt the value with age, and name its file under `secrets`",
+        _ => "remove the tag; the kind defines the type of each field",
+    }));
 }
 
 fn is_unspecific(tag: &Tag) -> bool {

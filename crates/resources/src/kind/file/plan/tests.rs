@@ -219,3 +219,11 @@ fn old_entry_is_removed_only_when_its_replacement_is_ready() {
     assert_eq!(turns(&steps), [(None, Action::MakeParents), (None, write)]);
     assert_eq!(turns(&[]), []);
 }
+
+#[test]
+fn new_owner_gets_no_setuid_bit_with_the_new_content() {
+    let there = Attributes { uid: 1, gid: 1, mode: 0o4755 };
+    let mode = |uid, mode| kept(there, Rights { ids: Ids { uid, gid: None }, mode }).mode;
+    assert_eq!(mode(Some(2), None), Some(0o755));
+    assert_eq!([mode(Some(1), None), mode(Some(2), Some(0o4755))], [Some(0o4755); 2]);
+}

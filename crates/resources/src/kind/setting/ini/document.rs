@@ -272,7 +272,9 @@ pub(super) fn style_of(old: &[u8]) -> Separator {
     let lines = || old.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
     let active = |style| {
         let lines = lines()
-            .filter(|text| !is_comment(text) && !matches!(text, [b'[' | b'!', ..] | [.., b'{']));
+            .filter(|text| !is_comment(text) && !matches!(text, [b'[' | b'!', ..] | [.., b'{']))
+            // The items of a list in YAML are no settings.
+            .filter(|text| !text.starts_with(b"- "));
         let separators = lines.filter_map(|text| {
             let entry = Entry::parse(text, &GENERAL, Separator::Space)?;
             let has_spaced_key = entry.value.windows(2).any(|pair| pair == b" =");
@@ -427,5 +429,15 @@ impl<'a> Document<'a> {
             values.filter(|value| unquote(value).map(|(quote, _)| quote) == quote).count()
         };
         [Some(b'"'), Some(b'\''), None].into_iter().max_by_key(|quote| count(*quote)).flatten()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn items_of_a_list_do_not_choose_the_separator() {
+        assert!(style_of(b"a: 1\nsteps:\n - one\n - two\n - three\n") == Separator::Colon);
     }
 }
