@@ -14,6 +14,7 @@ pub mod build;
 pub mod chapter;
 mod checked;
 mod checks;
+pub mod draft;
 pub mod library;
 pub mod limit;
 pub mod list;

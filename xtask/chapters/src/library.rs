@@ -41,8 +41,26 @@ pub struct Library {
     needs_flag: bool,
     /// Whether the user trusts the book with nodes that run systemd.
     pub allows_systemd: bool,
+    /// What the command line says in place of the headers.
+    pub overrides: Overrides,
     /// The files, if the user has named pages instead of a book.
     loose: Option<Vec<PageFile>>,
+}
+
+/// The flags that go before the header of a chapter or a page.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Overrides {
+    /// Fail at each finding, such as a failure before a pipe or a server that has ended
+    #[arg(long, global = true)]
+    strict: bool,
+    /// Give a placeholder in the text this value; may be given several times
+    #[arg(long, global = true, value_name = "PLACEHOLDER=TEXT", value_parser = assignment)]
+    value: Vec<String>,
+}
+
+fn assignment(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.split_once('=').is_some_and(|(placeholder, _)| !placeholder.is_empty());
+    if is_valid { Ok(text.to_owned()) } else { Err("write it like '<port>=8080'") }
 }
 
 /// The files shown in chapters, keyed by their path relative to [`Library::root`].
@@ -136,6 +154,7 @@ impl Library {
             root,
             settings,
             is_own,
+            overrides: Overrides::default(),
             loose: None,
         })
     }
@@ -167,6 +186,7 @@ impl Library {
             is_own: false,
             needs_flag: false,
             allows_systemd: false,
+            overrides: Overrides::default(),
             loose: Some(files),
             root,
             folder,
@@ -178,6 +198,21 @@ impl Library {
         self.loose.is_none()
     }
 
+    /// Whether a finding fails this chapter.
+    pub(crate) fn is_strict(&self, chapter: &Chapter) -> bool {
+        self.overrides.strict || chapter.header.is_strict
+    }
+
+    /// The paths of the pages outside a book.
+    pub(crate) fn page_files(&self) -> impl Iterator<Item = &str> {
+        self.loose.iter().flatten().map(|file| file.path.as_str())
+    }
+
+    /// Lets a page lack its header, even if the user has named it.
+    pub(crate) fn allow_no_header(&mut self) {
+        self.loose.iter_mut().flatten().for_each(|file| file.is_named = false);
+    }
+
     pub(crate) fn is_plain(&self) -> bool {
         self.settings.is_plain
     }
@@ -187,12 +222,24 @@ impl Library {
         source::beside(&self.inside(&format!("{}/SUMMARY.md", self.settings.src)), page)
     }
 
-    /// Lets GitHub Actions show a message at its line.
+    /// Lets GitHub Actions show an error at its line.
     pub(crate) fn annotate(&self, at: &problem::At, text: &str) {
+        self.annotate_as("error", at, text);
+    }
+
+    /// Prints the findings of a run that fail nothing.
+    pub(crate) fn warn(&self, warnings: &[Drift]) {
+        for warning in warnings {
+            self.annotate_as("warning", &warning.at, &warning.warning());
+            eprint!("{}", warning.warning());
+        }
+    }
+
+    fn annotate_as(&self, level: &str, at: &problem::At, text: &str) {
         if std::env::var_os("GITHUB_ACTIONS").is_some() {
             let file = self.limit.resolve(&self.root.join(&*at.file)).unwrap_or_default();
             let file = file.strip_prefix(&self.limit.0).unwrap_or(&file).to_string_lossy();
-            eprintln!("{}", problem::annotation(&file, at.line, text));
+            eprintln!("{}", problem::annotation(level, &file, at.line, text));
         }
     }
 
@@ -287,10 +334,13 @@ impl Library {
     /// All pages of the book in the order of `SUMMARY.md`. If pages are invalid, the error lists
     /// all their mistakes.
     pub fn pages(&self) -> anyhow::Result<Vec<Page>> {
-        let (pages, problems) = match &self.loose {
+        let (mut pages, problems) = match &self.loose {
             Some(files) => self.loose_pages(files),
             None => self.listed_pages()?,
         };
+        for page in &mut pages {
+            self.overrides.value.iter().for_each(|it| page.chapter.header.values.set(it));
+        }
         problems.iter().for_each(|problem| self.annotate(&problem.at, &problem.to_string()));
         problem::refuse(&problems).map(|()| pages)
     }
@@ -308,7 +358,8 @@ impl Library {
                     .map_err(|error| one(format!("cannot read the page: {error}")))?;
                 // This finds the header in UTF-16 too.
                 let text = String::from_utf8_lossy(&bytes).replace(['\0', '\u{fffd}'], "");
-                let chapter = chapter::page::read(path, str::from_utf8(&bytes).unwrap_or(&text))?;
+                let text = str::from_utf8(&bytes).unwrap_or(&text);
+                let chapter = chapter::page::read(path, text, &|earlier| self.read(earlier))?;
                 match chapter.header.making {
                     Making::Nothing if *is_named => Err(one(chapter::page::NO_HEADER.into())),
                     Making::Fresh if !records::is_text(&bytes) => {

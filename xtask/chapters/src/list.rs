@@ -2,16 +2,17 @@
 
 use std::process::ExitCode;
 
-use crate::chapter::block::Action;
-use crate::chapter::header::Making;
+use crate::chapter::block::{Action, Skipped};
 use crate::library::Library;
-use crate::problem::{At, printable};
+use crate::problem::printable;
 use crate::provenance;
 
-/// Lists all blocks: chapter, name, place, action, last duration and requirements.
-pub fn run(library: &Library, json: bool) -> anyhow::Result<ExitCode> {
+/// Lists all blocks: chapter, name, place, action, last duration and requirements. Each block of a
+/// page also shows its first command.
+pub fn run(mut library: Library, json: bool) -> anyhow::Result<ExitCode> {
+    library.allow_no_header();
     // The durations come from the last full run.
-    let stamp = provenance::last(library);
+    let stamp = provenance::last(&library);
     for page in library.pages()? {
         let needs = page.chapter.header.needs.iter().map(|need| need.name());
         let needs: Vec<&str> = needs.collect();
@@ -37,33 +38,38 @@ pub fn run(library: &Library, json: bool) -> anyhow::Result<ExitCode> {
             if json {
                 let line = serde_json::json!({"chapter": chapter, "block": label, "node": place,
                     "what": what, "file": &*block.at.file, "line": block.at.line, "needs": needs,
-                    "seconds": took, "why": why});
+                    "seconds": took, "why": why, "command": block.first_command()});
                 println!("{line}");
             } else {
                 let took = took.map_or_else(|| "-".to_owned(), |took| format!("{took:.1} s"));
                 let needs = needs.join(",");
                 let line = format!("{label:<32} {place:<10} {what:<11} {took:>7}  {}", block.at);
-                let why = why.filter(|_| !library.is_book()).unwrap_or_default();
-                println!("{}", printable(&format!("{chapter:<20} {line} {needs}{why}")));
+                let rest =
+                    if library.is_book() { needs } else { told(&block.first_command(), why) };
+                println!("{}", printable(&format!("{chapter:<20} {line} {rest}")));
             }
         }
-        let has_header = page.chapter.header.making != Making::Nothing;
-        let why = if has_header { "it is no fenced shell block" } else { "the page has no header" };
-        for at in page.chapter.skipped.iter().filter(|_| !library.is_book()) {
-            print_skipped(at, why, json);
+        for skipped in page.chapter.skipped.iter().filter(|_| !library.is_book()) {
+            print_skipped(skipped, json);
         }
     }
     Ok(ExitCode::SUCCESS)
 }
 
-fn print_skipped(at: &At, why: &str, json: bool) {
+/// A command, and why it does not run.
+fn told(command: &str, why: Option<&str>) -> String {
+    why.map_or_else(|| format!(" {command}"), |why| format!(" {command}  ({why})"))
+}
+
+fn print_skipped(Skipped { at, command, why }: &Skipped, json: bool) {
     let (file, label) = (&*at.file, format!("at line {}", at.line));
     if json {
         let line = serde_json::json!({"chapter": file, "block": label, "node": "",
             "what": "not run", "file": file, "line": at.line, "needs": [], "seconds": null,
-            "why": why});
+            "why": why, "command": command});
         println!("{line}");
     } else {
+        let why = told(command, Some(why));
         println!(
             "{}",
             printable(&format!("{file:<20} {label:<43} not run {:>11}  {at} {why}", "-"))

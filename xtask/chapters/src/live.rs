@@ -8,6 +8,9 @@
 //!
 //! A new block gets its output written into the chapter. The output of another block is recorded if
 //! it matches the chapter. Otherwise, the difference is printed on the terminal.
+//!
+//! A page outside a book may take minutes up to the edited block. So it keeps its nodes, and goes
+//! on from that block. Nothing is written into it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -15,10 +18,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Instant;
 
+use lab::paths::Exit;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 
 use crate::chapter::block::{Action, Block, Chapter};
-use crate::chapter::header::{Language, Making};
+use crate::chapter::header::{Header, Language, Making};
 use crate::library::{self, Files, Library, Page};
 use crate::records::{ChapterRecord, FileRecord, bless, compare};
 use crate::runner::stage::Real;
@@ -28,6 +32,9 @@ use crate::{runner, verify};
 
 /// Runs saved blocks until the process ends. `show` builds the pages again.
 pub fn run(library: &Library, show: &dyn Fn() -> anyhow::Result<()>) -> anyhow::Result<ExitCode> {
+    if library.page_files().count() > 1 {
+        return Err(Exit::error(Exit::USAGE, "`write` takes one page"));
+    }
     let changes = Inotify::init(InitFlags::IN_CLOEXEC)?;
     let mut author = Author { library, show, ready: None, owed: BTreeMap::default() };
     let mut known: Option<Vec<Text>> = None;
@@ -49,7 +56,12 @@ pub fn run(library: &Library, show: &dyn Fn() -> anyhow::Result<()>) -> anyhow::
 
 /// Watches the directories of the chapters and of their files. A missing one is skipped.
 fn watch(library: &Library, changes: &Inotify, texts: &[Text]) {
-    let mut all: BTreeSet<PathBuf> = folders(&[library.sources()]).into_iter().collect();
+    let mut all: BTreeSet<PathBuf> = match library.is_book() {
+        true => folders(&[library.sources()]).into_iter().collect(),
+        false => {
+            library.page_files().map(|page| library.root().join(page).with_file_name("")).collect()
+        }
+    };
     for (Page { chapter, .. }, _) in texts {
         let starts = chapter.source.origins.iter().filter(|at| at.line == 1);
         let included = starts.map(|at| library.root().join(&*at.file));
@@ -92,9 +104,26 @@ struct Ready {
     stage: Real,
     /// The runner's state after each block that has run.
     left: Vec<Left>,
+    /// How many blocks of a page have passed.
+    passed: usize,
 }
 
 impl Ready {
+    /// The block at which an edited page goes on. `None` if it needs new nodes: the header asks for
+    /// others, or an event would have to be undone.
+    fn continues_at(&self, page: &Chapter) -> Option<usize> {
+        let (old, new) = (&self.chapter.header, &page.header);
+        let pairs = self.chapter.blocks.iter().zip(&page.blocks).take(self.passed);
+        let is_same = |(one, other): &(&Block, &Block)| {
+            let values = |header: &Header| header.values.used(&one.frame.body.join("\n"));
+            one.digest == other.digest && values(old) == values(new)
+        };
+        let first = pairs.take_while(is_same).count();
+        let mut undone = self.chapter.blocks[first..self.left.len()].iter();
+        let has_event = undone.any(|block| matches!(block.action, Action::Event { .. }));
+        (old.names == new.names && old.machines == new.machines && !has_event).then_some(first)
+    }
+
     /// Whether a run that starts at block `first` can use this cluster.
     fn serves(&self, (page, files): &Text, first: usize) -> bool {
         let (chapter, ran) = (&page.chapter, self.left.len());
@@ -119,14 +148,20 @@ impl Author<'_> {
                 Some((old, old_files)) => {
                     old.chapter.source == page.chapter.source && files == old_files
                 }
-                None => known.is_none() && self.is_recorded(text),
+                None => known.is_none() && self.library.is_book() && self.is_recorded(text),
             };
             let has_new_nodes = old.is_some_and(|old| old.0.chapter.header != page.chapter.header);
-            if !is_same && let Err(failure) = self.edited(text, has_new_nodes) {
+            let result = match self.library.is_book() {
+                _ if is_same => Ok(()),
+                true => self.edited(text, has_new_nodes),
+                false => self.edited_page(text),
+            };
+            if let Err(failure) = result {
                 eprintln!("error: {failure:#}");
             }
         }
         if known.is_none()
+            && self.library.is_book()
             && let Err(failure) = self.warm_up(&texts)
         {
             eprintln!("error: {failure:#}");
@@ -214,6 +249,28 @@ impl Author<'_> {
         Ok(())
     }
 
+    /// Runs a page from its first block that is edited or has not passed, on the same nodes.
+    fn edited_page(&mut self, text: &Text) -> anyhow::Result<()> {
+        let (start, chapter) = (Instant::now(), &text.0.chapter);
+        let kept = self.ready.take().and_then(|ready| Some((ready.continues_at(chapter)?, ready)));
+        let (first, mut ready) = match kept {
+            Some(kept) => kept,
+            None => (0, self.prepare(text, 0)?),
+        };
+        runner::go_back(&ready.stage, &mut ready.left, first);
+        let outcome =
+            self.run(chapter, &mut ready, first..chapter.blocks.len(), &BTreeSet::new())?;
+        let failed = outcome.drifts.iter().filter_map(|drift| {
+            chapter.blocks.iter().position(|it| drift.label == format!("block {}", it.label()))
+        });
+        ready.passed = failed.min().unwrap_or(ready.left.len());
+        let result = if outcome.drifts.is_empty() { "passes" } else { "fails" };
+        let seconds = start.elapsed().as_secs_f64();
+        eprintln!("{}  {result} after {seconds:.1} s; ready for the next edit", chapter.name);
+        self.ready = Some(Ready { chapter: chapter.clone(), ..ready });
+        Ok(())
+    }
+
     fn owe(&mut self, chapter: &Chapter, at: usize) {
         self.owed.insert(chapter.name.clone(), chapter.blocks[at].digest.clone());
     }
@@ -232,12 +289,15 @@ impl Author<'_> {
     /// Creates a cluster and runs the chapter's blocks `0..first`, without comparing their output.
     fn prepare(&self, (page, files): &Text, first: usize) -> anyhow::Result<Ready> {
         let chapter = &page.chapter;
-        eprintln!("{}  starting a new cluster and running {first} blocks on it", chapter.name);
+        let blocks =
+            if first == 0 { String::new() } else { format!(" and running {first} blocks on it") };
+        eprintln!("{}  starting a new cluster{blocks}", chapter.name);
         let mut ready = Ready {
             chapter: chapter.clone(),
             files: files.clone(),
             stage: Real::up(self.library, chapter)?,
             left: Vec::new(),
+            passed: 0,
         };
         self.run(chapter, &mut ready, first..first, &BTreeSet::new())?;
         Ok(ready)
@@ -264,12 +324,14 @@ impl Author<'_> {
             stop: Stop::AtDifference,
             new: new.clone(),
             blocks,
+            is_strict: self.library.is_strict(chapter),
             progress: &progress,
         };
         let outcome = runner::resume(chapter, &on.stage, &run, &mut on.left);
         // After a signal such as Ctrl-C, another thread removes the nodes, so the output may be
         // wrong. In that case, block here until the process exits, so that nothing is recorded.
         lab::wait_if_ending();
+        self.library.warn(&outcome.warnings);
         for drift in &outcome.drifts {
             eprintln!("{}", self.library.report(drift).trim_end());
         }

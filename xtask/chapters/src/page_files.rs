@@ -83,9 +83,28 @@ fn has_chapters(directory: &Path) -> bool {
     directory.join("SUMMARY.md").is_file() && directory.ancestors().take(2).any(is_book)
 }
 
-/// Whether a file outside `src` has the header and the IDs of a chapter.
+/// Whether a file outside `src` is a chapter: a book nearby has a record of one of its blocks.
 fn is_included_chapter(file: &Path) -> bool {
     let text = text_of(file);
-    text.starts_with(CHAPTER_HEADER)
-        && text.lines().any(|line| line.starts_with("```console {") && line.contains("id="))
+    let fences = text.lines().filter(|line| line.starts_with("```console {"));
+    let id =
+        fences.flat_map(|line| line.split([' ', '{', '}'])).find_map(|it| it.strip_prefix("id="));
+    let Some(id) = id.filter(|_| text.starts_with(CHAPTER_HEADER)) else { return false };
+    let inside = |directory: &Path| {
+        let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+        Vec::from_iter(entries.map(|entry| entry.path()))
+    };
+    let has_record = |book: &Path| {
+        let records = inside(&book.join("verified"));
+        records.iter().any(|record| text_of(record).contains(&format!("\"id\": \"{id}\"")))
+    };
+    for directory in file.ancestors().skip(1) {
+        if has_record(directory) || inside(directory).iter().any(|book| has_record(book)) {
+            return true;
+        }
+        if directory.join(".git").exists() {
+            break;
+        }
+    }
+    false
 }

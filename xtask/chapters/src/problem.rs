@@ -63,11 +63,11 @@ pub(crate) fn printable(text: &str) -> String {
     shown
 }
 
-/// The workflow command of GitHub Actions for an error at a line.
-pub(crate) fn annotation(file: &str, line: usize, text: &str) -> String {
+/// The workflow command of GitHub Actions for an error or a warning at a line.
+pub(crate) fn annotation(level: &str, file: &str, line: usize, text: &str) -> String {
     let escaped = |text: &str| printable(text).replace('%', "%25").replace('\n', "%0A");
     let file = escaped(file).replace(':', "%3A").replace(',', "%2C");
-    format!("::error file={file},line={line}::{}", escaped(text.trim_end()))
+    format!("::{level} file={file},line={line}::{}", escaped(text.trim_end()))
 }
 
 /// The name most similar to `word`, if any name is similar enough.

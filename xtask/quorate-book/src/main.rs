@@ -15,9 +15,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use chapters::build::{self, Build};
-use chapters::library::Library;
+use chapters::library::{Library, Overrides};
 use chapters::verify::{self, Manner, Selection};
-use chapters::{list, live, shell};
+use chapters::{draft, list, live, shell};
 use clap::{Parser, Subcommand};
 use lab::paths::{self, Exit};
 use lab::surroundings::{self, Surroundings};
@@ -29,6 +29,7 @@ use self::serve::Server;
 #[command(
     version,
     after_help = "Examples:
+  quorate-book draft README.md    propose the comments that make a page run
   quorate-book check README.md    run a page that you already have, or a directory of pages
   quorate-book new tutorials      create a book with one chapter
   quorate-book write              run each block as you save it, and show the pages
@@ -47,6 +48,8 @@ struct Cli {
     #[arg(long, global = true)]
     allow_systemd: bool,
     #[command(flatten)]
+    overrides: Overrides,
+    #[command(flatten)]
     debian_image: lab::image::DebianImage,
     /// The toolkit that has started this program
     #[arg(long, hide = true)]
@@ -64,7 +67,15 @@ enum Verb {
         directory: PathBuf,
     },
     /// Serve the pages, run each saved block, and write the output of new blocks into the chapter
-    Write(Serving),
+    Write {
+        /// Run this Markdown file in place, instead of a book. Its nodes stay, and each save goes
+        /// on from the edited block
+        page: Option<PathBuf>,
+        #[command(flatten)]
+        serve: Serving,
+    },
+    /// Print the comments that a page needs to run, as a diff
+    Draft(draft::Args),
     /// Run the chapters or pages on new nodes, and compare their output with the text
     #[command(alias = "verify")]
     Check(Selection),
@@ -86,7 +97,7 @@ enum Verb {
         #[arg(long, hide = true)]
         live: bool,
     },
-    /// Run a chapter, and open a terminal on one of its nodes
+    /// Run a chapter or a page, and open a terminal on one of its nodes
     Shell(shell::Args),
     /// List the blocks of all chapters
     List {
@@ -141,12 +152,15 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             (None, None) => Library::find(),
         }?;
         library.allows_systemd |= cli.allow_systemd;
+        library.overrides = cli.overrides.clone();
         anyhow::Ok(library)
     };
     let library = || open(&[]);
     match cli.verb {
         Verb::New { directory } => new::run(&directory),
-        Verb::Write(serve) | Verb::Serve { serve, live: true } => write(&library()?, &serve),
+        Verb::Write { page: Some(page), .. } => live::run(&open(&[page])?, &|| Ok(())),
+        Verb::Write { serve, .. } | Verb::Serve { serve, live: true } => write(&library()?, &serve),
+        Verb::Draft(args) => draft::run(&open(std::slice::from_ref(&args.page))?, &args),
         Verb::Check(Selection { paths, options }) => {
             let library = open(&paths)?;
             let chosen = verify::chosen(&library.pages()?, &options)?;
@@ -161,8 +175,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             build::run(&library, &build, mdbook::build)?;
             Server::new(&addr, &build.folder(&library)?, None)?.run().map(|()| ExitCode::SUCCESS)
         }
-        Verb::Shell(args) => shell::run(&library()?, &args),
-        Verb::List { paths, json } => list::run(&open(&paths)?, json),
+        Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
+        Verb::List { paths, json } => list::run(open(&paths)?, json),
         Verb::Site(args) => site::run(&args, cli.allow_systemd),
         Verb::Doctor(args) => lab::doctor::for_books(args),
         Verb::Clean { all } => lab::clean(all),

@@ -11,10 +11,10 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
-use chapters::library::{Library, Page};
+use chapters::library::{Library, Overrides, Page};
 use chapters::progress::Progress;
 use chapters::verify::{self, Manner, Selection};
-use chapters::{build, list, problem, shell};
+use chapters::{build, draft, list, problem, shell};
 use clap::Subcommand;
 use lab::paths::{self, Exit};
 
@@ -32,6 +32,8 @@ pub(crate) struct Args {
     /// Run another book's chapters with systemd. Their commands could control this machine
     #[arg(long, global = true)]
     allow_systemd: bool,
+    #[command(flatten)]
+    overrides: Overrides,
     #[command(flatten)]
     debian_image: lab::image::DebianImage,
     #[command(subcommand)]
@@ -67,13 +69,17 @@ enum Verb {
     },
     /// The same as `serve --live`
     Write {
+        /// Run this Markdown file in place, instead of a book
+        page: Option<PathBuf>,
         #[command(flatten)]
         build: build::Build,
         /// Address to listen on
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
         addr: String,
     },
-    /// Run a chapter, and open a terminal on one of its nodes
+    /// Print the comments that a page needs to run, as a diff
+    Draft(draft::Args),
+    /// Run a chapter or a page, and open a terminal on one of its nodes
     Shell(shell::Args),
     /// List the code blocks of all chapters
     List {
@@ -104,6 +110,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             book => book.map_or_else(Library::own, Library::at),
         }?;
         library.allows_systemd |= args.allow_systemd;
+        library.overrides = args.overrides.clone();
         anyhow::Ok(library)
     };
 
@@ -126,8 +133,9 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             println!("the commands in {} pages exist", pages.len() + DOCUMENTS.len());
             Ok(ExitCode::SUCCESS)
         }
-        Verb::List { paths, json } => list::run(&open(&paths)?, json),
-        Verb::Shell(args) => shell::run(&open(&[])?, &args),
+        Verb::List { paths, json } => list::run(open(&paths)?, json),
+        Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
+        Verb::Draft(args) => draft::run(&open(std::slice::from_ref(&args.page))?, &args),
         Verb::Build(_) | Verb::Serve { .. } | Verb::Write { .. } | Verb::Preprocess { .. } => {
             let mut command = Command::new(build_program()?);
             command.arg("--toolkit").arg(paths::program()?).args(std::env::args_os().skip(2));

@@ -1,6 +1,8 @@
 //! Tests Markdown files that run in place, outside any book.
 
-use crate::books::support::{Book, assert_has, run};
+use std::fs::File;
+
+use crate::books::support::{Book, assert_has, run, wait_for};
 
 /// A directory with this text as `p.md`.
 fn project(text: &str) -> Book {
@@ -47,6 +49,70 @@ fn engine_failure_in_a_page_has_its_line() {
             format!("<!-- quorate: -->\n<!-- quorate: run {words} -->\n```sh\n{body}\n```\n");
         assert_has(&project(&text).run("check p.md", 1), &expected);
     }
+}
+
+#[test]
+fn engine_finding_is_a_warning_unless_the_check_is_strict() {
+    let project = project(include_str!("pages/findings.md"));
+    let text = project.read("p.md");
+    let said = project.run("check p.md", 0);
+    let marked = (1..).zip(text.lines()).filter(|(_, line)| line.contains("wrong"));
+    let expected = Vec::from_iter(marked.map(|(number, _)| format!("warning: p.md:{number}:")));
+    assert_has(&said, &Vec::from_iter(expected.iter().map(String::as_str)));
+    assert_eq!(said.matches("warning: ").count(), expected.len(), "{said}");
+    assert_has(&project.run("check --strict p.md", 1), &["drift  p.md:7 ", "exit code 1"]);
+}
+
+#[test]
+fn engine_page_for_several_machines_runs_as_it_is_written() {
+    let project = project(include_str!("pages/machines.md"));
+    project.write("before.md", include_str!("pages/before.md"));
+    project.run("check p.md", 0);
+    let said = project.run("check p.md --value '<greeting>=bye'", 1);
+    assert_has(&said, &["missing: hello from <me>", "nearest: bye from <me>"]);
+    let logs = said.lines().find_map(|line| line.split_once(" are in ")).unwrap().1;
+    assert_has(&std::fs::read_to_string(format!("{logs}/db.shop.log")).unwrap(), &["bye from db"]);
+}
+
+#[test]
+fn engine_write_and_shell_go_on_at_a_block_of_a_page() {
+    let page = |last: &str| {
+        format!(
+            "<!-- quorate: nodes = 1 -->\n```sh\n\
+             mkdir once; cd once; f() {{ echo $v-$1; }}; v=old\n\
+             ```\n<!-- quorate: run bg=a timeout=3s -->\n```sh\nv=$v.; {last}\n\
+             busybox httpd -f\n```\n```console\n$ sleep 1; f a\nold.-a\n```\n"
+        )
+    };
+    let project = project(&page("false"));
+    let log = File::create(project.path("log")).unwrap();
+    let mut writer = project.shell("exec quorate-book write p.md").stderr(log).spawn().unwrap();
+    let edits = [("sleep 60", "timed out"), ("true", "passes"), (":", "passes"), ("", "")];
+    let mut expected = "exit 1 instead of 0";
+    for (round, (edit, next)) in edits.into_iter().enumerate() {
+        wait_for("a run", || project.read("log").matches("ready for the next").count() > round);
+        let log = project.read("log");
+        assert_has(log.rsplit("ready for the next").nth(1).unwrap(), &[expected]);
+        project.write("p.md", page(edit));
+        expected = next;
+    }
+    run(&mut project.shell(&format!("kill -INT {}", writer.id())), 0);
+    writer.wait().unwrap();
+    assert_eq!(project.read("log").matches("starting a new cluster").count(), 1);
+
+    let typed = "echo 'f b; pwd; exit' | script -qec 'quorate-book shell p.md:7' /dev/null";
+    assert_has(&run(&mut project.shell(typed), 0), &["old-b", "/root/once"]);
+}
+
+#[test]
+fn engine_draft_and_list_need_no_header() {
+    let text = "On node2:\n```sh\nshop --peer <node1-ip>\n```\n";
+    let project = project(text);
+    assert_has(&project.run("list p.md", 0), &["shop --peer <node1-ip>  (the page has no header)"]);
+    assert_has(&project.run("draft p.md", 0), &["+<!-- quorate: run node=node2 -->"]);
+    assert_eq!(project.read("p.md"), text);
+    project.run("draft --write p.md", 0);
+    assert_has(&project.run("list p.md", 0), &["node2      console"]);
 }
 
 #[test]

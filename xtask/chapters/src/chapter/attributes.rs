@@ -3,7 +3,7 @@
 use crate::problem::{At, Problem};
 
 /// Every attribute, for hints in error messages.
-pub(crate) const KNOWN: [&str; 33] = [
+pub(crate) const KNOWN: [&str; 34] = [
     "node",
     "host",
     "id",
@@ -20,6 +20,7 @@ pub(crate) const KNOWN: [&str; 33] = [
     "stop",
     "signal",
     "hide",
+    "lenient",
     "norun",
     "reason",
     "topology",

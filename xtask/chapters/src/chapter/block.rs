@@ -27,7 +27,35 @@ pub struct Chapter {
     /// All fenced code blocks in order, with or without attributes.
     pub(crate) fences: Vec<Fence>,
     /// The code that looks like commands, but is not in `blocks`.
-    pub(crate) skipped: Vec<At>,
+    pub(crate) skipped: Vec<Skipped>,
+}
+
+/// Commands that a reader would run, but a check does not.
+#[derive(Clone, Debug)]
+pub(crate) struct Skipped {
+    pub(crate) at: At,
+    /// The first of them.
+    pub(crate) command: String,
+    pub(crate) why: &'static str,
+}
+
+/// A sign that a block does not work for a reader, although its exit codes and its output are
+/// right. It is a warning, or a failure in a strict check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    /// The index of its line.
+    pub(crate) line: usize,
+    pub(crate) text: String,
+    /// What the author can do.
+    pub(crate) next: &'static str,
+    /// Output that belongs to it.
+    pub(crate) output: Vec<String>,
+}
+
+impl Finding {
+    pub(crate) fn new(line: usize, text: String, next: &'static str) -> Finding {
+        Finding { line, text, next, output: Vec::new() }
+    }
 }
 
 /// A fenced code block, as written in the chapter.
@@ -168,6 +196,8 @@ pub struct Console {
     pub(crate) capture: Option<Capture>,
     /// The lines that name a node, such as `web:`, if a block of version 2 has several nodes.
     pub(crate) labels: Vec<String>,
+    /// Whether the author wants no findings for this block.
+    pub(crate) is_lenient: bool,
     /// The further settings of a block in a page.
     pub(crate) page: Option<Box<InPage>>,
 }
@@ -177,6 +207,10 @@ pub struct Console {
 pub(crate) struct InPage {
     /// The user of the shell, unless it is root.
     pub(crate) user: Option<String>,
+    /// Whether only a prompt names the user. Root then stands in on a node without that user.
+    pub(crate) is_user_optional: bool,
+    /// What the text shows, before anything runs.
+    pub(crate) findings: Vec<Finding>,
     /// Matches the prompt of a dialogue, at the start of a line.
     pub(crate) prompt: Option<regex::Regex>,
     /// Mask values in the output. The expected lines are masked already.
@@ -187,7 +221,8 @@ pub(crate) struct InPage {
 
 impl Default for InPage {
     fn default() -> InPage {
-        InPage { user: None, prompt: None, rules: Rules::of_page(), output: None }
+        let (user, is_user_optional, findings, prompt, output) = Default::default();
+        InPage { user, is_user_optional, findings, prompt, rules: Rules::of_page(), output }
     }
 }
 
@@ -313,6 +348,20 @@ pub struct Shown {
     pub(crate) mode: Option<String>,
     /// The owner of the copy, as `USER` or `USER:GROUP`.
     pub(crate) owner: Option<String>,
+    /// What happens to the text that the destination has.
+    pub(crate) saving: Saving,
+}
+
+/// How a block gets into a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Saving {
+    #[default]
+    Whole,
+    Append,
+    /// In place of the lines that match this regular expression.
+    ReplaceMatch(String),
+    /// Each line in place of the one that starts with the same word, or else at the end.
+    ReplaceSettings,
 }
 
 impl Action {
@@ -335,6 +384,21 @@ impl Block {
             Action::Event { words, .. } => format!("{words} (line {})", self.at.line),
             _ => format!("at line {}", self.at.line),
         })
+    }
+
+    /// The first line of the block's first command, or what else the block does.
+    pub(crate) fn first_command(&self) -> String {
+        let text = match &self.action {
+            Action::Console(Console { mode: Mode::Stop { name, .. }, .. }) => {
+                &format!("stop {name}")
+            }
+            Action::Console(console) => console.steps.first().map_or("", |step| &step.command),
+            Action::File(shown) => shown.to.as_ref().unwrap_or(&shown.path),
+            Action::Event { words, .. } => words,
+            Action::NotRun(_) => &super::markup::first_command(&self.frame.body),
+            _ => "",
+        };
+        text.lines().next().unwrap_or_default().to_owned()
     }
 
     /// Whether the page shows a result of the block, which therefore needs an ID and a record.

@@ -4,12 +4,13 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use super::values::Values;
 use crate::problem::{At, Problem};
 use lab::project::CHAPTER_HEADER;
 use lab::{Agent, Debian};
 
 /// The keys of a header.
-pub(crate) const KEYS: [&str; 16] = [
+pub(crate) const KEYS: [&str; 20] = [
     "language",
     "nodes",
     "packages",
@@ -19,6 +20,10 @@ pub(crate) const KEYS: [&str; 16] = [
     "programs",
     "hosts",
     "timeout",
+    "command_timeout",
+    "strict",
+    "values",
+    "after",
     "title",
     "needs",
     "agent",
@@ -67,6 +72,8 @@ const AGENTS: [(&str, Agents); 3] =
     [("auto", Agents::Running), ("empty", Agents::Empty), ("manual", Agents::Manual)];
 /// Time limit for a whole chapter, unless its header sets another one.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(90);
+/// Time limit of a command, unless its block or the header sets another one.
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// How the agents of a chapter are started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -161,12 +168,25 @@ pub struct Header {
     pub needs: Vec<Need>,
     /// Time limit for the whole chapter.
     pub(crate) timeout: Duration,
+    /// Time limit for each command whose block sets none.
+    pub(crate) command_timeout: Duration,
+    /// Whether a finding fails the check. Otherwise it is a warning.
+    pub(crate) is_strict: bool,
+    /// What the placeholders in the text stand for.
+    pub(crate) values: Values,
 }
 
 impl Header {
     /// Whether the chapter needs nodes that only `cargo xtask book` can start.
     pub(crate) fn needs_toolkit(&self) -> bool {
         self.making != Making::Nothing && self.machines.is_none()
+    }
+
+    /// The node that the text calls `host`, by its name or by a name in `hosts`.
+    pub(crate) fn node_called(&self, host: &str) -> Option<&String> {
+        let alias = self.machines.as_ref().and_then(|machines| machines.hosts.get(host));
+        let short = host.split('.').next().unwrap_or(host);
+        alias.or_else(|| self.names.iter().find(|name| name.eq_ignore_ascii_case(short)))
     }
 
     /// Whether the nodes get the right `SYS_ADMIN`, with which they could control the machine.
@@ -195,8 +215,8 @@ pub(crate) fn parse(line: &str, at: &At, defaults: &toml::Table) -> Result<Heade
     of_table(&with_defaults(table, defaults), at)
 }
 
-/// Reads the header of a page. Commas or line breaks part its keys.
-pub(super) fn of_page(keys: &str, at: &At) -> Result<Header, Vec<Problem>> {
+/// Reads the keys in the header of a page. Commas or line breaks part them.
+pub(crate) fn keys_of_page(keys: &str, at: &At) -> Result<toml::Table, Vec<Problem>> {
     let (mut depth, mut quote) = (0, None);
     let parted = |c: char| {
         match (quote, c) {
@@ -216,10 +236,10 @@ pub(super) fn of_page(keys: &str, at: &At) -> Result<Header, Vec<Problem>> {
     if table.entry("language").or_insert(2.into()).as_integer() != Some(2) {
         return Err(one("a page has only `language = 2`"));
     }
-    Ok(Header { is_page: true, ..of_table(&table, at)? })
+    Ok(table)
 }
 
-pub(super) fn idle(language: Language) -> Header {
+pub(crate) fn idle(language: Language) -> Header {
     Header {
         language,
         is_page: false,
@@ -233,6 +253,9 @@ pub(super) fn idle(language: Language) -> Header {
         making: Making::Nothing,
         needs: Vec::new(),
         timeout: DEFAULT_TIMEOUT,
+        command_timeout: COMMAND_TIMEOUT,
+        is_strict: false,
+        values: Values::default(),
     }
 }
 
@@ -288,6 +311,10 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             "needs" => needs(value).map(|needs| header.needs = needs),
             "language" => language(value).map(|language| header.language = language),
             "timeout" => duration(value).map(|timeout| header.timeout = timeout),
+            "command_timeout" => duration(value).map(|limit| header.command_timeout = limit),
+            "strict" => switch(value).map(|on| header.is_strict = on),
+            "values" => Values::parse(value).map(|values| header.values = values),
+            "after" => Err("only a page outside a book can run after another".to_owned()),
             "title" => Ok(()),
             other => {
                 problems.push(Problem::unknown(at.clone(), "header key", other, &KEYS));
@@ -318,7 +345,7 @@ fn has_agent(table: &toml::Table, header: &Header) -> bool {
 /// Describes the keys that contradict each other.
 fn conflicts(table: &toml::Table, header: &Header, machines: &Machines) -> Vec<String> {
     let has = |key: &str| table.contains_key(key);
-    let mut found = Vec::new();
+    let mut found = header.values.mistakes(&header.names);
     if has("cluster") && has("isolation") {
         found.push("header keys `cluster` and `isolation` mean the same; remove one".into());
     }

@@ -5,7 +5,8 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::block::Frame;
+use super::block::{Frame, Skipped};
+use super::source::Source;
 
 /// The start and the end of a comment, in HTML, MDX and Liquid.
 const COMMENTS: [(&str, &str); 4] =
@@ -14,19 +15,27 @@ const SHELLS: [&str; 6] = ["sh", "bash", "shell", "console", "shell-session", "s
 /// Readers would run blocks of these languages too.
 const OTHER_SHELLS: [&str; 6] = ["zsh", "ksh", "fish", "terminal", "shellsession", "shellscript"];
 
+/// Readers would type blocks of these languages into a client.
+pub(crate) const FOR_CLIENTS: [&str; 5] = ["sql", "mysql", "psql", "pgsql", "redis"];
+
+/// A line that starts with one of these words is a command, even without a prompt.
+const PROGRAMS: &str = "sudo apt apt-get dnf yum apk zypper snap brew systemctl service curl wget \
+    cd ls cat echo mkdir cp mv rm ln chmod chown touch tar ssh scp git docker make pip npm cargo \
+    useradd adduser mount sed grep ping kill su export";
+
 /// A block of code, or a comment.
 #[derive(Clone, Debug)]
-pub(super) struct Part {
+pub(crate) struct Part {
     /// The indices of its first and its last line. The body starts after the first.
-    pub(super) span: (usize, usize),
+    pub(crate) span: (usize, usize),
     /// The text after the opening fence, or after the start of the comment.
-    pub(super) info: String,
-    pub(super) frame: Frame,
-    pub(super) is_closed: bool,
+    pub(crate) info: String,
+    pub(crate) frame: Frame,
+    pub(crate) is_closed: bool,
 }
 
 /// Splits a line after its indentation, and after the signs of quotations and lists.
-pub(super) fn margin(line: &str) -> (&str, &str) {
+pub(crate) fn margin(line: &str) -> (&str, &str) {
     static MARGIN: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"^(?:[ \t>]|(?:[-*+:]|[0-9]+[.)])[ \t])*").expect("a constant")
     });
@@ -49,7 +58,7 @@ impl Part {
     }
 
     /// The fenced block that starts at this line. It is not closed if another one starts in it.
-    pub(super) fn fence(lines: &[String], open: usize) -> Option<Part> {
+    pub(crate) fn fence(lines: &[String], open: usize) -> Option<Part> {
         let (prefix, text) = margin(lines.get(open)?);
         let (before, mark, info) = super::unseen::fence(text)?;
         if !before.is_empty() || (mark.starts_with('`') && info.contains('`')) {
@@ -68,7 +77,7 @@ impl Part {
     }
 
     /// The code that starts at this line, if it is indented further than `outer`.
-    pub(super) fn indented(lines: &[String], first: usize, outer: &str) -> Option<Part> {
+    pub(crate) fn indented(lines: &[String], first: usize, outer: &str) -> Option<Part> {
         let text = inside(outer, lines.get(first)?)?;
         text.strip_prefix("    ").or(text.strip_prefix('\t'))?;
         let prefix = lines[first].strip_suffix(text.trim_start())?;
@@ -84,7 +93,7 @@ impl Part {
     }
 
     /// The comment that starts in this line, and whether it has its lines to itself.
-    pub(super) fn comment(lines: &[String], open: usize) -> Option<(Part, bool)> {
+    pub(crate) fn comment(lines: &[String], open: usize) -> Option<(Part, bool)> {
         let (prefix, text) = margin(lines.get(open)?);
         let mut offset = 0;
         // Each second piece is inline code.
@@ -118,12 +127,12 @@ impl Part {
     }
 
     /// All lines of a comment.
-    pub(super) fn text(&self) -> String {
+    pub(crate) fn text(&self) -> String {
         format!("{}\n{}", self.info, self.frame.body.join("\n"))
     }
 
     /// Whether a comment was meant for this program, even if it has a slip.
-    pub(super) fn is_meant(&self) -> bool {
+    pub(crate) fn is_meant(&self) -> bool {
         let text = self.text().to_lowercase();
         let text = text.trim_start_matches(|c: char| !c.is_alphabetic());
         let (name, rest) = text.split_at(text.find([' ', '\t', '\n', ':']).unwrap_or(text.len()));
@@ -141,42 +150,118 @@ impl Part {
         words.filter(|word| !word.is_empty()).map(str::to_lowercase)
     }
 
-    pub(super) fn language(&self) -> String {
+    pub(crate) fn language(&self) -> String {
         self.words().next().unwrap_or_default()
     }
 
-    pub(super) fn is_shell(&self) -> bool {
+    pub(crate) fn is_shell(&self) -> bool {
         SHELLS.contains(&self.language().as_str())
     }
 
     /// Whether the first line, comments apart, starts with a prompt.
-    pub(super) fn is_transcript(&self) -> bool {
+    pub(crate) fn is_transcript(&self) -> bool {
         let mut lines = self.frame.body.iter();
         lines.find(|line| !is_remark(line)).is_some_and(|line| line.starts_with("$ "))
     }
 
     /// Whether a reader would take the block for commands.
-    pub(super) fn looks_runnable(&self) -> bool {
+    pub(crate) fn looks_runnable(&self) -> bool {
         let is_shell = |word: String| SHELLS.iter().chain(&OTHER_SHELLS).any(|it| *it == word);
         let first = self.frame.body.iter().find(|line| !is_remark(line));
         // MyST and Docusaurus put tabs into a longer fence.
         let is_tab = self.info.starts_with('{') || self.info == "mdx-code-block";
-        first.is_some_and(|line| line.trim_start().starts_with("$ "))
+        let is_bare = ["", "text", "txt", "plain", "none"].contains(&self.language().as_str());
+        first.is_some_and(|line| line.trim_start().starts_with("$ ") || has_login_prompt(line))
+            || FOR_CLIENTS.contains(&self.language().as_str())
+            || (is_bare && looks_like_command(&first_command(&self.frame.body)))
             || self.words().take(if is_tab { 8 } else { 2 }).any(is_shell)
             || (is_tab && self.frame.body.iter().any(|line| super::plain::is_fence(line)))
     }
+
+    /// A transcript without the indentation that all its lines have. Any other block stays.
+    pub(crate) fn unindented(&self) -> Part {
+        let lines = self.frame.body.iter().filter(|line| !line.trim().is_empty());
+        let depth = lines.map(|line| line.len() - line.trim_start_matches(' ').len()).min();
+        let (depth, mut part) = (depth.unwrap_or(0), self.clone());
+        part.frame.prefix.push_str(&" ".repeat(depth));
+        for line in &mut part.frame.body {
+            *line = line.get(depth..).unwrap_or_default().to_owned();
+        }
+        if part.is_transcript() { part } else { self.clone() }
+    }
+
+    /// Notes that the block does not run.
+    pub(crate) fn skipped(&self, source: &Source, why: &'static str) -> Skipped {
+        Skipped { at: source.at(self.span.0), command: first_command(&self.frame.body), why }
+    }
 }
 
-/// Whether a line outside fences has a prompt, or starts a shell block of Hugo or Jekyll.
-pub(super) fn starts_commands(line: &str) -> bool {
+/// A prompt that names its machine, such as `root@web:~# `.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NamedPrompt<'l> {
+    pub(crate) user: Option<&'l str>,
+    pub(crate) host: &'l str,
+    /// The rest of the line.
+    pub(crate) command: &'l str,
+}
+
+impl NamedPrompt<'_> {
+    /// Reads the prompts of Debian, Red Hat, SUSE and macOS, and a bare `web# `.
+    pub(crate) fn of(line: &str) -> Option<NamedPrompt<'_>> {
+        static PROMPT: LazyLock<Regex> = LazyLock::new(|| {
+            let name = r"(?:(?<user>[a-z_][\w.-]*)@)?(?<host>[A-Za-z][\w.-]*)";
+            let directory = r"(?:: ?[~/][^\s#$]* ?|:| [^\s\]]+\] ?| [~/][^\s#$]* ?|\] ?)?";
+            Regex::new(&format!(r"^\[?{name}{directory}[#$](?: |$)")).expect("a constant")
+        });
+        let found = PROMPT.captures(line)?;
+        let (user, host) = (found.name("user").map(|it| it.as_str()), found.name("host")?.as_str());
+        let prompt = found.get(0)?.as_str();
+        // Without a user, `ls /etc # why` is a command with a comment.
+        let is_command = user.is_none() && !line.starts_with('[') && prompt.trim().contains(' ');
+        (!is_command).then_some(NamedPrompt { user, host, command: &line[prompt.len()..] })
+    }
+}
+
+fn has_login_prompt(line: &str) -> bool {
+    NamedPrompt::of(line).is_some_and(|prompt| prompt.user.is_some())
+}
+
+/// Whether a text without a prompt has the shape of a command.
+pub(crate) fn looks_like_command(text: &str) -> bool {
+    static SHAPE: LazyLock<Regex> = LazyLock::new(|| {
+        let (tool, flag) = (r"[\w-]*(?:ctl|cli|adm|admin) [^=]", r"(?: [^\s:=]+){0,3} --?[a-z]");
+        Regex::new(&format!(r"^(?:\./\w|[a-z](?:{tool}|[\w.-]*{flag}))")).expect("a constant")
+    });
+    let mut words = text.split_whitespace();
+    let is_known = words.next().is_some_and(|word| PROGRAMS.split(' ').any(|it| it == word));
+    (is_known && words.next() != Some("=")) || SHAPE.is_match(text)
+}
+
+/// The first command of a block, without its prompt.
+pub(crate) fn first_command(body: &[String]) -> String {
+    let first = body.iter().find(|line| !is_remark(line));
+    let line =
+        first.or(body.iter().find(|line| !line.trim().is_empty())).map_or("", |it| it.trim());
+    let bare = line.strip_prefix("$ ").or(line.strip_prefix("# "));
+    bare.or(NamedPrompt::of(line).map(|prompt| prompt.command)).unwrap_or(line).to_owned()
+}
+
+/// Whether a line outside fences has a prompt, is an indented command, or starts a shell block of
+/// Hugo or Jekyll.
+pub(crate) fn starts_commands(line: &str) -> bool {
     static START: LazyLock<Regex> = LazyLock::new(|| {
         Regex::new(r"^(?:\$ |\{[{<% -]+highlight\W+(?:bash|sh|shell|console)\b)")
             .expect("a constant")
     });
-    START.is_match(margin(line).1)
+    let (margin, text) = margin(line);
+    let is_indented = margin.ends_with("    ") || margin.ends_with('\t');
+    let is_sentence = text.ends_with(['.', ':', ',']) && !text.ends_with(" .");
+    START.is_match(text)
+        || has_login_prompt(text)
+        || (is_indented && !is_sentence && looks_like_command(text.trim_start_matches("# ")))
 }
 
 /// Whether a line of a script is empty or a comment.
-pub(super) fn is_remark(line: &str) -> bool {
+pub(crate) fn is_remark(line: &str) -> bool {
     line.trim().is_empty() || line.trim_start().starts_with('#')
 }

@@ -4,7 +4,7 @@ pub(crate) mod attributes;
 pub mod block;
 pub(crate) mod doubts;
 pub mod header;
-mod markup;
+pub(crate) mod markup;
 pub(crate) mod page;
 pub(crate) mod pattern;
 pub(crate) mod plain;
@@ -14,6 +14,7 @@ pub(crate) mod syntax;
 #[cfg(test)]
 pub(crate) mod tests;
 mod unseen;
+pub(crate) mod values;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -23,8 +24,8 @@ use sha2::{Digest, Sha256};
 
 use self::attributes::Attribute;
 use self::block::{
-    Action, Block, Capture, Chapter, Console, Fence, Frame, InPage, Mode, Place, Shown, Stderr,
-    Step,
+    Action, Block, Capture, Chapter, Console, Fence, Frame, InPage, Mode, Place, Saving, Shown,
+    Stderr, Step,
 };
 use self::header::{Header, Language, Making, Need};
 use self::pattern::{Match, Pattern};
@@ -35,8 +36,6 @@ use super::output::recording::Clip;
 use super::problem::{At, Problem};
 use lab::project::CHAPTER_HEADER;
 
-/// Time limit of a command, unless the block sets another one.
-const TIMEOUT: Duration = Duration::from_secs(10);
 /// Time between two attempts of an `eventually` block.
 const EVERY: Duration = Duration::from_millis(200);
 
@@ -456,7 +455,26 @@ impl Reader<'_> {
             self.wrong("`mode` must be three or four octal digits, like 755");
         }
         let owner = to.as_ref().and_then(|_| self.text("owner"));
-        Action::File(Shown { path, to, lines, mode, owner })
+        Action::File(Shown { path, to, lines, mode, owner, saving: self.saving() })
+    }
+
+    /// The words `append` and `replace` of a page.
+    fn saving(&mut self) -> Saving {
+        match (self.flag("append"), self.take("replace").map(|word| word.value)) {
+            (false, None) => Saving::Whole,
+            (true, None) => Saving::Append,
+            (false, Some(None)) => Saving::ReplaceSettings,
+            (false, Some(Some(regex))) => {
+                if let Err(error) = regex::Regex::new(&regex) {
+                    self.wrong(&format!("`replace`: {error}"));
+                }
+                Saving::ReplaceMatch(regex)
+            }
+            (true, Some(_)) => {
+                self.wrong("a block cannot have both `append` and `replace`");
+                Saving::Whole
+            }
+        }
     }
 
     /// Reads the attributes `schema` and `graph`. With `schema`, the block shows a table of fields.
@@ -500,7 +518,7 @@ impl Reader<'_> {
         let exit = self.exit();
         let eventually = self.duration("eventually");
         let every = self.duration("every").unwrap_or(EVERY);
-        let timeout = self.duration("timeout").unwrap_or(TIMEOUT);
+        let timeout = self.duration("timeout").unwrap_or(self.header.command_timeout);
         let how = self.how();
         let streams = [("join", Stderr::Join), ("split", Stderr::Split), ("drop", Stderr::Drop)];
         let stderr = self.choice("stderr", &streams, Stderr::Join);
@@ -557,6 +575,7 @@ impl Reader<'_> {
             capture,
             terminal,
             labels,
+            is_lenient: self.flag("lenient"),
             page,
         })
     }

@@ -37,8 +37,8 @@ struct Sequence<'a> {
     header: &'a Header,
     /// The nodes that run no commands, each with the event that caused this.
     off: BTreeMap<String, (Power, At)>,
-    /// The background commands, each with the block that started it.
-    background: BTreeMap<String, (At, Place)>,
+    /// The background commands, each with the block that started it and its nodes.
+    background: BTreeMap<String, (At, Vec<String>)>,
     problems: Vec<Problem>,
 }
 
@@ -126,7 +126,10 @@ impl Sequence<'_> {
                 self.off.remove(node);
             }
             if matches!(power, Power::Kill | Power::Stop | Power::Restart) {
-                self.background.retain(|_, (_, place)| *place != Place::Nodes(vec![node.clone()]));
+                self.background.retain(|_, (_, nodes)| {
+                    nodes.retain(|other| other != node);
+                    !nodes.is_empty()
+                });
             }
         }
     }
@@ -135,8 +138,16 @@ impl Sequence<'_> {
         match mode {
             Mode::Run => {}
             Mode::Start(name) => {
-                let started = (at.clone(), place.clone());
-                if let Some((before, _)) = self.background.insert(name.clone(), started) {
+                let nodes = match place {
+                    Place::Nodes(nodes) => nodes,
+                    _ => &self.header.names,
+                };
+                let (before, running) =
+                    self.background.entry(name.clone()).or_insert((at.clone(), Vec::new()));
+                // The parts of a divided block start one name on several nodes.
+                let is_taken = running.iter().any(|it| nodes.contains(it) || !self.header.is_page);
+                running.extend_from_slice(nodes);
+                if is_taken {
                     let text = format!(
                         "background command `{name}`, started at {before}, is still running; stop \
                          it first or use another name"
@@ -145,7 +156,7 @@ impl Sequence<'_> {
                 }
             }
             Mode::Stop { name, .. } => match self.background.remove(name) {
-                Some((_, started)) if *place == Place::Nowhere => *place = started,
+                Some((_, started)) if *place == Place::Nowhere => *place = Place::Nodes(started),
                 Some(_) => {}
                 None => {
                     let names: Vec<&str> = self.background.keys().map(String::as_str).collect();

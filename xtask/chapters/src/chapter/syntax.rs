@@ -1,6 +1,6 @@
 //! Reads as much of the shell's syntax as it takes to find the end of a command, and its words.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// A program with its arguments. The words keep their quotes.
 #[derive(Debug, Default)]
@@ -25,6 +25,25 @@ enum Open {
     Group(&'static str),
 }
 
+/// Commands that are joined by `|`.
+#[derive(Debug)]
+struct Pipeline {
+    /// The position of each call. A loop or a group has none.
+    elements: Vec<Option<usize>>,
+    /// Whether a condition, a `!` or a `||` looks at its result.
+    is_tested: bool,
+}
+
+/// What is not complete yet at one depth of groups and substitutions.
+#[derive(Debug, Default)]
+struct Level {
+    elements: Vec<Option<usize>>,
+    /// The number of pipelines before the current list of `&&` and `||`.
+    list_start: usize,
+    is_condition: bool,
+    is_negated: bool,
+}
+
 /// Reads a command line by line.
 #[derive(Debug, Default)]
 pub(crate) struct Command {
@@ -40,6 +59,9 @@ pub(crate) struct Command {
     word: String,
     call: Call,
     calls: Vec<Call>,
+    levels: BTreeMap<usize, Level>,
+    pipelines: Vec<Pipeline>,
+    has_job: bool,
 }
 
 /// What a command would have to say instead of opening a shell.
@@ -86,7 +108,10 @@ impl Command {
         {
             self.end_word();
             self.needs_more |= self.call.words.first().is_some_and(|word| word == "function");
-            self.end_call();
+            let call = self.end_call();
+            if !self.needs_more {
+                self.join(call, b";");
+            }
             self.is_in_document = !self.documents.is_empty();
         }
     }
@@ -162,7 +187,11 @@ impl Command {
         match rest.as_bytes() {
             [b' ' | b'\t', ..] => return 1,
             [b'<', ..] => return self.redirection(rest),
-            _ => self.end_call(),
+            [b'(', ..] => drop(self.end_call()),
+            operator => {
+                let call = self.end_call();
+                self.join(call, operator);
+            }
         }
         match rest.as_bytes() {
             [b'&', b'&', ..] | [b'|', b'|' | b'&', ..] | [b'(', b')', ..] => {
@@ -218,9 +247,13 @@ impl Command {
                 self.call.words.clear();
             }
             _ if !is_first => self.call.words.push(word),
-            "then" | "else" | "elif" | "do" | "!" | "time" => {}
-            "if" => self.open.push(Open::Group("fi")),
-            "while" | "until" => self.open.push(Open::Group("done")),
+            "else" | "time" => {}
+            "!" => self.level().is_negated = true,
+            "then" | "do" | "elif" => self.level().is_condition = word == "elif",
+            "if" | "while" | "until" => {
+                self.open.push(Open::Group(if word == "if" { "fi" } else { "done" }));
+                self.level().is_condition = true;
+            }
             other => {
                 self.open.extend(match other {
                     "for" | "select" => Some(Open::Group("done")),
@@ -233,12 +266,68 @@ impl Command {
         }
     }
 
-    fn end_call(&mut self) {
+    /// Returns the position of the call, if there was one.
+    fn end_call(&mut self) -> Option<usize> {
         self.end_word();
         self.is_target = false;
-        if !self.call.words.is_empty() {
-            self.calls.push(std::mem::take(&mut self.call));
+        if self.call.words.is_empty() {
+            return None;
         }
+        self.calls.push(std::mem::take(&mut self.call));
+        Some(self.calls.len() - 1)
+    }
+
+    /// The level at the current depth. Forgets the deeper ones, which have ended.
+    fn level(&mut self) -> &mut Level {
+        let depth = self.open.len();
+        self.levels.retain(|other, _| *other <= depth);
+        let list_start = self.levels.values().last().map_or(0, |outer| outer.list_start);
+        self.levels.entry(depth).or_insert(Level { list_start, ..Level::default() })
+    }
+
+    /// Notes the operator after a call, or after a group.
+    fn join(&mut self, call: Option<usize>, operator: &[u8]) {
+        let is_or = operator.starts_with(b"||");
+        self.level().elements.push(call);
+        if operator.starts_with(b"|") && !is_or {
+            return;
+        }
+        let elements = std::mem::take(&mut self.level().elements);
+        let is_tested = self.levels.values().any(|it| it.is_condition || it.is_negated);
+        self.level().is_negated = false;
+        if elements.len() > 1 {
+            self.pipelines.push(Pipeline { elements, is_tested });
+        }
+        if is_or {
+            let start = self.level().list_start;
+            self.pipelines[start..].iter_mut().for_each(|it| it.is_tested = true);
+        } else if !operator.starts_with(b"&&") {
+            self.has_job |= operator.starts_with(b"&");
+            self.level().list_start = self.pipelines.len();
+        }
+    }
+
+    /// The pipelines whose result nothing tests. Each element has its words, unless it is a loop
+    /// or a group.
+    pub(crate) fn untested_pipelines(&self) -> Vec<Vec<Option<&[String]>>> {
+        let words = |call: &Option<usize>| call.map(|at| self.calls[at].words.as_slice());
+        let untested = self.pipelines.iter().filter(|it| !it.is_tested);
+        untested.map(|it| it.elements.iter().map(words).collect()).collect()
+    }
+
+    /// Whether the command starts a job with `&`.
+    pub(crate) fn has_job(&self) -> bool {
+        self.has_job
+    }
+
+    /// The words of each call.
+    pub(crate) fn calls(&self) -> impl Iterator<Item = &[String]> {
+        self.calls.iter().map(|call| call.words.as_slice())
+    }
+
+    /// Whether one of the calls starts one of these programs.
+    pub(crate) fn runs_any(&self, programs: &[&str]) -> bool {
+        self.calls().any(|words| programs.contains(&program(words).0))
     }
 
     /// The variables that the command sets, and does not pass to a program.
@@ -262,6 +351,19 @@ impl Command {
     pub(crate) fn login(&self) -> Option<Login> {
         self.calls.iter().filter(|call| !call.has_input).find_map(|call| login(&call.words))
     }
+}
+
+/// The name of the program that a call starts, and its arguments. Looks behind `sudo` and the like.
+pub(crate) fn program(mut words: &[String]) -> (&str, &[String]) {
+    while let Some((first, rest)) = words.split_first() {
+        words = match first.as_str() {
+            "sudo" | "doas" | "env" => flags(rest, "ugCDhpRTU").1,
+            "exec" | "nohup" => rest,
+            _ if name(first).is_some() => rest,
+            _ => return (first.rsplit('/').next().unwrap_or(first), rest),
+        };
+    }
+    ("", words)
 }
 
 /// The variable of a word like `A=1`.
@@ -359,6 +461,26 @@ mod tests {
             }));
             assert_eq!(open.iter().position(|it| !it), Some(open.len() - 1), "{text}");
         }
+    }
+
+    #[test]
+    fn pipeline_in_a_condition_is_tested() {
+        for (text, expected) in [
+            ("a | b |\n c", "a|b|c"),
+            ("x=$(a | b); c | while d; do e; done | f", "a|b c|-|f"),
+            ("if a | b; then c | d; elif e | f; then :; fi; g | h", "c|d g|h"),
+            ("while a | b; do ! c | d; e | f; done", "e|f"),
+            ("a | b; c | d && e || f | g", "a|b f|g"),
+            ("{ a | b; } || c; x=$(d | e) || f", ""),
+            ("for a in b; do c; done 2>&1 | d", "-|d"),
+        ] {
+            let command = Command::of(text);
+            let first = |words: &Option<&[String]>| words.map_or("-".into(), |it| it[0].clone());
+            let pipelines = command.untested_pipelines();
+            let found = pipelines.iter().map(|it| Vec::from_iter(it.iter().map(first)).join("|"));
+            assert_eq!(Vec::from_iter(found).join(" "), expected, "{text}");
+        }
+        assert!(Command::of("a & b").has_job() && !Command::of("a && b &>c 2>&1 |& d").has_job());
     }
 
     #[test]

@@ -2,10 +2,10 @@
 //! Without this check, the commands would be on the page although they never ran.
 
 use super::attributes::KNOWN;
-use super::block::Block;
+use super::block::{Block, Skipped};
 use super::markup::Part;
 use super::source::{self, Source};
-use crate::problem::{At, Problem};
+use crate::problem::Problem;
 
 /// Reports each such place. `fences` holds the first and the last line of every fenced code block.
 pub(super) fn problems(source: &Source, fences: &[(usize, usize)]) -> Vec<Problem> {
@@ -40,13 +40,13 @@ pub(super) fn problems(source: &Source, fences: &[(usize, usize)]) -> Vec<Proble
 }
 
 /// The fences that look like commands, and are none of these blocks.
-pub(super) fn skipped(source: &Source, blocks: &[Block]) -> Vec<At> {
+pub(super) fn skipped(source: &Source, blocks: &[Block]) -> Vec<Skipped> {
     let (mut found, mut line) = (Vec::new(), 0);
     while line < source.lines.len() {
         if let Some(code) = Part::fence(&source.lines, line) {
             if code.looks_runnable() && blocks.binary_search_by_key(&line, |it| it.span.0).is_err()
             {
-                found.push(source.at(line));
+                found.push(code.skipped(source, "it is no `console` block"));
             }
             line = code.span.1;
         }

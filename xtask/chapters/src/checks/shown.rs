@@ -311,8 +311,8 @@ mod tests {
     #[test]
     fn part_of_a_file_is_shown_with_its_line_numbers() {
         let file = FileRecord::of("one\ntwo\nthree\nfour\n");
-        let shown =
-            Shown { path: "x.yaml".into(), to: None, lines: Some((2, 3)), mode: None, owner: None };
+        let (to, mode, owner, saving) = Default::default();
+        let shown = Shown { path: "x.yaml".into(), lines: Some((2, 3)), to, mode, owner, saving };
         let (place, text) = part(&shown, &file);
         assert_eq!((place.as_str(), text.as_str()), ("x.yaml, lines 2 to 3 of 4", "two\nthree"));
     }

@@ -27,8 +27,14 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
     let Some(machines) = &chapter.header.machines else { return expect };
     let has_printed = |sign: &str| got.lines.iter().any(|line| line.contains(sign));
     let has_prompt = got.command.split(' ').next().is_some_and(|it| it.ends_with(['#', '$']));
-    if chapter.header.is_page && (has_prompt || has_printed("bash: syntax error")) {
-        "for a placeholder or another prompt than `$ `, mark the block with `skip`".to_owned()
+    let has_placeholder = crate::draft::placeholders(&got.command)
+        .any(|it| !chapter.header.values.has(it) && has_printed("No such file"));
+    if chapter.header.is_page
+        && (has_prompt || has_placeholder || has_printed("bash: syntax error"))
+    {
+        "give a placeholder its value with `values` in the header, name another prompt with \
+         `run prompt='REGEX'`, or mark the block with `skip`"
+            .to_owned()
     } else if got.exit == 127 {
         let program = got.lines.iter().find_map(|line| {
             let rest =

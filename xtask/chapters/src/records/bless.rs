@@ -8,9 +8,11 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::compare::{Seen, fits, has_failed, recorded, unchecked};
+use super::compare::{Seen, fits, has_failed, is_right, misindented, recorded, unchecked};
 use super::quote::{self, Frame};
-use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord, corrections, real, varying};
+use super::{
+    BlockRecord, ChapterRecord, FileRecord, StepRecord, corrections, real, varying, wildcards,
+};
 use crate::chapter::block::{Action, Block, Chapter, Console, Fence, Mode, Step};
 use crate::chapter::header::Language;
 use crate::chapter::pattern::{Match, Op, json};
@@ -58,7 +60,7 @@ pub(crate) fn edits(
             }
             let second = again.get(&index).and_then(|seen| seen.steps.get(number));
             let second = second.filter(|second| second.exit == got.exit).unwrap_or(got);
-            let both_fit = [got, second].iter().all(|got| fits(console, step, &got.lines));
+            let both_fit = [got, second].iter().all(|got| is_right(console, step, &got.lines));
             // An empty subset matches everything, but a page of version 2 would show nothing.
             let shows_nothing = chapter.header.language == Language::Two
                 && step.expected.is_empty()
@@ -219,6 +221,7 @@ pub(crate) fn merged(
     };
     let written = |line: usize| both((&actual[line], &second[line]));
     let was_empty = step.expected.is_empty();
+    let moved = misindented(console, step, actual);
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
@@ -232,9 +235,19 @@ pub(crate) fn merged(
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }
+            Op::Keep(at, line) if moved.contains(&(at, line)) => {
+                let depth = actual[line].len() - actual[line].trim_start().len();
+                lines.push(" ".repeat(depth) + step.expected[at].trim_start());
+            }
             Op::Keep(at, _) | Op::Gap(at, ..) => lines.push(step.expected[at].clone()),
             Op::Insert(_) if console.how == Match::Subset && !was_empty => {}
-            Op::Replace(_, line) | Op::Insert(line) => lines.push(written(line)),
+            Op::Replace(at, line) => {
+                let fits_both = |it: &str| {
+                    [actual, second].iter().all(|run| wildcards::matches(it, &run[line]))
+                };
+                lines.push(wildcards::keep(&step.expected[at], &written(line), &fits_both));
+            }
+            Op::Insert(line) => lines.push(written(line)),
             Op::Drop(_) => {}
         }
     }

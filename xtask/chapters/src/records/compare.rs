@@ -9,9 +9,9 @@ use similar::{Algorithm, DiffTag, TextDiff, capture_diff_slices};
 use super::advice;
 use super::real::Line;
 use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord};
-use crate::chapter::block::{Action, Block, Chapter, Console, Role, Step};
+use crate::chapter::block::{Action, Block, Chapter, Console, Finding, Role, Step};
 use crate::chapter::header::Language;
-use crate::chapter::pattern::{Match, Op, json};
+use crate::chapter::pattern::{Checked, Match, Op, json};
 use crate::output::recording;
 use crate::problem::{At, printable};
 use crate::runner::redact::Rules;
@@ -30,6 +30,8 @@ pub struct Seen {
     pub rules: BTreeSet<String>,
     /// How long the block took.
     pub elapsed: Duration,
+    /// What is wrong although no comparison shows it.
+    pub(crate) findings: Vec<Finding>,
     /// Why the block could not finish, such as a timeout or a lost node.
     pub(crate) trouble: Option<String>,
 }
@@ -55,7 +57,15 @@ pub struct Drift {
 impl Drift {
     /// The report for the terminal.
     pub fn report(&self) -> String {
-        let mut text = format!("drift  {}  {}  {}\n", self.at, self.label, self.what);
+        self.text(format!("drift  {}  {}  {}\n", self.at, self.label, self.what))
+    }
+
+    /// The report of a finding that fails nothing.
+    pub(crate) fn warning(&self) -> String {
+        self.text(format!("warning: {}: {}\n", self.at, self.what))
+    }
+
+    fn text(&self, mut text: String) -> String {
         for line in &self.diff {
             text.push_str(&format!("{}\n", line.trim_end()));
         }
@@ -116,8 +126,72 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     }
     let trouble = seen.trouble.clone()?;
     let step = console.steps.get(seen.steps.len());
-    let diff = step.filter(|_| is_two).map(|step| printed(chapter, step, &seen.unfinished));
-    Some(drift(step.map_or(block.span.0, |step| step.line), trouble, diff.unwrap_or_default()))
+    let mut diff = Vec::new();
+    if let Some(step) = step.filter(|_| is_two) {
+        diff = printed(chapter, step, &seen.unfinished);
+        diff.extend(missing(chapter, console, step, &seen.unfinished));
+    }
+    Some(drift(step.map_or(block.span.0, |step| step.line), trouble, diff))
+}
+
+/// Describes a finding, with the end of its output.
+pub(crate) fn of_finding(chapter: &Chapter, block: &Block, finding: Finding) -> Drift {
+    const LINES_MAX: usize = 20;
+    let output = finding.output.iter().skip(finding.output.len().saturating_sub(LINES_MAX));
+    Drift {
+        at: chapter.source.at(finding.line),
+        label: format!("block {}", block.label()),
+        diff: output.map(|line| format!("        {line}")).collect(),
+        what: finding.text,
+        next: finding.next.to_owned(),
+    }
+}
+
+/// Names the first expected line that the output lacks, and the most similar line that it has.
+fn missing(chapter: &Chapter, console: &Console, step: &Step, actual: &[String]) -> Vec<String> {
+    const COMPARED_MAX: usize = 300;
+    let pattern = console.pattern(&step.expected).filter(|_| console.how != Match::Json);
+    let Some(at) = pattern.and_then(|it| it.first_missing(actual, console.how)) else {
+        return Vec::new();
+    };
+    let start = |line: &str| line.chars().take(COMPARED_MAX).collect::<String>();
+    let wanted = start(&step.expected[at]);
+    let likeness = |line: &&String| strsim::sorensen_dice(&wanted, &start(line));
+    let nearest = actual.iter().rev().max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
+    let place = chapter.source.at(step.first + at);
+    let first = format!("  missing: {}  ({place})", step.expected[at]);
+    [first].into_iter().chain(nearest.map(|line| format!("  nearest: {line}"))).collect()
+}
+
+/// The expected lines that match although their indentation differs, each with the line that it
+/// matches. The cells of a table move with their values, so they do not count.
+pub(crate) fn misindented(console: &Console, step: &Step, lines: &[String]) -> Vec<(usize, usize)> {
+    if !step.expected.iter().any(|line| line.starts_with("  ")) {
+        return Vec::new();
+    }
+    let pairs = console.pattern(&step.expected).and_then(|it| it.pairs(lines, console.how));
+    let depth = |line: &str| line.len() - line.trim_start_matches(' ').len();
+    let mut found = Vec::new();
+    for (line, checked) in pairs.unwrap_or_default().into_iter().enumerate() {
+        let Checked::By(at) = checked else { continue };
+        let text = step.expected[at].trim();
+        let first = text.split(' ').next().unwrap_or(text);
+        let is_title = lines.get(line + 1).is_some_and(|next| next.starts_with("----"));
+        let has_columns = (text.contains("  ") || text.contains(" | ")) && !first.ends_with(':');
+        let is_value = first.starts_with(|c: char| c.is_ascii_digit() || c == '[')
+            || first.starts_with("{{re:");
+        let is_cell = is_title || has_columns || is_value;
+        let wanted = depth(&step.expected[at]);
+        if !is_cell && wanted >= 2 && wanted != depth(&lines[line]) {
+            found.push((at, line));
+        }
+    }
+    found
+}
+
+/// Whether `accept` can leave the expected output of a step as it is.
+pub(crate) fn is_right(console: &Console, step: &Step, lines: &[String]) -> bool {
+    fits(console, step, lines) && misindented(console, step, lines).is_empty()
 }
 
 /// Whether a command of the block did not end, or ended with an unexpected exit code.
@@ -183,6 +257,9 @@ fn difference(
     actual: &[String],
 ) -> (usize, Vec<String>) {
     let mut diff = vec![heading(chapter, step)];
+    // The diff of such a step leaves out lines, and may pair the wrong ones.
+    let skips_lines = console.how != Match::Exact || step.expected.iter().any(|it| it == "...");
+    let missing = skips_lines.then(|| missing(chapter, console, step, actual));
     let (mut expected, mut actual) = (step.expected.clone(), actual.to_vec());
     match console.how {
         Match::Unordered => {
@@ -222,6 +299,7 @@ fn difference(
             Op::Insert(line) => diff.push(format!("      + {}", actual[line])),
         }
     }
+    diff.extend(missing.unwrap_or_default());
     (first.map_or(step.line, index), diff)
 }
 

@@ -1,8 +1,8 @@
 //! Corrects the wrong lines of output that a page shows, with real text.
 
-use super::StepRecord;
 use super::bless::{self, Edit};
-use super::compare::{Seen, fits};
+use super::compare::{Seen, fits, is_right, misindented};
+use super::{StepRecord, wildcards};
 use crate::chapter::block::{Action, Block, Chapter, Console, Step};
 use crate::chapter::pattern::{Match, Op, Pattern};
 
@@ -20,6 +20,9 @@ pub(super) fn of(
     let Action::Console(console @ Console { page: Some(page), .. }) = &block.action else {
         return Ok(edits);
     };
+    if block.at.file != chapter.source.at(0).file {
+        return Err("correct this block with an `accept` of its own page".to_owned());
+    }
     let frame = page.output.as_ref().unwrap_or(&block.frame);
     for (number, ((step, got), real)) in
         console.steps.iter().zip(&seen.steps).zip(&seen.real).enumerate()
@@ -28,18 +31,26 @@ pub(super) fn of(
             continue;
         }
         let mut new = step.clone();
-        if !fits(console, step, &got.lines) {
+        if !is_right(console, step, &got.lines) {
             bless::check_no_dialogue(chapter, step, got)?;
             new.expected.clear();
             let mut lines = Vec::new();
+            let moved = misindented(console, step, &got.lines);
+            let written = |at: usize| chapter.source.lines[step.first + at].as_str();
+            let own = |at: usize| written(at).get(frame.prefix.len()..).unwrap_or_default();
             for op in changes(console, step, got) {
                 match op {
+                    Op::Keep(at, line) if moved.contains(&(at, line)) => {
+                        let depth = got.lines[line].len() - got.lines[line].trim_start().len();
+                        new.expected.push(step.expected[at].clone());
+                        lines.push(frame.indented(&(" ".repeat(depth) + own(at).trim_start())));
+                    }
                     Op::Keep(at, _) | Op::Gap(at, ..) => {
                         new.expected.push(step.expected[at].clone());
-                        lines.push(chapter.source.lines[step.first + at].clone());
+                        lines.push(written(at).to_owned());
                     }
                     Op::Replace(_, at) | Op::Insert(at) => {
-                        let line = real[at].shown();
+                        let mut line = real[at].shown();
                         let is_typed = line.starts_with("$ ")
                             || page
                                 .prompt
@@ -53,7 +64,13 @@ pub(super) fn of(
                                 "the page cannot show `{line}` as output; write `...`"
                             ));
                         }
-                        new.expected.push(got.lines[at].clone());
+                        if let Op::Replace(old, _) = op {
+                            let is_right = |it: &str| {
+                                wildcards::matches(&page.rules.masked(it), &got.lines[at])
+                            };
+                            line = wildcards::keep(own(old), &line, &is_right);
+                        }
+                        new.expected.push(page.rules.masked(&line));
                         lines.push(frame.indented(&line));
                     }
                     Op::Drop(_) => {}

@@ -16,6 +16,7 @@ pub(crate) mod real;
 #[cfg(test)]
 mod real_chapter_tests;
 mod varying;
+mod wildcards;
 
 use std::collections::BTreeMap;
 

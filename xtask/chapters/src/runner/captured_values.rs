@@ -13,10 +13,24 @@ pub(crate) struct Line {
     pub text: String,
 }
 
+impl Line {
+    /// The assignments and the command.
+    pub(crate) fn whole(self) -> String {
+        self.before + &self.text
+    }
+}
+
 /// Whether a value has no character that is special to a shell.
 fn plain(value: &str) -> bool {
     let fine = |c: char| c.is_ascii_alphanumeric() || "_./:=@%+,-".contains(c);
     value.chars().all(fine)
+}
+
+/// The first `${NAME}` in `text` that has no value.
+pub(crate) fn missing<'t>(text: &'t str, values: &BTreeMap<String, String>) -> Option<&'t str> {
+    let is_name = |name: &str| name.chars().all(|c| matches!(c, 'A'..='Z' | '0'..='9' | '_'));
+    let mut names = text.split("${").skip(1).filter_map(|rest| Some(rest.split_once('}')?.0));
+    names.find(|name| is_name(name) && !values.contains_key(*name))
 }
 
 /// Replaces names like `${NAME}` in a command with their values. If a value has characters that are

@@ -1,35 +1,40 @@
 //! Runs the blocks of a chapter and collects their output.
 
 mod addresses;
+mod as_written;
+mod background;
 mod captured_values;
 mod commands;
+mod files;
 pub(crate) mod input_files;
-mod lasting;
+mod lines;
 pub(crate) mod parallel;
 pub(crate) mod redact;
 pub(crate) mod requirements;
 mod session;
+mod shells;
 pub(crate) mod stage;
 mod survival;
 #[cfg(test)]
 mod tests;
+mod traps;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use std::{io, thread};
 
 use self::redact::{Memory, Rules};
-use self::session::Session;
+use self::session::{Ended, Progress, Script, Session};
 use self::stage::Stage;
-use super::chapter::block::{
-    Action, Block, Chapter, Console, Mode, Place, SECOND, Shown, Stderr, Step,
-};
+use super::chapter::block::{Action, Block, Chapter, Finding, Place};
 use super::chapter::header::Language;
-use super::chapter::{attributes, sum};
+use super::chapter::values;
 use super::output::generated::Made;
+use super::output::picture::Picture;
 use super::output::recording::Clip;
-use super::output::{colour, recording, timeline, topology};
+use super::output::{recording, timeline, topology};
 use super::records::compare::{Drift, Seen};
 use super::records::{StepRecord, compare};
 use lab::Output;
@@ -38,10 +43,8 @@ use lab::view::now_ms;
 
 /// The working directory of commands in a node.
 const HOME: &str = "/root";
-/// The folder in a node that holds each background command's script, output, PID and exit code.
-const KEEP: &str = "/tmp/.book";
-/// Time limit for computing the checksum of a file that was copied to a node.
-const ASK: Duration = Duration::from_secs(10);
+/// Time limit for a command of the runner itself.
+pub(crate) const ASK: Duration = Duration::from_secs(10);
 /// A topology picture is a diagram of the cluster's nodes and their status. The runner records the
 /// status only after it has stayed unchanged for this time. The time must be longer than the
 /// interval of the members' health checks (one second).
@@ -51,8 +54,6 @@ const SETTLED: Duration = Duration::from_secs(2);
 const UNSETTLED: Duration = Duration::from_secs(10);
 /// Time between two status queries while the runner waits for a stable cluster state.
 const BETWEEN_LOOKS: Duration = Duration::from_millis(400);
-/// The longest pause between two attempts of a block, unless `every` is longer.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Redaction replaces parts of the output with placeholders such as `[ID1]`. The placeholders may
 /// make up at most this percentage of a block's redacted output. A block that prints mostly
 /// placeholders proves nothing.
@@ -72,6 +73,8 @@ pub(crate) struct Run<'a> {
     /// Positions of the blocks whose output is compared with the chapter's text. Earlier blocks run
     /// without a comparison. Later ones do not run.
     pub blocks: Range<usize>,
+    /// Whether a finding fails its block. Otherwise it is a warning.
+    pub(crate) is_strict: bool,
     /// Called with each block before it runs.
     pub progress: &'a dyn Fn(&Block),
 }
@@ -96,6 +99,10 @@ pub struct Outcome {
     pub(crate) again: BTreeMap<usize, Seen>,
     /// Differences between the output and the chapter's text.
     pub(crate) drifts: Vec<Drift>,
+    /// The findings that fail nothing.
+    pub(crate) warnings: Vec<Drift>,
+    /// The output of the servers, by the name of a log file.
+    pub(crate) logs: BTreeMap<String, Vec<String>>,
     /// The names of the redaction rules that matched some output.
     pub(crate) fired: BTreeSet<String>,
 }
@@ -104,10 +111,14 @@ pub struct Outcome {
 #[derive(Clone, Default)]
 pub(crate) struct Left {
     memory: Memory,
-    /// For each node, the file in which the last shell has saved its state.
-    states: BTreeMap<String, String>,
-    /// The shells of the background commands of version 2, by name.
-    background: BTreeMap<String, survival::Background>,
+    /// The file in which the last shell of each node and user has saved its state.
+    states: BTreeMap<Seat, String>,
+    /// The lasting shells of a page.
+    shells: BTreeMap<Seat, Shared>,
+    /// The background commands of version 2.
+    background: Vec<survival::Background>,
+    /// The jobs that commands have started with `&`.
+    jobs: Vec<survival::Job>,
     /// How many output lines of each background command have been shown.
     shown: BTreeMap<String, usize>,
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
@@ -121,10 +132,33 @@ pub(crate) struct Left {
     starts: Vec<u64>,
 }
 
+/// A node, and a user unless it is root.
+type Seat = (String, Option<String>);
+
+/// A shell that several saved states know.
+type Shared = Arc<Mutex<Session>>;
+
+fn locked(shell: &Shared) -> MutexGuard<'_, Session> {
+    shell.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl Left {
-    /// A script that opens a shell with the directory and variables of the node's last block.
-    pub(crate) fn interactive(&self, node: &str) -> String {
-        session::interactive(self.states.get(node).map(String::as_str))
+    /// A script that opens a shell with the directory and variables of this user's last block.
+    pub(crate) fn interactive(&self, node: &str, user: Option<&str>) -> String {
+        let state = self.states.get(&(node.to_owned(), user.map(str::to_owned)));
+        session::interactive(state.map(String::as_str), user)
+    }
+}
+
+/// Lets the next run continue at the block `first`, on the same nodes. Ends the servers that the
+/// later blocks have started. Their files stay.
+pub(crate) fn go_back(stage: &dyn Stage, left: &mut Vec<Left>, first: usize) {
+    let Some(mut last) = left.drain(first.min(left.len())..).next_back() else { return };
+    last.end_servers_from(stage, first);
+    if let Some(kept) = left.last_mut() {
+        // A shell stays only for its jobs. A new one starts from the state before the block.
+        last.shells.retain(|seat, _| last.jobs.iter().any(|job| job.seat == *seat));
+        (kept.shells, kept.background, kept.jobs) = (last.shells, last.background, last.jobs);
     }
 }
 
@@ -151,7 +185,7 @@ pub(crate) fn resume(
         left: left.last().cloned().unwrap_or_default(),
         raw: Vec::new(),
         observed: None,
-        shells: BTreeMap::new(),
+        index: 0,
         is_stuck: false,
     };
     let mut outcome = Outcome::default();
@@ -175,8 +209,9 @@ pub(crate) fn resume(
         }
         (run.progress)(block);
         let is_new = run.new.contains(&index);
+        player.index = index;
         player.release(block);
-        let seen = player.block(block, is_new);
+        let mut seen = player.block(block, is_new);
         left.push(player.left.clone());
         let has_failed = compare::has_failed(block, &seen);
         let is_judged = index >= run.blocks.start;
@@ -186,20 +221,24 @@ pub(crate) fn resume(
             continue;
         }
         let drift = compare::run(chapter, block, &seen).filter(|_| has_failed || !is_new);
+        let findings = std::mem::take(&mut seen.findings);
         outcome.seen.insert(index, seen);
+        let before = outcome.drifts.len();
+        outcome.drifts.extend(drift);
+        findings.into_iter().for_each(|finding| player.report(block, finding, &mut outcome));
         let stop = match run.stop {
-            Stop::AtDifference => drift.is_some(),
+            Stop::AtDifference => outcome.drifts.len() > before,
             Stop::AtFailure => has_failed,
             Stop::Never => false,
         };
         let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
         let next = later.find(|it| !it.action.is_idle()).filter(|_| !stop);
-        outcome.drifts.extend(drift);
         let has_died = player.report_deaths(next, &mut outcome);
         if stop || player.is_stuck || (has_died && run.stop != Stop::Never) {
             break;
         }
     }
+    outcome.logs = player.logs();
     outcome.fired = player.left.memory.fired.keys().cloned().collect();
     outcome
 }
@@ -214,8 +253,8 @@ struct Player<'a> {
     raw: Vec<String>,
     /// What the cluster has shown up to the end of the latest recording.
     observed: Option<Vec<lab::view::Observation>>,
-    /// The lasting shells of a page, by node and user.
-    shells: BTreeMap<(String, Option<String>), Session>,
+    /// The position of the block that runs.
+    index: usize,
     /// Whether a command of a page has not ended, or has ended its shell. Nothing can follow it.
     is_stuck: bool,
 }
@@ -230,8 +269,7 @@ impl Player<'_> {
         let fired = self.left.memory.fired.clone();
         let mut seen = Seen::default();
         let result = match &block.action {
-            Action::Console(console) if is_two => self.commands(block, console, is_new, &mut seen),
-            Action::Console(console) => self.console(block, console, &mut seen),
+            Action::Console(console) => self.commands(block, console, is_new, &mut seen),
             Action::Event { event, .. } => self.stage.cause(event),
             Action::Picture(picture) => self.picture(block, picture, &mut seen),
             Action::File(shown) => self.file(block, shown),
@@ -256,78 +294,18 @@ impl Player<'_> {
         seen
     }
 
-    fn console(&mut self, block: &Block, console: &Console, seen: &mut Seen) -> anyhow::Result<()> {
-        for step in &console.steps {
-            let limit = console.eventually.unwrap_or_default();
-            let began = Instant::now();
-            let until = (began + limit).min(self.deadline);
-            let memory = self.left.memory.clone();
-            loop {
-                self.left.memory = memory.clone();
-                let got = self.step(block, console, step)?;
-                let right = step.exit.is_none_or(|exit| exit == got.exit)
-                    && compare::fits(console, step, &got.lines);
-                if right || Instant::now() + console.every > until {
-                    let wrong_exit = step.exit.is_some_and(|exit| exit != got.exit);
-                    seen.steps.push(got);
-                    if wrong_exit {
-                        return Ok(());
-                    }
-                    // Extract the value for `capture=` even if the output is unexpected, because
-                    // the chapter's author may later accept the new output as correct.
-                    if let Some(capture) = &console.capture {
-                        let value = capture.of(&self.raw).ok_or_else(|| {
-                            anyhow::anyhow!(
-                                "the output has no match for `capture={}`",
-                                capture.name
-                            )
-                        })?;
-                        self.left.captured.insert(capture.name.clone(), value);
-                    }
-                    break;
-                }
-                // A long wait gets longer pauses, which leave the processors to the nodes.
-                let pause = (began.elapsed() / 8).min(PAUSE_MAX);
-                let left = until.saturating_duration_since(Instant::now());
-                thread::sleep(console.every.max(pause.min(left)));
-            }
+    /// Adds a finding to the failures or to the warnings, unless its block is lenient.
+    fn report(&self, block: &Block, finding: Finding, outcome: &mut Outcome) {
+        if matches!(&block.action, Action::Console(console) if console.is_lenient) {
+            return;
         }
-        Ok(())
-    }
-
-    /// Runs one command once and returns its output, redacted.
-    fn step(
-        &mut self,
-        block: &Block,
-        console: &Console,
-        step: &Step,
-    ) -> anyhow::Result<StepRecord> {
-        let timeout = self.time_left()?.min(console.timeout);
-        let command = self.stage.localise(&step.command);
-        let (exit, lines) = match &console.mode {
-            Mode::Start(name) => (0, self.start(block, console, step, name, &command)?),
-            Mode::Stop { name, signal } => self.stop(block, name, signal, timeout)?,
-            Mode::Run if block.place == Place::Host => {
-                let output = self.on_host(&command, timeout)?;
-                in_time(&output, timeout)?;
-                (output.exit, output.lines)
-            }
-            Mode::Run => self.everywhere(block, console, &command, timeout, step.exit)?,
-        };
-        self.raw.clone_from(&lines);
-        let mut lines: Vec<String> = lines.iter().map(|line| self.redact(block, line)).collect();
-        let mut coloured = Vec::new();
-        if console.terminal.is_some() {
-            coloured = lines;
-            lines = coloured.iter().map(|line| colour::plain(line)).collect();
+        let drift = compare::of_finding(self.chapter, block, finding);
+        let has_failed = outcome.drifts.iter().any(|other| other.label == drift.label);
+        if self.run.is_strict && !has_failed {
+            outcome.drifts.push(drift);
+        } else {
+            outcome.warnings.push(drift);
         }
-        Ok(StepRecord {
-            coloured,
-            command: step.command.clone(),
-            exit,
-            lines,
-            ..StepRecord::default()
-        })
     }
 
     /// The time that the chapter still has.
@@ -341,21 +319,6 @@ impl Player<'_> {
         Ok(left)
     }
 
-    /// Runs a command of the toolkit on this machine.
-    fn on_host(&self, command: &str, timeout: Duration) -> anyhow::Result<Output> {
-        // Captured values need no quoting here, because no shell is involved.
-        let words = attributes::split(command).unwrap_or_default();
-        let words = words.get(2..).unwrap_or_default().iter();
-        self.stage.host(&words.map(|word| self.filled(word)).collect::<Vec<_>>(), timeout)
-    }
-
-    fn redact(&mut self, block: &Block, line: &str) -> String {
-        let line = self.stage.generalise(line);
-        let places = [self.chapter.name.as_str(), block.id.as_deref().unwrap_or_default()];
-        let line = self.run.rules.safely_coloured(&line, &places);
-        self.run.rules.line(line.trim_end(), &places, &mut self.left.memory)
-    }
-
     /// Replaces each `${NAME}` in an argument with its captured value.
     fn filled(&self, word: &str) -> String {
         let fill = |word: String, (name, value): (&String, &String)| {
@@ -364,151 +327,33 @@ impl Player<'_> {
         self.left.captured.iter().fold(word.to_owned(), fill)
     }
 
+    /// The placeholders in `text`, each with its value on this node.
+    fn values(&self, text: &str, node: &str) -> anyhow::Result<Vec<(String, String)>> {
+        let header = &self.chapter.header;
+        let address = |node: &str| addresses::in_text(header, node);
+        let pairs = header.values.in_text(text, node, &address).map_err(anyhow::Error::msg)?;
+        Ok(pairs)
+    }
+
+    /// Replaces the placeholders in `text`. Captured values stay as `${NAME}`.
+    fn with_values(&self, text: &str, node: &str) -> anyhow::Result<String> {
+        let pairs = self.values(text, node)?;
+        for (placeholder, value) in &pairs {
+            if let Some(name) = captured_values::missing(value, &self.left.captured) {
+                anyhow::bail!(
+                    "{placeholder} has no value yet; an earlier block must capture {name}"
+                );
+            }
+        }
+        Ok(values::replace(text, &pairs))
+    }
+
     fn nodes(&self, block: &Block) -> Vec<String> {
         match &block.place {
             Place::All => self.stage.nodes(),
             Place::Nodes(nodes) => nodes.clone(),
             Place::Host | Place::Nowhere => Vec::new(),
         }
-    }
-
-    /// Runs a command in parallel on all nodes that the block names. Returns one exit code, and the
-    /// output grouped by node. If the nodes' exit codes differ, the first unexpected code is
-    /// returned.
-    fn everywhere(
-        &self,
-        block: &Block,
-        console: &Console,
-        command: &str,
-        timeout: Duration,
-        expected: Option<i64>,
-    ) -> anyhow::Result<(i64, Vec<String>)> {
-        let line = captured_values::line(command, &self.left.captured);
-        let script = format!("{}{}", line.before, script(console.stderr, &line.text));
-        let nodes = self.nodes(block);
-        let stage = self.stage;
-        let outputs: Vec<anyhow::Result<Output>> = thread::scope(|scope| {
-            let script = &script;
-            let start = |node: &'_ String| {
-                let node = node.clone();
-                scope.spawn(move || match console.terminal {
-                    Some(size) => stage.exec_on_terminal(&node, script, size, timeout),
-                    None => stage.exec(&node, script, timeout),
-                })
-            };
-            let running: Vec<_> = nodes.iter().map(start).collect();
-            let lost = |_| Err(anyhow::anyhow!("the thread of a node panicked"));
-            running.into_iter().map(|thread| thread.join().unwrap_or_else(lost)).collect()
-        });
-        let (mut exits, mut lines) = (Vec::new(), Vec::new());
-        for (node, output) in nodes.iter().zip(outputs) {
-            let output = output?;
-            in_time(&output, timeout)?;
-            exits.push(output.exit);
-            if nodes.len() > 1 {
-                lines.push(format!("{node}:"));
-            }
-            lines.extend(output.lines);
-        }
-        let odd = exits.iter().find(|exit| expected.is_some_and(|expected| expected != **exit));
-        Ok((odd.or(exits.first()).copied().unwrap_or_default(), lines))
-    }
-
-    /// Starts a background command, and waits until its first lines match the expected lines.
-    fn start(
-        &mut self,
-        block: &Block,
-        console: &Console,
-        step: &Step,
-        name: &str,
-        command: &str,
-    ) -> anyhow::Result<Vec<String>> {
-        let node = self.nodes(block).first().cloned().unwrap_or_default();
-        let (base, limit) = (format!("{KEEP}/{name}"), Duration::from_secs(10));
-        let line = captured_values::line(command, &self.left.captured);
-        let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
-        self.stage.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
-        // Write the exit code to a named pipe. Later, a `stop` block reads from that pipe. The read
-        // returns only when the command has ended.
-        let launch = format!(
-            "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
-             (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \
-             </dev/null >/dev/null 2>&1 &)"
-        );
-        let output = self.stage.exec(&node, &launch, limit)?;
-        anyhow::ensure!(output.exit == 0, "cannot start the command: {}", output.lines.join(" "));
-        let until = Instant::now() + console.eventually.unwrap_or(console.timeout);
-        let show = format!("cat {base}.out");
-        loop {
-            let raw = self.stage.exec(&node, &show, limit)?.lines;
-            let memory = self.left.memory.clone();
-            let lines: Vec<String> = raw.iter().map(|line| self.redact(block, line)).collect();
-            self.left.memory = memory;
-            let fitting = (0..=lines.len()).find(|n| compare::fits(console, step, &lines[..*n]));
-            let late = Instant::now() >= until.min(self.deadline);
-            if let Some(count) = fitting.or(late.then_some(raw.len())) {
-                self.left.shown.insert(name.to_owned(), count);
-                return Ok(raw[..count].to_vec());
-            }
-            thread::sleep(console.every);
-        }
-    }
-
-    /// Sends a signal to a background command, and waits for the command to end. Returns the exit
-    /// code, and the output that has not been shown yet.
-    fn stop(
-        &mut self,
-        block: &Block,
-        name: &str,
-        signal: &str,
-        timeout: Duration,
-    ) -> anyhow::Result<(i64, Vec<String>)> {
-        let node = self.nodes(block).first().cloned().unwrap_or_default();
-        let base = format!("{KEEP}/{name}");
-        let script = format!(
-            "kill -{signal} \"$(cat {base}.pid)\" 2>/dev/null; cat {base}.exit; cat {base}.out"
-        );
-        let output = self.stage.exec(&node, &script, timeout)?;
-        in_time(&output, timeout)?;
-        let mut lines = output.lines.into_iter();
-        let code = lines.next().and_then(|line| line.parse().ok());
-        let exit = code.ok_or_else(|| anyhow::anyhow!("cannot read the exit code of `{name}`"))?;
-        let shown = self.left.shown.remove(name).unwrap_or_default();
-        Ok((exit, lines.skip(shown).collect()))
-    }
-
-    fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
-        let bytes = match self.chapter.header.is_page {
-            true => block.frame.body.iter().flat_map(|line| line.bytes().chain(*b"\n")).collect(),
-            false => (self.run.read)(&shown.path)
-                .map_err(|error| anyhow::anyhow!("cannot read {}: {error}", shown.path))?,
-        };
-        let Some(to) = &shown.to else { return Ok(()) };
-        let bytes = match str::from_utf8(&bytes) {
-            Ok(text) if super::records::is_text(&bytes) => self.stage.localise(text).into_bytes(),
-            _ => bytes,
-        };
-        for node in self.nodes(block) {
-            self.stage.upload(&node, to, &bytes)?;
-            self.arrived(&node, to, &shown.path, &sum(&bytes))?;
-            // A change of the owner clears the set-user-ID bit, so the mode comes second.
-            for (program, value) in [("chown", &shown.owner), ("chmod", &shown.mode)] {
-                let Some(value) = value else { continue };
-                let command = format!("{program} -- {} {}", lab::quoted(value), lab::quoted(to));
-                let output = self.stage.exec(&node, &command, ASK)?;
-                anyhow::ensure!(output.exit == 0, "{}", output.lines.join(" "));
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks that a file was copied to a node intact: the copy at `to` must have the checksum
-    /// `sum`.
-    fn arrived(&self, node: &str, to: &str, path: &str, sum: &str) -> anyhow::Result<()> {
-        let output = self.stage.exec(node, &format!("sha256sum {}", lab::quoted(to)), ASK)?;
-        let there = output.lines.first().is_some_and(|line| line.starts_with(sum));
-        anyhow::ensure!(there, "{to} in {node} differs from {path}: {}", output.lines.join(" "));
-        Ok(())
     }
 
     /// Queries the agent's status on each node that the code block names. A status is `None` if the
@@ -537,6 +382,35 @@ impl Player<'_> {
             }
         }
         lines
+    }
+
+    /// Notes the state of the nodes, and asks them for their roles.
+    fn picture(&mut self, block: &Block, picture: &Picture, seen: &mut Seen) -> anyhow::Result<()> {
+        let mut nodes = self.stage.states()?;
+        nodes.retain(|node| self.nodes(block).contains(&node.name));
+        let mut answers = BTreeMap::new();
+        for node in nodes.iter().filter(|node| picture.asks(node)) {
+            let Some(command) = &picture.command else { break };
+            let script = Script {
+                commands: vec![(self.stage.localise(command), None)],
+                restore: self.left.states.get(&(node.name.clone(), None)).cloned(),
+                ..Script::default()
+            };
+            let mut session = Session::start(self.stage, &node.name, &script)?;
+            let Ended { end, lines, .. } = session.finish(Instant::now() + ASK);
+            let first = lines.first().map(|line| self.line(block, line, false).compared());
+            let first = first.unwrap_or_default();
+            anyhow::ensure!(
+                end == Progress::Done(0),
+                "`{command}` failed on {}: {first}",
+                node.name
+            );
+            answers.insert(node.name.clone(), first);
+        }
+        let command = picture.command.clone().unwrap_or_default();
+        let lines = picture.describe(&nodes, &answers);
+        seen.steps.push(StepRecord { command, lines, ..StepRecord::default() });
+        Ok(())
     }
 
     fn topology(&self, block: &Block, seen: &mut Seen) -> anyhow::Result<()> {
@@ -586,23 +460,6 @@ impl Player<'_> {
             hidden += self.run.rules.placeholder().find_iter(line).map(|m| m.len()).sum::<usize>();
         }
         hidden * 100 > all * MAX_REDACTED_PERCENT
-    }
-}
-
-/// Builds the shell script that runs `command` in a node. `streams` decides whether stderr is
-/// merged into stdout, kept separate or dropped.
-fn script(streams: Stderr, command: &str) -> String {
-    let plain = format!("cd {HOME} && {command}");
-    match streams {
-        Stderr::Join => plain,
-        Stderr::Drop => format!("exec 2>/dev/null; {plain}"),
-        // Buffer both streams in files. Print stdout first and then stderr, so that the lines
-        // always appear in the same order. The newline before `)` is needed if the command ends
-        // with a here-document.
-        Stderr::Split => format!(
-            "t=$(mktemp -d); ( {plain}\n) >$t/1 2>$t/2; code=$?; awk 1 $t/1; \
-             if [ -s $t/2 ]; then echo {SECOND}; cat $t/2; fi; rm -r $t; exit $code"
-        ),
     }
 }
 

@@ -16,6 +16,7 @@ use lab::{Attachment, COMMAND_MARK, Next};
 use regex::Regex;
 
 use super::stage::{Process, Stage};
+use super::traps::{self, Sign};
 use crate::chapter::block::{SECOND, Stderr};
 use crate::output::colour;
 
@@ -38,6 +39,8 @@ pub(crate) struct Script {
     pub(crate) is_dumb: bool,
     /// Another user than root.
     pub(crate) user: Option<String>,
+    /// Whether the shell reports what happens inside each command; see [`traps`].
+    pub(crate) is_watched: bool,
 }
 
 impl Script {
@@ -49,15 +52,22 @@ impl Script {
             let _ok = write!(text, "__command_{number}=${name}; unset {name}; ");
         }
         text.push_str(&start(self.restore.as_deref(), self.user.as_deref(), mark));
-        for (number, (_, expected)) in self.commands.iter().enumerate() {
+        if self.is_watched {
+            let _ok = write!(text, "; {}", traps::install());
+        }
+        for (number, (command, expected)) in self.commands.iter().enumerate() {
             let save = self.save.as_ref().filter(|_| number + 1 == self.commands.len());
             let save = save.map_or_else(String::new, |file| {
                 format!("unset {COMMAND_MARK} SHLVL TERM; export PWD; export -p >|{file};")
             });
             let stop =
                 expected.map_or_else(String::new, |code| format!("[ $__code = {code} ] || exit;"));
-            let command = format!("\"$__command_{number}\"");
-            let _ok = write!(text, "; {}", run(&command, self.stderr, &save, &stop));
+            let (depth, save) = match self.is_watched {
+                true => (traps::depth(command), format!("{} {save}", traps::REPORT)),
+                false => (String::new(), save),
+            };
+            let command = format!("{}\"$__command_{number}\"", traps::replay(command));
+            let _ok = write!(text, "; {depth}{}", run(&command, self.stderr, &save, &stop));
         }
         text
     }
@@ -101,20 +111,23 @@ fn run(command: &str, stderr: Stderr, before: &str, after: &str) -> String {
     };
     // `set -x` must not show the lines in braces.
     format!(
-        "{prepare}{{ __status $__code && :; }} 2>/dev/null; command eval {command}{redirect}; \
-         {{ __code=$?; {errors} {before} __mark done $__code; {after} }} 2>/dev/null"
+        "{prepare}{{ __old=$__code __code=; \
+         __status $__old \"${{__last-}}\" && : \"${{__last-}}\"; }} 2>/dev/null; \
+         command eval {command}{redirect}; \
+         {{ __code=${{__code:-$?}}; {errors} {before} __mark done $__code; {after} }} 2>/dev/null"
     )
 }
 
 /// A command that saves the directory, variables, functions and aliases of its shell in `file`.
-pub(crate) fn copy_state(file: &str) -> String {
+fn copy_state(file: &str) -> String {
     format!(
         "(set +eux; unset IFS {COMMAND_MARK} SHLVL TERM COLUMNS; \
          [ \"$BASH\" ] || {{ set | sed /^PPID=/d; export -p; exit; }}; \
-         for __name in $(compgen -v); do case $__name in \
-         BASH*|*RANDOM|SECONDS|LINENO|GROUPS|DIRSTACK|_) ;; *) declare -p $__name;; esac; done; \
+         trap - DEBUG ERR EXIT; for __name in $(compgen -v); do case $__name in \
+         BASH*|*RANDOM|SECONDS|LINENO|GROUPS|DIRSTACK|PIPESTATUS|_|__*) ;; \
+         *) declare -p $__name;; esac; done; \
          shopt -p extglob expand_aliases; shopt -po pipefail; declare -f; \
-         alias -p; :) >|{file}"
+         alias -p; :) >|{file} || :;"
     )
 }
 
@@ -130,9 +143,33 @@ fn restore(file: Option<&str>, user: Option<&str>) -> String {
 }
 
 /// A script that opens an interactive shell with the state in `file`.
-pub(crate) fn interactive(file: Option<&str>) -> String {
-    let inner = lab::quoted(&format!("{}; exec \"$0\"", restore(file, None)));
-    format!("{CHOOSE}; exec $s -c {inner} $s")
+pub(crate) fn interactive(file: Option<&str>, user: Option<&str>) -> String {
+    let state = restore(file, user);
+    // Only the start file of bash can bring back functions, and variables that are not exported.
+    let start = lab::quoted(&format!("[ ! -f ~/.bashrc ] || . ~/.bashrc; {state}"));
+    let bash = lab::quoted(&format!("exec bash --rcfile <(printf %s {start})"));
+    let other = lab::quoted(&format!("{state}; exec sh"));
+    let script = format!("{CHOOSE}; [ $s = sh ] || exec bash -c {bash}; exec sh -c {other}");
+    match user {
+        Some(user) => {
+            format!("exec su -s /bin/sh {user} --session-command {}", lab::quoted(&script))
+        }
+        None => script,
+    }
+}
+
+/// How a command has ended on one node.
+#[derive(Clone, Debug)]
+pub(crate) struct Ended {
+    pub(crate) end: Progress,
+    pub(crate) lines: Vec<String>,
+    pub(crate) signs: Vec<Sign>,
+}
+
+impl Ended {
+    pub(crate) fn new(end: Progress, lines: Vec<String>) -> Ended {
+        Ended { end, lines, signs: Vec::new() }
+    }
 }
 
 /// The end of a wait for output.
@@ -158,6 +195,10 @@ pub(crate) struct Session {
     unread: Vec<u8>,
     /// The lines of the current command. They keep their colours.
     pub(crate) lines: Vec<String>,
+    /// What the traps have seen during the current command.
+    signs: Vec<Sign>,
+    /// The last lines that the jobs of a lasting shell have printed between its commands.
+    pub(crate) between: Vec<String>,
     /// Whether the last line was empty. That line is held back, because each mark starts with a
     /// line break.
     has_blank: bool,
@@ -175,7 +216,10 @@ impl Session {
         let mark = new_mark();
         let mut variables = vec![format!("QUORATE_BLOCK={}", script.text(&mark))];
         let commands = script.commands.iter().enumerate();
-        variables.extend(commands.map(|(at, (text, _))| format!("QUORATE_COMMAND_{at}={text}")));
+        for (at, (text, _)) in commands {
+            let text = if script.is_watched { &traps::completed(text) } else { text };
+            variables.push(format!("QUORATE_COMMAND_{at}={text}"));
+        }
         let term = if script.is_dumb { "TERM=dumb" } else { "TERM=xterm-256color" };
         variables.push(script.terminal.map_or("COLUMNS=80", |_| term).to_owned());
         let (has_terminal, user) = (script.terminal.is_some(), script.user.as_deref());
@@ -183,34 +227,71 @@ impl Session {
         Ok(Session::of(stage.spawn(node, &script.launcher(), &variables, attachment)?, mark))
     }
 
-    /// Starts a shell that waits for [`Session::enter`].
+    /// Starts a shell that waits for [`Session::enter`], with the state in a file.
     pub(crate) fn lasting(
         stage: &dyn Stage,
         node: &str,
         user: Option<&str>,
+        state: Option<&str>,
     ) -> anyhow::Result<Session> {
         let attachment = Attachment { has_terminal: false, has_input: true, user };
         let launcher = format!("{CHOOSE}; exec $s 2>&1");
         let variables = ["COLUMNS=80", "USER=root", "LOGNAME=root"].map(str::to_owned);
         let mut shell =
             Session::of(stage.spawn(node, &launcher, &variables, attachment)?, new_mark());
-        let start = start(None, user, &shell.mark);
-        shell.type_in(&format!("shopt -s expand_aliases 2>/dev/null; {start}\n"));
+        let (start, traps) = (start(state, user, &shell.mark), traps::install());
+        shell.type_in(&format!("shopt -s expand_aliases 2>/dev/null; {start}; {traps}\n"));
         Ok(shell)
     }
 
     fn of(process: Box<dyn Process>, mark: String) -> Session {
-        let (unread, lines, pid, started, end) = Default::default();
-        Session { process, mark, unread, lines, has_blank: false, pid, started, end }
+        let (unread, lines, signs, between, pid, started, end) = Default::default();
+        Session {
+            process,
+            mark,
+            unread,
+            lines,
+            signs,
+            between,
+            has_blank: false,
+            pid,
+            started,
+            end,
+        }
     }
 
-    /// Gives a lasting shell its next command. Drops what its jobs have printed since the last one.
-    pub(crate) fn enter(&mut self, command: &str, stderr: Stderr) {
+    /// Gives a lasting shell its next command. It then saves its state in the file `save`.
+    pub(crate) fn enter(&mut self, command: &str, stderr: Stderr, save: &str) {
+        self.set_aside();
+        let text = lab::quoted(&traps::completed(command));
+        let quoted = format!("{}{text} </dev/null", traps::replay(command));
+        let before = format!("{} {}", traps::REPORT, copy_state(save));
+        self.type_in(&format!("{}{}\n", traps::depth(command), run(&quoted, stderr, &before, "")));
+    }
+
+    /// Moves what the jobs of a lasting shell have printed since its last command to `between`.
+    pub(crate) fn set_aside(&mut self) {
+        const LINES_MAX: usize = 10_000;
         if self.pid.is_some() && self.peek(Instant::now()).is_none() {
-            self.lines.clear();
+            self.between.append(&mut self.lines);
+            self.between.drain(..self.between.len().saturating_sub(LINES_MAX));
         }
-        let command = format!("{} </dev/null", lab::quoted(command));
-        self.type_in(&(run(&command, stderr, "", "") + "\n"));
+    }
+
+    /// Asks a lasting shell for the exit code of a job that has ended.
+    pub(crate) fn exit_of_job(&mut self, pid: i64, until: Instant) -> Option<i64> {
+        self.set_aside();
+        self.type_in(&format!("{{ wait {pid} && :; __mark done $?; }} 2>/dev/null\n"));
+        let Ended { end: Progress::Done(code), mut lines, .. } = self.finish(until) else {
+            return None;
+        };
+        self.between.append(&mut lines);
+        Some(code)
+    }
+
+    /// Kills the shell and all that it has started.
+    pub(crate) fn kill(&mut self) {
+        self.process.kill();
     }
 
     /// Waits until more lines have arrived or the command has ended, but not beyond `until`.
@@ -263,7 +344,7 @@ impl Session {
                 None | Some(Progress::Printed) => {}
                 end => {
                     self.end = end;
-                    self.lines = self.finish(until).1;
+                    self.lines = self.finish(until).lines;
                     return end;
                 }
             }
@@ -273,7 +354,7 @@ impl Session {
     }
 
     /// Waits until the command has ended, but not beyond `until`. Returns its lines too.
-    pub(crate) fn finish(&mut self, until: Instant) -> (Progress, Vec<String>) {
+    pub(crate) fn finish(&mut self, until: Instant) -> Ended {
         let mut progress = self.wait(until);
         while progress == Progress::Printed {
             progress = self.wait(until);
@@ -284,7 +365,8 @@ impl Session {
             let last = Some(std::mem::take(&mut self.unread)).filter(|line| !line.is_empty());
             self.lines.extend(last.map(|line| on_screen(&line)));
         }
-        (progress, std::mem::take(&mut self.lines))
+        let (lines, signs) = (std::mem::take(&mut self.lines), std::mem::take(&mut self.signs));
+        Ended { end: progress, lines, signs }
     }
 
     /// Waits until the shell has started its first command, but not beyond `until`.
@@ -329,6 +411,7 @@ impl Session {
         match (word, number.parse().ok()) {
             ("pid", pid) => (self.pid, self.started) = (pid, Some(Instant::now())),
             ("stderr", _) => self.lines.push(SECOND.to_owned()),
+            ("sign", _) => self.signs.extend(Sign::parse(number)),
             ("done", Some(code)) => return Progress::Done(code),
             (_, code) => return Progress::Exited(code),
         }

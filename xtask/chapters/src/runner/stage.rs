@@ -5,7 +5,6 @@
 //! values. The recorded output is then the same on every machine. Before a command runs, the stage
 //! replaces the fixed addresses in the command with the real ones.
 
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io::Read as _;
 use std::net::Ipv4Addr;
@@ -16,6 +15,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
+use super::addresses::{Addresses, BOOK_SUBNET};
 use crate::chapter::block::Chapter;
 use crate::chapter::digest;
 use crate::chapter::header::Making;
@@ -24,8 +24,6 @@ use crate::output::colour;
 use lab::view::Observation;
 use lab::{Acting, Attachment, Event, Lab, LabSpec, Lease, Next, NodeState, Output, Recorder};
 
-/// In the book, the addresses of every cluster are shown with this prefix.
-const BOOK_SUBNET: &str = "10.91.1.";
 /// The cluster's name in the book's text.
 const BOOK_NAME: &str = "demo";
 /// The folder in which the book's text has the result of `cargo xtask package`.
@@ -114,8 +112,7 @@ pub(crate) struct Real {
     subnet: Mutex<Option<String>>,
     /// Stands in for [`BOOK_PACKAGES`], so that a chapter does not replace the user's packages.
     packages: tempfile::TempDir,
-    /// From each address in `hosts` to the book's address of its node, and back.
-    addresses: [BTreeMap<String, String>; 2],
+    addresses: Addresses,
 }
 
 impl Real {
@@ -138,21 +135,15 @@ impl Real {
                 .hosts
                 .iter()
                 .filter_map(|(host, node)| Some((host.clone(), number(node)?)));
-            let (addresses, aliases): (Vec<(String, u8)>, _) =
-                hosts.partition(|(host, _)| host.parse::<Ipv4Addr>().is_ok());
             let machines = lab::Machines {
-                aliases,
+                aliases: hosts.filter(|(host, _)| host.parse::<Ipv4Addr>().is_err()).collect(),
                 names: header.names.clone(),
                 image: super::requirements::image(library, chapter, lab::ui::Ui::new(false, true))?,
                 systemd: settings.systemd,
                 internet: settings.internet,
             };
             let mut real = Real::of(Lab::of_machines(name, machines, logs)?, root, packages)?;
-            for (address, node) in addresses {
-                let fixed = format!("{BOOK_SUBNET}{}", 10 + node);
-                real.addresses[0].insert(address.clone(), fixed.clone());
-                real.addresses[1].insert(fixed, address);
-            }
+            real.addresses = Addresses::of(header);
             for path in &settings.programs {
                 let bytes = library.read_input(chapter, path)?;
                 let to = format!("/usr/local/bin/{}", path.rsplit('/').next().unwrap_or(path));
@@ -287,7 +278,7 @@ impl Stage for Real {
     }
 
     fn localise(&self, text: &str) -> String {
-        let text = super::addresses::replace(text, &self.addresses[0]);
+        let text = self.addresses.to_book(text);
         self.subnet().map_or_else(|| text.clone(), |own| text.replace(BOOK_SUBNET, &own))
     }
 
@@ -298,9 +289,7 @@ impl Stage for Real {
         let text = text.replace(&format!("apt install {own}"), &format!("apt install ./{own}"));
         let text = text.replace(&*own, BOOK_PACKAGES);
         match self.subnet() {
-            Some(own) => {
-                super::addresses::replace(&with_book_subnet(&text, &own), &self.addresses[1])
-            }
+            Some(own) => self.addresses.to_text(&with_book_subnet(&text, &own)),
             None => text,
         }
     }

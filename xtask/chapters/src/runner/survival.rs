@@ -1,36 +1,99 @@
-//! Notices a background command that fails while later blocks run.
+//! Notices a server that ends while later blocks run, whether `bg` or `&` has started it.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use lab::{EventKind, Power};
 
-use super::session::{Progress, Session};
-use super::{ASK, Outcome, Player};
-use crate::chapter::block::{Action, Block, Console, Mode, Place};
-use crate::chapter::syntax::Command;
+use super::session::{Ended, Progress, Session};
+use super::stage::Stage;
+use super::traps::Sign;
+use super::{ASK, Left, Outcome, Player, Seat, Shared, locked};
+use crate::chapter::block::{Action, Block, Console, Finding, Mode, Place, Step};
+use crate::chapter::syntax::{self, Command};
+use crate::output::colour;
 use crate::records::compare;
 
 /// A command gets this time to fail, before something else may end it.
 const TRIAL: Duration = Duration::from_millis(500);
 /// The exit codes after SIGHUP, SIGINT, SIGKILL and SIGTERM, which come from another process.
 const SIGNALLED: [i64; 4] = [129, 130, 137, 143];
+/// A command with one of these words may ask a server to end, also on another node.
+const REQUESTS: [&str; 12] = [
+    "kill",
+    "pkill",
+    "killall",
+    "stop",
+    "shutdown",
+    "quit",
+    "leave",
+    "halt",
+    "terminate",
+    "remove",
+    "decommission",
+    "signal",
+];
+/// These programs end by themselves, so their success is no finding.
+const CLIENTS: [&str; 9] =
+    ["sleep", "timeout", "nc", "ncat", "socat", "curl", "wget", "ping", "tcpdump"];
+/// So does a command that has only these programs.
+const TOOLS: &str = "cat cd cp dd echo find gzip make mkdir mv printf rm rsync scp tar tee touch";
+const ADVICE: &str = "correct its command; if it may end, add the word `lenient`";
 
-/// A background command of version 2.
+/// A background command of version 2 on one node.
 #[derive(Clone)]
 pub(super) struct Background {
-    pub(super) session: Arc<Mutex<Session>>,
+    name: String,
     node: String,
+    pub(super) session: Shared,
     /// The position of its block.
     block: usize,
+    /// The lines that blocks have taken from the session.
+    shown: Vec<String>,
     /// Whether a failure would be its own fault, and is not reported yet.
     is_watched: bool,
+    /// Whether a block may have asked it to end.
+    is_asked: bool,
+    is_stopped: bool,
 }
 
 impl Background {
-    pub(super) fn new(session: Session, node: String, block: usize) -> Background {
-        Background { session: Arc::new(Mutex::new(session)), node, block, is_watched: true }
+    pub(super) fn new(
+        name: &str,
+        node: &str,
+        block: usize,
+        session: Session,
+        shown: Vec<String>,
+    ) -> Background {
+        let (name, node, session) = (name.into(), node.into(), Arc::new(Mutex::new(session)));
+        let (is_watched, is_asked, is_stopped) = (true, false, false);
+        Background { name, node, session, block, shown, is_watched, is_asked, is_stopped }
     }
+
+    /// Whether a `stop` of this name means the command.
+    pub(super) fn is(&self, name: &str, node: &str) -> bool {
+        !self.is_stopped && self.name == name && self.node == node
+    }
+
+    /// The command after its `stop`, with its last lines.
+    pub(super) fn stopped(mut self, lines: &[String]) -> Background {
+        self.shown.extend_from_slice(lines);
+        Background { is_watched: false, is_stopped: true, ..self }
+    }
+}
+
+/// A process that a command has started with `&`.
+#[derive(Clone)]
+pub(super) struct Job {
+    pub(super) seat: Seat,
+    pid: i64,
+    /// The position of its block.
+    pub(super) block: usize,
+    step: Step,
+    started: Instant,
+    /// Whether its end would be its own fault, and is not reported yet.
+    is_watched: bool,
 }
 
 /// Whether a block ends all processes of a node.
@@ -40,8 +103,76 @@ fn clears(block: &Block, node: &String) -> bool {
             && (event.nodes.is_empty() || event.nodes.contains(node)))
 }
 
+fn steps(block: &Block) -> &[Step] {
+    match &block.action {
+        Action::Console(console) if !matches!(console.mode, Mode::Stop { .. }) => &console.steps,
+        _ => &[],
+    }
+}
+
+fn has_request(step: &Step) -> bool {
+    let command = Command::of(&step.command);
+    let mut words = command.calls().flatten().flat_map(|it| it.split(|c: char| !c.is_alphabetic()));
+    words.any(|word| REQUESTS.iter().any(|it| it.eq_ignore_ascii_case(word)))
+}
+
+/// Whether a command is meant to end.
+fn is_client(step: &Step) -> bool {
+    let command = Command::of(&step.command);
+    let is_tool = |words: &[String]| TOOLS.split(' ').any(|it| it == syntax::program(words).0);
+    command.runs_any(&CLIENTS) || command.calls().all(is_tool)
+}
+
+/// Whether one of these steps waits for the job that the first one starts.
+fn is_awaited<'s>(steps: impl Iterator<Item = &'s Step>) -> bool {
+    let mut jobs = 0;
+    for command in steps.map(|step| Command::of(&step.command)) {
+        jobs += usize::from(command.has_job());
+        let waits = |words: &[String]| match syntax::program(words) {
+            ("wait", [last]) if last.contains("$!") => jobs == 1,
+            (program, _) => program == "wait" || program == "fg",
+        };
+        if command.calls().any(waits) {
+            return true;
+        }
+    }
+    false
+}
+
+/// Whether a server may end without a failure because of this block.
+fn may_ask(block: &Block) -> bool {
+    let is_stop = matches!(block.action, Action::Console(Console { mode: Mode::Stop { .. }, .. }));
+    is_stop
+        || block.place == Place::Host
+        || matches!(block.action, Action::Event { .. })
+        || steps(block).iter().any(has_request)
+}
+
+/// The step of a block that stops the background command with this name.
+fn stop_of<'b>(block: &'b Block, name: &str) -> Option<&'b Step> {
+    match &block.action {
+        Action::Console(it @ Console { mode: Mode::Stop { name: own, .. }, .. }) if own == name => {
+            it.steps.first()
+        }
+        _ => None,
+    }
+}
+
+impl Left {
+    /// Kills the servers that the blocks from `first` on have started.
+    pub(super) fn end_servers_from(&mut self, stage: &dyn Stage, first: usize) {
+        for command in self.background.extract_if(.., |it| it.block >= first) {
+            locked(&command.session).kill();
+        }
+        for job in self.jobs.extract_if(.., |it| it.block >= first) {
+            // The job may have ended, or its node may be off.
+            drop(stage.exec(&job.seat.0, &format!("pkill -9 -P {0}; kill -9 {0}", job.pid), ASK));
+        }
+    }
+}
+
 impl Player<'_> {
-    /// Whether a block may end the background commands of a node on purpose.
+    /// Whether a block may end the background commands of a node with a failure.
     fn may_end(&self, block: &Block, node: &String) -> bool {
         match &block.action {
             // A chapter has never had to declare that a client fails with its server.
@@ -55,56 +186,158 @@ impl Player<'_> {
 
     /// Forgets the processes that this block is about to end.
     pub(super) fn release(&mut self, block: &Block) {
-        self.shells.retain(|(node, _), _| !clears(block, node));
-        let mut all = std::mem::take(&mut self.left.background);
-        all.values_mut().for_each(|it| it.is_watched &= !self.may_end(block, &it.node));
+        self.left.shells.retain(|(node, _), _| !clears(block, node));
+        self.left.jobs.retain(|job| !clears(block, &job.seat.0));
+        if self.left.background.is_empty() && self.left.jobs.is_empty() {
+            return;
+        }
+        let (mut all, asks) = (std::mem::take(&mut self.left.background), may_ask(block));
+        for command in &mut all {
+            command.is_watched &= !self.may_end(block, &command.node);
+            command.is_asked |= asks;
+        }
         self.left.background = all;
+        self.left.jobs.iter_mut().for_each(|job| job.is_watched &= !asks);
     }
 
-    /// Fails the blocks whose commands have died. `next` is the next block that runs. Returns
-    /// whether there was one.
+    /// Notes the jobs that a command has started.
+    pub(super) fn watch_jobs(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+        ended: &[Ended],
+    ) {
+        if !step.command.contains('&') || !Command::of(&step.command).has_job() {
+            return;
+        }
+        let later = self.chapter.blocks[self.index..].iter().flat_map(steps);
+        let is_awaited = is_awaited(later.skip_while(|it| it.line != step.line));
+        let is_ended = console.steps.iter().any(|it| it.line >= step.line && has_request(it));
+        for (node, one) in self.nodes(block).iter().zip(ended) {
+            for sign in &one.signs {
+                let Sign::Job(pid) = *sign else { continue };
+                self.left.jobs.push(Job {
+                    seat: self.seat(node, console),
+                    pid,
+                    block: self.index,
+                    step: step.clone(),
+                    started: Instant::now(),
+                    is_watched: !is_awaited && !is_ended,
+                });
+            }
+        }
+    }
+
+    /// Reports the servers that have ended. `next` is the next block that runs. Returns whether
+    /// that has failed a block.
     pub(super) fn report_deaths(&mut self, next: Option<&Block>, outcome: &mut Outcome) -> bool {
-        let (chapter, before) = (self.chapter, outcome.drifts.len());
-        for (name, command) in self.left.background.clone().into_iter().filter(|it| it.1.is_watched)
-        {
-            let expected_by = |block: &Block| match &block.action {
-                Action::Console(it @ Console { mode: Mode::Stop { name: own, .. }, .. })
-                    if *own == name =>
-                {
-                    Some(it.steps.first()?.exit)
-                }
-                _ => None,
-            };
-            let mut session = command.session.lock().unwrap_or_else(PoisonError::into_inner);
-            let mut until = Instant::now();
-            if next.is_none_or(|it| self.may_end(it, &command.node) || expected_by(it).is_some()) {
-                until = session.wait_for_start(until + ASK).map_or(until, |start| start + TRIAL);
+        let before = outcome.drifts.len();
+        for at in 0..self.left.background.len() {
+            if self.left.background[at].is_watched {
+                self.report_background(at, next, outcome);
             }
-            let Some(Progress::Done(code) | Progress::Exited(Some(code))) = session.peek(until)
-            else {
-                continue;
-            };
-            let block = &chapter.blocks[command.block];
-            let Action::Console(console) = &block.action else { continue };
-            let stop = chapter.blocks[command.block..].iter().find_map(expected_by);
-            let mut expected = stop.into_iter().chain(console.steps.last().map(|step| step.exit));
-            if code == 0
-                || SIGNALLED.contains(&code)
-                || expected.any(|it| it.is_none_or(|it| it == code))
-            {
-                continue;
-            }
-            self.left.background.entry(name.clone()).and_modify(|it| it.is_watched = false);
-            let seen = outcome.seen.entry(command.block).or_default();
-            seen.unfinished = seen.steps.pop().unwrap_or_default().lines;
-            seen.unfinished
-                .extend(session.lines.iter().map(|it| self.line(block, it, false).compared()));
-            seen.trouble = Some(format!(
-                "`{name}` has ended with exit code {code}; if that is right, give it a \
-                 `stop` with exit={code}"
-            ));
-            outcome.drifts.extend(compare::run(chapter, block, seen));
+        }
+        // Each look costs a command, so it waits for the last moment.
+        if self.left.jobs.iter().any(|job| job.is_watched) && next.is_none_or(may_ask) {
+            self.report_jobs(outcome);
         }
         outcome.drifts.len() > before
+    }
+
+    fn report_background(&mut self, at: usize, next: Option<&Block>, outcome: &mut Outcome) {
+        let (chapter, command) = (self.chapter, self.left.background[at].clone());
+        let mut session = locked(&command.session);
+        let mut until = Instant::now();
+        if next.is_none_or(|it| self.may_end(it, &command.node) || may_ask(it)) {
+            until = session.wait_for_start(until + ASK).map_or(until, |start| start + TRIAL);
+        }
+        let Some(Progress::Done(code) | Progress::Exited(Some(code))) = session.peek(until) else {
+            return;
+        };
+        self.left.background[at].is_watched = false;
+        let (block, name) = (&chapter.blocks[command.block], &command.name);
+        let Some(step) = steps(block).last() else { return };
+        let stop = chapter.blocks[command.block..].iter().find_map(|it| stop_of(it, name));
+        let printed = command.shown.iter().chain(&session.lines);
+        let output = Vec::from_iter(printed.map(|it| self.line(block, it, false).compared()));
+        if code == 0 {
+            // A `stop` that shows output waits for the result of a command.
+            let is_awaited = stop.is_some_and(|it| !it.expected.is_empty() || it.exit.is_none());
+            if !is_awaited && !command.is_asked && !is_client(step) {
+                let text = format!("`{name}` has ended on {} with exit code 0", command.node);
+                self.report(
+                    block,
+                    Finding { output, ..Finding::new(step.line, text, ADVICE) },
+                    outcome,
+                );
+            }
+            return;
+        }
+        let mut expected = stop.into_iter().chain([step]).map(|it| it.exit);
+        if SIGNALLED.contains(&code) || expected.any(|it| it.is_none_or(|it| it == code)) {
+            return;
+        }
+        let seen = outcome.seen.entry(command.block).or_default();
+        seen.steps.truncate(steps(block).len() - 1);
+        seen.unfinished = output;
+        seen.trouble = Some(format!(
+            "`{name}` has ended with exit code {code}; if that is right, give it a `stop` with \
+             exit={code}"
+        ));
+        outcome.drifts.extend(compare::run(chapter, block, seen));
+    }
+
+    fn report_jobs(&mut self, outcome: &mut Outcome) {
+        for at in 0..self.left.jobs.len() {
+            let job = self.left.jobs[at].clone();
+            if !job.is_watched {
+                continue;
+            }
+            std::thread::sleep(TRIAL.saturating_sub(job.started.elapsed()));
+            let look = format!("grep -q '^State:.[^ZX]' /proc/{}/status", job.pid);
+            if !self.stage.exec(&job.seat.0, &look, ASK).is_ok_and(|it| matches!(it.exit, 1 | 2)) {
+                continue;
+            }
+            self.left.jobs[at].is_watched = false;
+            let (mut code, mut output) = (None, Vec::new());
+            if let Some(mut shell) = self.left.shells.get(&job.seat).map(locked) {
+                code = shell.exit_of_job(job.pid, Instant::now() + ASK);
+                output.extend(
+                    shell.between.iter().map(|it| self.stage.generalise(&colour::plain(it))),
+                );
+            }
+            let is_right = match code {
+                Some(code) if code != 0 => SIGNALLED.contains(&code),
+                _ => is_client(&job.step),
+            };
+            if !is_right {
+                // One finding stands for all jobs of a command.
+                let is_same = |it: &&mut Job| it.step == job.step && it.seat == job.seat;
+                self.left.jobs.iter_mut().filter(is_same).for_each(|it| it.is_watched = false);
+                let code = code.map(|code| format!(" with exit code {code}")).unwrap_or_default();
+                let text = format!("the job of this command has ended on {}{code}", job.seat.0);
+                let finding = Finding { output, ..Finding::new(job.step.line, text, ADVICE) };
+                self.report(&self.chapter.blocks[job.block], finding, outcome);
+            }
+        }
+    }
+
+    /// All that the servers have printed, by the name of a log file.
+    pub(super) fn logs(&self) -> BTreeMap<String, Vec<String>> {
+        let mut logs: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for command in &self.left.background {
+            let mut session = locked(&command.session);
+            session.peek(Instant::now());
+            let log = logs.entry(format!("{}.{}", command.node, command.name)).or_default();
+            log.extend(command.shown.iter().chain(&session.lines).map(|it| colour::plain(it)));
+        }
+        for ((node, _), shell) in &self.left.shells {
+            let mut shell = locked(shell);
+            shell.set_aside();
+            let log = logs.entry(format!("{node}.jobs")).or_default();
+            log.extend(shell.between.iter().map(|it| colour::plain(it)));
+        }
+        logs
     }
 }

@@ -134,6 +134,7 @@ fn run_of<'a>(rules: &'a Rules, progress: &'a dyn Fn(&Block)) -> Run<'a> {
         stop: Stop::AtDifference,
         new: [].into(),
         blocks: 0..usize::MAX,
+        is_strict: false,
         progress,
     }
 }

@@ -449,7 +449,7 @@ impl Memory {
         let name = &played.page.chapter.name;
         let same =
             self.key(library, &played.page, image).filter(|key| before.as_ref() == Some(key));
-        match same.filter(|_| played.drifts.is_empty()) {
+        match same.filter(|_| played.drifts.is_empty() && played.outcome.warnings.is_empty()) {
             Some(key) => {
                 let fired = played.outcome.fired.iter().cloned().collect();
                 self.cache.keep(name, key, fired);
@@ -522,6 +522,8 @@ enum Purpose<'a> {
     AcceptAgain,
 }
 
+const JOURNAL: &str = "journalctl --sync; journalctl --no-pager --lines 10000";
+
 /// Uses up process IDs, so that those of the second run have other digits than those of the first.
 const SKIP_PROCESSES: &str = "n=0; while [ $n -lt 137 ]; do (:); n=$((n + 1)); done";
 
@@ -583,20 +585,22 @@ fn play(
         new,
         blocks: at(&options.from_block).unwrap_or(0)
             ..at(&options.block).map_or(chapter.blocks.len(), |last| last + 1),
+        is_strict: is_check && library.is_strict(chapter),
         progress: &progress,
     };
     // A panic must not leave a cluster behind. Catch it, remove the cluster, and then continue the
     // panic.
     let result = catch_unwind(AssertUnwindSafe(|| runner::chapter(chapter, &stage, &run)));
     lab::wait_if_ending();
-    // Only an agent or systemd writes a log.
-    let has_logs = chapter.header.needs_toolkit() || chapter.header.has_systemd();
-    if has_logs && result.as_ref().map_or(true, |outcome| !outcome.drifts.is_empty()) {
-        keep_logs(library, &chapter.name, &stage, options);
+    if result.as_ref().map_or(true, |outcome| !outcome.drifts.is_empty()) {
+        keep_logs(library, chapter, &stage, result.as_ref().ok(), options);
     }
     let down = stage.down();
     let outcome = result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     down?;
+    if !matches!(purpose, Purpose::AcceptAgain) {
+        library.warn(&outcome.warnings);
+    }
     note(options, &format!("  {whose}done in {:.1} s", started.elapsed().as_secs_f64()));
     let drifts = outcome.drifts.clone();
     Ok(Played { outcome, drifts, software, ..Played::idle(page) })
@@ -613,18 +617,39 @@ pub fn failed(library: &Library, name: &str) -> PathBuf {
     library.work().join("failed").join(name.replace('/', "-"))
 }
 
-/// Saves the logs of a failed chapter's nodes.
-fn keep_logs(library: &Library, name: &str, stage: &Real, options: &Options) {
-    let folder = failed(library, name);
-    let mut kept = 0;
+/// Saves the logs of a failed chapter's nodes, and the output of its servers.
+fn keep_logs(
+    library: &Library,
+    chapter: &Chapter,
+    stage: &Real,
+    outcome: Option<&Outcome>,
+    options: &Options,
+) {
+    let mut logs = outcome.map(|outcome| outcome.logs.clone()).unwrap_or_default();
     for node in stage.nodes() {
-        let lines = stage.logs(&node).unwrap_or_default();
-        let text: String = lines.iter().flat_map(|line| [line.as_str(), "\n"]).collect();
-        let written = fs::create_dir_all(&folder)
-            .and_then(|()| fs::write(folder.join(format!("{node}.log")), text));
-        kept += usize::from(written.is_ok());
+        let log = logs.entry(node.clone()).or_default();
+        if chapter.header.needs_toolkit() {
+            log.extend(stage.logs(&node).unwrap_or_default());
+        }
+        if chapter.header.has_systemd() {
+            let journal = stage.exec(&node, JOURNAL, Duration::from_secs(30));
+            log.extend(journal.map(|output| output.lines).unwrap_or_default());
+        }
     }
-    note(options, &format!("  logs of {kept} nodes are in {}", folder.display()));
+    let folder = failed(library, &chapter.name);
+    // The logs of an earlier failure would mislead. There may be none.
+    drop(fs::remove_dir_all(&folder));
+    let mut kept = Vec::new();
+    for (name, lines) in logs.iter().filter(|(_, lines)| !lines.is_empty()) {
+        let file = format!("{}.log", name.replace('/', "-"));
+        let text = problem::printable(&lines.join("\n")) + "\n";
+        let written =
+            fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(&file), text));
+        kept.extend(written.is_ok().then_some(file));
+    }
+    if !kept.is_empty() {
+        note(options, &format!("  the logs {} are in {}", kept.join(", "), folder.display()));
+    }
 }
 
 #[cfg(test)]

@@ -84,6 +84,7 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     let not_run = marked.count() + skipped().count();
     let exit_only = all.iter().flat_map(matched).filter(|block| is_exit_only(block)).count();
     let counts = Counts::of(all);
+    let warnings: Vec<&Drift> = all.iter().flat_map(|one| &one.outcome.warnings).collect();
     let absent: Vec<_> = all
         .iter()
         .filter_map(|one| Some((one.page.chapter.name.as_str(), one.lacking.as_ref()?)))
@@ -97,6 +98,7 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
         let report = serde_json::json!({"v": 1, "blocks": counts.total, "ran": ran,
             "hidden": hidden, "not_run": not_run, "exit_only": exit_only,
             "without_header": without_header.len(), "lacking": BTreeMap::from_iter(absent),
+            "warnings": warnings.iter().map(entry).collect::<Vec<_>>(),
             "second_try": second, "drifted": drifted.iter().map(entry).collect::<Vec<_>>()});
         println!("{report}");
         return drifted.is_empty();
@@ -105,15 +107,16 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
         0 => String::new(),
         count => format!(", {count} {what}"),
     };
-    let other = some(counts.other, "other differences");
+    let warned = some(warnings.len(), if warnings.len() == 1 { "warning" } else { "warnings" });
+    let other = some(counts.other, "other differences") + &warned;
     let known = all.iter().filter(|one| one.known).count();
     let known = some(known, "unchanged chapters skipped");
     let absent = some(absent.len(), "chapters cannot run here");
     if let Some(line) = second_try::describe(second) {
         println!("{line}");
     }
-    for at in skipped() {
-        println!("not run    {}", printable(&at.to_string()));
+    for skipped in skipped() {
+        println!("not run    {}", printable(&format!("{}  {}", skipped.at, skipped.command)));
     }
     for chapter in without_header.iter().filter(|it| !it.skipped.is_empty()) {
         println!("no header  {}", printable(&chapter.source.at(0).file));
@@ -121,14 +124,17 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     let pages = if without_header.len() == 1 { "page" } else { "pages" };
     let pages = some(without_header.len(), &format!("{pages} without a header"));
     let Counts { total, drifted: wrong, matched, .. } = counts;
-    let start = format!("{wrong} of {total} blocks drifted, {matched} matched");
+    let start = format!("{wrong} of {total} blocks drifted");
     let took = took.as_secs_f64();
     if chapters().any(|chapter| chapter.header.is_page) {
-        let rest = format!("{exit_only} only by exit code, {not_run} not run{pages}");
-        println!("{start} in {took:.0} s{other}{absent}, {rest}");
+        // Readers do not see a hidden step, so it proves nothing about the page.
+        let unseen = all.iter().flat_map(self::matched).filter(|block| block.hide).count();
+        let (matched, hidden) = (matched - unseen, some(hidden, "hidden"));
+        let rest = format!("{exit_only} only by exit code{hidden}, {not_run} not run{pages}");
+        println!("{start}, {matched} matched in {took:.0} s{other}{absent}, {rest}");
     } else {
         let rest = format!("{not_run} not run{pages}{other}{known}{absent}");
-        println!("{start}, {hidden} hidden, {rest}, {took:.0} s");
+        println!("{start}, {matched} matched, {hidden} hidden, {rest}, {took:.0} s");
     }
     drifted.is_empty()
 }

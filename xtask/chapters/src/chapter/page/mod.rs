@@ -1,6 +1,8 @@
 //! Reads a page: a Markdown file outside any book, whose marks stand in comments.
 
-mod steps;
+mod chain;
+pub(crate) mod places;
+pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
 
@@ -8,45 +10,61 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
+use self::places::{Divider, Share};
+use self::steps::Prompt;
 use super::attributes::{self, Attribute};
-use super::block::{Action, Block, Chapter, InPage, Mode, Place, Role, Step};
+use super::block::{Action, Block, Chapter, Finding, InPage, Mode, Place, Role, Skipped, Step};
 use super::header::{self, Header, Language, Making};
-use super::markup::{Part, is_remark, margin, starts_commands};
+use super::markup::{self, Part, is_remark, margin, starts_commands};
 use super::pattern::{Match, Pattern};
-use super::source::Source;
+use super::source::{Read, Source};
 use super::syntax::{Command, Login};
-use super::{Reader, sequence};
+use super::{Reader, digest, sequence};
 use crate::problem::{At, Problem};
 
 /// Each mark with its words.
 pub(super) const MARKS: [(&str, &str); 7] = [
-    ("run", "node exit eventually every timeout match stderr capture bg prompt vary user"),
+    (
+        "run",
+        "node exit eventually every timeout match stderr capture bg prompt vary user split into \
+         lenient",
+    ),
     ("output", "match vary"),
-    ("file", "to node mode owner"),
+    ("file", "to node mode owner append replace"),
     ("skip", "reason"),
-    ("setup", "node exit eventually every timeout stderr capture bg user"),
+    ("setup", "node exit eventually every timeout stderr capture bg user lenient"),
     ("event", "event"),
     ("stop", "stop signal exit timeout"),
 ];
 
+const NO_SHELL_BLOCK: &str = "it is no fenced shell block";
+
 /// What a page without a header lacks.
 pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
-    before its first mark and shell block";
+    before its first mark and shell block, or let `draft` propose the comments";
 
-/// Reads a page. A page without a header has no blocks.
-pub(crate) fn read(path: &str, text: &str) -> Result<Chapter, Vec<Problem>> {
-    let source = Source::of(path, text);
+/// Reads a page, with the pages that run before it. A page without a header has no blocks.
+pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Vec<Problem>> {
+    let (source, links) = chain::load(path, text, read)?;
+    let idle = Header { is_page: true, ..header::idle(Language::Two) };
     let mut page = Page {
         source: &source,
-        header: Header { is_page: true, ..header::idle(Language::Two) },
+        lines: &[],
+        header: idle.clone(),
+        coming: None,
         blocks: Vec::new(),
         skipped: Vec::new(),
         first_shell: None,
         problems: Vec::new(),
     };
-    let mut line = after_front_matter(&source.lines);
-    while line < source.lines.len() {
-        line = page.part(line)? + 1;
+    for link in links {
+        (page.header, page.coming) = (idle.clone(), link.header);
+        page.lines = &source.lines[..link.lines.end];
+        page.skipped.clear();
+        let mut line = link.lines.start + after_front_matter(&source.lines[link.lines]);
+        while line < page.lines.len() {
+            line = page.part(line)? + 1;
+        }
     }
     let Page { header, mut blocks, skipped, mut problems, .. } = page;
     if problems.is_empty() {
@@ -63,7 +81,16 @@ pub(crate) fn read(path: &str, text: &str) -> Result<Chapter, Vec<Problem>> {
     Ok(Chapter { name: path.to_owned(), header, source, blocks, fences: Vec::new(), skipped })
 }
 
-fn after_front_matter(lines: &[String]) -> usize {
+/// The text of a header or a mark.
+pub(crate) fn own_text(comment: &Part) -> Option<String> {
+    comment.text().trim_start_matches(' ').strip_prefix("quorate:").map(str::to_owned)
+}
+
+pub(crate) fn is_mark(text: &str) -> bool {
+    MARKS.iter().any(|(mark, _)| text.split_whitespace().next() == Some(mark))
+}
+
+pub(crate) fn after_front_matter(lines: &[String]) -> usize {
     let Some(first) = lines.first().filter(|it| matches!(it.trim_end(), "---" | "+++")) else {
         return 0;
     };
@@ -72,15 +99,20 @@ fn after_front_matter(lines: &[String]) -> usize {
 
 struct Page<'s> {
     source: &'s Source,
+    /// The lines of the source, up to the end of this page.
+    lines: &'s [String],
     header: Header,
+    /// The header, until its comment is reached.
+    coming: Option<Header>,
     blocks: Vec<Block>,
-    skipped: Vec<At>,
+    skipped: Vec<Skipped>,
     /// A shell block that stands before any header.
     first_shell: Option<At>,
     problems: Vec<Problem>,
 }
 
 /// The words of a mark.
+#[derive(Clone)]
 struct Words {
     at: At,
     values: BTreeMap<String, Option<String>>,
@@ -143,7 +175,7 @@ impl Page<'_> {
 
     /// Reads what starts at this line, and returns its last line. Fails if the header is wrong.
     fn part(&mut self, line: usize) -> Result<usize, Vec<Problem>> {
-        let (lines, at) = (&self.source.lines, self.source.at(line));
+        let (lines, at) = (self.lines, self.source.at(line));
         if let Some(code) = Part::fence(lines, line) {
             let read = self.unmarked(&code, &at);
             self.problems.extend(read.err().unwrap_or_default());
@@ -152,18 +184,17 @@ impl Page<'_> {
         let Some((comment, is_alone)) = Part::comment(lines, line) else {
             let is_prompt = |line: &String| starts_commands(line);
             if is_prompt(&lines[line]) && !lines[..line].last().is_some_and(is_prompt) {
-                self.skipped.push(at);
+                let command = markup::first_command(&[margin(&lines[line]).1.to_owned()]);
+                self.skipped.push(Skipped { at, command, why: NO_SHELL_BLOCK });
             }
             return Ok(line);
         };
         if !comment.is_closed && (self.has_header() || comment.is_meant()) {
             return Err(one(&at, "the comment is not closed"));
         }
-        let text = comment.text();
         let mut last = comment.span.1;
-        let read = match text.trim_start_matches(' ').strip_prefix("quorate:").filter(|_| is_alone)
-        {
-            Some(keys) if !self.has_header() => return self.begin(keys, &at).map(|()| last),
+        let read = match own_text(&comment).filter(|_| is_alone) {
+            Some(_) if !self.has_header() => return self.begin(&at).map(|()| last),
             Some(text) => self.mark(text.trim_start(), &comment, &mut last),
             None if comment.is_meant()
                 || (!is_alone && lines[last].contains("> <!-- quorate:")) =>
@@ -179,20 +210,17 @@ impl Page<'_> {
         Ok(last)
     }
 
-    fn begin(&mut self, keys: &str, at: &At) -> Result<(), Vec<Problem>> {
+    fn begin(&mut self, at: &At) -> Result<(), Vec<Problem>> {
         if !self.problems.is_empty() {
             return Err(std::mem::take(&mut self.problems));
         }
-        if MARKS.iter().any(|(mark, _)| keys.split_whitespace().next() == Some(mark)) {
-            return Err(one(at, NO_HEADER));
-        }
+        self.header = self.coming.take().ok_or_else(|| one(at, NO_HEADER))?;
         if let Some(first) = &self.first_shell {
             return Err(one(
                 at,
                 format!("the header must stand before the shell block at {first}"),
             ));
         }
-        self.header = header::of_page(keys, at)?;
         Ok(())
     }
 
@@ -212,10 +240,12 @@ impl Page<'_> {
                     format!("the block has commands, but is no shell block; {CHOICE}"),
                 ));
             }
-            self.skipped.extend(code.looks_runnable().then(|| at.clone()));
+            if code.looks_runnable() {
+                self.skipped.push(code.skipped(self.source, NO_SHELL_BLOCK));
+            }
         } else if !self.has_header() {
             self.first_shell.get_or_insert_with(|| at.clone());
-            self.skipped.push(at.clone());
+            self.skipped.push(code.skipped(self.source, "the page has no header"));
         } else if code.frame.body.is_empty()
             || code.frame.body.iter().find(|line| !is_remark(line)).is_some_and(is_include)
         {
@@ -238,7 +268,7 @@ impl Page<'_> {
 
     /// Reads a mark. Moves `last` to the end of its block.
     fn mark(&mut self, text: &str, comment: &Part, last: &mut usize) -> Result<(), Vec<Problem>> {
-        let (lines, at) = (&self.source.lines, self.source.at(comment.span.0));
+        let (lines, at) = (self.lines, self.source.at(comment.span.0));
         let (name, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
         let Some((_, known)) = MARKS.iter().find(|(mark, _)| *mark == name) else {
             return Err(vec![Problem::unknown(at, "mark", name, &MARKS.map(|(mark, _)| mark))]);
@@ -281,29 +311,128 @@ impl Page<'_> {
     }
 
     fn run(&mut self, mut words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+        let code = &code.unindented();
         let user = words.take("user").filter(|user| user != "root");
         let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
         if user.as_ref().is_some_and(|user| user.is_empty() || !user.chars().all(is_plain)) {
             return Err(one(&words.at, "`user` needs the name of a user"));
         }
-        let (prompt, vary) = (words.regex("prompt", "^")?, words.regex("vary", "")?);
-        let mut steps = steps::of(code, prompt.as_ref())
+        let (own, vary) = (words.regex("prompt", "^")?, words.regex("vary", "")?);
+        if let Some(client) = words.take("into") {
+            if client.trim().is_empty() || own.is_some() || words.take("split").is_some() {
+                return Err(one(&words.at, "`into` needs a command, and no `prompt` or `split`"));
+            }
+            let mut page = InPage { user, ..InPage::default() };
+            page.rules.vary(vary);
+            return self.add(words, code, Some((vec![steps::fed(code, &client)], page)));
+        }
+        let is_node = |host: &str| self.header.node_called(host).is_some();
+        let prompt = Prompt::of(code, own.as_ref(), &is_node);
+        let dialogue = own.clone().filter(|_| !matches!(prompt, Prompt::Own(_)));
+        let steps = steps::of(code, &prompt, dialogue.as_ref())
             .map_err(|(line, why)| one(&self.source.at(line), why))?;
-        if prompt.is_some() && steps.iter().all(|step| step.role != Role::Typed) {
+        if dialogue.is_some() && steps.iter().all(|step| step.role != Role::Typed) {
             return Err(one(&words.at, "no line below a `$ ` command starts with this `prompt`"));
         }
-        if prompt.is_some() && ["bg", "stderr"].iter().any(|it| words.values.contains_key(*it)) {
+        if dialogue.is_some() && ["bg", "stderr"].iter().any(|it| words.values.contains_key(*it)) {
             return Err(one(&words.at, "`prompt` cannot be combined with `bg` or `stderr`"));
         }
-        let mut page = InPage { user, prompt, ..InPage::default() };
+        let divider = match words.take("split") {
+            Some(_) if places::comments(code, &steps, &self.header).is_empty() => {
+                return Err(one(
+                    &words.at,
+                    "`split` needs a comment like `# on NODE` in the block",
+                ));
+            }
+            Some(_) => Divider::Comments,
+            None if matches!(prompt, Prompt::Named(_)) && !words.values.contains_key("node") => {
+                Divider::Prompts
+            }
+            None => Divider::Nothing,
+        };
+        let mut page = InPage { user, prompt: dialogue, ..InPage::default() };
         page.rules.vary(vary);
-        // With its `&`, the command would end at once, and nobody would notice its failure.
-        if let Some(last) = steps.last_mut().filter(|_| words.values.contains_key("bg"))
-            && let Some(command) = last.command.trim_end().strip_suffix(" &")
-        {
-            last.command = command.to_owned();
+        if divider == Divider::Nothing {
+            let nodes = self.nodes_of(&words);
+            page.findings.extend(places::ignored_comment(code, &steps, &self.header, &nodes));
         }
-        self.add(words, code, Some((steps, page)))
+        if attributes::has_known_word(&code.info) && code.info.contains("node=") {
+            let text = "the words in braces have no effect outside a book".to_owned();
+            page.findings.push(Finding::new(code.span.0, text, "move them into a mark `run`"));
+        }
+        if matches!(prompt, Prompt::Dollar) {
+            self.note_root_commands(code, &steps);
+        }
+        let shares = places::divide(code, steps, &self.header, divider)
+            .map_err(|(line, why)| one(&self.source.at(line), why))?;
+        self.add_shares(&words, code, shares, page)
+    }
+
+    /// The nodes that a mark names.
+    fn nodes_of(&self, words: &Words) -> Vec<String> {
+        match words.values.get("node").and_then(Option::as_deref) {
+            Some("all") => self.header.names.clone(),
+            Some(list) => list.split(',').map(str::to_owned).collect(),
+            None => self.header.names[..1].to_vec(),
+        }
+    }
+
+    /// Counts the commands after `# ` that a transcript takes for comments.
+    fn note_root_commands(&mut self, code: &Part, steps: &[Step]) {
+        for (line, text) in (code.span.0 + 1..).zip(&code.frame.body) {
+            let is_read =
+                |step: &Step| (step.line..step.first + step.expected.len()).contains(&line);
+            let command = text.strip_prefix("# ").filter(|it| markup::looks_like_command(it));
+            if let Some(command) = command.filter(|_| !steps.iter().any(is_read)) {
+                let (at, command) = (self.source.at(line), command.to_owned());
+                self.skipped.push(Skipped { at, command, why: "a line after `# ` is a comment" });
+            }
+        }
+    }
+
+    /// Adds a block for each share. `exit` and `capture` belong to the last one, and `bg` to the
+    /// last one of each node.
+    fn add_shares(
+        &mut self,
+        words: &Words,
+        code: &Part,
+        mut shares: Vec<Share>,
+        mut page: InPage,
+    ) -> Result<(), Vec<Problem>> {
+        for share in shares.iter_mut().filter(|share| share.nodes.is_empty()) {
+            share.nodes = self.nodes_of(words);
+        }
+        let (mut code, close, is_divided) = (code.clone(), code.span.1, shares.len() > 1);
+        while !shares.is_empty() {
+            let Share { mut steps, nodes, user } = shares.remove(0);
+            let mut words = words.clone();
+            if is_divided || nodes != self.nodes_of(&words) {
+                words = words.with("node", Some(&nodes.join(",")));
+            }
+            if !shares.is_empty() {
+                words.values.retain(|key, _| key != "exit" && key != "capture");
+            }
+            if shares.iter().any(|later| later.nodes.iter().any(|it| nodes.contains(it))) {
+                words.values.remove("bg");
+            }
+            // With its `&`, the command would end at once, and nobody would notice its failure.
+            if let Some(last) = steps.last_mut().filter(|_| words.values.contains_key("bg"))
+                && let Some(command) = last.command.trim_end().strip_suffix(" &")
+            {
+                last.command = command.to_owned();
+            }
+            let own = InPage {
+                is_user_optional: page.user.is_none(),
+                user: page.user.clone().or(user),
+                findings: std::mem::take(&mut page.findings),
+                ..page.clone()
+            };
+            let next = shares.first().map(|next| next.steps[0].line);
+            code.span.1 = next.map_or(close, |next| next - 1);
+            self.add(words, &code, Some((steps, own)))?;
+            code.span.0 = next.unwrap_or(close);
+        }
+        Ok(())
     }
 
     fn reader<'r>(&'r self, words: &'r Words, code: &Part) -> Reader<'r> {
@@ -327,7 +456,10 @@ impl Page<'_> {
         code: &Part,
         in_page: Option<(Vec<Step>, InPage)>,
     ) -> Result<(), Vec<Problem>> {
-        let block = Reader { in_page, ..self.reader(&words, code) }.read(code.language())?;
+        let mut block = Reader { in_page, ..self.reader(&words, code) }.read(code.language())?;
+        // The mark counts for an edit too, but not the label of a file, which has a line number.
+        let marked = Vec::from_iter(words.values.iter().filter(|(key, _)| *key != "file"));
+        block.digest = digest(&[block.digest, format!("{marked:?}")]);
         self.blocks.push(block);
         Ok(())
     }
@@ -342,15 +474,17 @@ impl Page<'_> {
             return Err(reader.problems);
         }
         let last = self.blocks.iter_mut().rev().find_map(|block| match &mut block.action {
-            Action::Console(console) => Some(console),
+            Action::Console(console) => Some((console, &mut block.digest)),
             _ => None,
         });
-        let Some(console) = last.filter(|it| it.steps.iter().all(|step| !step.is_checked)) else {
+        let last = last.filter(|(console, _)| console.steps.iter().all(|step| !step.is_checked));
+        let Some((console, sum)) = last else {
             return Err(one(
                 &words.at,
                 "`output` needs a block before it that runs, and shows no output",
             ));
         };
+        *sum = digest(&[sum.clone(), format!("{how:?} {vary:?}"), code.frame.body.join("\n")]);
         let waits = matches!(console.mode, Mode::Start(_)) && console.how == Match::Exact;
         console.how = how.unwrap_or(if waits { Match::Subset } else { console.how });
         if let (Mode::Run, Some(last)) = (&console.mode, console.steps.last()) {
@@ -373,8 +507,8 @@ fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
     let Action::Console(console) = &mut block.action else { return problems };
     let Some(page) = &console.page else { return problems };
     let has_one_node = matches!(&block.place, Place::Nodes(nodes) if nodes.len() == 1);
-    if !has_one_node && (page.prompt.is_some() || matches!(console.mode, Mode::Start(_))) {
-        problems.extend(one(&block.at, "`bg` and `prompt` need exactly one node"));
+    if !has_one_node && page.prompt.is_some() {
+        problems.extend(one(&block.at, "`prompt` needs exactly one node"));
     }
     for step in &mut console.steps {
         step.expected.iter_mut().for_each(|line| *line = page.rules.masked(line));

@@ -3,20 +3,70 @@
 use regex::Regex;
 
 use crate::chapter::block::{Role, Step};
-use crate::chapter::markup::{Part, is_remark};
+use crate::chapter::markup::{NamedPrompt, Part, is_remark};
 use crate::chapter::syntax::Command;
 
-/// The steps of a block. An error has the index of its line.
-pub(super) fn of(code: &Part, prompt: Option<&Regex>) -> Result<Vec<Step>, (usize, &'static str)> {
-    let is_transcript = code.is_transcript();
+/// What stands before the commands of a block.
+pub(crate) enum Prompt<'p> {
+    /// Nothing: the block is a script.
+    None,
+    Dollar,
+    /// The name of a machine. Without a user, the function must know that name.
+    Named(&'p dyn Fn(&str) -> bool),
+    /// What the author's regular expression matches.
+    Own(&'p Regex),
+}
+
+impl<'p> Prompt<'p> {
+    /// The prompt of a block's first command. `own` is the word `prompt` of its mark.
+    pub(crate) fn of(
+        code: &Part,
+        own: Option<&'p Regex>,
+        is_node: &'p dyn Fn(&str) -> bool,
+    ) -> Prompt<'p> {
+        if code.is_transcript() {
+            return Prompt::Dollar;
+        }
+        let mut lines = code.frame.body.iter().filter(|line| !line.trim().is_empty());
+        if let Some(own) = own.filter(|own| lines.next().is_some_and(|it| own.is_match(it))) {
+            return Prompt::Own(own);
+        }
+        let (named, first) =
+            (Prompt::Named(is_node), code.frame.body.iter().find(|it| !is_remark(it)));
+        if first.is_some_and(|line| named.command(line).is_some()) { named } else { Prompt::None }
+    }
+
+    /// The command that starts in this line.
+    fn command<'l>(&self, line: &'l str) -> Option<&'l str> {
+        match self {
+            Prompt::None => Some(line).filter(|line| !is_remark(line)),
+            Prompt::Dollar => line.strip_prefix("$ ").filter(|rest| !rest.trim().is_empty()),
+            Prompt::Named(is_node) => {
+                let prompt =
+                    NamedPrompt::of(line).filter(|it| it.user.is_some() || is_node(it.host));
+                prompt.map(|prompt| prompt.command).or(Prompt::Dollar.command(line))
+            }
+            Prompt::Own(regex) => typed(regex, line),
+        }
+    }
+}
+
+/// The steps of a block. `dialogue` matches the prompt of a program. An error has the index of its
+/// line.
+pub(crate) fn of(
+    code: &Part,
+    prompt: &Prompt<'_>,
+    dialogue: Option<&Regex>,
+) -> Result<Vec<Step>, (usize, &'static str)> {
+    let is_transcript = !matches!(prompt, Prompt::None);
     let mut steps: Vec<Step> = Vec::new();
     let mut lines = (code.span.0 + 1..).zip(&code.frame.body);
     while let Some((index, line)) = lines.next() {
-        let start = match is_transcript {
-            true => line.strip_prefix("$ ").filter(|rest| !rest.trim().is_empty()),
-            false => Some(line.as_str()).filter(|line| !is_remark(line)),
-        };
-        if let Some(start) = start {
+        let start = prompt.command(line);
+        if start.is_some_and(|start| start.trim().is_empty()) {
+            // A prompt that stands alone is no output.
+            steps.last_mut().into_iter().for_each(|before| before.expected.push("$".to_owned()));
+        } else if let Some(start) = start {
             let (mut step, mut command) = (Step::new(start.to_owned(), index), Command::of(start));
             while command.is_open() {
                 let (index, line) = lines.next().ok_or((
@@ -32,7 +82,7 @@ pub(super) fn of(code: &Part, prompt: Option<&Regex>) -> Result<Vec<Step>, (usiz
             steps.last_mut().into_iter().for_each(|before| trim(before, true));
             steps.push(step);
         } else if let Some(before) = steps.last_mut().filter(|_| is_transcript) {
-            let Some(typed) = prompt.and_then(|prompt| typed(prompt, line)) else {
+            let Some(typed) = dialogue.and_then(|prompt| typed(prompt, line)) else {
                 before.expected.push(line.clone());
                 continue;
             };
@@ -47,8 +97,20 @@ pub(super) fn of(code: &Part, prompt: Option<&Regex>) -> Result<Vec<Step>, (usiz
     steps.iter_mut().for_each(|step| trim(step, false));
     let shows_output = steps.iter().any(|step| !step.expected.is_empty());
     steps.iter_mut().for_each(|step| step.is_checked = shows_output);
-    let none = "the block has only comments; start commands with `$ `, or mark it with `skip`";
+    let none = "the block has only comments; if `# ` is its prompt, mark it with \
+                `run prompt='# '`, or else with `skip`";
     if steps.is_empty() { Err((code.span.0, none)) } else { Ok(steps) }
+}
+
+/// The step that gives the text of a block to a client, such as `psql`.
+pub(super) fn fed(code: &Part, client: &str) -> Step {
+    let text = code.frame.body.join("\n");
+    let mut end = "END_OF_BLOCK".to_owned();
+    while text.contains(&end) {
+        end.push('_');
+    }
+    let step = Step::new(format!("{client} <<'{end}'\n{text}\n{end}"), code.span.0);
+    Step { is_checked: false, ..step }
 }
 
 /// The text after a prompt. Editors remove the space after a prompt that stands alone.

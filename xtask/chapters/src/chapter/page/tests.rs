@@ -8,8 +8,60 @@ use super::*;
 
 /// Reads `body` from line 2. `@WORDS@` is a mark, and `|` a line break.
 fn page(header: &str, body: &str) -> Result<Chapter, Vec<Problem>> {
-    let text = format!("@{header}@|{body}").replace('|', "\n");
-    read("p.md", &Regex::new("@([^@]*)@").unwrap().replace_all(&text, "<!-- quorate: $1 -->"))
+    let earlier = |path: &str| match path {
+        "up/a.md" => Ok(markdown("@nodes = ['db', 'web'], programs = ['x']@|```sh|first|```")),
+        "p.md" => Ok(markdown("@after = 'p.md'@")),
+        _ => Err(std::io::ErrorKind::NotFound.into()),
+    };
+    read("p.md", &markdown(&format!("@{header}@|{body}")), &earlier)
+}
+
+/// `%` stands for the `@` of a prompt.
+fn markdown(text: &str) -> String {
+    let text = Regex::new("@([^@]*)@").unwrap().replace_all(text, "<!-- quorate: $1 -->");
+    text.replace('|', "\n").replace("t%", "t@")
+}
+
+/// The line, the nodes, the user and the first command of each block.
+fn places(header: &str, body: &str) -> String {
+    let place = |block: &Block| {
+        let Action::Console(console) = &block.action else { return String::new() };
+        let user = console.user().map(|user| format!("{user}@")).unwrap_or_default();
+        let sign = if matches!(console.mode, Mode::Start(_)) { " &" } else { "" };
+        format!("{} {user}{}: {}{sign}", block.at.line, block.place_name(), block.first_command())
+    };
+    Vec::from_iter(page(header, body).unwrap().blocks.iter().map(place)).join("; ")
+}
+
+#[test]
+fn prompts_and_marked_comments_divide_a_block() {
+    const NODES: &str = "nodes = ['db', 'web', 'machine-1'], hosts = { 'a.test' = 'web' }";
+    for (body, expected) in [
+        ("```sh|root%web:~# a|out|$ b|[kurt%db tmp]$ c|db#|```", "2 web: a; 6 kurt@db: c"),
+        ("```sh|root%a.test:/etc# a|db$ b|```", "2 web: a; 4 db: b"),
+        ("@run node=all@|```sh|root%any:~# a|```", "3 all nodes: a"),
+        ("@run prompt='# '@|```sh|# a|out|```", "3 db: a"),
+        ("```console|  $ a|  out|```", "2 db: a"),
+        ("@run into=psql user=ann@|```sql|select 'a;|```", "3 ann@db: psql <<'END_OF_BLOCK'"),
+        ("```sh|web /etc # why|```", "2 db: web /etc # why"),
+        ("@run split@|```sh|a|# On web and db:|b|# web needs it|c|```", "3 db: a; 6 db, web: b"),
+        ("@run split@|```sh|# on web|cat <<E|# on db|E|```", "3 web: cat <<E"),
+        (
+            "@run split bg=x@|```sh|# on each node|a|# For machine 1|b|# web|c|```|@stop x@",
+            "3 db, web, machine-1: a; 7 machine-1: b &; 9 web: c &; 11 machine-1, web: stop x",
+        ),
+    ] {
+        assert_eq!(places(NODES, body), expected, "{body}");
+    }
+}
+
+#[test]
+fn earlier_page_runs_first_and_hands_down_its_header() {
+    let (header, body) = ("after = 'up/a.md', programs = ['y']", "@run node=web@|```sh|second|```");
+    assert_eq!(places(header, body), "2 db: first; 3 web: second");
+    let header = page(header, body).unwrap().header;
+    assert_eq!(header.machines.unwrap().programs, ["up/x", "y"]);
+    assert_eq!(header.timeout.as_secs(), 180);
 }
 
 fn steps(body: &str) -> Vec<Step> {
@@ -52,6 +104,9 @@ fn nothing_runs_by_accident() {
         ("````{tab-item} A|```sh|a|```|````", 1),
         ("{% highlight bash %}|$ a|{% endhighlight %}", 1),
         ("|    $ a|    $ b", 1),
+        ("|    sudo a|    sudo b||- a list||    make sure of it.", 1),
+        ("```|etcdctl member list|```|```text|root%a:~# b|```|```|# apt update|```", 3),
+        ("```|port = 80|```|```|peer probe: success|```|```ini|service a|```", 0),
     ] {
         assert_eq!(
             (steps(body), page("", body).unwrap().skipped.len()),
@@ -74,6 +129,12 @@ fn each_mistake_has_its_line() {
         ("run", "", "1: the page has no header"),
         ("hosts = { a = \"b\" }", "", "1: header key `hosts`: there is no node"),
         ("internet = true", "```sh|a|```", "2: with `internet = true`"),
+        ("after = 'b.md'", "", "1: header key `after`: cannot read b.md"),
+        ("after = 'p.md'", "", "1: header key `after`: the pages form a circle"),
+        ("values = { a = '${b.address}' }", "", "1: header key `values`: there is no node `b`"),
+        ("nodes = 2", "```sh|root%a:~# b|```", "3: the prompt names `a`"),
+        ("", "@run split@|```sh|a|```", "2: `split` needs a comment"),
+        ("", "@file to=/a append replace@|```|a|```", "2: a block cannot have both"),
         ("", "@skp@", "2: unknown mark `skp`; did you mean `skip`?"),
         ("", "@run nod=a@|```sh|a|```", "2: unknown word `nod`"),
         ("", "@run node=a@|```sh|a|```", "2: no node `a`"),
@@ -99,7 +160,7 @@ fn each_mistake_has_its_line() {
 const PIECES: &str = "|~|~|```sh|~|```|~```~|@run@|~|@output@|~|@setup|~@~\
                       <!--~-->~{/*~*/}~$ ~> ~    ~\t~é~a~ ~\
                       \\~'~\"~`~$(~(~)~${~}~<<~-~#~if ~;fi~sudo -~ssh ~[..]~{{re:~\
-                      |@run prompt=é.@|";
+                      |@run prompt=é.@|~|@run split@|~|# on h1|~|root%h1:/# ~ && ~ &~!";
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]

@@ -189,6 +189,17 @@ impl Pattern {
         Some(pairs)
     }
 
+    /// The index of the first expected line that no line matches, in its place.
+    pub(crate) fn first_missing(&self, actual: &[String], how: Match) -> Option<usize> {
+        let fits = self.matcher(actual);
+        let mut rest = 0..actual.len();
+        let mut is_found = |at: usize| match how {
+            Match::Unordered => (0..actual.len()).any(|line| fits(at, line)),
+            _ => rest.any(|line| fits(at, line)),
+        };
+        self.lines().map(|(at, _)| at).find(|at| !is_found(*at))
+    }
+
     fn unordered(&self, actual: &[String]) -> Option<Vec<Checked>> {
         let mut pairs = vec![Checked::Not; actual.len()];
         // Match the patterns without wildcards first. Otherwise, a wildcard pattern could consume

@@ -1,0 +1,143 @@
+//! Saves the text of a block, or a file of the project, on nodes.
+
+use anyhow::{Context as _, anyhow, ensure};
+use regex::Regex;
+
+use super::{ASK, Player};
+use crate::chapter::block::{Block, Saving, Shown};
+use crate::chapter::sum;
+use crate::records;
+
+/// The container engine mounts these files, so nothing can take their place.
+const MOUNTED: [&str; 3] = ["/etc/hosts", "/etc/hostname", "/etc/resolv.conf"];
+/// Holds the new text of a file that is written in place.
+const NEW_TEXT: &str = "/tmp/.quorate-book-file";
+
+impl Player<'_> {
+    pub(super) fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
+        let is_page = self.chapter.header.is_page;
+        let bytes = match is_page {
+            true => block.frame.body.iter().flat_map(|line| line.bytes().chain(*b"\n")).collect(),
+            false => (self.run.read)(&shown.path)
+                .map_err(|error| anyhow!("cannot read {}: {error}", shown.path))?,
+        };
+        let Some(to) = &shown.to else { return Ok(()) };
+        let text = str::from_utf8(&bytes).ok().filter(|_| records::is_text(&bytes));
+        for node in self.nodes(block) {
+            let to = &self.filled(&self.with_values(to, &node)?);
+            if let Some(text) = text {
+                let text = self.stage.localise(&self.with_values(text, &node)?);
+                self.save(&node, to, shown, &if is_page { self.filled(&text) } else { text })?;
+            } else {
+                self.upload(&node, to, shown, &bytes)?;
+            }
+            // A change of the owner clears the set-user-ID bit, so the mode comes second.
+            for (program, value) in [("chown", &shown.owner), ("chmod", &shown.mode)] {
+                if let Some(value) = value {
+                    self.ask(
+                        &node,
+                        &format!("{program} -- {} {}", lab::quoted(value), lab::quoted(to)),
+                    )?;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn save(&self, node: &str, to: &str, shown: &Shown, text: &str) -> anyhow::Result<()> {
+        if shown.saving == Saving::Whole && !MOUNTED.contains(&to) {
+            return self.upload(node, to, shown, text.as_bytes());
+        }
+        let file = lab::quoted(to);
+        let old = match shown.saving {
+            Saving::Whole | Saving::Append => Vec::new(),
+            Saving::ReplaceMatch(_) | Saving::ReplaceSettings => {
+                self.ask(node, &format!("cat {file}"))?
+            }
+        };
+        let (new, write) = match &shown.saving {
+            Saving::Whole => (text.to_owned(), format!("cat {NEW_TEXT} >{file}")),
+            Saving::Append => (
+                text.to_owned(),
+                format!(
+                    "{{ [ ! -s {file} ] || [ -z \"$(tail -c 1 {file})\" ] || echo; \
+                         cat {NEW_TEXT}; }} >>{file}"
+                ),
+            ),
+            Saving::ReplaceMatch(regex) => {
+                let new = replace_match(&old, &Regex::new(&self.stage.localise(regex))?, text);
+                let new =
+                    new.with_context(|| format!("no line of {to} on {node} matches `{regex}`"));
+                (new?, format!("cat {NEW_TEXT} >{file}"))
+            }
+            Saving::ReplaceSettings => {
+                (replace_settings(old, text), format!("cat {NEW_TEXT} >{file}"))
+            }
+        };
+        // Written in place, the file keeps its owner and its mode.
+        self.stage.upload(node, NEW_TEXT, new.as_bytes())?;
+        self.ask(node, &format!("{write} && rm {NEW_TEXT}")).map(drop)
+    }
+
+    /// Copies a file to a node, and compares its checksum there.
+    fn upload(&self, node: &str, to: &str, shown: &Shown, bytes: &[u8]) -> anyhow::Result<()> {
+        self.stage.upload(node, to, bytes)?;
+        let lines = self.stage.exec(node, &format!("sha256sum {}", lab::quoted(to)), ASK)?.lines;
+        let is_there = lines.first().is_some_and(|line| line.starts_with(&sum(bytes)));
+        ensure!(is_there, "{to} in {node} differs from {}: {}", shown.path, lines.join(" "));
+        Ok(())
+    }
+
+    /// Runs a command that must succeed, and returns its lines.
+    fn ask(&self, node: &str, command: &str) -> anyhow::Result<Vec<String>> {
+        let output = self.stage.exec(node, command, ASK)?;
+        ensure!(output.exit == 0, "{}", output.lines.join(" "));
+        Ok(output.lines)
+    }
+}
+
+/// Puts `text` in place of the first line that matches, and drops the others that do.
+fn replace_match(old: &[String], regex: &Regex, text: &str) -> Option<String> {
+    let first = old.iter().position(|line| regex.is_match(line))?;
+    let mut new = String::new();
+    for (at, line) in old.iter().enumerate() {
+        if at == first {
+            new.push_str(text);
+        } else if !regex.is_match(line) {
+            new.extend([line, "\n"]);
+        }
+    }
+    Some(new)
+}
+
+/// Puts each line of `text` in place of the line with the same first word, even one that is
+/// commented out. Without such a line, adds it at the end.
+fn replace_settings(mut lines: Vec<String>, text: &str) -> String {
+    let key = |line: &str| line.trim().split([' ', '\t', '=', ':']).next().map(str::to_owned);
+    let mut is_new = vec![false; lines.len()];
+    for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
+        let old = || (0..is_new.len()).filter(|at| !is_new[*at]);
+        let set = old().find(|at| key(&lines[*at]) == key(line));
+        let is_remark = |at: &usize| lines[*at].strip_prefix(['#', ';']).and_then(key) == key(line);
+        match set.or_else(|| old().find(is_remark)) {
+            Some(at) => (lines[at], is_new[at]) = (line.to_owned(), true),
+            None => lines.push(line.to_owned()),
+        }
+    }
+    lines.iter().flat_map(|line| [line, "\n"]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn block_replaces_only_its_lines() {
+        let old = ["# port 1", "port 80", "#listen = 'a'", "listener x"].map(str::to_owned);
+        let new = replace_settings(old.to_vec(), "listen = '*'\nport 81\nport 82\nuser: a\n");
+        assert_eq!(new, "port 82\nport 81\nlisten = '*'\nlistener x\nuser: a\n");
+        let new = |regex| replace_match(&old, &Regex::new(regex).unwrap(), "a\nb\n");
+        assert_eq!(new("port").unwrap(), "a\nb\n#listen = 'a'\nlistener x\n");
+        assert_eq!(new("none"), None);
+    }
+}

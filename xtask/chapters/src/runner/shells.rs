@@ -1,0 +1,274 @@
+//! Gives each command its shell: a new one, that of its block, or the lasting one of its node.
+
+use std::sync::{Arc, Mutex};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail};
+
+use super::session::{Ended, Progress, Script, Session};
+use super::{ASK, HOME, Player, Seat, locked};
+use crate::chapter::attributes;
+use crate::chapter::block::{Block, Console, Place, Role, SECOND, Stderr, Step};
+use crate::chapter::header::Language;
+use crate::records::compare::Seen;
+use lab::Output;
+
+/// With so many rows, no program starts a pager.
+const TERMINAL: (u16, u16) = (80, 10_000);
+
+/// How long a shell lives.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lifetime {
+    /// In a chapter of version 1.
+    Command,
+    /// In a chapter of version 2. The next shell gets the directory and the exported variables.
+    Block,
+    /// In a page, until its node restarts.
+    Page,
+}
+
+impl Player<'_> {
+    pub(super) fn lifetime(&self) -> Lifetime {
+        match self.chapter.header.language {
+            _ if self.chapter.header.is_page => Lifetime::Page,
+            Language::One => Lifetime::Command,
+            Language::Two => Lifetime::Block,
+        }
+    }
+
+    /// Starts the shells that live for one attempt of this block.
+    pub(super) fn open(
+        &mut self,
+        block: &Block,
+        console: &Console,
+    ) -> anyhow::Result<Vec<Session>> {
+        let mut shells = Vec::new();
+        if self.lifetime() != Lifetime::Block {
+            return Ok(shells);
+        }
+        for node in self.nodes(block) {
+            let script = self.script(&node, console, &console.steps)?;
+            let seat = (node, None);
+            let save = self.state_file(&seat);
+            let script = Script { save: Some(save.clone()), is_watched: true, ..script };
+            shells.push(Session::start(self.stage, &seat.0, &script)?);
+            self.left.states.insert(seat, save);
+        }
+        Ok(shells)
+    }
+
+    /// Runs a command on all nodes of its block at once. `shells` come from [`Self::open`].
+    pub(super) fn execute(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+        shells: &mut [Session],
+        limit: Duration,
+    ) -> anyhow::Result<Vec<Ended>> {
+        let until = Instant::now() + limit;
+        match self.lifetime() {
+            _ if block.place == Place::Host => Ok(vec![ended(self.on_host(step, limit)?)]),
+            Lifetime::Command => self.in_new_shells(block, console, step, limit),
+            Lifetime::Block => Ok(shells.iter_mut().map(|shell| finish(shell, until)).collect()),
+            Lifetime::Page => self.in_lasting_shells(block, console, step, until),
+        }
+    }
+
+    /// Runs a command of the toolkit on this machine.
+    fn on_host(&self, step: &Step, limit: Duration) -> anyhow::Result<Output> {
+        // Captured values need no quoting here, because no shell is involved.
+        let words = attributes::split(&self.stage.localise(&step.command)).unwrap_or_default();
+        let words = words.get(2..).unwrap_or_default().iter();
+        self.stage.host(&words.map(|word| self.filled(word)).collect::<Vec<_>>(), limit)
+    }
+
+    fn in_new_shells(
+        &self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+        limit: Duration,
+    ) -> anyhow::Result<Vec<Ended>> {
+        let stage = self.stage;
+        thread::scope(|scope| {
+            let mut running = Vec::new();
+            for node in self.nodes(block) {
+                let line = self.command(step, &node)?;
+                let script = line.before + &script(console.stderr, &line.text);
+                running.push(scope.spawn(move || match console.terminal {
+                    Some(size) => stage.exec_on_terminal(&node, &script, size, limit),
+                    None => stage.exec(&node, &script, limit),
+                }));
+            }
+            let lost = |_| Err(anyhow!("the thread of a node panicked"));
+            running.into_iter().map(|it| it.join().unwrap_or_else(lost).map(ended)).collect()
+        })
+    }
+
+    fn in_lasting_shells(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+        until: Instant,
+    ) -> anyhow::Result<Vec<Ended>> {
+        let mut entered = Vec::new();
+        for node in self.nodes(block) {
+            let (command, seat) = (self.command(step, &node)?.whole(), self.seat(&node, console));
+            if !self.left.shells.contains_key(&seat) {
+                let state = self.left.states.get(&seat).map(String::as_str);
+                let shell = Session::lasting(self.stage, &node, seat.1.as_deref(), state)?;
+                self.left.shells.insert(seat.clone(), Arc::new(Mutex::new(shell)));
+            }
+            let save = self.state_file(&seat);
+            locked(&self.left.shells[&seat]).enter(&command, console.stderr, &save);
+            self.left.states.insert(seat.clone(), save);
+            entered.push(seat);
+        }
+        let mut all = Vec::new();
+        for seat in entered {
+            let ended = finish(&mut locked(&self.left.shells[&seat]), until);
+            if !matches!(ended.end, Progress::Done(_)) {
+                self.is_stuck = true;
+                self.left.shells.remove(&seat);
+            }
+            all.push(ended);
+        }
+        Ok(all)
+    }
+
+    /// Where the commands of a block run on this node.
+    pub(super) fn seat(&self, node: &str, console: &Console) -> Seat {
+        let seat = (node.to_owned(), console.user().map(str::to_owned));
+        let is_optional = console.page.as_ref().is_some_and(|page| page.is_user_optional);
+        let is_missing = |user: &str| {
+            let found = self.stage.exec(node, &format!("id {}", lab::quoted(user)), ASK);
+            found.is_ok_and(|output| output.exit != 0)
+        };
+        if is_optional
+            && !self.left.shells.contains_key(&seat)
+            && console.user().is_some_and(is_missing)
+        {
+            return (seat.0, None);
+        }
+        seat
+    }
+
+    /// The file for the state of a shell after the current block.
+    fn state_file(&self, (_, user): &Seat) -> String {
+        format!("/dev/shm/.quorate-book-{}-{}", self.index, user.as_deref().unwrap_or("root"))
+    }
+
+    /// A script that runs these steps with the state that the node's last shell has saved.
+    pub(super) fn script(
+        &self,
+        node: &str,
+        console: &Console,
+        steps: &[Step],
+    ) -> anyhow::Result<Script> {
+        let command = |step: &Step| anyhow::Ok((self.command(step, node)?.whole(), step.exit));
+        let seat = self.seat(node, console);
+        Ok(Script {
+            commands: steps.iter().map(command).collect::<anyhow::Result<_>>()?,
+            stderr: console.stderr,
+            terminal: console.terminal,
+            restore: self.left.states.get(&seat).cloned(),
+            user: seat.1,
+            ..Script::default()
+        })
+    }
+
+    /// Starts a command that the next steps type into.
+    pub(super) fn open_dialogue(
+        &self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+    ) -> anyhow::Result<Session> {
+        let node = self.nodes(block).pop().context("the block has no node")?;
+        let script = self.script(&node, console, std::slice::from_ref(step))?;
+        let script = Script { terminal: Some(TERMINAL), is_dumb: true, ..script };
+        Session::start(self.stage, &node, &script)
+    }
+
+    /// Types a line if the step is one, and reads up to the next prompt. Ends the dialogue after
+    /// its last line.
+    pub(super) fn converse(
+        &mut self,
+        session: &mut Session,
+        (block, console): (&Block, &Console),
+        (step, is_last): (&Step, bool),
+        limit: Duration,
+        seen: &mut Seen,
+    ) -> anyhow::Result<Ended> {
+        let until = Instant::now() + limit;
+        let prompt = console.page.as_ref().and_then(|page| page.prompt.as_ref());
+        let is_prompt = |line: &str| {
+            let line = self.stage.generalise(line);
+            prompt
+                .and_then(|it| it.find(&line))
+                .is_some_and(|it| line[it.end()..].trim().is_empty())
+        };
+        let mut end = None;
+        // A last prompt that stands alone only shows that the program waits.
+        if !(is_last && step.command.is_empty()) {
+            if step.role == Role::Typed {
+                let text = self.with_values(&step.command, &self.nodes(block)[0])?;
+                session.type_in(&format!("{}\n", self.filled(&self.stage.localise(&text))));
+            }
+            end = session.wait_for_prompt(&is_prompt, until);
+        }
+        let lines = std::mem::take(&mut session.lines);
+        let why = match end {
+            None if is_last => {
+                session.type_in("\u{4}");
+                return Ok(Ended::new(session.finish(until).end, lines));
+            }
+            None => return Ok(Ended::new(Progress::Done(0), lines)),
+            Some(Progress::Done(code)) if !is_last => {
+                format!("the command has ended with exit code {code}, before its next prompt")
+            }
+            Some(Progress::Late) => {
+                self.is_stuck = true;
+                let limit = humantime::format_duration(console.timeout);
+                let last = lines.last().map_or("", String::as_str);
+                format!(
+                    "no prompt within {limit}; the last line is `{}`",
+                    self.stage.generalise(last)
+                )
+            }
+            Some(end) => return Ok(Ended::new(end, lines)),
+        };
+        seen.unfinished = lines.iter().map(|line| self.stage.generalise(line)).collect();
+        bail!(why)
+    }
+}
+
+/// The first node may use up the time. The others have had that time too.
+pub(super) fn finish(shell: &mut Session, until: Instant) -> Ended {
+    shell.finish(until.max(Instant::now() + Duration::from_millis(100)))
+}
+
+fn ended(output: Output) -> Ended {
+    let end = if output.timed_out { Progress::Late } else { Progress::Done(output.exit) };
+    Ended::new(end, output.lines)
+}
+
+/// Builds the shell script that runs `command` in a node. `streams` decides whether stderr is
+/// merged into stdout, kept separate or dropped.
+fn script(streams: Stderr, command: &str) -> String {
+    let plain = format!("cd {HOME} && {command}");
+    match streams {
+        Stderr::Join => plain,
+        Stderr::Drop => format!("exec 2>/dev/null; {plain}"),
+        // Buffer both streams in files. Print stdout first and then stderr, so that the lines
+        // always appear in the same order. The newline before `)` is needed if the command ends
+        // with a here-document.
+        Stderr::Split => format!(
+            "t=$(mktemp -d); ( {plain}\n) >$t/1 2>$t/2; code=$?; awk 1 $t/1; \
+             if [ -s $t/2 ]; then echo {SECOND}; cat $t/2; fi; rm -r $t; exit $code"
+        ),
+    }
+}
