@@ -4,12 +4,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::task::JoinSet;
-use tokio::time::sleep;
 
 use quorate_base::ident::HostName;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
 use quorate_exchange::exchange::Content;
 use quorate_exchange::exchange::records::keys;
@@ -17,8 +16,6 @@ use quorate_exchange::exchange::records::record::{Body, content_of};
 
 /// How many exports are fetched at the same time. Each fetch can need up to 2 × 16 MiB of memory.
 const AT_ONCE: usize = 4;
-/// The pause before the next attempt, if the store does not answer.
-const RETRY: Duration = Duration::from_secs(1);
 
 pub(super) struct Fetching {
     store: Arc<dyn Store>,
@@ -80,6 +77,7 @@ pub(in crate::agent) async fn fetch(store: &dyn Store, from: &HostName, body: &B
     let mut bytes = Vec::with_capacity(body.size);
     for number in 0..body.chunks() {
         let key = keys::chunk(from, &body.digest, number);
+        let mut backoff = Backoff::default();
         let piece = loop {
             match store.range(&key).await {
                 Ok(found) => break found.entries.into_iter().find(|entry| entry.key == key),
@@ -90,7 +88,7 @@ pub(in crate::agent) async fn fetch(store: &dyn Store, from: &HostName, body: &B
                     tracing::debug!(%error, key, "cannot read the content of an export, retrying")
                 }
             }
-            sleep(RETRY).await;
+            backoff.wait().await;
         };
         let wanted = body.bytes_of(number);
         match piece {

@@ -69,3 +69,26 @@ fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
         "h1  *rejected, keeps deploy 1: the host lost contact with the cluster",
     );
 }
+
+mod long {
+    use super::*;
+
+    #[test]
+    fn engine_host_behind_a_slow_link_gets_a_deploy() {
+        need_engine();
+        let (demo, home) = (Named::new("far"), tempfile::tempdir().unwrap());
+        let directory = home.path().to_str().unwrap();
+        let site = "graph: site\nresources:\n  file:\n  - {name: /tmp/far, content: near}\n";
+        fs::write(home.path().join("site.yaml"), site).unwrap();
+        let up = ["up", "--nodes", "2", "--voters", "1", "--wait", "60s", "--deploy", directory];
+        demo.expect(0, &up);
+        for delay in ["600ms", "1200ms"] {
+            demo.expect(0, &["delay", "h2", delay]);
+            // h2 must connect again, with the delay in force.
+            demo.expect(0, &["restart", "h1"]);
+            fs::write(home.path().join("site.yaml"), site.replace("near", delay)).unwrap();
+            demo.until(&["deploy", directory, "--wait", "300"]);
+            demo.until(&["exec", "h2", "--", "grep", delay, "/tmp/far"]);
+        }
+    }
+}

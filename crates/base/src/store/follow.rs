@@ -5,22 +5,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::sync::Arc;
-use std::time::Duration;
 
 use tokio::sync::mpsc;
-use tokio::time::sleep;
 
+use super::retry::Backoff;
 use super::{Batch, Change, Snapshot, Store, StoreError};
 
 /// How many events are queued for a slow reader, in addition to the watch's own queue.
 const QUEUE: usize = 16;
-
-/// The first delay before a retry. It is short, because an outage caused by a leader election lasts
-/// only about a second.
-const BACK_OFF_MIN: Duration = Duration::from_millis(100);
-
-/// The longest delay before a retry. After an outage ends, the next retry comes within this time.
-const BACK_OFF_MAX: Duration = Duration::from_secs(5);
 
 /// An event on the channel that [`follow`] returns. The receiver of these events is called the
 /// reader.
@@ -91,11 +83,11 @@ impl From<StoreError> for StopReason {
 impl Follower<'_> {
     /// Runs until the receiver is dropped.
     async fn run(&mut self) {
-        let mut pause = BACK_OFF_MIN;
+        let mut backoff = Backoff::default();
         loop {
             let (progress, end) = self.read_and_watch().await;
             if progress {
-                pause = BACK_OFF_MIN;
+                backoff = Backoff::default();
             }
             let gone = match end {
                 StopReason::ReaderGone => return,
@@ -108,8 +100,7 @@ impl Follower<'_> {
             if gone.is_err() {
                 return;
             }
-            sleep(pause).await;
-            pause = (pause * 2).min(BACK_OFF_MAX);
+            backoff.wait().await;
         }
     }
 
@@ -215,6 +206,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Mutex;
     use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+    use std::time::Duration;
 
     use async_trait::async_trait;
     use tokio::time::timeout;

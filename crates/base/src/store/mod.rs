@@ -13,6 +13,7 @@ pub mod follow;
 pub mod memory;
 #[doc(hidden)]
 pub mod read_only;
+pub mod retry;
 
 /// The prefix of all keys.
 pub const PREFIX: &str = "/quorate/1/";

@@ -11,9 +11,12 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
 use zeroize::Zeroizing;
 
-/// Credentials that all channels to etcd use.
+use quorate_base::store::retry::{Pace, SHORTEST_LIMIT};
+
+/// Credentials that all channels to etcd use, and what they have seen of its speed.
 #[derive(Default)]
 pub struct Access {
+    pace: Mutex<Pace>,
     inner: Mutex<Inner>,
     user: Option<(String, Zeroizing<String>)>,
 }
@@ -51,7 +54,7 @@ const MAX_PREPARED: usize = 64;
 /// new connection resumes an earlier TLS session. A resumed session does not check the server's
 /// certificate. When the cache entry expires, the next connection checks the certificate again.
 const PREPARED_FOR: Duration = Duration::from_secs(60);
-/// How long a server may take to answer a ping.
+/// How long a quick server may take to answer a ping.
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Options of a channel.
@@ -135,8 +138,8 @@ impl Access {
     ) -> Result<Client, Error> {
         let mut endpoint = self.prepared(url)?.connect_timeout(limit);
         if let Some(interval) = options.ping_interval {
-            endpoint =
-                endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(PING_TIMEOUT);
+            let patience = PING_TIMEOUT.max(self.limit() * 2);
+            endpoint = endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(patience);
         }
         let mut connect = ConnectOptions::new().with_require_leader(options.require_leader);
         if let Some((name, password)) = &self.user {
@@ -145,6 +148,33 @@ impl Access {
         let channel = Channel::Tonic(endpoint.connect_lazy());
         let connected = timeout(limit, Client::from_channel(channel, Some(connect))).await;
         connected.unwrap_or_else(|_| Err(Error::Internal("the request timed out".into())))
+    }
+
+    pub(crate) fn pace(&self) -> MutexGuard<'_, Pace> {
+        self.pace.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The time limit of the next attempt.
+    pub(crate) fn limit(&self) -> Duration {
+        self.pace().limit(Instant::now().into_std())
+    }
+
+    /// Awaits a request for at most `limit`, and notes how long it took.
+    pub(crate) async fn timed<T>(
+        &self,
+        limit: Duration,
+        request: impl Future<Output = Result<T, Error>>,
+    ) -> Option<Result<T, Error>> {
+        let sent = Instant::now().into_std();
+        let result = timeout(limit, request).await.ok();
+        let now = Instant::now().into_std();
+        match &result {
+            Some(Ok(_)) => self.pace().answered(sent, now),
+            // A connection that does not open in time ends with an error, too.
+            Some(Err(_)) if now - sent < SHORTEST_LIMIT => {}
+            Some(Err(_)) | None => self.pace().timed_out(sent),
+        }
+        result
     }
 
     fn prepared(&self, url: &str) -> Result<Endpoint, Error> {

@@ -33,9 +33,11 @@ impl Connections {
         Some(client)
     }
 
-    /// Notes a failed probe. The connection may be dead, or its member only slow.
-    pub(crate) fn doubt(&self, url: &str) {
-        self.guard().retain(|known, (_, opened)| known != url || opened.elapsed() < YOUNG);
+    /// Notes a failed probe, whose time limit was `limit`. The connection may be dead, or its
+    /// member only slow. A handshake takes several round trips.
+    pub(crate) fn doubt(&self, url: &str, limit: Duration) {
+        let young = YOUNG.max(limit * 2);
+        self.guard().retain(|known, (_, opened)| known != url || opened.elapsed() < young);
     }
 
     /// Drops the connection to `url`.

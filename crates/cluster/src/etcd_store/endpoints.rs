@@ -1,6 +1,9 @@
 //! Selects one etcd member to receive the requests. That member stays in use until it fails.
 //! Learners and members of other clusters are not used.
 //!
+//! A slow answer is no failure. It starts a search, in which the same connection has a head start.
+//! So a busy store gets no new handshakes, and its watches go on.
+//!
 //! The `etcd-client` library has no failover of its own. If one of several URLs is unreachable, the
 //! library still sends some calls there, and those calls fail.
 
@@ -17,11 +20,13 @@ use super::connections::Connections;
 use super::error::{Cause, requires_root};
 use super::{Access, ChannelOptions};
 use quorate_base::store::PREFIX;
+use quorate_base::store::retry::{SHORTEST_LIMIT, jittered};
 
-/// How long a member may take to report its state.
-const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// After so many slow calls in a row, other members get the head start. A member can report a good
+/// state, and still serve no request.
+const SLOW_CALLS_MAX: u32 = 2;
 /// The shortest and the longest delay between two searches for a working member.
-const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
 /// During an outage, the client waits longer and longer between searches for a working member. The
 /// delay is the time since the outage began, divided by `DELAY_FRACTION`.
 const DELAY_FRACTION: u32 = 16;
@@ -60,10 +65,8 @@ impl Bound {
     }
 
     /// Whether the member answers a read. It can answer only if it has a leader.
-    pub(super) async fn answers(&self) -> bool {
-        header(&mut self.client(), PROBE_TIMEOUT * 4)
-            .await
-            .is_some_and(|header| self.owns(Some(&header)))
+    pub(super) async fn answers(&self, limit: Duration) -> bool {
+        header(&mut self.client(), limit).await.is_some_and(|header| self.owns(Some(&header)))
     }
 
     /// Whether an answer comes from the expected cluster and member. An answer without a header is
@@ -87,6 +90,12 @@ struct Inner {
     initial: Vec<String>,
     expected: Option<u64>,
     active: Option<Bound>,
+    /// The connection that was active until a call on it was slow.
+    doubted: Option<Bound>,
+    /// How many searches have kept that connection since a call last succeeded.
+    slow_calls: u32,
+    /// Why the last search found no member.
+    obstacle: Option<Obstacle>,
     /// If set, the next request to etcd goes to this URL, without a search for a working member.
     preferred: Option<String>,
     /// The start time of the current search for a working member. `None` if no search is going on.
@@ -95,6 +104,27 @@ struct Inner {
     /// The URL and the cluster ID of the last member that answered with an unexpected cluster ID.
     /// Used in error messages.
     foreign: Option<(String, u64)>,
+}
+
+/// Why a member cannot be used. The last variant tells the most about a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Obstacle {
+    /// The connection or the request was refused at once.
+    Refused,
+    /// No answer came in time.
+    Slow,
+    /// The member is a learner, or knows no leader.
+    NoLeader,
+}
+
+impl std::fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Obstacle::Refused => "connections are refused",
+            Obstacle::Slow => "the store is slow, or the network drops its answers",
+            Obstacle::NoLeader => "the cluster has no leader",
+        })
+    }
 }
 
 /// The endpoints of a cluster.
@@ -108,9 +138,11 @@ pub struct Endpoints {
     choosing: tokio::sync::Mutex<()>,
     /// The connections of the current search.
     candidates: Connections,
+    /// How many calls are about to refresh a lease.
+    pub(super) renewals: tokio::sync::watch::Sender<usize>,
     /// True if quorate agents run the etcd servers, false for an external etcd cluster.
     run_by_agents: bool,
-    access: Arc<Access>,
+    pub(super) access: Arc<Access>,
 }
 
 impl Endpoints {
@@ -134,6 +166,7 @@ impl Endpoints {
             failed: tokio::sync::watch::Sender::new(None),
             choosing: tokio::sync::Mutex::new(()),
             candidates: Connections::default(),
+            renewals: tokio::sync::watch::Sender::new(0),
             run_by_agents: ours,
             access,
         })
@@ -223,6 +256,30 @@ impl Endpoints {
         if inner.active.as_ref().is_some_and(|a| a.serial == bound.serial) {
             inner.active = None;
         }
+        inner.doubted.take_if(|doubted| doubted.serial == bound.serial);
+    }
+
+    /// Looks for a better member before the next call, but keeps the connection until then.
+    pub(super) fn doubt(&self, bound: &Bound) {
+        let mut inner = self.guard();
+        if inner.active.as_ref().is_some_and(|a| a.serial == bound.serial) {
+            inner.doubted = inner.active.take();
+        }
+    }
+
+    /// Notes that a call has succeeded.
+    pub(super) fn trust(&self) {
+        self.guard().slow_calls = 0;
+    }
+
+    /// Whether calls need no search.
+    pub(super) fn is_connected(&self) -> bool {
+        self.guard().active.is_some()
+    }
+
+    /// Why the current search finds no member.
+    pub(crate) fn obstacle(&self) -> Option<Obstacle> {
+        self.guard().obstacle
     }
 
     /// Waits until this connection or a later one has failed.
@@ -233,7 +290,9 @@ impl Endpoints {
     /// Forces the next call to open a new channel, which uses the current credentials.
     pub fn reconnect(&self) {
         self.candidates.clear();
-        self.guard().active = None;
+        let mut inner = self.guard();
+        (inner.active, inner.doubted) = (None, None);
+        drop(inner);
         self.changed.notify_waiters();
     }
 
@@ -252,50 +311,82 @@ impl Endpoints {
                 return preferred;
             }
             let changed = self.changed.notified();
+            let kept = self.guard().doubted.as_ref().map(|doubted| doubted.serial);
             if let Some(chosen) = self.choose().await {
                 // Fetch the URLs of all voters now, without waiting for the regular update. This
                 // host may know only one member so far, and would have no fallback if that member
                 // failed.
                 self.candidates.clear();
-                self.update_voters(&chosen).await;
+                if kept != Some(chosen.serial) {
+                    self.update_voters(&chosen).await;
+                }
                 continue;
             }
             let since = *self.guard().searching_since.get_or_insert_with(Instant::now);
             // No member answered. Search again after a delay, or as soon as the URLs change.
-            timeout(search_delay(since.elapsed()), changed).await.ok();
+            timeout(jittered(search_delay(since.elapsed())), changed).await.ok();
         }
     }
 
-    /// Asks all members for their status at the same time, and selects the first usable member.
+    /// Asks all members for their status, and selects the first usable member.
     async fn choose(&self) -> Option<Bound> {
-        let (urls, expected) = {
+        let (urls, expected, doubted, is_favoured) = {
             let inner = self.guard();
             let mut urls = inner.urls.clone();
             urls.extend(inner.initial.iter().filter(|url| !inner.urls.contains(url)).cloned());
-            (urls, inner.expected)
+            (urls, inner.expected, inner.doubted.clone(), inner.slow_calls < SLOW_CALLS_MAX)
         };
-        let mut asked: FuturesUnordered<_> =
-            urls.iter().map(|url| self.probe(url, expected)).collect();
-        while let Some(answer) = asked.next().await {
+        let limit = self.access.limit();
+        let ask = async |url: &String| {
+            let kept = doubted.as_ref().filter(|doubted| *doubted.url == **url);
+            if doubted.is_some() && kept.is_some() != is_favoured {
+                tokio::time::sleep(limit / 5).await;
+            }
+            (self.probe(url, expected, kept, limit).await, kept)
+        };
+        let mut asked: FuturesUnordered<_> = urls.iter().map(ask).collect();
+        let mut obstacle = None;
+        while let Some((answer, kept)) = asked.next().await {
             let mut inner = self.guard();
             match answer {
                 ProbeResult::Fit(client, (cluster, member), url) => {
                     if inner.expected.is_some_and(|expected| expected != cluster) {
                         continue;
                     }
-                    inner.expected = Some(cluster);
-                    inner.serial += 1;
+                    let member = self.run_by_agents.then_some(member);
+                    // The connection may have failed meanwhile, or lead to another member now.
+                    let old = inner.doubted.take();
+                    let is_same = kept.is_some()
+                        && old
+                            .as_ref()
+                            .is_some_and(|it| it.member.is_none() || it.member == member);
+                    if kept.is_some() && old.is_none() {
+                        continue;
+                    }
+                    if let Some(old) = old.as_ref().filter(|_| !is_same) {
+                        self.failed.send_modify(|newest| *newest = Some(old.serial).max(*newest));
+                    }
+                    inner.serial += u64::from(!is_same);
+                    inner.slow_calls = if is_same { inner.slow_calls + 1 } else { 0 };
                     let serial = inner.serial;
                     tracing::debug!(endpoint = url, "store endpoint chosen");
-                    let (url, member) = (url.into(), self.run_by_agents.then_some(member));
-                    let bound = Bound { url, client: *client, cluster, member, serial };
-                    inner.active = Some(bound.clone());
-                    inner.searching_since = None;
+                    let bound = Bound { url: url.into(), client: *client, cluster, member, serial };
+                    (inner.expected, inner.active) = (Some(cluster), Some(bound.clone()));
+                    (inner.searching_since, inner.obstacle) = (None, None);
                     return Some(bound);
                 }
                 ProbeResult::Foreign(cluster, url) => inner.foreign = Some((url, cluster)),
-                ProbeResult::Unfit => {}
+                ProbeResult::Unfit(why) => obstacle = obstacle.max(Some(why)),
             }
+        }
+        let mut inner = self.guard();
+        inner.obstacle = obstacle;
+        // After a long silence, a new connection is quicker than the old one's next packet.
+        let is_long = inner.searching_since.is_some_and(|since| since.elapsed() > limit * 2);
+        if let Some(old) =
+            inner.doubted.take_if(|_| is_long && obstacle != Some(Obstacle::NoLeader))
+        {
+            self.failed.send_modify(|newest| *newest = Some(old.serial).max(*newest));
         }
         None
     }
@@ -303,7 +394,7 @@ impl Endpoints {
     /// Asks the given member for the client URLs of all voters, and stores these URLs.
     async fn update_voters(&self, bound: &Bound) {
         let mut client = bound.client();
-        if let Ok(Ok(list)) = timeout(PROBE_TIMEOUT, client.member_list()).await
+        if let Ok(Ok(list)) = timeout(self.access.limit(), client.member_list()).await
             && bound.owns(list.header())
         {
             let voters = list.members().iter().filter(|m| !m.is_learner());
@@ -316,31 +407,47 @@ impl Endpoints {
         self.set(in_stable_order(&self.urls(), voters));
     }
 
-    /// Checks the member at this URL.
-    async fn probe(&self, url: &str, expected: Option<u64>) -> ProbeResult {
-        // A connection from an earlier round has not led to a working member.
-        self.candidates.doubt(url);
-        let Some(mut client) = self.candidates.get(url, self.connect(url)).await else {
-            return ProbeResult::Unfit;
+    /// Checks the member at this URL, over the connection `kept` if there is one.
+    async fn probe(
+        &self,
+        url: &str,
+        expected: Option<u64>,
+        kept: Option<&Bound>,
+        limit: Duration,
+    ) -> ProbeResult {
+        let began = Instant::now();
+        let unfit = || {
+            let is_slow = began.elapsed() >= SHORTEST_LIMIT;
+            ProbeResult::Unfit(if is_slow { Obstacle::Slow } else { Obstacle::Refused })
         };
+        // A connection from an earlier round has not led to a working member.
+        self.candidates.doubt(url, limit);
+        let client = match kept {
+            Some(kept) => Some(kept.client()),
+            None => self.candidates.get(url, self.connect(url)).await,
+        };
+        let Some(mut client) = client else { return unfit() };
         let ids = |header: &ResponseHeader| (header.cluster_id(), header.member_id());
-        let (ids, fit) = match timeout(PROBE_TIMEOUT, client.status()).await {
-            Ok(Ok(status)) => {
+        let (ids, fit) = match self.access.timed(limit, Box::pin(client.status())).await {
+            Some(Ok(status)) => {
                 (status.header().map(ids), status.leader() != 0 && !status.is_learner())
             }
             // This etcd reports its status only to `root`, so try a read instead. A successful read
             // shows that the member is a voter and has a leader.
-            Ok(Err(error)) if requires_root(&error) => {
-                (header(&mut client, PROBE_TIMEOUT).await.as_ref().map(ids), true)
+            Some(Err(error)) if requires_root(&error) => {
+                (header(&mut client, limit).await.as_ref().map(ids), true)
             }
-            _ => return ProbeResult::Unfit,
+            Some(Err(error)) if Cause::of(&error) == Cause::NoLeader => {
+                return ProbeResult::Unfit(Obstacle::NoLeader);
+            }
+            _ => return unfit(),
         };
-        let Some((cluster, member)) = ids else { return ProbeResult::Unfit };
+        let Some((cluster, member)) = ids else { return unfit() };
         if expected.is_some_and(|expected| expected != cluster) {
             return ProbeResult::Foreign(cluster, url.to_owned());
         }
         if !fit {
-            return ProbeResult::Unfit;
+            return ProbeResult::Unfit(Obstacle::NoLeader);
         }
         ProbeResult::Fit(Box::new(client), (cluster, member), url.to_owned())
     }
@@ -351,7 +458,7 @@ impl Endpoints {
             .connect(
                 url,
                 ChannelOptions { ping_interval: pinged, require_leader: true },
-                PROBE_TIMEOUT,
+                self.access.limit(),
             )
             .await
     }
@@ -365,7 +472,7 @@ enum ProbeResult {
     /// A working member: its client, its cluster ID and member ID, and its URL.
     Fit(Box<Client>, (u64, u64), String),
     Foreign(u64, String),
-    Unfit,
+    Unfit(Obstacle),
 }
 
 /// Reads the key `cluster` and returns the response header. Every host may read this key. The read

@@ -35,12 +35,14 @@ pub(crate) enum Cause {
     DatabaseFull,
     /// The request failed because a member is a learner.
     Learner,
+    /// The member knows no leader.
+    NoLeader,
     /// Any other error.
     Other,
 }
 
 /// Parts of etcd's error texts, and their causes. The first match counts.
-const PHRASES: [(&str, Cause); 13] = [
+const PHRASES: [(&str, Cause); 14] = [
     ("permission denied", Cause::PermissionDenied),
     ("user name is empty", Cause::NoUser),
     ("invalid auth token", Cause::LoginExpired),
@@ -54,7 +56,11 @@ const PHRASES: [(&str, Cause); 13] = [
     ("compacted", Cause::Compacted),
     ("database space exceeded", Cause::DatabaseFull),
     ("learner", Cause::Learner),
+    ("no leader", Cause::NoLeader),
 ];
+
+/// The texts of the errors with which a living member asks for patience.
+const BUSY: [&str; 3] = ["leader changed", "request timed out", "too many requests"];
 
 impl Cause {
     /// Returns the cause of an error. It is [`Cause::Other`] unless the error is etcd's answer.
@@ -107,6 +113,8 @@ impl From<RequestError> for String {
 pub(crate) enum Failure {
     /// This endpoint does not work now, but another endpoint might work.
     Switch(String),
+    /// The member is slow, or its cluster is electing a leader. The connection is still good.
+    Busy(String),
     /// etcd answered with an error. Other endpoints would do the same.
     Final(StoreError),
 }
@@ -140,6 +148,7 @@ fn classify_status(code: i32, message: &str) -> Failure {
                 _ => Rejection::Other(message),
             }))
         }
+        _ if BUSY.iter().any(|phrase| message.contains(phrase)) => Failure::Busy(message),
         _ => Failure::Switch(message),
     }
 }
@@ -218,7 +227,7 @@ mod tests {
         ] {
             let actual = match classify_status(code, message) {
                 Failure::Final(error) => Some(error),
-                Failure::Switch(_) => None,
+                Failure::Switch(_) | Failure::Busy(_) => None,
             };
             assert_eq!(actual, expected(message.to_owned()), "{code} {message}");
         }

@@ -13,8 +13,9 @@ use etcd_client::{
 };
 use futures_util::future::try_join_all;
 use tokio::sync::watch;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{
     Committed, Compare, Entry, LeaseId, Op, Rejection, Snapshot, Store, StoreError, Txn,
     WatchReceiver,
@@ -53,19 +54,24 @@ const PAGE_BYTES: usize = 2 << 20;
 /// How long a call may take before it fails. This is longer than the time needed to detect a failed
 /// leader and elect a new one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a single attempt may take before another endpoint is tried. During an election, a
-/// member can block a write for 7 s. The short limit lets the call retry instead of waiting that
-/// long.
-const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
-/// How many attempts of a call use the short time limit [`ATTEMPT_TIMEOUT`]. Together, these
-/// attempts take about as long as a leader election. So the call reaches a new leader quickly. For
-/// each later attempt, the time limit doubles, in case the store is just slow.
+/// How many attempts of a call have the usual time limit. During an election, a member can block a
+/// write for 7 s, and these attempts reach the new leader sooner. For each later attempt, the limit
+/// doubles, in case only this request is slow.
 const SHORT_ATTEMPTS: u32 = 4;
 /// The maximum size of an answer from etcd. The client library's default limit of 4 MiB is too low:
 /// although large ranges of keys are read in pages, even a single page can exceed 4 MiB.
 const MAX_MESSAGE_BYTES: usize = 256 << 20;
-/// The delay after an attempt that failed.
-const RETRY_DELAY: Duration = Duration::from_millis(50);
+/// The first and the longest pause between two attempts of a call.
+const PAUSES: (Duration, Duration) = (Duration::from_millis(30), Duration::from_secs(1));
+
+/// Counts a call that is about to refresh a lease, while this value lives.
+struct Renewal<'e>(&'e watch::Sender<usize>);
+
+impl Drop for Renewal<'_> {
+    fn drop(&mut self) {
+        self.0.send_modify(|count| *count -= 1);
+    }
+}
 
 /// A [`Store`] that is served by an etcd cluster.
 #[derive(Clone)]
@@ -86,13 +92,20 @@ impl EtcdStore {
         EtcdStore { endpoints, ready: Some(turn) }
     }
 
-    async fn acquire(&self) -> Bound {
+    /// Waits for a connection. After a search, the calls that refresh a lease go first.
+    async fn acquire(&self, is_renewal: bool) -> Bound {
         if let Some(turn) = &self.ready {
             // Ignore the error: `wait_for` fails only if the channel's sender was dropped. The
             // request then goes ahead.
             drop(turn.clone().wait_for(|ours| *ours).await);
         }
-        self.endpoints.acquire().await
+        let is_first = is_renewal || self.endpoints.is_connected();
+        let bound = Box::pin(self.endpoints.acquire()).await;
+        if !is_first {
+            let mut renewals = self.endpoints.renewals.subscribe();
+            drop(timeout(self.endpoints.access.limit(), renewals.wait_for(|it| *it == 0)).await);
+        }
+        bound
     }
 
     /// The endpoints of this store.
@@ -240,47 +253,54 @@ impl EtcdStore {
         F: Fn(Client) -> R,
         R: Future<Output = Result<(Option<ResponseHeader>, T), EtcdError>>,
     {
-        let deadline = Instant::now() + CALL_TIMEOUT;
-        let (mut limit, mut tries) = (ATTEMPT_TIMEOUT, 0);
+        // Each caller's future would hold all of this one, and deep callers would fill the stack.
+        Box::pin(self.call_as(false, request)).await
+    }
+
+    async fn call_as<T, F, R>(&self, is_renewal: bool, request: F) -> Result<T, StoreError>
+    where
+        F: Fn(Client) -> R,
+        R: Future<Output = Result<(Option<ResponseHeader>, T), EtcdError>>,
+    {
+        let (access, deadline) = (&self.endpoints.access, Instant::now() + CALL_TIMEOUT);
+        let (mut backoff, mut tries) = (Backoff::new(PAUSES.0, PAUSES.1), 0_u32);
         let mut last = None;
         while Instant::now() < deadline {
-            let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
-            let until = deadline.min(Instant::now() + limit);
-            let failure = match timeout_at(until, request(bound.client())).await {
-                Ok(Ok((header, value))) if bound.owns(header.as_ref()) => return Ok(value),
+            let Ok(bound) = timeout_at(deadline, self.acquire(is_renewal)).await else { break };
+            tries += 1;
+            let limit = access.limit() * 2_u32.pow(tries.saturating_sub(SHORT_ATTEMPTS).min(5));
+            let (sent, mut answer) = (Instant::now(), Box::pin(request(bound.client())));
+            let mut result = timeout_at(deadline.min(sent + limit), &mut answer).await;
+            if result.is_err() {
+                access.pace().timed_out(sent.into_std());
+                // Without a budget, the call waits for its answer instead of asking again.
+                if !is_renewal && !access.pace().may_repeat(Instant::now().into_std()) {
+                    result = timeout_at(deadline, &mut answer).await;
+                }
+            }
+            let failure = match result {
+                Ok(Ok((header, value))) if bound.owns(header.as_ref()) => {
+                    access.pace().answered(sent.into_std(), Instant::now().into_std());
+                    self.endpoints.trust();
+                    return Ok(value);
+                }
                 Ok(Ok(_)) => {
                     Failure::Switch("a different etcd server now answers at this address".into())
                 }
                 Ok(Err(error)) => classify(&error),
-                Err(_) => Failure::Switch("the request timed out".into()),
+                Err(_) => Failure::Busy("the request timed out".into()),
             };
-            match failure {
-                Failure::Final(error) => return Err(error),
-                Failure::Switch(why) => {
-                    tracing::debug!(
-                        endpoint = bound.url(),
-                        why,
-                        "a store endpoint failed, trying the next one"
-                    );
-                    last = Some((why, bound.url().to_owned()));
-                    self.endpoints.fail(&bound);
-                    tries += 1;
-                    if tries >= SHORT_ATTEMPTS {
-                        // Double the time limit for the next attempt. If every attempt fails
-                        // immediately, this line runs about 200 times for one request. Without the
-                        // cap, the limit would then overflow.
-                        limit = (limit * 2).min(CALL_TIMEOUT);
-                    }
-                    // Without this delay, the loop would spin if the only remaining endpoint
-                    // rejects connections.
-                    tokio::time::sleep(RETRY_DELAY).await;
-                }
-            }
+            last = Some((self.note(&bound, failure)?, bound.url().to_owned()));
+            // An attempt that has waited for its whole limit has had its pause.
+            tokio::time::sleep_until(sent + backoff.pause(sent.into_std())).await;
         }
         let mut urls = self.endpoints.urls();
         Err(StoreError::Unavailable(match last {
             None if urls.is_empty() => "its address is not known yet".to_owned(),
-            None => format!("no connection to {}", urls.join(" or ")),
+            None => {
+                let why = self.endpoints.obstacle().map(|why| format!(": {why}"));
+                format!("no connection to {}{}", urls.join(" or "), why.unwrap_or_default())
+            }
             Some((why, url)) => {
                 urls.retain(|other| *other != url);
                 match urls.is_empty() {
@@ -293,6 +313,23 @@ impl EtcdStore {
         }))
     }
 
+    /// Tells the endpoints about a failed attempt. Returns its reason, or the error of the call.
+    fn note(&self, bound: &Bound, failure: Failure) -> Result<String, StoreError> {
+        let why = match failure {
+            Failure::Final(error) => return Err(error),
+            Failure::Switch(why) => {
+                self.endpoints.fail(bound);
+                why
+            }
+            Failure::Busy(why) => {
+                self.endpoints.doubt(bound);
+                why
+            }
+        };
+        tracing::debug!(endpoint = bound.url(), why, "a request to the store failed, trying again");
+        Ok(why)
+    }
+
     async fn open_watch(
         &self,
         prefix: &str,
@@ -302,15 +339,15 @@ impl EtcdStore {
         tracing::trace!(prefix, from, "watching a prefix in the store");
         let deadline = Instant::now() + CALL_TIMEOUT;
         let mut last = StoreError::Unavailable("no connection".into());
+        let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
         while Instant::now() < deadline {
-            let Ok(bound) = timeout_at(deadline, self.acquire()).await else { break };
-            match watching::open(&self.endpoints, &bound, prefix, from, manner).await {
+            let Ok(bound) = timeout_at(deadline, self.acquire(false)).await else { break };
+            match Box::pin(watching::open(&self.endpoints, &bound, prefix, from, manner)).await {
                 Ok(watched) => return Ok(watched),
-                Err(Failure::Final(error)) => return Err(error),
-                Err(Failure::Switch(why)) => {
+                Err(failure) => {
+                    let why = self.note(&bound, failure)?;
                     last = StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()));
-                    self.endpoints.fail(&bound);
-                    tokio::time::sleep(RETRY_DELAY).await;
+                    backoff.wait().await;
                 }
             }
         }
@@ -378,7 +415,9 @@ impl Store for EtcdStore {
     }
 
     async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
-        self.call(|mut client: Client| async move {
+        self.endpoints.renewals.send_modify(|count| *count += 1);
+        let _renewal = Renewal(&self.endpoints.renewals);
+        self.call_as(true, |mut client: Client| async move {
             // `lease_keep_alive` renews the lease once and waits for etcd's answer. The library
             // does not expose the response header, so this closure returns `None` in place of a
             // header.
@@ -481,13 +520,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn error_lists_the_endpoints_if_none_answers() {
+        const SLOW: endpoints::Obstacle = endpoints::Obstacle::Slow;
         // These listeners never accept a connection.
         let silent = [(); 2].map(|()| std::net::TcpListener::bind("127.0.0.1:0").unwrap());
         let [a, b] = silent.each_ref().map(|one| format!("http://{}", one.local_addr().unwrap()));
         for (urls, wanted) in [
             (vec![], "its address is not known yet".to_owned()),
-            (vec![a.clone()], format!("no connection to {a}")),
-            (vec![a.clone(), b.clone()], format!("no connection to {a} or {b}")),
+            (vec![a.clone()], format!("no connection to {a}: {SLOW}")),
+            (vec![a.clone(), b.clone()], format!("no connection to {a} or {b}: {SLOW}")),
         ] {
             let store = EtcdStore::new(Endpoints::new(urls, None, true));
             assert_eq!(store.range("/a/").await.unwrap_err(), StoreError::Unavailable(wanted));

@@ -15,8 +15,8 @@ use super::endpoints::{Bound, Endpoints};
 use super::{Failure, MAX_MESSAGE_BYTES, classify, entry};
 use quorate_base::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
 
-/// How long etcd may take to confirm a watch.
-const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
+/// etcd may take so many time limits to confirm a watch, or to show that it still answers.
+const PATIENCE: u32 = 4;
 /// After this time without events, the watch sends a progress request to check that etcd still
 /// answers.
 ///
@@ -52,13 +52,13 @@ pub(super) async fn open(
         let first = stream.message().await?;
         Ok((stream, first))
     };
-    let (stream, first) = match timeout(CREATE_TIMEOUT, created).await {
+    let (stream, first) = match timeout(endpoints.access.limit() * PATIENCE, created).await {
         Ok(Ok((stream, Some(first)))) => (stream, first),
         Ok(Ok((_, None))) => {
             return Err(Failure::Switch("the watch ended before etcd confirmed it".into()));
         }
         Ok(Err(error)) => return Err(classify(&error)),
-        Err(_) => return Err(Failure::Switch("the watch was not confirmed in time".into())),
+        Err(_) => return Err(Failure::Busy("the watch was not confirmed in time".into())),
     };
     if !bound.owns(first.header()) {
         return Err(Failure::Switch("a different etcd server now answers at this address".into()));
@@ -70,7 +70,7 @@ pub(super) async fn open(
     let (endpoints, bound) = (Arc::clone(endpoints), bound.clone());
     tokio::spawn(async move {
         let error = tokio::select! {
-            error = forward(stream, first, &bound, &sender, manner) => error,
+            error = forward((stream, first), &endpoints, &bound, &sender, manner) => error,
             () = endpoints.failed(&bound), if manner == Manner::Quiet => {
                 Failure::Switch("the member has stopped answering".into())
             }
@@ -78,7 +78,7 @@ pub(super) async fn open(
         };
         let error = match error {
             Failure::Final(error) => error,
-            Failure::Switch(why) => {
+            Failure::Switch(why) | Failure::Busy(why) => {
                 endpoints.fail(&bound);
                 StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()))
             }
@@ -91,8 +91,8 @@ pub(super) async fn open(
 
 /// Forwards events until the watch ends, and returns the reason.
 async fn forward(
-    mut stream: WatchStream,
-    first: WatchResponse,
+    (mut stream, first): (WatchStream, WatchResponse),
+    endpoints: &Endpoints,
     bound: &Bound,
     sender: &mpsc::Sender<Result<Batch, StoreError>>,
     manner: Manner,
@@ -131,7 +131,7 @@ async fn forward(
             // ignores the watch's progress requests (since 3.4.38, 3.5.22 and 3.6.2). Silence
             // therefore does not prove that the member is down. Send a read request to find out. If
             // the member answers, continue watching.
-            Err(_) if asked => match bound.answers().await {
+            Err(_) if asked => match bound.answers(endpoints.access.limit() * PATIENCE).await {
                 true => asked = false,
                 false => return Failure::Switch("the watch timed out".into()),
             },

@@ -11,13 +11,14 @@ use crate::leader::writes::{self, NameClaim};
 use crate::name_claim::{self, Asking};
 use crate::records::keys::{self, HostRecord, PerHost};
 use crate::topology::status::Role;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
 
 /// How long a name stays taken after its agent last refreshed the lease.
 pub(super) const TTL: Duration = Duration::from_secs(10);
 /// How often the lease is refreshed. The lease stays valid even if two refreshes in a row fail.
 const REFRESH: Duration = Duration::from_secs(3);
-/// The pause before a rejected or failed claim is tried again.
+/// The pause before a rejected claim is tried again. The other agent may be about to stop.
 const AGAIN: Duration = Duration::from_secs(1);
 
 /// Why this host could not claim its name.
@@ -97,6 +98,7 @@ pub(super) async fn run(agent: Arc<Context>) {
         return;
     }
     let mut current = *agent.signals.claim.borrow();
+    let mut backoff = Backoff::default();
     loop {
         let claimed = match current.take() {
             Some(held) => Ok(held),
@@ -112,11 +114,12 @@ pub(super) async fn run(agent: Arc<Context>) {
             }
             Err(ClaimError::Store(error)) => {
                 tracing::debug!(%error, "cannot register the host name in the cluster yet");
-                tokio::time::sleep(AGAIN).await;
+                backoff.wait().await;
                 continue;
             }
         };
         agent.signals.claim.send_replace(Some(held));
+        backoff = Backoff::default();
         keep(&agent, held).await;
         tracing::info!("renewing this host's registration in the cluster");
         agent.signals.claim.send_replace(None);
@@ -126,24 +129,33 @@ pub(super) async fn run(agent: Arc<Context>) {
 /// Keeps refreshing the lease. Returns when the lease is lost. Also returns when this host's
 /// details have changed, so that the caller can write them to the key `host/NAME`.
 async fn keep(agent: &Context, claim: NameClaim) {
-    let mut last = Instant::now();
+    let (mut pause, mut lost) = (REFRESH, None);
     loop {
         tokio::select! {
-            () = tokio::time::sleep(REFRESH) => {}
+            () = tokio::time::sleep(pause) => {}
             () = agent.signals.reclaim.notified() => return,
         }
+        let began = Instant::now();
         match agent.store.refresh(claim.lease).await {
-            Ok(()) => last = Instant::now(),
-            Err(StoreError::LeaseGone) => return,
             // Keep trying, since the lease may still exist. Leases do not expire while the cluster
             // has no quorum.
-            Err(error) => {
-                let silent = last.elapsed().as_secs();
-                tracing::debug!(
-                    %error,
-                    silent,
-                    "this host has not renewed its registration in the cluster for {silent} s"
-                );
+            Err(error) if error != StoreError::LeaseGone => {
+                if lost.is_none() {
+                    tracing::warn!(%error, "cannot reach the cluster, retrying");
+                }
+                // The call has had its own pauses, unless the store has rejected it.
+                pause = REFRESH.saturating_sub(began.elapsed());
+                lost.get_or_insert(began);
+            }
+            result => {
+                if let Some(since) = lost.take() {
+                    let seconds = since.elapsed().as_secs();
+                    tracing::info!("the cluster answers again after {seconds} s");
+                }
+                if result.is_err() {
+                    return;
+                }
+                pause = REFRESH;
             }
         }
     }

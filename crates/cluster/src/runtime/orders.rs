@@ -3,14 +3,11 @@
 //! command. If the key stayed, a "restart" command would restart the agent again and again.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use super::{AgentOrder, Context};
 use crate::records::keys::{self, OrderRecord, PerHost};
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Compare, Entry, Op, Store, Txn};
-
-/// How long to wait before retrying a failed request to the store.
-const AGAIN: Duration = Duration::from_secs(1);
 
 /// Carries out commands from other hosts until this future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {
@@ -19,15 +16,15 @@ pub(super) async fn run(agent: Arc<Context>) {
     if turn.wait_for(|ours| *ours).await.is_err() {
         return;
     }
-    let key = PerHost::Order.of(&agent.host);
+    let (key, mut backoff) = (PerHost::Order.of(&agent.host), Backoff::default());
     loop {
         let Ok(snapshot) = agent.store.range(&key).await else {
-            tokio::time::sleep(AGAIN).await;
+            backoff.wait().await;
             continue;
         };
         if let Some(entry) = snapshot.entries.iter().find(|entry| entry.key == key) {
             if !take(agent.store.as_ref(), entry).await {
-                tokio::time::sleep(AGAIN).await;
+                backoff.wait().await;
             } else if let Some(record) = keys::read(&entry.value) {
                 obey(&agent, &record).await;
             }
@@ -36,8 +33,9 @@ pub(super) async fn run(agent: Arc<Context>) {
         if let Ok(mut changes) = agent.store.watch(&key, snapshot.revision + 1).await {
             // Read the key again after any change or error.
             drop(changes.recv().await);
+            backoff = Backoff::default();
         } else {
-            tokio::time::sleep(AGAIN).await;
+            backoff.wait().await;
         }
     }
 }

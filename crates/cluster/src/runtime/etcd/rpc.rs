@@ -19,8 +19,8 @@ use crate::etcd_store::{
 use crate::topology::SOMEBODY;
 pub(crate) use crate::topology::{Member, MemberStatus};
 
-/// How long a member may take to report its status.
-pub(crate) const PROBE: Duration = Duration::from_millis(500);
+/// How long a member of a quick store may take to report its status.
+pub(crate) const PROBE: Duration = quorate_base::store::retry::SHORTEST_LIMIT;
 /// The interval of keep-alive pings while a request waits for its response.
 const PING: Duration = Duration::from_secs(5);
 /// How long a membership change may take. etcd itself gives up after 7 s.
@@ -55,7 +55,7 @@ impl Rpc {
 
     async fn probe_once(&self, url: &str) -> Result<Option<MemberStatus>, Refused> {
         let Some(mut client) = self.client(url).await else { return Ok(None) };
-        let status = match timeout(PROBE, client.status()).await {
+        let status = match timeout(self.patience(), client.status()).await {
             Ok(Ok(status)) => status,
             Ok(Err(error)) if requires_root(&error) => {
                 return self.probe_as_host(url, client).await;
@@ -91,7 +91,7 @@ impl Rpc {
         mut client: Client,
     ) -> Result<Option<MemberStatus>, Refused> {
         let any = || GetOptions::new().with_serializable();
-        let header = match read_cluster_key(&mut client, any(), PROBE).await {
+        let header = match read_cluster_key(&mut client, any(), self.patience()).await {
             Some(Ok(header)) => header,
             other => return self.failed(url, other.is_some()),
         };
@@ -141,10 +141,11 @@ impl Rpc {
     /// Returns the cluster ID and the members, as the member at `url` knows them.
     pub(crate) async fn members(&self, url: &str) -> Option<(u64, Vec<Member>)> {
         let mut client = self.client(url).await?;
-        match timeout(PROBE * 2, client.member_list()).await {
-            Ok(Ok(list)) => return members_of(&list),
-            Ok(Err(_)) => self.clients.forget(url),
-            Err(_) => self.clients.doubt(url),
+        let limit = self.access.limit().max(PROBE * 2);
+        match self.access.timed(limit, Box::pin(client.member_list())).await {
+            Some(Ok(list)) => return members_of(&list),
+            Some(Err(_)) => self.clients.forget(url),
+            None => self.clients.doubt(url, limit),
         }
         None
     }
@@ -282,7 +283,12 @@ impl Rpc {
     /// requests.
     pub(crate) async fn client(&self, url: &str) -> Option<Client> {
         let options = ChannelOptions { ping_interval: Some(PING), require_leader: false };
-        self.clients.get(url, self.access.connect(url, options, PROBE)).await
+        self.clients.get(url, self.access.connect(url, options, self.access.limit())).await
+    }
+
+    /// How long a working member may take to report its status.
+    fn patience(&self) -> Duration {
+        self.access.pace().usual_limit(tokio::time::Instant::now().into_std())
     }
 
     /// Drops all connections, so that the next requests use the current certificate.
@@ -296,7 +302,7 @@ impl Rpc {
             self.clients.forget(url);
             return Err(Refused);
         }
-        self.clients.doubt(url);
+        self.clients.doubt(url, self.patience());
         Ok(None)
     }
 }

@@ -17,13 +17,12 @@ use crate::runtime::{Context, now_seconds, topology};
 use crate::tls::Secret;
 use crate::tls::lifetime::AUTHORITY;
 use quorate_base::store::Store;
+use quorate_base::store::retry::Backoff;
 
 /// The file name of the revocation list in `STATE/tls`.
 const FILE: &str = "revoked.crl";
 /// The largest size of a serial number in bytes.
 const SERIAL: usize = 20;
-/// The pause before retrying a failed update of the revocation list.
-const AGAIN: Duration = Duration::from_secs(1);
 
 impl Credentials {
     /// Returns the path of etcd's certificate revocation list, or `None` if the cluster has no CA
@@ -60,11 +59,11 @@ pub(super) async fn follow(agent: &Arc<Context>) {
     let prefix = keys::revocations();
     let watched = topology::rouse(Arc::clone(&agent.store), prefix.clone(), Arc::clone(&wake));
     let written = async {
-        let mut before = Vec::new();
+        let (mut before, mut backoff) = (Vec::new(), Backoff::default());
         loop {
             wake.notified().await;
             let Ok(found) = agent.store.range(&prefix).await else {
-                tokio::time::sleep(AGAIN).await;
+                backoff.wait().await;
                 wake.notify_one();
                 continue;
             };
@@ -74,10 +73,10 @@ pub(super) async fn follow(agent: &Arc<Context>) {
                 continue;
             }
             match agent.tls.write_revocations(&revoked) {
-                Ok(()) => before = revoked,
+                Ok(()) => (before, backoff) = (revoked, Backoff::default()),
                 Err(why) => {
                     tracing::warn!("cannot write the list of revoked certificates: {why}");
-                    tokio::time::sleep(AGAIN).await;
+                    backoff.wait().await;
                     wake.notify_one();
                 }
             }

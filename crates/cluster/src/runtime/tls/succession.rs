@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
 use tokio::sync::Notify;
 use tokio_rustls::rustls::pki_types::CertificateDer;
@@ -19,11 +18,8 @@ use crate::tls::lifetime::{AUTHORITY, Validity};
 use crate::tls::succession::{self, AuthorityRecord, CONFIRMED, Stage, Step, Trust, View};
 use crate::tls::token::digest;
 use quorate_base::state_file::write_durably;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Op, Store, Txn};
-
-/// The minimum and maximum pause before retrying a step of a CA replacement. The pause doubles
-/// after each failure. A step can fail because another host has not done its part yet.
-const AGAIN: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
 
 /// Watches for a replacement of the cluster's CA, and does this host's share of the work. The
 /// returned future runs until it is dropped.
@@ -33,14 +29,14 @@ pub(super) async fn follow(agent: &Arc<Context>) {
     let followed = async {
         loop {
             wake.notified().await;
-            let (before, mut pause) = (agent.tls.rests_on(), AGAIN.0);
+            // A step can fail because another host has not done its part yet.
+            let (before, mut backoff) = (agent.tls.rests_on(), Backoff::default());
             while let Err(why) = keep_up(agent).await {
                 tracing::debug!(why, "cannot continue the CA replacement yet");
                 if agent.tls.rests_on() != before {
                     agent.signals.reclaim.notify_one();
                 }
-                tokio::time::sleep(pause).await;
-                pause = (pause * 2).min(AGAIN.1);
+                backoff.wait().await;
             }
             if agent.tls.rests_on() != before {
                 agent.signals.reclaim.notify_one();

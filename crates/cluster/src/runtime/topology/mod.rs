@@ -14,6 +14,7 @@ use crate::etcd_store::EtcdStore;
 use crate::member_id::parse_id;
 use crate::topology::Topology;
 use crate::topology::records::Records;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
 
 pub(super) mod status;
@@ -23,8 +24,6 @@ pub(super) const UNLIMITED: Duration = Duration::MAX;
 
 /// A watch that starts at this revision reports only future changes.
 const NOW: i64 = 0;
-/// The pause before a watch starts again.
-const AGAIN: Duration = Duration::from_secs(1);
 
 /// Reads the records below `prefixes`, all at one revision.
 pub(super) async fn records(
@@ -108,7 +107,7 @@ pub(super) async fn read(agent: &Context, own: MemberStatus, records: Records) -
 
 /// Wakes a task whenever a key below `prefix` changes, and when the watch ends.
 pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notify>) {
-    let mut failed = false;
+    let (mut failed, mut backoff) = (false, Backoff::default());
     loop {
         // After a failed watch, read the prefix to check that the store still accepts this host. If
         // the store rejects the host, reading fails immediately, whereas a new watch would keep
@@ -120,11 +119,12 @@ pub(super) async fn rouse(store: Arc<EtcdStore>, prefix: String, wake: Arc<Notif
             // miss a change.
             wake.notify_one();
             while let Some(Ok(_)) = changes.recv().await {
+                backoff = Backoff::default();
                 wake.notify_one();
             }
             wake.notify_one();
         }
         failed = true;
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }

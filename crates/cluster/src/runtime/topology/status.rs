@@ -1,10 +1,10 @@
 //! Keeps this host's view of the cluster up to date.
 //!
 //! If this host is a member, it probes the cluster once a second. A non-member probes a healthy
-//! cluster only once a minute. It probes sooner if the cluster changes or a client requests the
-//! status. A new host waits a few seconds before its first probe. A status request ends that wait.
-//! The wait reduces the load on a new cluster: many hosts may start together, and each probe needs
-//! a handshake with every member.
+//! cluster only once a minute, and a sick one with growing pauses. It probes sooner if the cluster
+//! changes or a client requests the status. A new host waits a few seconds before its first probe.
+//! A status request ends that wait. The wait reduces the load on a new cluster: many hosts may
+//! start together, and each probe needs a handshake with every member.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +22,7 @@ use crate::runtime::{Context, fault, now_seconds};
 use crate::state_folder::Phase;
 use crate::topology::last_members;
 use crate::topology::status::{ClusterView, MemberView, Role};
+use quorate_base::store::retry::Backoff;
 
 /// How often to probe the members. Polling is needed because no event reports that a member has
 /// stopped.
@@ -29,6 +30,8 @@ const LOOK: Duration = Duration::from_secs(1);
 /// The interval at which a non-member host probes a healthy cluster. Polling is needed because an
 /// external etcd sends no event when its members are replaced.
 const SELDOM: Duration = Duration::from_secs(60);
+/// The longest pause of a non-member between two probes of a sick cluster.
+const SICK: Duration = Duration::from_secs(16);
 /// After a probe, the cluster status is considered up to date for this long.
 const MOMENT: Duration = Duration::from_millis(200);
 /// The number of probes after which the agent treats this host as removed. The host must be missing
@@ -75,10 +78,17 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         drop(timeout(FORMS, agent.signals.asked.notified()).await);
     }
     let (mut missed, mut members) = (0, None);
+    let mut backoff = Backoff::new(LOOK, SICK);
     loop {
-        let mut rests = false;
+        let mut rest = None;
         if let Some(view) = look(&agent, &met).await {
-            rests = view.is_well() && agent.folder.identity().member.is_none();
+            if view.is_well() {
+                backoff = Backoff::new(LOOK, SICK);
+            }
+            if agent.folder.identity().member.is_none() {
+                let now = Instant::now().into_std();
+                rest = Some(if view.is_well() { SELDOM } else { backoff.pause(now) });
+            }
             if view.quorum {
                 let voters = view.voters().flat_map(|voter| voter.client.iter().cloned());
                 agent.endpoints.set_voters(voters.collect());
@@ -112,12 +122,12 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         if urls != known && agent.folder.remember_endpoints(&urls).is_ok() {
             known = urls;
         }
-        agent.signals.sight.send_replace(if rests {
+        agent.signals.sight.send_replace(if rest.is_some() {
             NextLook::Rests(Instant::now())
         } else {
             NextLook::Soon
         });
-        if rests {
+        if let Some(rest) = rest {
             tokio::time::sleep(MOMENT).await;
             let news = async {
                 tokio::select! {
@@ -125,7 +135,7 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
                     () = agent.signals.asked.notified() => {}
                 }
             };
-            drop(timeout(SELDOM, news).await);
+            drop(timeout(rest, news).await);
         } else {
             tokio::time::sleep(LOOK).await;
         }
@@ -216,7 +226,8 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
         };
         let silent = |one| MemberView { up: false, answers: false, leader: false, ..one };
         let members = known.into_iter().map(silent).collect();
-        let note = Some("no member of the cluster answers".into());
+        let why = agent.endpoints.obstacle().map(|why| format!(": {why}")).unwrap_or_default();
+        let note = Some(format!("no member of the cluster answers{why}"));
         let desired = earlier.desired;
         let mut view = ClusterView { uuid, desired, note, members, ..ClusterView::default() };
         view.remember(&earlier, now_seconds());
