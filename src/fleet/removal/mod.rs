@@ -109,11 +109,13 @@ impl Removal {
             ssh,
             situation: Situation::default(),
         };
-        removal.situation = removal.look(&cluster).await?;
-        removal.check(&cluster)?;
-        if let Some(Ssh { session, state_dir, .. }) = &removal.ssh {
+        if let Some(Ssh { session, state_dir, cluster: Some(uuid), .. }) = &removal.ssh
+            && *uuid == cluster.uuid
+        {
             super::copy::refuse(session, state_dir, &*removal.link.store, &removal.host).await?;
         }
+        removal.situation = removal.look(&cluster).await?;
+        removal.check(&cluster)?;
         Ok(removal)
     }
 

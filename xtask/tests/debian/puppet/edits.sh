@@ -43,7 +43,9 @@ judge() {
 }
 add() { sed -i "\$i $1" "$web"; }
 
-[ -z "${EXPECTED-}" ] || quorate run --tmp-prefix yaml site/site.yaml >log 2>&1 &
+if [ -n "${EXPECTED-}" ]; then
+    quorate run --tmp-prefix yaml site/site.yaml >log 2>&1 &
+fi
 judge
 sed -i s/80/81/ "$code/data/common.yaml"
 judge
