@@ -57,6 +57,9 @@ impl Author<'_> {
         let node = self.node_word(self.place.clone()).map(|word| format!(" {word}"));
         let (node, language) = (node.unwrap_or_default(), code.part.language());
         let steps = match &code.commands {
+            None if FOR_CLIENTS.contains(&language.as_str()) && has_client_prompt(code) => {
+                return Some(skip("it is a dialogue"));
+            }
             None if language == "redis" => return Some(format!("run{node} into='redis-cli -e'")),
             None if FOR_CLIENTS.contains(&language.as_str()) => {
                 return Some(format!("run{node} {}", self.sql_client));
@@ -134,6 +137,12 @@ fn file(code: &Code, text: &str, edited: Option<String>) -> Option<String> {
         return None;
     };
     Some(format!("file to={path}{how}"))
+}
+
+/// Whether a line starts like `mysql>` or `postgres=#`.
+fn has_client_prompt(code: &Code) -> bool {
+    let mut firsts = code.part.frame.body.iter().filter_map(|line| line.split(' ').next());
+    firsts.any(|word| word.len() > 1 && (word.ends_with('>') || word.ends_with("=#")))
 }
 
 fn skip(reason: &str) -> String {

@@ -4,6 +4,7 @@ use super::bless::{self, Edit};
 use super::compare::{Seen, fits, is_right, misindented};
 use super::{StepRecord, wildcards};
 use crate::chapter::block::{Action, Block, Chapter, Console, Step};
+use crate::chapter::markup::{NamedPrompt, is_remark};
 use crate::chapter::pattern::{Match, Op, Pattern};
 
 const VARIES: &str = "the output differs between two runs; mask the values with `vary='REGEX'`, or \
@@ -23,6 +24,8 @@ pub(super) fn of(
     if block.at.file != chapter.source.at(0).file {
         return Err("correct this block with an `accept` of its own page".to_owned());
     }
+    let first = block.frame.body.iter().find(|line| !is_remark(line));
+    let has_named_prompts = first.is_some_and(|line| NamedPrompt::of(line).is_some());
     let frame = page.output.as_ref().unwrap_or(&block.frame);
     for (number, ((step, got), real)) in
         console.steps.iter().zip(&seen.steps).zip(&seen.real).enumerate()
@@ -52,6 +55,7 @@ pub(super) fn of(
                     Op::Replace(_, at) | Op::Insert(at) => {
                         let mut line = real[at].shown();
                         let is_typed = line.starts_with("$ ")
+                            || (has_named_prompts && NamedPrompt::of(&line).is_some())
                             || page
                                 .prompt
                                 .as_ref()

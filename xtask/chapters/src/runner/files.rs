@@ -111,20 +111,36 @@ fn replace_match(old: &[String], regex: &Regex, text: &str) -> Option<String> {
 }
 
 /// Puts each line of `text` in place of the line with the same first word, even one that is
-/// commented out. Without such a line, adds it at the end.
-fn replace_settings(mut lines: Vec<String>, text: &str) -> String {
+/// commented out. Without such a line, adds it at the end. Below a line like `[main]`, only that
+/// section counts.
+fn replace_settings(lines: Vec<String>, text: &str) -> String {
     let key = |line: &str| line.trim().split([' ', '\t', '=', ':']).next().map(str::to_owned);
-    let mut is_new = vec![false; lines.len()];
+    let is_title = |line: &str| line.starts_with('[') && line.trim_end().ends_with(']');
+    // Each line has a flag that says whether it comes from `text`.
+    let mut lines = Vec::from_iter(lines.into_iter().map(|line| (line, false)));
+    let mut title = None;
     for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
-        let old = || (0..is_new.len()).filter(|at| !is_new[*at]);
-        let set = old().find(|at| key(&lines[*at]) == key(line));
-        let is_remark = |at: &usize| lines[*at].strip_prefix(['#', ';']).and_then(key) == key(line);
-        match set.or_else(|| old().find(is_remark)) {
-            Some(at) => (lines[at], is_new[at]) = (line.to_owned(), true),
-            None => lines.push(line.to_owned()),
+        if is_title(line) {
+            title = lines.iter().position(|(old, _)| old.trim_end() == line.trim_end());
+            if title.is_none() {
+                title = Some(lines.len());
+                lines.push((line.to_owned(), true));
+            }
+            continue;
+        }
+        let start = title.map_or(0, |at| at + 1);
+        let next_title = (start..lines.len()).find(|at| title.is_some() && is_title(&lines[*at].0));
+        let end = next_title.unwrap_or(lines.len());
+        let old = || (start..end).filter(|at| !lines[*at].1);
+        let is_remark = |at: &usize| {
+            lines[*at].0.trim_start().strip_prefix(['#', ';']).and_then(key) == key(line)
+        };
+        match old().find(|at| key(&lines[*at].0) == key(line)).or_else(|| old().find(is_remark)) {
+            Some(at) => lines[at] = (line.to_owned(), true),
+            None => lines.insert(end, (line.to_owned(), true)),
         }
     }
-    lines.iter().flat_map(|line| [line, "\n"]).collect()
+    lines.iter().flat_map(|(line, _)| [line, "\n"]).collect()
 }
 
 #[cfg(test)]
@@ -139,5 +155,9 @@ mod tests {
         let new = |regex| replace_match(&old, &Regex::new(regex).unwrap(), "a\nb\n");
         assert_eq!(new("port").unwrap(), "a\nb\n#listen = 'a'\nlistener x\n");
         assert_eq!(new("none"), None);
+
+        let old = ["[a]", "port = 1", "[b]", "  # port = 2", "[c]"].map(str::to_owned);
+        let new = replace_settings(old.to_vec(), "[b]\nport = 3\nx = 4\n[d]\nport = 5\n");
+        assert_eq!(new, "[a]\nport = 1\n[b]\nport = 3\nx = 4\n[c]\n[d]\nport = 5\n");
     }
 }

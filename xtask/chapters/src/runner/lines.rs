@@ -108,15 +108,22 @@ impl<'a> Player<'a> {
         }
         let mut labelled = Vec::new();
         for (node, lines) in nodes.iter().zip(&of_nodes) {
+            // A page may put an empty line between two nodes.
+            let has_gap = |pair: &[String]| pair[0].is_empty() && pair[1] == format!("{node}:");
+            if console.page.is_some() && step.expected.windows(2).any(has_gap) {
+                labelled.push(Line::of(Vec::new()));
+            }
             labelled.push(Line::label(node));
             labelled.extend_from_slice(lines);
         }
         let is_label = |line: &String| nodes.iter().any(|node| *line == format!("{node}:"));
-        if step.expected.is_empty() || step.expected.iter().any(is_label) {
-            return Ok(labelled);
-        }
         let fits = |lines: &[Line]| compare::fits(console, step, &compared(lines));
         let other = nodes.iter().zip(&of_nodes).find(|(_, lines)| !fits(lines));
+        // A line like `db:` is output if each node prints it.
+        let has_labels = step.expected.iter().any(is_label) && (other.is_some() || fits(&labelled));
+        if step.expected.is_empty() || has_labels {
+            return Ok(labelled);
+        }
         if fits(&labelled) {
             if let Some((node, _)) = other.filter(|_| console.page.is_some()) {
                 let next = "name the nodes that print it, with `node=` or with labels like `web:`";

@@ -109,6 +109,9 @@ pub(super) fn fed(code: &Part, client: &str) -> Step {
     while text.contains(&end) {
         end.push('_');
     }
+    // Only braces give the text to the start of a pipeline or a list.
+    let is_one = Command::of(client).calls().count() == 1;
+    let client = if is_one { client.to_owned() } else { format!("{{ {client}; }}") };
     let step = Step::new(format!("{client} <<'{end}'\n{text}\n{end}"), code.span.0);
     Step { is_checked: false, ..step }
 }

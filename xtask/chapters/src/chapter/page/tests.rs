@@ -43,6 +43,7 @@ fn prompts_and_marked_comments_divide_a_block() {
         ("@run prompt='# '@|```sh|# a|out|```", "3 db: a"),
         ("```console|  $ a|  out|```", "2 db: a"),
         ("@run into=psql user=ann@|```sql|select 'a;|```", "3 ann@db: psql <<'END_OF_BLOCK'"),
+        ("@run into='a && b'@|```|c|```", "3 db: { a && b; } <<'END_OF_BLOCK'"),
         ("```sh|web /etc # why|```", "2 db: web /etc # why"),
         ("@run split@|```sh|a|# On web and db:|b|# web needs it|c|```", "3 db: a; 6 db, web: b"),
         ("@run split@|```sh|# on web|cat <<E|# on db|E|```", "3 web: cat <<E"),
