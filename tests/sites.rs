@@ -199,8 +199,9 @@ fn secret_arrives_byte_for_byte() {
 #[test]
 fn new_address_runs_only_its_reader() {
     let site = site(
+        // A file would run a second time, whenever the event of its own write arrives.
         "resources:\n  file:\n  - {name: DIR/ip, content: '{{ me.facts.ip }}'}\n  \
-         - {name: DIR/cpus, content: '{{ me.facts.cpus }}'}\n",
+         value:\n  - {name: cpus, any: '{{ me.facts.cpus }}'}\n",
     );
     let address = |ip| format!("ip address add {ip}/24 dev eth0; ip route add default dev eth0");
     let links = "ip link add eth0 type veth peer name p; ip link set p up; ip link set eth0 up";
@@ -218,7 +219,8 @@ fn new_address_runs_only_its_reader() {
     command.arg(PROGRAM);
     let mut agent = site.spawn(command);
     gets(&site, &agent, "ip", "10.0.0.7");
-    let before = runs(&agent);
+    let last_run = |agent| runs(agent).into_iter().find(|(id, _)| id == "value[cpus]").unwrap();
+    let before = last_run(&agent);
     let mut command = Command::new("nsenter");
     command.args([
         "--target",
@@ -231,7 +233,7 @@ fn new_address_runs_only_its_reader() {
         format!("ip -4 address flush dev eth0; ip route flush default; {}", address("10.1.0.8"));
     Said::run(command.args(["sh", "-ec", &script])).exits(0);
     gets(&site, &agent, "ip", "10.1.0.8");
-    assert_eq!(runs(&agent)[0], before[0]);
+    assert_eq!(last_run(&agent), before);
     assert_eq!(agent.stop(Signal::SIGTERM), 0);
 }
 
