@@ -19,6 +19,7 @@ use quorate_base::deadline::until;
 use quorate_base::events::Action;
 use quorate_base::store::Change;
 use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::retry::Backoff;
 use quorate_cluster::runtime::fault;
 use quorate_cluster::{ClusterStatus, Role};
 use quorate_exchange::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};
@@ -29,8 +30,6 @@ use quorate_resources::undo::History;
 /// How long a starting agent waits for the store to deliver the newest deploy. After that, the
 /// agent falls back to the deploy that it saved on disk earlier.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How long to wait before trying again, if fetching or writing a deploy has failed.
-const RETRY: Duration = Duration::from_secs(1);
 /// Old files are removed this long after a deploy, so that nobody waits for that.
 const CLEAN_DELAY: Duration = Duration::from_secs(1);
 /// A host reports this reason if a deploy has cut the host off from its cluster.
@@ -84,7 +83,9 @@ struct FollowerState {
     /// to the saved deploy in its state directory. The field becomes `None` at that point, or
     /// earlier if the agent gets a graph.
     fallback: Option<Instant>,
+    /// When to try again, if fetching or writing a deploy has failed.
     retry: Option<Instant>,
+    backoff: Backoff,
     /// When to remove the files of old deploys.
     clean: Option<Instant>,
 }
@@ -223,7 +224,7 @@ impl Follower {
                     tracing::warn!(error = %why, "cannot get a deploy, retrying");
                     self.trouble.send_replace(Some(why));
                 }
-                state.retry = Some(Instant::now() + RETRY);
+                state.retry = Some(state.backoff.next_try());
                 // A starting agent applies its saved deploy meanwhile.
                 state.fallback = state.fallback.map(|_| Instant::now());
             }

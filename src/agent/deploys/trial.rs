@@ -4,14 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::Activity;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
 use quorate_exchange::deploy::{self, RunningDeploy};
 
-/// The pause after a failed request.
-const RETRY: Duration = Duration::from_secs(1);
 /// How often to check that the store still answers, while the resources of a deploy are running.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long [`passes`] waits for all resources of the deploy to finish. A limit is needed because
@@ -48,7 +47,8 @@ pub(super) async fn passes(
 
 /// Waits until the store answers a read of this deploy's record.
 pub(super) async fn answer(store: Arc<dyn Store>, id: u64) {
+    let mut backoff = Backoff::brief();
     while let Err(StoreError::Unavailable(_)) = store.keys(&deploy::key(id)).await {
-        sleep(RETRY).await;
+        backoff.wait().await;
     }
 }

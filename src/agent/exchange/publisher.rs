@@ -24,6 +24,7 @@ use super::sealer::Sealer;
 use super::{PublishView, unix_now};
 use quorate_base::events::{Action, Event, Kind, word};
 use quorate_base::ident::{HostName, counted};
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
@@ -43,9 +44,6 @@ use quorate_exchange::exchange::{ExportTopic, Site};
 const TTL: Duration = Duration::from_secs(60);
 /// The time between two refreshes of the lease: a third of [`TTL`].
 const REFRESH: Duration = Duration::from_secs(20);
-/// The pause after an error. The publisher has to poll, because no event signals that the store
-/// accepts writes again.
-const RETRY: Duration = Duration::from_secs(1);
 /// The minimum time between two writes of this host's convergence status to the store.
 /// `write_convergence` makes a few exceptions, for example after a new deploy.
 const CONVERGENCE_INTERVAL: Duration = Duration::from_secs(1);
@@ -118,6 +116,8 @@ struct PublisherState {
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
     key_error: Option<String>,
+    /// The pauses after errors. No event signals that the store accepts writes again.
+    backoff: Backoff,
 }
 
 /// When to run the next step, unless an event arrives earlier.
@@ -185,7 +185,7 @@ impl Publisher {
                     Err(error) => {
                         self.failed(&error);
                         (state.bodies, state.clean) = (None, false);
-                        Some(Instant::now() + RETRY)
+                        Some(state.backoff.next_try())
                     }
                 }
             };
@@ -506,7 +506,7 @@ impl Publisher {
             // lease.
             Err(StoreError::LeaseGone) => {
                 (state.lease, state.refresh) = (None, None);
-                Ok(Some(Instant::now() + RETRY))
+                Ok(Some(state.backoff.next_try()))
             }
             result => result.map(|()| state.refresh),
         }

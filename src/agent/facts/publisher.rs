@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep_until};
 use quorate_base::facts::{self, Ability, Facts, FactsRecord, NEWEST_LANGUAGE};
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, Compare, Entry, Op, Store, StoreError, Txn};
 use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
@@ -27,7 +28,8 @@ pub(super) async fn run(
 ) {
     let key = facts::key(&host);
     let mut events = follow(Arc::clone(&store), &key);
-    let (mut is_due, mut not_before, mut pause) = (false, Instant::now(), PAUSE);
+    let (mut is_due, mut not_before) = (false, Instant::now());
+    let mut backoff = Backoff::new(2 * PAUSE, PAUSE_MAX);
     let (mut is_decommissioned, mut has_warned, mut was_lost) = (false, false, false);
     site.mark_changed();
     loop {
@@ -60,13 +62,13 @@ pub(super) async fn run(
                         tracing::warn!(%error, "cannot store the facts of this host, retrying");
                     }
                     Err(error) => tracing::debug!(%error, "cannot store the facts of this host"),
-                    Ok(_) => (has_warned, pause) = (false, PAUSE),
+                    Ok(_) => has_warned = false,
                 }
-                not_before = Instant::now() + pause;
+                not_before = match result {
+                    Ok(_) => Instant::now() + PAUSE,
+                    Err(_) => backoff.next_try(),
+                };
                 is_due = result != Ok(true);
-                if matches!(result, Err(StoreError::Refused(_))) {
-                    pause = (pause * 2).min(PAUSE_MAX);
-                }
             }
         }
     }

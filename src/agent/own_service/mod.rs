@@ -20,6 +20,7 @@ use super::systemd;
 use crate::protocol::EXIT_FAILED;
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
+use quorate_base::store::retry::Backoff;
 use quorate_cluster::runtime::Operator;
 use quorate_cluster::{ClusterStatus, Role};
 use quorate_resources::kind::{InGraph, OwnRestart};
@@ -27,8 +28,6 @@ use quorate_resources::kind::{InGraph, OwnRestart};
 /// How long an agent with new settings may take to be back in its cluster. With the next start,
 /// this stays below the time after which a voter counts as dead.
 const TRIAL_LIMIT: Duration = Duration::from_secs(45);
-/// The pause between two questions to the cluster. Nothing reports that a voter has caught up.
-const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// The places of the settings of the service. Each stands for all below it.
 const SETTINGS: [&str; 4] = [
@@ -105,8 +104,9 @@ impl OwnService {
         if status.wait_for(is_back).await.is_err() {
             return std::future::pending().await;
         }
+        let mut backoff = Backoff::brief();
         while turn::end(&*self.store, &self.host).await.is_err() {
-            tokio::time::sleep(ASK_AGAIN).await;
+            backoff.wait().await;
         }
     }
 

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::ASK_AGAIN;
 use quorate_base::ident::{HostName, shown};
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Compare, Op, PREFIX, Store, StoreError, Txn};
 use quorate_cluster::requests::{Answer, Request, roll};
 use quorate_cluster::runtime::Operator;
@@ -18,9 +18,10 @@ fn key() -> String {
 
 /// Waits until no other voter restarts, and the cluster can spare this one.
 pub(super) async fn take(store: &dyn Store, operator: &Operator, host: &HostName, of: &InGraph) {
+    let mut backoff = Backoff::brief();
     while let Err(why) = try_take(store, operator, host).await {
         of.note(&format!("the restart of the agent waits: {why}"));
-        tokio::time::sleep(ASK_AGAIN).await;
+        backoff.wait().await;
     }
     of.clear_note();
 }

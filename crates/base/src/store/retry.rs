@@ -41,6 +41,11 @@ impl Backoff {
         Backoff { first, longest, last: None }
     }
 
+    /// Short pauses, for a step that an operator waits for, such as a join.
+    pub fn brief() -> Backoff {
+        Backoff::new(Duration::from_millis(250), Duration::from_secs(2))
+    }
+
     /// Returns the next pause. After a calm time, that is the first one again.
     pub fn pause(&mut self, now: Instant) -> Duration {
         let recent = self.last.filter(|(_, began)| now.saturating_duration_since(*began) < CALM);
@@ -49,9 +54,15 @@ impl Backoff {
         jittered(pause)
     }
 
+    /// Returns the end of the next pause.
+    pub fn next_try(&mut self) -> tokio::time::Instant {
+        let now = tokio::time::Instant::now();
+        now + self.pause(now.into_std())
+    }
+
     /// Waits for the next pause.
     pub async fn wait(&mut self) {
-        tokio::time::sleep(self.pause(tokio::time::Instant::now().into_std())).await;
+        tokio::time::sleep_until(self.next_try()).await;
     }
 }
 

@@ -20,6 +20,7 @@ use crate::runtime::{Context, Serving, fault, now_seconds, tls};
 use crate::startup::DataOwner;
 use crate::state_folder::Phase;
 use quorate_base::store::Store;
+use quorate_base::store::retry::Backoff;
 
 /// How often to poll etcd while it starts. etcd sends no event when it is ready.
 const READY_POLL: Duration = Duration::from_millis(30);
@@ -212,10 +213,11 @@ async fn record_cluster(agent: &Context) {
         at: now_seconds(),
     };
     let txn = writes::found(&cluster, &size);
+    let mut backoff = Backoff::brief();
     // The transaction does nothing if the records already exist, and that counts as success. So
     // retry only if the store returns an error.
     while let Err(error) = agent.store.txn(txn.clone()).await {
         tracing::warn!(%error, "cannot initialize the store of the new cluster, retrying");
-        tokio::time::sleep(super::steps::AGAIN).await;
+        backoff.wait().await;
     }
 }

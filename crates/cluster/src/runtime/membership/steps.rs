@@ -23,10 +23,11 @@ use crate::records::keys::{
 use crate::records::timers::Timers;
 use crate::runtime::{Context, fault, tls};
 use crate::state_folder::Phase;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Batch, Change, Store};
 
-/// The pause between two attempts of a step that depends on another host.
-pub(crate) const AGAIN: Duration = Duration::from_millis(500);
+/// After this time without an answer, the agent checks whether any seed accepts connections.
+const SILENT: Duration = Duration::from_millis(500);
 /// The agent reports a delay if it needs longer than this to reserve its host name in the store.
 const NAMED: Duration = Duration::from_secs(5);
 
@@ -57,6 +58,7 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
         let seeds: Vec<String> = known(agent).into_iter().map(|seed| seed.text).collect();
         tell.silent(format!("waiting for an answer from {}", seeds.join(", ")));
     }
+    let mut backoff = Backoff::brief();
     loop {
         let mut asked = std::pin::pin!(settle(agent));
         let answer = tokio::select! {
@@ -76,14 +78,14 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
                 tell.silent(why.unwrap_or_else(|| error.to_string()));
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }
 
 /// Tries a TCP connection to each seed. If all attempts fail, returns the reasons. If any seed is
 /// reachable, this function never returns.
 async fn unreachable(agent: &Context) -> String {
-    tokio::time::sleep(AGAIN).await;
+    tokio::time::sleep(SILENT).await;
     match unreachable::reasons(&known(agent)).await {
         Some(why) => why,
         None => std::future::pending().await,
@@ -149,6 +151,7 @@ pub(crate) async fn settle(agent: &Context) -> Result<(), StartError> {
 /// that the caller can notice when it ends.
 pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> NameClaim {
     let mut claim = agent.signals.claim.subscribe();
+    let mut backoff = Backoff::brief();
     loop {
         let Ok(held) = claim.wait_for(Option::is_some).await.map(|c| *c) else {
             std::future::pending::<()>().await;
@@ -172,7 +175,7 @@ pub(crate) async fn volunteer(agent: &Context, since: u64, not_before: u64) -> N
             // The offer was not written, so retry. For example, the write fails if the agent's
             // claim to its host name has expired. A background task of this agent replaces an
             // expired claim, so a later attempt can succeed.
-            _ => tokio::time::sleep(AGAIN).await,
+            _ => backoff.wait().await,
         }
     }
 }
@@ -189,12 +192,13 @@ pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<Nom
     {
         return (Some(order), batch.revision);
     }
+    let mut backoff = Backoff::brief();
     loop {
         if let Ok(snapshot) = agent.store.range(&key).await {
             let entry = snapshot.entries.iter().find(|e| e.key == key);
             return (entry.and_then(|e| keys::read(&e.value)), snapshot.revision);
         }
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }
 
@@ -260,6 +264,7 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
         deadline: None,
     };
     let mut claim = agent.signals.claim.subscribe();
+    let mut backoff = Backoff::brief();
     loop {
         let named = timeout(NAMED, claim.wait_for(Option::is_some)).await;
         let held = named.ok().and_then(|named| named.ok().and_then(|claim| *claim));
@@ -277,6 +282,6 @@ pub(crate) async fn give_up_member(agent: &Context, reason: &str, tell: &Tell) {
             _ => "this host has lost its etcd data, and is waiting to rejoin",
         };
         tell.silent(format!("{what}: {why}"));
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }

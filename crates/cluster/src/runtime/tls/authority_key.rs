@@ -10,7 +10,7 @@ use super::authority::{self, Authority};
 use super::check::{self, Fault};
 use super::files::Material;
 use super::grant::{self, Denied};
-use super::renewal::{self, AGAIN};
+use super::renewal;
 use super::{
     AUTHORITY_CERT, AUTHORITY_KEY, Credentials, FORMER_KEY, NEXT_KEY, join_server, revoked,
 };
@@ -19,6 +19,7 @@ use crate::tls::join::{self, KeyGrant, KeyRequest};
 use crate::tls::lifetime::Validity;
 use crate::tls::{Secret, names};
 use crate::topology::status::Role;
+use quorate_base::store::retry::Backoff;
 
 fn is_member(role: Role) -> bool {
     matches!(role, Role::Learner | Role::Voter)
@@ -44,10 +45,11 @@ pub(super) async fn hold(agent: &Arc<Context>) {
 /// Fetches the CA's key if it is missing. Then gets a certificate that marks this host as an etcd
 /// member.
 async fn take(agent: &Context) {
+    let mut backoff = Backoff::brief();
     while agent.tls.key().is_none() && is_member(agent.status.borrow().role) {
         if let Err(why) = fetch_key(agent).await {
             tracing::debug!(why, "cannot get a usable CA key from a voter yet");
-            tokio::time::sleep(AGAIN).await;
+            backoff.wait().await;
         }
     }
     // An etcd member needs a certificate that contains the name `names::MEMBER`. Older quorate
@@ -75,11 +77,12 @@ async fn take_again(agent: &Context) {
 /// writes the digest for such a host.
 async fn enter(agent: &Context) {
     let Some(key) = agent.tls.key_digest() else { return };
+    let mut backoff = Backoff::brief();
     while agent.tls.holds_key()
         && let Err(Denied::Unable(why)) = grant::enter(agent, &agent.tls.host, &key, None).await
     {
         tracing::debug!(why, "cannot register this host's certificate in the store yet");
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }
 

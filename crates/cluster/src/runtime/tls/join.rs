@@ -1,8 +1,6 @@
 //! Gets the first certificate of a host in exchange for its join token. The token identifies the CA
 //! that must issue the certificate.
 
-use std::time::Duration;
-
 use super::files::Material;
 use super::join_client::{self, Failed};
 use super::{Credentials, pin};
@@ -11,12 +9,11 @@ use crate::runtime::membership::Tell;
 use crate::runtime::{Context, now_seconds};
 use crate::tls::join::{self, Grant, Request};
 use crate::tls::{TlsError, names};
+use quorate_base::store::retry::Backoff;
 
 /// Completes the error message "`{url}` uses a different CA than ...". A joining host trusts only
 /// the CA that its join token specifies.
 const TRUSTED: &str = "the join token";
-/// The pause before this host asks all seeds again.
-const AGAIN: Duration = Duration::from_millis(250);
 
 impl Credentials {
     /// Asks each seed once for a certificate, unless this host already has a certificate. It is not
@@ -82,6 +79,7 @@ impl Credentials {
 /// through `tell`.
 pub(in crate::runtime) async fn obtained(agent: &Context, tell: &Tell) {
     let (tls, seeds) = (&agent.tls, &agent.addresses.seeds);
+    let mut backoff = Backoff::brief();
     while tls.by_authority() && tls.material.borrow().is_none() {
         match tls.join(seeds).await {
             Ok(()) => match tls.save() {
@@ -96,6 +94,6 @@ pub(in crate::runtime) async fn obtained(agent: &Context, tell: &Tell) {
                 tell.silent(format!("waiting for a certificate ({why})"));
             }
         }
-        tokio::time::sleep(AGAIN).await;
+        backoff.wait().await;
     }
 }

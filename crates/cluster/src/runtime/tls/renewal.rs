@@ -24,14 +24,15 @@ use crate::tls::join::{self, Grant, Request};
 use crate::tls::lifetime::{self, Validity};
 use crate::tls::{Plan, TlsError};
 use crate::topology::status::Role;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Entry, Store};
 
-/// The pause before this host asks again for the CA's key or a new certificate.
-pub(super) const AGAIN: Duration = Duration::from_secs(1);
+/// The pause between two attempts to get a member certificate.
+const PAUSE: Duration = Duration::from_millis(250);
 /// The maximum number of attempts to get a member certificate. If all fail, etcd starts anyway.
 const TRIES: usize = 8;
 /// A failed renewal is logged again only after this many further failures.
-const TELL_AGAIN: u32 = 3600;
+const TELL_AGAIN: u32 = 2400;
 
 /// Loads certificate files again after somebody has replaced them.
 pub(super) async fn reload(tls: &Credentials) {
@@ -71,6 +72,7 @@ pub(super) async fn renew(agent: &Context) {
     let tls = &agent.tls;
     let mut held = tls.material.subscribe();
     let mut failures = 0;
+    let mut backoff = Backoff::brief();
     loop {
         let Ok(material) = held.wait_for(Option::is_some).await.map(|one| one.clone()) else {
             return;
@@ -97,7 +99,7 @@ pub(super) async fn renew(agent: &Context) {
                     tracing::warn!("cannot renew the certificate of this host, retrying: {why}");
                 }
                 failures += 1;
-                tokio::time::sleep(AGAIN).await;
+                backoff.wait().await;
             }
         }
     }
@@ -158,7 +160,7 @@ pub(in crate::runtime) async fn become_member(agent: &Context) {
             Ok(()) => return,
             Err(why) => {
                 tracing::debug!(why, "cannot get a member certificate yet");
-                tokio::time::sleep(AGAIN / 4).await;
+                tokio::time::sleep(PAUSE).await;
             }
         }
     }
