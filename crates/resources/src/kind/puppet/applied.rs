@@ -11,7 +11,7 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::catalog::Declared;
-use super::worker::Worker;
+use super::worker::{Pass, Worker};
 use super::{native, quoted};
 use crate::kind::{
     self, Context, Hints, Name, Outcome, Replaced, Resource, Watch, pkg, read_content,
@@ -129,8 +129,12 @@ impl Applied {
             "others": (self.declared.purges && cx.managed.is_whole()).then(|| others(cx)),
         });
         let is_package = self.name_as("pkg").is_some();
+        let round = self.worker.round();
+        let is_first = self.last().is_none_or(|last| last.round != round);
+        // A purge adds the resources of other roles to the catalog of its process.
+        let pass = (is_first && !self.declared.purges).then_some(Pass { round, applies: cx.apply });
         tokio::select! {
-            report = self.worker.apply(&request) => report.map_err(|why| why.to_string()),
+            report = self.worker.apply(&request, pass) => report.map_err(|why| why.to_string()),
             () = cx.cancel.cancelled(), if !is_package => Err("the run was cancelled".to_owned()),
         }
     }

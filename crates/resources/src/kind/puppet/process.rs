@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use super::catalog::{Problem, Setup};
 use crate::kind::process::environment;
 
-/// The socket of a process that forks on request. The process ends when the value is dropped.
+/// The socket of a process that forks or works on request. The process ends when the value is dropped.
 pub(super) struct Parent(UnixStream);
 
 impl Parent {
@@ -27,7 +27,15 @@ impl Parent {
         &self,
         request: &Value,
     ) -> io::Result<(Result<T, Problem>, Parent)> {
-        let mut own = tokio::net::UnixStream::from_std(self.fork()?)?;
+        Parent(self.fork()?).ask_itself(request).await
+    }
+
+    /// Like [`Parent::ask`], but this process does the work itself.
+    pub(super) async fn ask_itself<T: DeserializeOwned>(
+        self,
+        request: &Value,
+    ) -> io::Result<(Result<T, Problem>, Parent)> {
+        let mut own = tokio::net::UnixStream::from_std(self.0)?;
         own.write_all(format!("{request}\n").as_bytes()).await?;
         let mut line = String::new();
         BufReader::new(&mut own).read_line(&mut line).await?;

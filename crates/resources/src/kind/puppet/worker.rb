@@ -2,9 +2,9 @@
 
 # Compiles Puppet's code for the agent, and applies one resource at a time.
 #
-# The base loads Puppet and the facts. It forks a holder for each catalog, and the holder forks once
-# for each run, so that no provider keeps stale state. The agent asks for a fork by sending it a
-# socket. A request and its answer are one line of JSON each; `catalog.rs` has their types. Each
+# The base loads Puppet and the facts. It forks a holder for each catalog, and the holder forks a
+# runner for each pass or repair, so that no provider keeps stale state. The agent asks for a fork by
+# sending it a socket. A request and its answer are one line of JSON each; `catalog.rs` has their types. Each
 # process ends when its socket closes.
 
 require 'delegate'
@@ -34,12 +34,14 @@ module Forks
   def work_for(client, control)
     control.close
     Process.setpgid(0, 0)
-    yield client, JSON.parse(client.gets, max_nesting: false)
+    yield client, request(client)
   rescue StandardError, ScriptError, SystemStackError => e
     answer(client, Err: Log.problem(e))
   ensure
     exit!(0)
   end
+
+  def request(client) = client.gets&.then { JSON.parse(_1, max_nesting: false) }
 
   def answer(client, value) = client.puts(JSON.generate(value))
 
@@ -499,7 +501,7 @@ module Exit
       Object.prepend(Handlers)
     end
 
-    def clean = temporary.each(&:unlink)
+    def clean = temporary.each(&:unlink).clear
   end
 
   # Remembers the files that Ruby would delete.
@@ -670,8 +672,12 @@ def serve_runs(holder, control)
   Process.warmup if Process.respond_to?(:warmup)
   Forks.serve(control) do |client, request|
     Process.setproctitle('quorate-puppet run')
-    run = Run.new(holder, request)
-    Forks.answer(client, Ok: run.package? ? run.result : Forks.cancellable(client) { run.result })
+    while request
+      run = Run.new(holder, request)
+      Forks.answer(client, Ok: run.package? ? run.result : Forks.cancellable(client) { run.result })
+      Log.entries.clear
+      request = Forks.request(client)
+    end
   end
 end
 

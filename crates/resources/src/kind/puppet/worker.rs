@@ -23,6 +23,8 @@ use crate::kind::{Context, Outcome, Resource, Watch};
 const COMPILATION: Duration = Duration::from_mins(5);
 /// The pause before each new try after a process has died, in seconds.
 const PAUSES: [u64; 3] = [0, 1, 5];
+/// A pass has ended if no resource follows within this time.
+const PASS_GAP: Duration = Duration::from_secs(1);
 const DIED: &str =
     "Puppet's process keeps ending; check the free memory, and that Puppet has version 8";
 
@@ -52,8 +54,25 @@ pub struct Holder {
     _files: Option<File>,
 }
 
+/// The first runs of resources in one round. They share a process, as in one run of Puppet.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Pass {
+    pub(super) round: u64,
+    /// A dry run switches off all changes in its process.
+    pub(super) applies: bool,
+}
+
+/// A process that waits for the next resource of its pass.
+struct Runner {
+    socket: Parent,
+    pass: Pass,
+    holder: Arc<Holder>,
+    idle_since: Instant,
+}
+
 #[derive(Default)]
 struct State {
+    runner: Option<Runner>,
     base: Option<Base>,
     current: Option<Arc<Holder>>,
     candidate: Option<Holder>,
@@ -195,10 +214,25 @@ impl Worker {
     }
 
     /// Applies one resource. If a process dies, repeats the run, if need be with a new holder.
-    pub(super) async fn apply<T: DeserializeOwned>(&self, request: &Value) -> Result<T, Problem> {
+    ///
+    /// Without a `pass`, the resource gets a new process, which has no cached state.
+    pub(super) async fn apply<T: DeserializeOwned>(
+        self: &Arc<Self>,
+        request: &Value,
+        pass: Option<Pass>,
+    ) -> Result<T, Problem> {
         for pause in PAUSES {
             let holder = self.state().current.clone().ok_or(Problem::new("there is no catalog"))?;
-            if let Ok((answer, _)) = holder.socket.ask(request).await {
+            let fits = |it: &Runner| Some(it.pass) == pass && Arc::ptr_eq(&it.holder, &holder);
+            let runner = self.state().runner.take().filter(fits);
+            let asked = match runner {
+                Some(runner) => runner.socket.ask_itself(request).await,
+                None => holder.socket.ask(request).await,
+            };
+            if let Ok((answer, socket)) = asked {
+                if let (Ok(_), Some(pass)) = (&answer, pass) {
+                    self.keep(Runner { socket, pass, holder, idle_since: Instant::now() });
+                }
                 return answer;
             }
             tracing::warn!("Puppet's process has ended, so the agent starts a new one");
@@ -217,6 +251,16 @@ impl Worker {
             }
         }
         Err(Problem::new(DIED))
+    }
+
+    /// Keeps a process until its pass has ended.
+    fn keep(self: &Arc<Self>, runner: Runner) {
+        self.state().runner = Some(runner);
+        let worker = Arc::clone(self);
+        tokio::spawn(async move {
+            tokio::time::sleep(PASS_GAP).await;
+            worker.state().runner.take_if(|runner| runner.idle_since.elapsed() >= PASS_GAP);
+        });
     }
 }
 
