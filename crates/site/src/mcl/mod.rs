@@ -29,7 +29,7 @@ mod world;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use self::eval::{Declared, Edge, End, Entry, Evaluation, Resource};
+pub(crate) use self::eval::{Declared, Edge, End, Entry, Evaluation, Place, Resource};
 pub(crate) use self::fault::Fault;
 pub use self::imports::METADATA;
 pub(crate) use self::imports::{Loader, Metadata, inside};

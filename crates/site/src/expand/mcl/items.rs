@@ -9,7 +9,7 @@ use crate::expand::assemble::too_many;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::{self, Expanded, ITEM_BYTES, Item, Made, RESOURCES_MAX, is_hidden};
 use crate::expand::form::hash;
-use crate::mcl::{Declared, Edge, End, Entry, Evaluation, Fault, field_name};
+use crate::mcl::{Declared, Edge, End, Entry, Evaluation, Fault, Place, field_name};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
@@ -20,6 +20,17 @@ use quorate_template::Work;
 /// The resources of the last evaluation with their entries, by their places and names. Building a
 /// resource costs more than evaluating it.
 pub(super) type Built = HashMap<(usize, Arc<str>), (Arc<[Entry]>, ResourceSpec)>;
+
+/// The results of the fixed statements. They hold until an input changes.
+pub(super) type Kept = HashMap<Place, Part>;
+
+/// What one fixed statement adds to a role.
+pub(super) struct Part {
+    items: Vec<Item>,
+    secrets: BTreeSet<String>,
+    /// The resources with these secrets.
+    holders: BTreeSet<ResourceId>,
+}
 
 pub(super) struct Maker<'a, 'w> {
     pub(super) world: &'a HostWorld<'w>,
@@ -51,12 +62,12 @@ pub(super) struct Maker<'a, 'w> {
 pub(super) fn of(
     world: &mut HostWorld<'_>,
     (name, mode): (&str, Mode),
-    built: &mut Built,
+    (built, kept): (&mut Built, &mut Kept),
     work: &mut Work,
 ) -> Expanded {
     let script = world.script;
     let Evaluation { declared, left_out, is_partial, errors, warnings, branches } =
-        script.program.evaluate(world, work);
+        script.program.evaluate(world, &|place| kept.contains_key(place), work);
     let lacks_an_answer = world.seen.queries.values().any(|(_, answer)| answer.is_none());
     let findings = errors.into_values().chain(warnings.into_values()).chain(world.surprises());
     if lacks_an_answer && !world.context.is_preview && !work.is_spent() {
@@ -65,6 +76,7 @@ pub(super) fn of(
     let has_unknown = lacks_an_answer || world.taints.iter().any(|taint| taint.is_unknown);
     let stamp = if has_unknown && mode == Mode::Plan { stamp(world) } else { 0 };
     let can_change = !world.seen.inputs.is_empty() || !world.seen.queries.is_empty();
+    let is_live = !world.seen.queries.is_empty();
     let before = std::mem::replace(built, Built::with_capacity(built.len()));
     let mut maker = Maker {
         world,
@@ -91,16 +103,24 @@ pub(super) fn of(
     findings.for_each(|found| maker.report(found));
     maker.read_sends(&declared);
     left_out.iter().for_each(|resource| _ = maker.check_origins(resource));
+    let mut new_parts = Vec::new();
     for one in declared {
         match one {
-            _ if maker.work.is_spent() => break,
-            Declared::Resource(resource) if resource.collects => maker.rules(&resource),
-            Declared::Resource(resource) => maker.resources(&resource),
-            Declared::Edge(own, edge) => maker.edges(&own, &edge),
-            Declared::Send(_) => {}
+            Declared::Fixed(place, all) if is_live => {
+                let part = maker.part(all);
+                maker.add_part(&part);
+                new_parts.push((place, part));
+            }
+            Declared::Kept(place) => maker.add_part(&kept[&place]),
+            other => maker.declare(other),
         }
     }
-    maker.finish()
+    let result = maker.finish();
+    // A skipped statement would not repeat its findings.
+    if result.findings.is_empty() {
+        kept.extend(new_parts);
+    }
+    result
 }
 
 /// Identifies the files and the inputs of a use. In a deploy, the place of a directory is made from
@@ -130,6 +150,31 @@ impl Maker<'_, '_> {
 
     pub(super) fn error(&mut self, span: Span, message: impl Into<String>, help: &str) {
         self.report(Diagnostic::error(span, message).with_help(help));
+    }
+
+    fn declare(&mut self, declared: Declared) {
+        match declared {
+            _ if self.work.is_spent() => {}
+            Declared::Resource(resource) if resource.collects => self.rules(&resource),
+            Declared::Resource(resource) => self.resources(&resource),
+            Declared::Edge(own, edge) => self.edges(&own, &edge),
+            Declared::Fixed(_, all) => all.into_iter().for_each(|one| self.declare(one)),
+            Declared::Send(_) | Declared::Kept(_) => {}
+        }
+    }
+
+    /// Converts the declarations of a fixed statement, without adding them.
+    fn part(&mut self, declared: Vec<Declared>) -> Part {
+        let others = std::mem::take(&mut self.result);
+        declared.into_iter().for_each(|one| self.declare(one));
+        let Expanded { items, secrets, holders, .. } = std::mem::replace(&mut self.result, others);
+        Part { items, secrets, holders: holders.unwrap_or_default() }
+    }
+
+    fn add_part(&mut self, part: &Part) {
+        self.result.secrets.extend(part.secrets.iter().cloned());
+        self.result.items.extend_from_slice(&part.items);
+        self.result.holders.get_or_insert_default().extend(part.holders.iter().cloned());
     }
 
     /// Pays for more items, and returns whether they fit.

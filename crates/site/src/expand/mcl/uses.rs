@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::Script;
-use super::items::{self, Built};
+use super::items::{self, Built, Kept};
 use super::world::{HostWorld, Seen};
 use crate::expand::fill::{self, Context, Expanded, Item, Made};
 use crate::mcl::{Answer, Query};
@@ -56,6 +56,7 @@ struct Use {
     files: Vec<Span>,
     seen: Seen,
     built: Built,
+    kept: Kept,
     /// What the last evaluation gave.
     evaluated: Option<Arc<Expanded>>,
     /// Why that does not fit into the program of the host.
@@ -101,6 +102,11 @@ impl Uses {
             .filter(|(query, _)| !self.answers.contains_key(query))
             .map(|(_, name)| name.clone())
             .collect()
+    }
+
+    #[cfg(test)]
+    pub(in crate::expand) fn kept_statements(&self) -> usize {
+        self.all.values().map(|it| it.kept.len()).sum()
     }
 
     pub(in crate::expand) fn begin_walk(&mut self) {
@@ -159,15 +165,25 @@ impl Uses {
         let new = || Use { name, files: script.program.files().collect(), ..Use::default() };
         let one = self.all.entry(key.to_owned()).or_insert_with(new);
         one.is_visited = true;
-        let is_same =
-            one.seen.inputs.iter().all(|(read, input)| context.scope.input(read) == *input)
-                && one
-                    .seen
-                    .queries
-                    .iter()
-                    .all(|(query, (_, answer))| self.answers.get(query) == answer.as_ref());
+        let has_same_inputs =
+            one.seen.inputs.iter().all(|(read, input)| context.scope.input(read) == *input);
+        let has_same_answers = one
+            .seen
+            .queries
+            .iter()
+            .all(|(query, (_, old))| self.answers.get(query) == old.as_ref());
+        if !has_same_inputs {
+            one.kept.clear();
+        }
+        let is_same = has_same_inputs && has_same_answers;
         let evaluated = one.evaluated.take().filter(|_| is_same).unwrap_or_else(|| {
-            let (seen, converted, taints) = Default::default();
+            let mut seen = std::mem::take(&mut one.seen);
+            seen.queries.clear();
+            // What the kept statements have read still counts.
+            if one.kept.is_empty() {
+                seen = Seen::default();
+            }
+            let (converted, taints) = Default::default();
             let mut world = HostWorld {
                 script,
                 context,
@@ -177,8 +193,9 @@ impl Uses {
                 converted,
                 taints,
             };
-            let result = work
-                .share(|work| items::of(&mut world, (&one.name, self.mode), &mut one.built, work));
+            let earlier = (&mut one.built, &mut one.kept);
+            let result =
+                work.share(|work| items::of(&mut world, (&one.name, self.mode), earlier, work));
             one.version = if context.is_preview { 0 } else { script.version(context.scope) };
             one.seen = world.seen;
             Arc::new(result)

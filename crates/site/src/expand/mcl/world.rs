@@ -97,7 +97,9 @@ impl HostWorld<'_> {
     fn convert(&mut self, read: Read, ty: &Type) -> Result<Value, Fault> {
         let state = self.context.scope.input(&read);
         let name = read.path();
-        self.seen.inputs.push((read, state.clone()));
+        if !self.seen.inputs.iter().any(|(known, _)| *known == read) {
+            self.seen.inputs.push((read, state.clone()));
+        }
         let (value, note, _) = state;
         let origins = match note {
             Some(Note::Failed(why)) => return Err(Fault::fatal("", "").saying(why)),

@@ -403,3 +403,62 @@ fn number_of_queries_is_limited() {
         assert_eq!((lines, host.memo.mcl.queries.len()), (vec![limit + 2], limit));
     }
 }
+
+/// The first three statements are fixed. Each later one gets a live value in another way.
+const PARTLY_LIVE: &str = r#"import "os"
+    for $i, $name in ["a", "b"] { noop $name { comment => $vars.text, Before => Noop["plain"] } }
+    file "/token" { content => $vars.token, mode => "0600" }
+    noop "plain" { comment => if false { $a } else { "never" } }
+    $a = os.readfile("/a")
+    noop "first" { comment => $a }
+    noop "again" { comment => $a }
+    $pair = ["x", $a]
+    noop "item" { comment => $pair[1] }
+    func later($text) { func() { $text } }
+    $get = later($a)
+    noop "closure" { comment => $get() }
+    class both($text) {
+        noop "in ${text}" {}
+        pkg "vim" { state => if $text == "on" { "newest" } else { "installed" } }
+    }
+    include both("fixed")
+    include both($a)
+    if os.readfile("/b") == "on" { noop "on" {} } else { noop "off" {} }
+    for $i, $name in ["c", "d"] { noop $name { comment => $a } }
+--- site.yaml
+roles: [a]
+vars: {text: '{{ me.facts.ip }}', token: }
+overrides: [{hosts: [h1], secrets: {token: token.age}}]
+--- token.age
+"#;
+
+#[test]
+fn kept_statements_give_what_a_whole_evaluation_gives() {
+    let mut host = Running::new(PARTLY_LIVE);
+    host.private.secrets.insert("token.age".to_owned(), Ok("hunter2".to_owned()));
+    // Each bit of the step changes one answer or one input.
+    for step in (0..8).chain([5, 1, 3, 0, 4, 6, 2]) {
+        let answers = [("/a", 1), ("/b", 2)].map(|(path, bit)| {
+            let text = if step & bit == 0 { "off" } else { "on" };
+            (Query::File(path.to_owned()), Answer::Value(text.into()))
+        });
+        let machine = Machine::new("h1").at(if step & 4 == 0 { "10.0.0.1" } else { "10.0.0.2" });
+        let [fast, slow] = [&mut host.memo, &mut Memo::default()].map(|memo| {
+            memo.mcl.answers = Arc::new(answers.clone().into());
+            host.source.for_host(machine.with(&host.private), memo)
+        });
+        assert_eq!(lines_of(&fast.findings, host.source.sources()), "", "step {step}");
+        assert_eq!(fast.program, slow.program, "step {step}");
+        assert_eq!(fast.secret_holders.resources, [ResourceId::new("file", "/token")].into());
+    }
+}
+
+#[test]
+fn change_of_a_live_value_skips_the_fixed_statements() {
+    let mut host = Running::new(PARTLY_LIVE);
+    host.private.secrets.insert("token.age".to_owned(), Ok("hunter2".to_owned()));
+    host.with_file("/a", "off");
+    host.with_file("/b", "off");
+    // Those are the first loop, the token, `plain`, both of the first include, and one branch.
+    assert_eq!(host.memo.mcl.kept_statements(), 6);
+}

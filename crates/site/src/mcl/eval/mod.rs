@@ -2,6 +2,9 @@
 //!
 //! A preview also tries the code behind an unknown condition. That code declares nothing, but it
 //! shows where secrets and the values of other hosts can go.
+//!
+//! A loop or a resource that needs no live value is fixed: it declares the same until an input
+//! changes. The caller can keep such results, and the next evaluation then skips their statements.
 
 mod expressions;
 mod statements;
@@ -15,7 +18,7 @@ use super::Program;
 use super::fault::{Cause, Fault, Outcome};
 use super::frames::{Depth, FrameId, Frames};
 use super::scope::Meaning;
-use super::syntax::{BlockId, Body, DefinitionId, Expr, Key, LambdaId, NameId};
+use super::syntax::{BlockId, Body, DefinitionId, Expr, Key, LambdaId, NameId, Statement};
 use super::value::{BYTES_MAX, Data, Origin, Origins, Value};
 use super::world::World;
 use quorate_base::diag::{Diagnostic, Span};
@@ -46,7 +49,18 @@ pub(crate) enum Declared {
     Edge(End, Edge),
     /// The sender with its key, and the receiver with its field.
     Send(Box<[(End, Arc<str>); 2]>),
+    /// The resources and edges of a fixed statement.
+    Fixed(Place, Vec<Declared>),
+    /// A fixed statement whose result the caller has kept.
+    Kept(Place),
 }
+
+/// The way to a statement outside of all loops: each `include` and `if` around it, and then the
+/// statement itself. Each of them is a block and an index.
+pub(crate) type Place = Vec<(BlockId, usize)>;
+
+/// Tells whether the caller has kept the result of a statement.
+pub(crate) type IsKept<'a> = &'a dyn Fn(&Place) -> bool;
 
 /// A resource statement, or a `collect`. Each value has the origins of its parts.
 pub(crate) struct Resource {
@@ -97,6 +111,8 @@ enum Slot<'a> {
     /// The argument of a class, and the frame of its include.
     Argument(&'a Expr, FrameId),
     Computed(Outcome),
+    /// Computed from a live value.
+    Live(Outcome),
     Included(FrameId),
 }
 
@@ -110,12 +126,25 @@ pub(super) struct Evaluator<'a> {
     depth: Depth,
     /// Whether the current statement is behind an unknown condition.
     is_trial: bool,
+    /// `None` if no result can be kept, as inside a loop.
+    is_kept: Option<IsKept<'a>>,
+    place: Place,
+    /// How often a live value has been read, directly or through a variable.
+    pub(super) live_reads: usize,
     result: Evaluation,
 }
 
 impl Program {
     /// Evaluates a program that has compiled without errors.
-    pub(crate) fn evaluate(&self, world: &mut dyn World, work: &mut Work) -> Evaluation {
+    pub(crate) fn evaluate(
+        &self,
+        world: &mut dyn World,
+        is_kept: IsKept<'_>,
+        work: &mut Work,
+    ) -> Evaluation {
+        // A send changes the resource of another statement.
+        let has_sends = self.statements().any(|it| matches!(it, Statement::Send(_)));
+        let can_keep = !world.is_preview() && !has_sends;
         let mut evaluator = Evaluator {
             program: self,
             world,
@@ -124,6 +153,9 @@ impl Program {
             frames: Frames::new(&self.tree),
             depth: Depth::default(),
             is_trial: false,
+            is_kept: can_keep.then_some(is_kept),
+            place: Place::new(),
+            live_reads: 0,
             result: Evaluation::default(),
         };
         evaluator.block(evaluator.frames.of_file(self.main));
@@ -258,12 +290,18 @@ impl<'a> Evaluator<'a> {
         let definition = &tree.definitions[id];
         let (expr, frame) = match (&*self.frames.slot(home, definition.slot), &definition.body) {
             (Some(Slot::Computed(outcome)), _) => return outcome.clone(),
+            (Some(Slot::Live(outcome)), _) => {
+                self.live_reads += 1;
+                return outcome.clone();
+            }
             (Some(Slot::Argument(expr, frame)), _) => (*expr, *frame),
             (_, Body::Variable(_, expr)) => (expr, home),
             _ => return Err(unchecked()),
         };
+        let live_reads = self.live_reads;
         let outcome = self.used(frame, expr);
-        *self.frames.slot(home, definition.slot) = Some(Slot::Computed(outcome.clone()));
+        let slot = if self.live_reads == live_reads { Slot::Computed } else { Slot::Live };
+        *self.frames.slot(home, definition.slot) = Some(slot(outcome.clone()));
         outcome
     }
 

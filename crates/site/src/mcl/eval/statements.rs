@@ -1,6 +1,6 @@
 //! Turns statements into declarations. After an error, the evaluation goes on with the next one.
 
-use super::{Declared, Edge, End, Entry, Evaluator, Resource, STEP, Slot, unchecked};
+use super::{Declared, Edge, End, Entry, Evaluator, IsKept, Resource, STEP, Slot, unchecked};
 use crate::mcl::fault::{Fault, Outcome};
 use crate::mcl::frames::FrameId;
 use crate::mcl::syntax::{self, BlockId, DefinitionId, Expr, Key, Setting, Statement, Word};
@@ -15,22 +15,53 @@ const MESSAGE_MAX: usize = 500;
 impl<'a> Evaluator<'a> {
     pub(super) fn block(&mut self, frame: FrameId) {
         self.depth.levels += 1;
-        for statement in &self.program.tree.blocks[self.frames.block(frame)].statements {
-            let result = match statement {
-                _ if self.work.is_spent() => break,
-                Statement::Include(id) => self.include(frame, *id),
-                Statement::Panic(span, arguments) => self.panic(frame, *span, arguments),
-                Statement::If(head, then, otherwise) => {
-                    self.branches(frame, head, [Some(*then), *otherwise])
+        let block = self.frames.block(frame);
+        for (index, statement) in self.program.tree.blocks[block].statements.iter().enumerate() {
+            if self.work.is_spent() {
+                break;
+            }
+            self.place.push((block, index));
+            match (statement, self.is_kept) {
+                (Statement::For { .. } | Statement::Resource(_), Some(is_kept)) => {
+                    self.is_kept = None;
+                    self.unless_kept(frame, statement, is_kept);
+                    self.is_kept = Some(is_kept);
                 }
-                Statement::For { items, body, .. } => self.each(frame, items, *body),
-                Statement::Resource(resource) => self.resource(frame, resource),
-                Statement::Edges(ends) => self.edges(frame, ends),
-                Statement::Send(ends) => self.send(frame, ends),
-            };
-            self.note(result);
+                _ => self.statement(frame, statement),
+            }
+            self.place.pop();
         }
         self.depth.levels -= 1;
+    }
+
+    fn unless_kept(&mut self, frame: FrameId, statement: &'a Statement, is_kept: IsKept<'_>) {
+        if is_kept(&self.place) {
+            return self.result.declared.push(Declared::Kept(self.place.clone()));
+        }
+        let (first, live_reads) = (self.result.declared.len(), self.live_reads);
+        self.statement(frame, statement);
+        let declared = &mut self.result.declared;
+        // The rules of a program are numbered and merged, so none stands alone.
+        let collects = |one: &Declared| matches!(one, Declared::Resource(it) if it.collects);
+        if self.live_reads == live_reads && !declared[first..].iter().any(collects) {
+            let own = declared.split_off(first);
+            declared.push(Declared::Fixed(self.place.clone(), own));
+        }
+    }
+
+    fn statement(&mut self, frame: FrameId, statement: &'a Statement) {
+        let result = match statement {
+            Statement::Include(id) => self.include(frame, *id),
+            Statement::Panic(span, arguments) => self.panic(frame, *span, arguments),
+            Statement::If(head, then, otherwise) => {
+                self.branches(frame, head, [Some(*then), *otherwise])
+            }
+            Statement::For { items, body, .. } => self.each(frame, items, *body),
+            Statement::Resource(resource) => self.resource(frame, resource),
+            Statement::Edges(ends) => self.edges(frame, ends),
+            Statement::Send(ends) => self.send(frame, ends),
+        };
+        self.note(result);
     }
 
     fn note(&mut self, result: Outcome<()>) {

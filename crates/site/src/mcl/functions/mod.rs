@@ -248,6 +248,7 @@ impl<'a> Call<'_, 'a> {
         if !matches!(query, Query::Directory(_)) {
             self.origins.add(&Origins::of(Origin::Live(name)));
         }
+        self.evaluator.live_reads += 1;
         match self.evaluator.world.ask(query, &call, self.name().span)? {
             None => Err(Fault::unknown()),
             Some(Answer::Missing) => Err(Fault::missing(format!("{call}: it does not exist"))),
