@@ -352,6 +352,7 @@ impl World {
             version: String::new(),
             etcd: None,
             key: String::new(),
+            optional_digests: true,
             members_only: false,
             trust: None,
         }

@@ -64,6 +64,7 @@ mod tests {
             version: "0".into(),
             etcd: None,
             key: String::new(),
+            optional_digests: true,
             members_only: false,
             trust: None,
         }

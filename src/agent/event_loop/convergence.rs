@@ -205,7 +205,11 @@ impl Agent {
         }
         self.update_wait();
         let (generation, digest) = (self.executor.running.generation, &self.desired.exports_digest);
-        let mut record = ConvergenceRecord::new(generation, digest, self.has_settled());
+        let mut record = if digest.is_empty() && !self.exchange.distrusts_store() {
+            ConvergenceRecord::without_digest(generation, self.has_settled())
+        } else {
+            ConvergenceRecord::new(generation, digest, self.has_settled())
+        };
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
         record.answers = Some(answers.into());
         self.exchange.publish_convergence(record.with_deploy(self.deploy_status()));

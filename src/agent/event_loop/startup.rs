@@ -1,7 +1,6 @@
 //! Starts an agent from its settings, runs it, and determines its exit code. The checks here reject
 //! invalid settings before anything is changed.
 
-use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Weak};
 
@@ -13,6 +12,7 @@ use super::Agent;
 use super::convergence::Convergence;
 use crate::agent::deploys::DeployFollower;
 use crate::agent::desired::DesiredState;
+use crate::agent::exchange::convergence::Reports;
 use crate::agent::exchange::{self, Exchange, ExchangeTasks, site};
 use crate::agent::executor::threads::relay::Relay;
 use crate::agent::executor::{EventSources, Executor, RunSurroundings};
@@ -43,9 +43,8 @@ use quorate_base::store::memory::MemoryStore;
 use quorate_base::store::{self, Store};
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_cluster::runtime::{StopMode, state_folder};
-use quorate_cluster::{ClusterStatus, runtime as cluster};
+use quorate_cluster::{ClusterStatus, Role, runtime as cluster};
 use quorate_exchange::exchange::Site;
-use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
 use quorate_resources::kind::ledger::Ledger;
 use quorate_resources::kind::process::environment;
@@ -202,6 +201,23 @@ impl Membership {
         }
     }
 
+    /// Follows whether this host is a voter.
+    fn is_voter(&self) -> watch::Receiver<bool> {
+        let (sender, is_voter) = watch::channel(false);
+        let Some(mut status) = self.status() else { return is_voter };
+        tokio::spawn(async move {
+            loop {
+                let role = status.borrow_and_update().role;
+                let votes = matches!(role, Role::Voter | Role::Waiting);
+                sender.send_if_modified(|before| std::mem::replace(before, votes) != votes);
+                if status.changed().await.is_err() {
+                    return;
+                }
+            }
+        });
+        is_voter
+    }
+
     /// Returns this agent's claim to its host name. The claim allows the agent to replace an
     /// earlier agent's exports.
     ///
@@ -233,12 +249,13 @@ fn listen(
     state_dir: &Path,
     changed: watch::Receiver<u64>,
     granted: &watch::Receiver<Arc<Site>>,
-) -> Result<(Socket, watch::Receiver<BTreeMap<HostName, ConvergenceRecord>>), Refusal> {
+    is_voter: &watch::Receiver<bool>,
+) -> Result<(Socket, watch::Receiver<Reports>), Refusal> {
     let (cluster, granted) = (membership.operator(), granted.clone());
-    let (convergence, heard) = watch::channel(BTreeMap::new());
+    let (convergence, heard) = watch::channel(Reports::default());
     let requests =
         SiteRequests { store: store.clone(), cluster: cluster.clone(), granted, convergence };
-    site::keep_permissions(requests.clone());
+    site::keep_permissions(requests.clone(), is_voter.clone());
     let socket = Socket::listen(state_dir, changed, (cluster, requests));
     let failed = |why| {
         Refusal::failed(format!(
@@ -289,7 +306,9 @@ impl RunningAgent {
         let ledger = ledger(&settings, &state_dir)?;
         let trust = exchange::Trust::default();
         let granted = site::start(&store, membership.operator(), &state_dir, &trust);
-        let (socket, heard) = listen(&membership, &store, &state_dir, changed, &granted)?;
+        let is_voter = membership.is_voter();
+        let (socket, heard) =
+            listen(&membership, &store, &state_dir, changed, &granted, &is_voter)?;
         let (signals, keys) = (signals()?, follow_keys(store.clone()));
         let noop = settings.noop;
         let files = watching.watches.file_watcher();
@@ -304,6 +323,10 @@ impl RunningAgent {
             membership.name_claim(&settings),
             trust,
         );
+        if settings.cluster.is_some() {
+            let needs_digest = tasks.follower.needs_digest.clone();
+            exchange::digests::start(store.clone(), is_voter, noop, needs_digest);
+        }
         log_start(&settings, &state_dir);
         let accepted = tasks.follower.accept.subscribe();
         let pause = Pausing::recall(&state_dir);

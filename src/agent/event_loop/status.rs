@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
+use crate::agent::exchange::convergence::Reports;
 use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::own_service::fallback;
 use crate::agent::requests::socket::Request;
@@ -91,12 +92,16 @@ impl Agent {
         }
         // Each host reports in the store whether it has converged. This host's stored report may be
         // from before a restart, so replace it with the current one.
-        let mut reports = self.exchange.heard.borrow().clone();
+        let Reports { records: mut reports, present, digest } =
+            self.exchange.heard.borrow().clone();
         let current = self.exchange.tasks.convergence.borrow().clone();
         reports.extend(current.map(|report| (self.settings.host.clone(), report)));
         let exports = self.exchange.tasks.exports.borrow();
-        let mut status =
-            status.with_reports(&exports.hosts, &reports, &self.desired.exports_digest);
+        let mut status = if exports.digest.is_empty() {
+            status.with_reports(&present, &reports, &digest)
+        } else {
+            status.with_reports(&exports.hosts, &reports, &self.desired.exports_digest)
+        };
         if exports.state != StoreState::Live {
             status.cluster_converged = Some(false);
         }

@@ -4,19 +4,32 @@
 //! change would cause N × N events. So the records are read only on request.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use quorate_base::ident::HostName;
-use quorate_base::store::{Store, StoreError};
+use quorate_base::store::{Entry, Store, StoreError};
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::roster::{outline_of, outline_prefixes};
 
-/// Reads the convergence record of each host. Records in an unknown format are skipped.
-pub(in crate::agent) async fn read_records(
-    store: &dyn Store,
-) -> Result<BTreeMap<HostName, ConvergenceRecord>, StoreError> {
-    let entries = store.range(&keys::convergence_prefix()).await?.entries.into_iter();
-    let one = |key: &str, value: &[u8]| {
-        Some((keys::convergence_of(key)?, ConvergenceRecord::decode(value)?))
+/// What the store says about the convergence of all hosts.
+#[derive(Clone, Default)]
+pub(crate) struct Reports {
+    pub(crate) records: BTreeMap<HostName, ConvergenceRecord>,
+    /// The hosts that are online.
+    pub(crate) present: Arc<Vec<HostName>>,
+    /// The digest of the exports in the store.
+    pub(crate) digest: String,
+}
+
+/// Reads the reports with one request. Records in an unknown format are skipped.
+pub(in crate::agent) async fn read_reports(store: &dyn Store) -> Result<Reports, StoreError> {
+    let prefixes = [&[keys::convergence_prefix()][..], &outline_prefixes()].concat();
+    let mut snapshots = store.ranges(&prefixes).await?.into_iter();
+    let decode = |entry: &Entry| {
+        Some((keys::convergence_of(&entry.key)?, ConvergenceRecord::decode(&entry.value)?))
     };
-    Ok(entries.filter_map(|entry| one(&entry.key, &entry.value)).collect())
+    let records = snapshots.next().unwrap_or_default().entries.iter().filter_map(decode).collect();
+    let outline = outline_of(snapshots);
+    Ok(Reports { records, present: outline.present_hosts(), digest: outline.digest() })
 }

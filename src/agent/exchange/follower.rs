@@ -1,8 +1,8 @@
 //! Watches the store for the exports of all hosts, and sends the agent an up-to-date view of them.
 //!
 //! The task that does this is the [`Follower`]. It watches the topics (channel and kind) that this
-//! host's rules need. It also watches this host's own records, and the keys that show which hosts
-//! are online. The first view is sent after the initial read.
+//! host's rules need. It also watches this host's own records. The summaries and the presence of other
+//! hosts are watched only for a rule, or for a digest. The first view is sent after the initial read.
 //!
 //! The last view stays in use while the store is unavailable. It also stays in use if the store's
 //! revision goes backwards. Such a store was probably replaced or restored, and may lack exports
@@ -23,7 +23,7 @@ use crate::protocol::status::StoreState;
 use quorate_base::deadline::until;
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::{FollowEvent, follow};
-use quorate_base::store::{Change, LeaseId, Store};
+use quorate_base::store::{Change, LeaseId, Snapshot, Store};
 use quorate_exchange::exchange::publish::plan::{StoredExports, WantedExport};
 use quorate_exchange::exchange::records::keys::{self, Key};
 use quorate_exchange::exchange::roster::interest::Interest;
@@ -45,11 +45,10 @@ pub(super) struct OwnRecords {
     pub(super) current: bool,
     /// How many times the connection to the store was lost.
     pub(super) losses: u64,
-    /// The latest known revision of the publisher records. Each host has one publisher record,
-    /// which summarizes its exports.
+    /// The store revision up to which this host's publisher record is known. That record
+    /// summarizes the host's exports.
     pub(super) exports_revision: i64,
-    /// The latest known revision of the presence records. These records show which hosts are
-    /// online.
+    /// The same for its presence record.
     pub(super) presence_revision: i64,
     /// This host's exports are watched separately for each topic (channel and kind). This map holds
     /// the latest store revision that each watch has reported.
@@ -75,6 +74,17 @@ enum Followed {
     Slot(ExportTopic),
     /// This host's own exports for one topic.
     Own(ExportTopic),
+    OwnPublisher,
+    OwnPresence,
+}
+
+/// The groups that have a record of each host.
+const ALL_HOSTS: [Followed; 2] = [Followed::Publishers, Followed::Presences];
+
+impl Followed {
+    fn is_own(&self) -> bool {
+        matches!(self, Followed::Own(_) | Followed::OwnPublisher | Followed::OwnPresence)
+    }
 }
 
 /// The state of the watch on one key prefix in the store.
@@ -113,6 +123,7 @@ pub(super) struct FollowerChannels {
     pub(super) own: watch::Sender<OwnRecords>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
+    pub(super) needs_digest: watch::Receiver<bool>,
     pub(super) trust: Trust,
     /// The cluster-wide settings from the `site` module: host labels, decommissioned hosts and the
     /// export policy.
@@ -181,7 +192,7 @@ impl Follower {
         mut messages: mpsc::Receiver<FollowerMessage>,
         cancel: CancellationToken,
     ) {
-        for of in [Followed::Publishers, Followed::Presences] {
+        for of in [Followed::OwnPublisher, Followed::OwnPresence] {
             self.follow(of);
         }
         self.apply_site();
@@ -195,6 +206,10 @@ impl Follower {
                 Some(message) = messages.recv() => self.take(message),
                 Ok(()) = self.channels.interest.changed() => self.follow_interest(),
                 Ok(()) = self.channels.wanted.changed() => self.follow_own(),
+                Ok(()) = self.channels.needs_digest.changed() => {
+                    self.follow_hosts();
+                    self.update_view();
+                }
                 Ok(()) = self.channels.granted.changed() => {
                     self.apply_site();
                     self.update_view();
@@ -232,6 +247,8 @@ impl Follower {
             Followed::Presences => keys::presence_prefix(),
             Followed::Slot(slot) => keys::slot_prefix(slot),
             Followed::Own(slot) => keys::own_prefix(slot, &self.host),
+            Followed::OwnPublisher => keys::publisher(&self.host),
+            Followed::OwnPresence => keys::presence(&self.host),
         };
         self.last_number += 1;
         let (number, to) = (self.last_number, self.to.clone());
@@ -285,8 +302,27 @@ impl Follower {
         self.outdated |= self.roster.follow(slots);
         self.outdated |= self.roster.want(interest.wanting());
         self.interest = Some(interest);
+        self.follow_hosts();
         self.fetch_bodies();
         self.update_view();
+    }
+
+    /// Watches the records of all hosts, or stops that if nothing needs them.
+    fn follow_hosts(&mut self) {
+        let Some(interest) = &self.interest else { return };
+        let is_needed = *self.channels.needs_digest.borrow() || !interest.slots().is_empty();
+        for of in ALL_HOSTS {
+            if is_needed {
+                self.follow(of);
+            } else if let Some(part) = self.parts.remove(&of) {
+                self.outdated |= self.roster.replace(&part.prefix, Snapshot::default());
+            }
+        }
+    }
+
+    /// Whether the records of all hosts are watched, and have been read.
+    fn knows_hosts(&self) -> bool {
+        ALL_HOSTS.iter().all(|of| self.parts.get(of).is_some_and(|part| part.complete))
     }
 
     /// Updates the watches on this host's own exports. There is one watch for each topic (channel
@@ -337,8 +373,8 @@ impl Follower {
             }
         }
         let turned = answered != part.answers;
-        let ours = !matches!(of, Followed::Slot(_)) && (self.take_own(&prefix, &message) || turned);
-        if !matches!(of, Followed::Own(_)) {
+        let ours = of.is_own() && (self.take_own(&prefix, &message) || turned);
+        if !of.is_own() {
             self.outdated |= match message {
                 FollowEvent::Reset(snapshot) => self.roster.replace(&prefix, snapshot),
                 FollowEvent::Changes(batch) => self.roster.apply(batch.changes),
@@ -355,7 +391,7 @@ impl Follower {
     }
 
     /// Applies a message, but only to this host's own keys. Returns false if the message only
-    /// concerns other hosts.
+    /// concerns other hosts, such as `h10` for `h1`.
     fn take_own(&mut self, prefix: &str, message: &FollowEvent) -> bool {
         match message {
             FollowEvent::Reset(snapshot) => {
@@ -415,8 +451,7 @@ impl Follower {
     }
 
     fn update_own(&self) {
-        let parts = |of: &Followed| !matches!(of, Followed::Slot(_));
-        let mut followed = self.parts.iter().filter(|(of, _)| parts(of));
+        let mut followed = self.parts.iter().filter(|(of, _)| of.is_own());
         let revision = |of: Followed| self.parts.get(&of).map_or(0, |part| part.revision);
         let slots = self.parts.iter().filter_map(|(of, part)| match of {
             Followed::Own(slot) => Some((slot.clone(), part.revision)),
@@ -425,8 +460,8 @@ impl Follower {
         self.channels.own.send_replace(OwnRecords {
             current: followed.all(|(_, part)| part.complete && part.answers),
             losses: self.losses,
-            exports_revision: revision(Followed::Publishers),
-            presence_revision: revision(Followed::Presences),
+            exports_revision: revision(Followed::OwnPublisher),
+            presence_revision: revision(Followed::OwnPresence),
             slots: slots.collect(),
             whole: self.own.is_complete(&self.host),
             own: self.own.own(&self.host),
@@ -435,7 +470,7 @@ impl Follower {
         });
     }
 
-    /// The watched prefixes that the [`ExportsView`] is built from.
+    /// The watched prefixes that decide the state of the [`ExportsView`].
     fn shown_parts(&self) -> impl Iterator<Item = (&Followed, &FollowedPrefix)> {
         self.parts.iter().filter(|(of, _)| !matches!(of, Followed::Own(_)))
     }
@@ -458,8 +493,10 @@ impl Follower {
                 .trust
                 .set_known(Some(StoreVersion { store: self.store.identity(), revision }));
         }
+        // An export counts only with the records of its host.
+        let knows_hosts = self.knows_hosts();
         let read = |(of, part): (&Followed, &FollowedPrefix)| match of {
-            Followed::Slot(slot) if part.complete => Some(slot.clone()),
+            Followed::Slot(slot) if part.complete && knows_hosts => Some(slot.clone()),
             _ => None,
         };
         let slots: BTreeSet<ExportTopic> = self.shown_parts().filter_map(read).collect();
@@ -473,9 +510,10 @@ impl Follower {
     /// Sends an updated view. `has_changed` says whether the exports differ from the last view.
     fn send_view(&mut self, update: ViewUpdate, has_changed: bool) {
         let ViewUpdate { state, revision, slots, doubt, partial } = update;
-        let (hosts, digest) = match &doubt {
-            None => (self.roster.present_hosts(), self.roster.digest()),
-            Some(_) => (Arc::default(), String::new()),
+        let (hosts, digest) = if doubt.is_none() && self.knows_hosts() {
+            (self.roster.present_hosts(), self.roster.digest())
+        } else {
+            (Arc::default(), String::new())
         };
         let (views, roster) = (&self.channels.views, &mut self.roster);
         views.send_if_modified(|view| {

@@ -2,12 +2,13 @@
 //! uses this module to publish this host's exports and to watch the store for exports to collect.
 //! The loop also gets this host's labels from here.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
 
+use super::convergence::Reports;
 use super::site::depends_on_labels;
 use super::{ExchangeTasks, ExportsView};
 use quorate_base::ident::{HostName, ResourceId};
@@ -29,7 +30,7 @@ pub(in crate::agent) struct Exchange {
     /// This host, with its labels.
     pub(in crate::agent) me: ThisHost,
     /// The convergence records of other hosts.
-    pub(in crate::agent) heard: watch::Receiver<BTreeMap<HostName, ConvergenceRecord>>,
+    pub(in crate::agent) heard: watch::Receiver<Reports>,
     /// Whether `--noop` prevents publishing.
     noop: bool,
     /// How many exports this host wants to publish.
@@ -59,7 +60,7 @@ impl Exchange {
         host: HostName,
         noop: bool,
         sites: watch::Receiver<Arc<Site>>,
-        heard: watch::Receiver<BTreeMap<HostName, ConvergenceRecord>>,
+        heard: watch::Receiver<Reports>,
     ) -> Self {
         let me = ThisHost { key: tasks.key.clone(), ..ThisHost::new(host) };
         let (site, awaited) = (Arc::default(), HashMap::new());

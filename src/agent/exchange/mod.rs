@@ -28,7 +28,8 @@ use quorate_exchange::exchange::{ExportTopic, Exports, Site};
 
 pub(super) mod body_fetcher;
 mod cache;
-pub(super) mod convergence;
+pub(crate) mod convergence;
+pub(super) mod digests;
 mod follower;
 mod here;
 mod instance;
@@ -54,7 +55,7 @@ pub struct ExportsView {
     pub revision: i64,
     /// All published exports in the topics that this host follows, sorted by address.
     pub exports: Exports,
-    /// All hosts that are online, sorted by name.
+    /// All hosts that are online, sorted by name. Empty if `digest` is empty.
     pub hosts: Arc<Vec<HostName>>,
     /// The topics for which this view contains all exports. A topic is a channel plus a resource
     /// kind.
@@ -62,7 +63,8 @@ pub struct ExportsView {
     /// Hosts compare this digest to check that they have seen the same exports. It covers three
     /// things for each exporting host: the version of the exports, whether that host is online, and
     /// whether all exports have arrived. The digest does not cover the content of the exports. So
-    /// two hosts can compare digests even if they read different channels or kinds.
+    /// two hosts can compare digests even if they read different channels or kinds. It is empty if
+    /// this host does not follow other hosts.
     pub digest: String,
     /// The time when the view became stale, in seconds since 1970.
     pub since: Option<u64>,
@@ -129,6 +131,8 @@ pub struct FollowerSettings {
     pub interest: watch::Sender<Option<Interest>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub accept: watch::Sender<u64>,
+    /// Whether to follow all hosts even without a collect rule. At first, it is true.
+    pub needs_digest: watch::Sender<bool>,
 }
 
 /// The tasks that publish and follow exports. They stop when this value is dropped.
@@ -186,6 +190,7 @@ pub fn start(
     let (publish, wanted) = watch::channel(None);
     let (interest, interests) = watch::channel(None);
     let (accept, accepted) = watch::channel(0);
+    let (needs_digest, digest_needed) = watch::channel(true);
     let (views, exports) = watch::channel(ExportsView::default());
     let (view, published) = watch::channel(PublishView::default());
     let (own_views, own) = watch::channel(OwnRecords::default());
@@ -213,6 +218,7 @@ pub fn start(
                 views,
                 own,
                 accepted,
+                needs_digest: digest_needed,
                 trust,
                 granted,
             };
@@ -251,7 +257,7 @@ pub fn start(
     };
     let mut tasks = vec![tokio::spawn(following), tokio::spawn(publishing)];
     tasks.push(tokio::spawn(shown));
-    let follower = FollowerSettings { interest, accept };
+    let follower = FollowerSettings { interest, accept, needs_digest };
     ExchangeTasks {
         publish,
         follower,

@@ -17,6 +17,7 @@ use quorate_base::spec::{CollectRule, HostSelector};
 use quorate_base::state_file::{Survives, write_from_task};
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::read_only::ReadOnlyStore;
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, Entry, PREFIX, Store};
 use quorate_cluster::etcd::users::{self, AuthRecord};
 use quorate_cluster::runtime::Operator;
@@ -27,8 +28,6 @@ use quorate_resources::graph::{Program, ResourceSpec};
 
 /// The file in the state directory that caches host labels, decommissioned hosts and the policy.
 const FILE: &str = "site.json";
-/// How long to wait before asking etcd again whether authentication is enabled.
-const AUTH_RETRY: Duration = Duration::from_secs(2);
 /// After a change to the hosts, their labels or the policy, the agent waits this long before it
 /// updates the etcd permissions. One update can then cover several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);
@@ -61,6 +60,7 @@ pub(crate) fn start(
             views.send_replace(Arc::new(first));
         }
         let (mut claimed_since, mut proved) = (None, None);
+        let mut backoff = Backoff::default();
         loop {
             let again = claimed_since.is_some() && proved.is_none();
             let (message, prefix) = tokio::select! {
@@ -78,7 +78,7 @@ pub(crate) fn start(
                     proved = None;
                     (None, &policy_at)
                 }
-                () = tokio::time::sleep(AUTH_RETRY), if again => (None, &policy_at),
+                () = backoff.wait(), if again => (None, &policy_at),
             };
             if let (Some(since), None, Some(cluster)) = (claimed_since, proved, &cluster) {
                 match cluster.is_asked().await {
@@ -156,21 +156,21 @@ fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
 /// Starts a task that updates etcd permissions after each change to the host list, the host labels
 /// or the policy. The task makes these updates only while this agent is allowed to grant
 /// permissions.
-pub(crate) fn keep_permissions(requests: SiteRequests) {
+pub(crate) fn keep_permissions(requests: SiteRequests, mut is_voter: watch::Receiver<bool>) {
     let Some(cluster) = requests.cluster.clone() else { return };
     let mut granted = requests.granted.clone();
     granted.mark_changed();
     tokio::spawn(async move {
-        // Watch the list of hosts only if authentication is enabled. Without authentication, etcd
-        // permissions have no effect. The watch is costly: for each new host, etcd sends an event
-        // to every watching agent.
+        // Only voters watch the list of hosts, and only if authentication is enabled. The watch is
+        // costly: for each new host, etcd sends an event to every watching agent.
         let (mut hosts, mut before) = (None, None);
         loop {
             tokio::select! {
                 changed = granted.changed() => if changed.is_err() { return },
+                Ok(()) = is_voter.changed() => {}
                 message = next(&mut hosts) => if message.is_none() { return },
             }
-            if granted.borrow().proved.is_none() {
+            if granted.borrow().proved.is_none() || !*is_voter.borrow_and_update() {
                 hosts = None;
                 continue;
             }

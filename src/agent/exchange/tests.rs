@@ -167,7 +167,7 @@ impl Site {
         wanted: impl Fn(&BTreeMap<HostName, ConvergenceRecord>) -> bool,
     ) {
         let asked = async {
-            while !wanted(&convergence::read_records(&*self.store).await.unwrap()) {
+            while !wanted(&convergence::read_reports(&*self.store).await.unwrap().records) {
                 sleep(Duration::from_millis(10)).await;
             }
         };
@@ -1104,4 +1104,50 @@ async fn large_sealed_export_stays_while_a_key_is_missing() {
     timeout(PATIENCE, seen.wait_for(|view| opened(view) == small)).await.unwrap().unwrap();
     sleep(Duration::from_secs(5)).await;
     assert_eq!(pieces().await, 0);
+}
+
+/// Starts a host that exports one file, has no collect rule, and needs no digest.
+fn without_rules(site: &Site, name: &str) -> ExchangeTasks {
+    let exchange = site.start(name, &[published("/a", name)]);
+    exchange.follower.needs_digest.send_replace(false);
+    exchange.follower.interest.send_replace(Some(interest(name, &[])));
+    exchange
+}
+
+#[tokio::test(start_paused = true)]
+async fn events_of_a_host_without_rules_do_not_grow() {
+    let mut events_per_host = Vec::new();
+    for count in [2, 8] {
+        let site = Site::new();
+        let mut hosts = Vec::new();
+        for number in 0..count {
+            let exchange = without_rules(&site, &format!("h{number}"));
+            exchange.published.clone().wait_for(|view| view.exports == 1).await.unwrap();
+            hosts.push(exchange);
+        }
+        // The clock is virtual, so this ends when no task has work left.
+        sleep(Duration::from_secs(1)).await;
+        let reported = site.store.reported.lock().unwrap();
+        events_per_host.push(reported.iter().map(|(_, changes)| changes).sum::<usize>() / count);
+    }
+    assert_eq!(events_per_host[0], events_per_host[1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn first_rule_gets_the_exports_of_all_hosts_at_once() {
+    let site = Site::new();
+    let [_one, two] = ["h1", "h2"].map(|name| without_rules(&site, name));
+    sleep(Duration::from_secs(1)).await;
+    is(&two, StoreState::Live).await;
+    assert_eq!(two.exports.borrow().digest, "");
+
+    two.follower.interest.send_replace(Some(interest("h2", &["file"])));
+    let mut views = two.exports.clone();
+    let first_whole = views.wait_for(|view| !view.slots.is_empty()).await.unwrap().clone();
+    assert_eq!(names(&first_whole), ["h1 /a h1", "h2 /a h2"]);
+    let stored = convergence::read_reports(&*site.store).await.unwrap();
+    assert_eq!((&first_whole.digest, &first_whole.hosts), (&stored.digest, &stored.present));
+
+    two.follower.interest.send_replace(Some(interest("h2", &[])));
+    views.wait_for(|view| view.digest.is_empty() && view.exports.is_empty()).await.unwrap();
 }

@@ -13,14 +13,13 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 
 use crate::agent::exchange::body_fetcher;
-use crate::agent::exchange::convergence::read_records;
+use crate::agent::exchange::convergence::{Reports, read_reports};
 use quorate_base::facts;
 use quorate_base::ident::{HostName, counted, encode_segment};
 use quorate_base::store::{Compare, Op, PREFIX, Rejection, Snapshot, Store, StoreError, Txn};
 use quorate_cluster::runtime::requests::expel::Revoked;
 use quorate_cluster::runtime::{self as cluster, Operator};
 use quorate_cluster::tls::names;
-use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::requests::listing::{self, ListFilter, Row, StoredSite};
 use quorate_exchange::exchange::requests::{
@@ -71,7 +70,7 @@ pub(crate) struct SiteRequests {
     /// The current host labels, export policy and decommissioned hosts.
     pub(crate) granted: watch::Receiver<Arc<Site>>,
     /// Sends the latest convergence records of all hosts to the agent's loop.
-    pub(crate) convergence: watch::Sender<BTreeMap<HostName, ConvergenceRecord>>,
+    pub(crate) convergence: watch::Sender<Reports>,
 }
 
 impl SiteRequests {
@@ -81,7 +80,7 @@ impl SiteRequests {
     pub(crate) async fn refresh_status(&self) {
         let Some(cluster) = &self.cluster else { return };
         if cluster.look().await
-            && let Ok(Ok(said)) = timeout(STATUS_TIMEOUT, read_records(&*self.store)).await
+            && let Ok(Ok(said)) = timeout(STATUS_TIMEOUT, read_reports(&*self.store)).await
         {
             self.convergence.send_replace(said);
         }

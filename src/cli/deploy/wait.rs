@@ -17,6 +17,7 @@ use quorate_cluster::records::keys::PerHost;
 use quorate_exchange::deploy::progress::{self, HostState, KnownHost};
 use quorate_exchange::deploy::{self, Deploys, rollout};
 use quorate_exchange::exchange::records::keys;
+use quorate_exchange::exchange::roster::{outline_of, outline_prefixes};
 
 /// The interval between progress lines, which list the hosts that have not finished.
 const PROGRESS: Duration = Duration::from_secs(1);
@@ -52,8 +53,17 @@ pub(super) async fn wait(
     let mut named_as_paused = BTreeSet::new();
     loop {
         hosts.retain(|host, _| awaited.contains(host));
-        let states = progress::states_since(&before.hosts, &hosts, &deploys, None);
-        let pending = rollout::awaited(&states, testers, start.elapsed() < SILENCE);
+        let awaits_silent = start.elapsed() < SILENCE;
+        let mut states = progress::states_since(&before.hosts, &hosts, &deploys, None);
+        // All hosts seem done. But only the store knows what a host without a digest has published.
+        if rollout::awaited(&states, testers, awaits_silent).is_empty()
+            && hosts.values().any(KnownHost::lacks_digest)
+            && let Ok(Ok(outline)) = timeout(LAST_LOOK, store.ranges(&outline_prefixes())).await
+        {
+            let digest = outline_of(outline).digest();
+            states = progress::states_since(&before.hosts, &hosts, &deploys, Some(&digest));
+        }
+        let pending = rollout::awaited(&states, testers, awaits_silent);
         let Some(left) = limit.checked_sub(start.elapsed()) else {
             if limit >= LONG && states.values().any(|state| matches!(state, HostState::Busy(_))) {
                 let seconds = limit.as_secs();

@@ -235,6 +235,9 @@ pub struct HostRecord {
     pub zone: Option<String>,
     /// The agent's version.
     pub version: String,
+    /// The agent accepts reports of convergence without a digest of the exports.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub optional_digests: bool,
     /// The version of the host's etcd program.
     pub etcd: Option<String>,
     /// The SHA-256 of the public key in the host's certificate. It is empty if the host has no

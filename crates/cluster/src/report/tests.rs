@@ -43,6 +43,7 @@ fn host_record(n: u64) -> HostRecord {
         etcd: Some("3.4.23".into()),
         key: String::new(),
         members_only: false,
+        optional_digests: true,
         trust: None,
         place: String::new(),
     }

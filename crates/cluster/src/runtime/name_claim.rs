@@ -83,6 +83,7 @@ fn record(agent: &Context) -> HostRecord {
         peer: agent.addresses.peer.clone(),
         zone: agent.settings.zone.clone(),
         version: env!("CARGO_PKG_VERSION").into(),
+        optional_digests: true,
         etcd: agent.etcd.program.as_ref().map(|e| e.version.to_string()),
         key: agent.tls.key_digest().unwrap_or_default(),
         members_only: agent.folder.identity().members_only,

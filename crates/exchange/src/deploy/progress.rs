@@ -60,6 +60,11 @@ impl KnownHost {
         self.record.as_ref()?.deploy.as_ref()
     }
 
+    /// Whether the host has reported its state without a digest of the exports.
+    pub fn lacks_digest(&self) -> bool {
+        self.record.as_ref().is_some_and(|record| record.digest().is_none())
+    }
+
     /// Whether the host ignores the store's exports until an operator accepts the store.
     fn distrusts_store(&self) -> bool {
         self.status().is_some_and(|status| status.problem == Some(Problem::Store.into()))
@@ -259,6 +264,9 @@ pub fn describe(problem: &Lenient<Problem>) -> &'static str {
 /// All hosts that have finished their deploy should see the same exports. If they do not, an export
 /// is still on its way, and may yet change the graph of a host. The finished hosts that do not see
 /// `exports` are then reported as [`HostState::Busy`].
+///
+/// A host without a digest may have published something that no other host has seen yet. Only
+/// `exports` shows that.
 pub fn states(
     hosts: &BTreeMap<HostName, KnownHost>,
     deploys: &Deploys,
@@ -271,9 +279,10 @@ pub fn states(
     // A host that distrusts the store has finished only if it neither exports nor collects.
     let seen: Vec<(&HostName, &str)> = (hosts.iter())
         .filter(|(name, known)| states[*name].is_done() && !known.distrusts_store())
-        .filter_map(|(name, known)| Some((name, known.record.as_ref()?.exports.as_str())))
+        .filter_map(|(name, known)| Some((name, known.record.as_ref()?.digest()?)))
         .collect();
-    if seen.windows(2).any(|pair| pair[0].1 != pair[1].1) {
+    let needs_exports = exports.is_some() && hosts.values().any(KnownHost::lacks_digest);
+    if needs_exports || seen.windows(2).any(|pair| pair[0].1 != pair[1].1) {
         let why = exports.map(|_| "it has not received the newest exports".to_owned());
         for (name, _) in seen.into_iter().filter(|(_, digest)| Some(*digest) != exports) {
             states.insert(name.clone(), HostState::Busy(why.clone()));
@@ -425,6 +434,20 @@ mod tests {
         let late = hosts.values_mut().last().and_then(|host| host.record.as_mut()).unwrap();
         late.deploy.as_mut().unwrap().problem = Some(Problem::Store.into());
         assert_eq!(words(&hosts, None), ["converged", "converged"], "h2 needs no exports");
+    }
+
+    #[test]
+    fn collector_waits_for_a_host_that_has_no_digest() {
+        let runs = DeployStatus { follows: true, id: Some(1), ..DeployStatus::default() };
+        let record = ConvergenceRecord::without_digest(1, true).with_deploy(runs.clone());
+        let exporter = KnownHost { online: true, record: Some(record) };
+        let hosts = [("h1", known(true, Some(runs))), ("h2", exporter)];
+        let hosts = BTreeMap::from(hosts.map(|(name, it)| (HostName::parse(name).unwrap(), it)));
+        let words = |exports| -> Vec<&str> {
+            states(&hosts, &deploys(1), Some(exports)).values().map(HostState::word).collect()
+        };
+        assert_eq!(words("newer"), ["busy", "converged"]);
+        assert_eq!(words("e"), ["converged", "converged"]);
     }
 
     #[test]

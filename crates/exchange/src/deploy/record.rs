@@ -71,6 +71,10 @@ pub struct DeployRecord {
     /// it, so that the check of the next deploy knows whether it must read this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub allow_undo: Option<usize>,
+    /// The program that wrote this record accepts reports of convergence without a digest of the
+    /// exports. Records of older versions lack it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub optional_digests: bool,
 }
 
 /// The deploy that each host had at one moment. The number 0 stands for no deploy.
@@ -136,6 +140,7 @@ impl DeployRecord {
             step: None,
             steps: None,
             allow_undo: None,
+            optional_digests: true,
         }
     }
 

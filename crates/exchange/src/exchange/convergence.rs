@@ -2,7 +2,8 @@
 //! exports.
 //!
 //! A host can report convergence before the newest exports have reached it. To detect this, each
-//! host also reports a digest of the exports that it has received.
+//! host also reports a digest of the exports that it has received. A host that collects nothing
+//! need not follow the exports, and then has no digest.
 
 use std::collections::BTreeMap;
 
@@ -24,6 +25,9 @@ pub struct ConvergenceRecord {
     pub generation: u64,
     /// The digest of the exports that the host has received.
     pub exports: String,
+    /// The host follows no exports, so `exports` means nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    ignores_exports: bool,
     /// True if the host has converged: it has no pending or running resources.
     pub converged: bool,
     /// The deploy that the host runs. Absent for agents that are too old to support deploys.
@@ -149,10 +153,23 @@ impl ConvergenceRecord {
             v: VERSION,
             generation,
             exports,
+            ignores_exports: false,
             converged,
             deploy: None,
             answers: None,
         }
+    }
+
+    /// Creates the record of a host that follows no exports. An older program takes it for the
+    /// record of a host that has seen none.
+    pub fn without_digest(generation: u64, converged: bool) -> Self {
+        let record = ConvergenceRecord::new(generation, &digest_of_sets(Sum::default()), converged);
+        ConvergenceRecord { ignores_exports: true, ..record }
+    }
+
+    /// The digest of the exports that the host has received, unless it follows none.
+    pub fn digest(&self) -> Option<&str> {
+        (!self.ignores_exports).then_some(&self.exports)
     }
 
     /// Returns the record with this deploy status.
@@ -234,7 +251,9 @@ pub fn missing(
     let why = |host: &HostName| match said.get(host) {
         None => Some(Obstacle::NoReport),
         Some(said) if !said.converged => Some(Obstacle::Busy),
-        Some(said) if said.exports != exports => Some(Obstacle::OtherExports),
+        Some(said) if said.digest().is_some_and(|seen| seen != exports) => {
+            Some(Obstacle::OtherExports)
+        }
         Some(_) => None,
     };
     let missing = present.iter().filter_map(|host| Some((host, why(host)?)));
@@ -265,9 +284,10 @@ mod tests {
             (host("done"), ConvergenceRecord::new(1, &now, true)),
             (host("busy"), ConvergenceRecord::new(9, &now, false)),
             (host("late"), ConvergenceRecord::new(1, &digest(&[("a", 1)]), true)),
+            (host("plain"), ConvergenceRecord::without_digest(1, true)),
             (host("gone"), ConvergenceRecord::new(1, "", false)),
         ]);
-        let present = ["busy", "done", "late", "new"].map(host);
+        let present = ["busy", "done", "late", "new", "plain"].map(host);
         let found = missing(&present, &said, &now);
         let expected = serde_json::json!([
             {"host": "busy", "why": "is at work"},

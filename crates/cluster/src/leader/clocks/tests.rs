@@ -73,6 +73,7 @@ pub(crate) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
         version: String::new(),
         etcd: None,
         key: String::new(),
+        optional_digests: true,
         members_only: false,
         trust: None,
     };

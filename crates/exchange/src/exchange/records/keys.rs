@@ -8,6 +8,7 @@
 //! - `sk/HOST` holds the host's public encryption key.
 //! - `conv/HOST` says whether the host has converged.
 //! - `h/HOST` holds the host's labels and other settings made by operators.
+//! - `optional-digests` exists while a host may report its convergence without a digest.
 //!
 //! Keys in any other format are ignored.
 
@@ -149,6 +150,11 @@ pub fn convergence(from: &HostName) -> String {
 /// The inverse of [`convergence`]: extracts the host name from a key.
 pub fn convergence_of(key: &str) -> Option<HostName> {
     host(key.strip_prefix(PREFIX)?.strip_prefix(CONVERGENCE)?.strip_prefix('/')?)
+}
+
+/// The key that exists while all programs accept reports of convergence without a digest.
+pub fn optional_digests() -> String {
+    format!("{PREFIX}optional-digests")
 }
 
 /// The prefix under which all hosts publish their public encryption keys.

@@ -398,5 +398,20 @@ pub fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
     roster
 }
 
+/// The prefixes from which [`outline_of`] learns the online hosts and the digest.
+pub fn outline_prefixes() -> [String; 3] {
+    [names::publishers_prefix(), names::presence_prefix(), names::hosts_prefix()]
+}
+
+/// Builds a roster without any export from the snapshots of [`outline_prefixes`].
+pub fn outline_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
+    let mut roster = Roster::default();
+    roster.follow(BTreeSet::new());
+    for (prefix, snapshot) in outline_prefixes().iter().zip(snapshots) {
+        roster.replace(prefix, snapshot);
+    }
+    roster
+}
+
 #[cfg(test)]
 mod tests;
