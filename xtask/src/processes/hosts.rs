@@ -187,8 +187,8 @@ impl Host {
         Ok(())
     }
 
-    /// Starts an agent as a client of the cluster. With `user`, the agent runs under that user ID
-    /// and cannot read the TLS key.
+    /// Starts an agent as a client of the cluster. With `user`, the agent runs under that user ID,
+    /// with its own copy of the certificates.
     pub(crate) fn client(
         &mut self,
         programs: &Programs,
@@ -196,13 +196,22 @@ impl Host {
         user: Option<u32>,
     ) -> anyhow::Result<()> {
         let mut command = Command::new(&programs.agent);
+        let mut certificates = programs.certificates.clone();
         if let Some(user) = user {
             nix::unistd::chown(&self.folder, Some(user.into()), None)?;
             command.uid(user);
+            if let Some(files) = &mut certificates {
+                for file in [&mut files.authority, &mut files.cert, &mut files.key] {
+                    let copy = self.folder.join(file.file_name().context("no file name")?);
+                    fs::copy(&file, &copy)?;
+                    nix::unistd::chown(&copy, Some(user.into()), None)?;
+                    *file = copy;
+                }
+            }
         }
         command.args(["run", "--no-server", "--hostname", &self.name]);
         command.arg("--prefix").arg(self.state()).args(["--seeds", seed]);
-        if let Some(files) = &programs.certificates {
+        if let Some(files) = &certificates {
             command.arg("--cert-file").arg(&files.cert).arg("--key-file").arg(&files.key);
             command.arg("--trusted-ca-file").arg(&files.authority);
         }

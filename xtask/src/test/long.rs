@@ -244,6 +244,10 @@ pub(super) fn is_long(test: &Job) -> bool {
 pub(super) fn jobs(tests: &[Job]) -> Vec<(Part, Job)> {
     let mut jobs = vec![
         (Part::Speed, Job::toolkit("heal", "bench heal", Load::Alone)),
+        (
+            Part::Speed,
+            Job::toolkit("stall", "bench cluster --rows stall --agents 500", Load::Alone),
+        ),
         (Part::Chaos, Job::toolkit("chaos", "chaos --seeds 1..20", Load::Alone)),
         (Part::Books, Job::toolkit("browser", "book build --browser --plain", Load::Alone)),
     ];

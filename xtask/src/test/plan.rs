@@ -184,7 +184,7 @@ impl Job {
             name: arguments.into(),
             runner: Runner::Toolkit,
             load,
-            needs_engine: !["heal", "browser"].contains(&group),
+            needs_engine: !["heal", "stall", "browser"].contains(&group),
             variable: None,
             suite: None,
         }
@@ -375,7 +375,7 @@ pub(super) fn needs_programs(selection: &Selection) -> Result<bool, UnknownGroup
         let subjects = ["store", "store timing", "recovery"];
         groups.extend(SUITES.iter().flat_map(|suite| subjects.map(|it| format!("{it} {suite}"))));
         groups.extend(["dialects", "leases", "machines", "speed", "variants"].map(Into::into));
-        commands.extend(["heal", "chaos", "browser"].map(Into::into));
+        commands.extend(["heal", "stall", "chaos", "browser"].map(Into::into));
         commands.extend(SUITES.map(|suite| format!("book {suite}")));
     }
     if groups.iter().any(|group| selection.has_group(&format!("{group} timing"))) {

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::{Bench, FAILED, many_agents, pair, row};
+use super::crowd::{Crowd, VOTERS};
+use super::{Bench, FAILED, pair, row};
 use crate::processes::gateway::{Gateway, encode, range};
 use crate::processes::hosts::Host;
 use crate::processes::until;
@@ -18,7 +19,7 @@ use crate::processes::usage::Usage;
 
 /// The number of agents in each measurement. Every agent receives the deploys, but only three are
 /// voters.
-const AGENTS: [usize; 2] = [3, 100];
+const AGENTS: [usize; 3] = [3, 100, 500];
 /// The number of files in a timed deploy, and the size of each file in bytes. Each deploy makes
 /// every file one byte longer.
 const SMALL: (usize, usize) = (10, 1_000);
@@ -87,10 +88,11 @@ impl Site {
 
 /// Measures the time from the start of `quorate deploy` until the last host has changed its files.
 /// The baseline opens one watch per host and writes the same bytes to etcd. When all watches have
-/// reported the write, it replaces the files of all hosts.
+/// reported the write, it replaces the files of all hosts. The safe baseline also saves the deploy
+/// on each host, as an agent must for a restart without its store.
 pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
     for count in AGENTS {
-        let (hosts, _) = many_agents::joined(bench, count)?;
+        let hosts = joined(bench, count)?;
         let mut site = Site::new(&bench.fresh()?, SMALL)?;
         deploy(bench, &hosts, &site)?;
         let (member, watches) = (hosts[0].gateway(), watches(&hosts)?);
@@ -99,7 +101,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         let records = watch(&member, KEYS[1], KEYS[1])?;
         let (mut stored, mut ended) = (Vec::new(), Vec::new());
         let (mut etcd_alone, mut files_alone) = (Vec::new(), Vec::new());
-        let folder = bench.fresh()?;
+        let (folder, mut safe) = (bench.fresh()?, Vec::new());
         replace_files(&folder, count)?;
         let (agents, least) = bench.both(
             || {
@@ -120,13 +122,15 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
                 let replaced = replace_files(&folder, count)?;
                 etcd_alone.push(delivered);
                 files_alone.push(replaced);
+                safe.push(delivered + replaced + save_deploys(&folder, count)?);
                 Ok(delivered + replaced)
             },
         )?;
         let name = format!("deploy to {count}");
         let after = agents.iter().zip(&stored).map(|(all, stored)| all.saturating_sub(*stored));
         let after = after.collect();
-        pair(&name, agents, least, "2 times the baseline script");
+        pair(&name, agents.clone(), least, "");
+        pair(&format!("{name}, safely"), agents, safe, "2 times the baseline script");
         row(&format!("{name}, stored"), stored, "");
         row(&format!("{name}, then applied"), after, "");
         row(&format!("{name}, command ends"), ended, "");
@@ -156,8 +160,15 @@ pub(super) fn exec_on_all(bench: &Bench) -> anyhow::Result<()> {
     Ok(())
 }
 
+fn joined(bench: &Bench, count: usize) -> anyhow::Result<Vec<Host>> {
+    let mut crowd = Crowd::of_voters(bench, count)?;
+    crowd.join()?;
+    crowd.wait_for_rest()?;
+    Ok(crowd.hosts)
+}
+
 fn many_with_a_deploy(bench: &Bench) -> anyhow::Result<Vec<Host>> {
-    let (hosts, _) = many_agents::joined(bench, AGENTS[1])?;
+    let hosts = joined(bench, AGENTS[1])?;
     deploy(bench, &hosts, &Site::new(&bench.fresh()?, SMALL)?)?;
     Ok(hosts)
 }
@@ -173,29 +184,55 @@ fn timed(bench: &Bench, hosts: &[Host], words: &[&str]) -> anyhow::Result<Durati
 /// Measures how long it takes to write the files of a deploy. This is the second part of the
 /// baseline, after [`write_plainly`].
 ///
-/// This function replaces the files of all hosts directly, without agents or etcd, on one thread
-/// per processor.
+/// This function replaces the files of all hosts directly, without agents or etcd.
 fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
+    on_each_host(folder, hosts, |folder| {
+        let drafts = Vec::from_iter((0..SMALL.0).map(|n| folder.join(format!("f{n}.new"))));
+        for draft in &drafts {
+            fs::write(draft, [b'x'; SMALL.1])?;
+        }
+        for draft in &drafts {
+            fs::File::open(draft)?.sync_all()?;
+        }
+        for draft in &drafts {
+            fs::rename(draft, draft.with_extension(""))?;
+        }
+        Ok(())
+    })
+}
+
+/// Measures how long it takes to give each host a copy of the deploy, and then a record that names
+/// the copy. Both survive a power cut.
+fn save_deploys(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
+    on_each_host(folder, hosts, |folder| {
+        for (name, bytes) in [("deploy", SMALL.0 * SMALL.1), ("record", 100)] {
+            let draft = folder.join(format!("{name}.new"));
+            fs::write(&draft, vec![b'x'; bytes])?;
+            fs::File::open(&draft)?.sync_all()?;
+            fs::rename(&draft, folder.join(name))?;
+            fs::File::open(folder)?.sync_all()?;
+        }
+        Ok(())
+    })
+}
+
+/// Measures some work in the folder of each host, on one thread per processor.
+fn on_each_host(
+    folder: &Path,
+    hosts: usize,
+    work: fn(&Path) -> std::io::Result<()>,
+) -> anyhow::Result<Duration> {
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
-    let replace = |first: usize| -> std::io::Result<()> {
+    let share = |first: usize| -> std::io::Result<()> {
         for host in (first..hosts).step_by(threads) {
             let folder = folder.join(host.to_string());
             fs::create_dir_all(&folder)?;
-            let drafts = Vec::from_iter((0..SMALL.0).map(|n| folder.join(format!("f{n}.new"))));
-            for draft in &drafts {
-                fs::write(draft, [b'x'; SMALL.1])?;
-            }
-            for draft in &drafts {
-                fs::File::open(draft)?.sync_all()?;
-            }
-            for draft in &drafts {
-                fs::rename(draft, draft.with_extension(""))?;
-            }
+            work(&folder)?;
         }
         Ok(())
     };
     std::thread::scope(|scope| {
-        let all: Vec<_> = (0..threads).map(|first| scope.spawn(move || replace(first))).collect();
+        let all: Vec<_> = (0..threads).map(|first| scope.spawn(move || share(first))).collect();
         all.into_iter().try_for_each(|one| one.join().expect("writing files does not panic"))
     })?;
     Ok(start.elapsed())
@@ -209,7 +246,7 @@ fn deploy(bench: &Bench, hosts: &[Host], site: &Site) -> anyhow::Result<()> {
 /// Opens one watch per host. The watches are spread over the voters, which are the first three
 /// hosts.
 fn watches(hosts: &[Host]) -> anyhow::Result<Vec<Receiver<Instant>>> {
-    let voters = hosts.iter().take(many_agents::VOTERS).cycle();
+    let voters = hosts.iter().take(VOTERS).cycle();
     voters.take(hosts.len()).map(|host| watch(&host.gateway(), "/plain/", PLAIN[1])).collect()
 }
 
@@ -256,7 +293,7 @@ fn write_plainly(member: &Gateway, watches: &[Receiver<Instant>]) -> anyhow::Res
 
 /// Measures the memory of a voter's agent and of its etcd before and after many deploys.
 pub(super) fn memory(bench: &Bench) -> anyhow::Result<()> {
-    let hosts = bench.formed(many_agents::VOTERS)?;
+    let hosts = bench.formed(VOTERS)?;
     let mut site = Site::new(&bench.fresh()?, LARGE)?;
     let looked = [("agent", hosts[0].process()?.id()), ("etcd", hosts[0].etcd_id()?)];
     let used = || looked.iter().map(|(_, id)| Usage::of(*id)).collect::<anyhow::Result<Vec<_>>>();

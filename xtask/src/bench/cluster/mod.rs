@@ -3,14 +3,18 @@
 //!
 //! Agents are plain processes on loopback. The exit code reports whether every round succeeded.
 
+mod ageing;
+mod crowd;
 mod deploying;
 mod disk;
 mod disturbing;
 mod forming;
+mod host_cost;
 mod losing;
 mod many_agents;
 mod resizing;
 mod soak;
+mod stalling;
 mod write_gaps;
 
 use std::path::{Path, PathBuf};
@@ -46,6 +50,9 @@ pub(super) struct Options {
     ///   cold-restart     all hosts are killed, and the cluster restarts
     ///   agent-killed     an agent is killed
     ///   many-agents      many agents join (optional)
+    ///   host-cost        what one host costs, among 50 and among many (optional)
+    ///   stall            many agents lose their leader, and their store stalls (optional)
+    ///   ageing           an agent's memory after 2,000 deploys with undos and jobs (optional)
     ///   soak             soak test (optional)
     ///   deploy           a deploy reaches all hosts (optional)
     ///   deploy-memory    memory use after many deploys (optional)
@@ -74,7 +81,7 @@ pub(super) struct Options {
     /// round
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// Total number of agents in the row `many-agents`, including the voters
+    /// Total number of agents in the rows `many-agents`, `host-cost` and `stall`, including the voters
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
     /// Duration of the soak test, which you select with `--rows soak`
@@ -98,7 +105,7 @@ type Measure = fn(&Bench) -> anyhow::Result<()>;
 
 /// For each row of the result table: its name, whether it is measured by default, and the function
 /// that measures it.
-const ROWS: [(&str, bool, Measure); 19] = [
+const ROWS: [(&str, bool, Measure); 22] = [
     ("form", true, forming::at_once),
     ("form-crowd", true, forming::crowd),
     ("second-agent", true, disturbing::second_agent),
@@ -113,6 +120,9 @@ const ROWS: [(&str, bool, Measure); 19] = [
     ("form-random", false, forming::in_any_order),
     ("disk-stalls", false, losing::disk_stalls),
     ("many-agents", false, many_agents::many),
+    ("host-cost", false, host_cost::small_and_large),
+    ("stall", false, stalling::during_deploys),
+    ("ageing", false, ageing::many_deploys),
     ("soak", false, soak::under_faults),
     ("deploy", false, deploying::to_all),
     ("deploy-memory", false, deploying::memory),
@@ -142,11 +152,9 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     println!("{:36} {:>6}      min   median      p95      max  ms", "", "rounds");
     for (name, measure) in chosen {
         bench.programs.timers = (name == "short-timeouts").then_some(SHORT);
-        // Run the rows with many agents without TLS. Each
-        // agent needs an inotify instance. Linux limits the instances per user, so the benchmarks
-        // sometimes spread the agents over several users. Those users cannot read the private TLS
-        // keys.
-        let is_plain = ["many-agents", "deploy", "status-all", "exec-all"].contains(&name);
+        // Handshakes would blur these rows, because all agents share the processors.
+        let is_plain =
+            ["many-agents", "host-cost", "deploy", "status-all", "exec-all"].contains(&name);
         let unused = bench.programs.certificates.take_if(|_| is_plain);
         if let Err(why) = measure(&bench) {
             let kept = folder.keep();
