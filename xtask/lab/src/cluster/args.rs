@@ -383,6 +383,9 @@ pub(crate) struct Exec {
     /// Kill the command after this time
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,
+    /// Run the command in this directory; the book and `cluster shell` use /root [default: /]
+    #[arg(long, value_name = "DIR")]
+    pub workdir: Option<String>,
     /// The command
     #[arg(last = true, required = true)]
     pub command: Vec<String>,

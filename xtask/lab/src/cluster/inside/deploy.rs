@@ -127,6 +127,14 @@ pub(crate) async fn deploy(
     drop(phase);
     stop.release();
     let output = done?;
+    if output.exit != 0 && has_only_own_files(engine, &node.id).await {
+        let up = format!("cargo xtask cluster{} up --recreate --deploy", names::flag(&global.name));
+        let text = format!(
+            "all nodes run a graph file of their own, so none would apply a deploy; replace the \
+             cluster with one that takes deploys: {up} DIR"
+        );
+        return Err(Exit::error(u8::try_from(output.exit).unwrap_or(Exit::FAILED), text));
+    }
     output.lines.iter().for_each(|line| println!("{line}"));
     removed?;
     if output.timed_out {
@@ -134,6 +142,16 @@ pub(crate) async fn deploy(
         return Err(Exit::error(Exit::TIMED_OUT, text));
     }
     Ok(ExitCode::from(u8::try_from(output.exit).unwrap_or(Exit::FAILED)))
+}
+
+/// Whether no host of the cluster follows deploys.
+async fn has_only_own_files(engine: &Engine, id: &str) -> bool {
+    let words = ["quorate", "deploy", "status", "--json"].map(str::to_owned);
+    let Ok(output) = command::program(engine, id, &words, MOVE).await else { return false };
+    let status: serde_json::Value =
+        serde_json::from_str(&output.lines.join("\n")).unwrap_or_default();
+    let hosts = status["hosts"].as_array().filter(|hosts| !hosts.is_empty());
+    hosts.is_some_and(|hosts| hosts.iter().all(|host| host["state"] == "own-file"))
 }
 
 /// Creates an empty directory in a node, and returns its path.

@@ -29,7 +29,11 @@ pub(crate) async fn exec(
     let named: Vec<String> = exec.node.into_iter().collect();
     let nodes = find::nodes(engine, &global.name, &named).await?;
     stop.hold();
-    let outputs = everywhere(engine, &nodes, &exec.command, exec.timeout);
+    let words = match &exec.workdir {
+        Some(directory) => in_directory(directory, exec.command),
+        None => exec.command,
+    };
+    let outputs = everywhere(engine, &nodes, &words, exec.timeout);
     let outputs = match stop.race(async { Ok(outputs.await) }).await {
         Ok(outputs) => outputs,
         Err(interrupted) => {
@@ -60,6 +64,15 @@ pub(crate) async fn exec(
     }
     let codes: Vec<i64> = done.iter().map(|(_, output)| output.exit).collect();
     Ok(ExitCode::from(code(&codes)))
+}
+
+/// Makes a command start in another directory. A single word is a line for the shell.
+fn in_directory(directory: &str, command: Vec<String>) -> Vec<String> {
+    let mut words = vec!["sh", "-c", "cd -- \"$0\" && exec \"$@\"", directory];
+    if command.len() == 1 {
+        words.extend(["sh", "-c"]);
+    }
+    words.into_iter().map(str::to_owned).chain(command).collect()
 }
 
 /// Runs the command in all `nodes`, and returns the results in the same order.
@@ -111,6 +124,18 @@ fn code(codes: &[i64]) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn line_and_program_run_in_the_given_directory() {
+        let folder = tempfile::Builder::new().prefix("a $b").tempdir().unwrap();
+        std::fs::write(folder.path().join("file"), "here").unwrap();
+        for command in [vec!["true && cat f*"], vec!["cat", "file"]] {
+            let command = command.into_iter().map(str::to_owned).collect();
+            let words = in_directory(folder.path().to_str().unwrap(), command);
+            let output = std::process::Command::new(&words[0]).args(&words[1..]).output().unwrap();
+            assert_eq!(output.stdout, b"here");
+        }
+    }
 
     #[test]
     fn exit_code_depends_on_the_number_of_nodes() {

@@ -154,8 +154,10 @@ impl Conflict {
             Conflict::Foreign(text) => text,
             Conflict::Differs(what) => format!(
                 "cluster {cluster} exists with other settings: {}. Add --recreate to replace it \
-                 (its data is lost), or choose another --name.",
-                what.join("; ")
+                 (its data is lost), or choose another --name. To start it as it is: cargo xtask \
+                 cluster{} start --all",
+                what.join("; "),
+                names::flag(cluster)
             ),
         };
         Exit::error(Exit::CONFLICT, text)
