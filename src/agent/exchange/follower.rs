@@ -1,8 +1,8 @@
 //! Watches the store for the exports of all hosts, and sends the agent an up-to-date view of them.
 //!
 //! The task that does this is the [`Follower`]. It watches the topics (channel and kind) that this
-//! host's rules need. It also watches this host's own records. The summaries and the presence of other
-//! hosts are watched only for a rule, or for a digest. The first view is sent after the initial read.
+//! host's rules need, and this host's own records. The summaries and the presence of other hosts
+//! are watched only for a rule, or for a digest. The first view is sent after the initial read.
 //!
 //! The last view stays in use while the store is unavailable. It also stays in use if the store's
 //! revision goes backwards. Such a store was probably replaced or restored, and may lack exports

@@ -2,6 +2,7 @@
 //!
 //! Pauses grow, and differ between hosts, as in gRPC's "connection backoff". Time limits follow the
 //! observed round trip. A budget bounds the repeated requests, as gRPC's "retry throttling" does.
+//! While the store is slow, an agent sends only a few requests at once.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};
@@ -18,6 +19,9 @@ const CALM: Duration = Duration::from_secs(30);
 const BUDGET: u32 = 32;
 /// The budget grows by one in this time.
 const REFILL: Duration = Duration::from_secs(1);
+/// So many requests may be under way while the store is slow. Each answer then admits one request,
+/// so the hosts cannot send more than the store can serve.
+pub const SLOW_WINDOW: usize = 2;
 
 /// The pauses between the attempts of one task.
 #[derive(Clone, Copy, Debug)]
@@ -113,6 +117,11 @@ impl Pace {
         self.usual_limit(now).max(grown).min(LONGEST_LIMIT)
     }
 
+    /// Whether a recent answer was slow, or is missing.
+    pub fn is_slow(&self, now: Instant) -> bool {
+        self.silent_since.is_some() || self.usual_limit(now) > SHORTEST_LIMIT
+    }
+
     /// Takes one repeated request from the budget. Returns false if the budget is used up.
     pub fn may_repeat(&mut self, now: Instant) -> bool {
         let refilled = self.refilled.map_or(now, |at| at.max(now)) + REFILL;
@@ -160,6 +169,17 @@ mod tests {
         pace.answered(after(start, 1200), after(start, 1200));
         let limits = [1200, 9200, 60_000].map(|at| pace.limit(after(start, at)).as_millis());
         assert_eq!(limits, [2400, 1200, 500]);
+    }
+
+    #[test]
+    fn store_is_slow_after_a_late_or_missing_answer() {
+        let (start, mut pace) = (Instant::now(), Pace::default());
+        pace.answered(start, after(start, 200));
+        assert!(!pace.is_slow(after(start, 200)));
+        pace.timed_out(after(start, 300));
+        assert!(pace.is_slow(after(start, 800)));
+        pace.answered(after(start, 1000), after(start, 2000));
+        assert_eq!([2000, 20_000].map(|at| pace.is_slow(after(start, at))), [true, false]);
     }
 
     #[test]

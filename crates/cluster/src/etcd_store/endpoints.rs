@@ -13,14 +13,14 @@ use std::time::Duration;
 use etcd_client::{Client, GetOptions, ResponseHeader};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, timeout};
 
 use super::connections::Connections;
 use super::error::{Cause, requires_root};
 use super::{Access, ChannelOptions};
 use quorate_base::store::PREFIX;
-use quorate_base::store::retry::{SHORTEST_LIMIT, jittered};
+use quorate_base::store::retry::{SHORTEST_LIMIT, SLOW_WINDOW, jittered};
 
 /// After so many slow calls in a row, other members get the head start. A member can report a good
 /// state, and still serve no request.
@@ -140,6 +140,8 @@ pub struct Endpoints {
     candidates: Connections,
     /// How many calls are about to refresh a lease.
     pub(super) renewals: tokio::sync::watch::Sender<usize>,
+    /// While the store is slow, each other call needs one of these places.
+    pub(super) window: Semaphore,
     /// True if quorate agents run the etcd servers, false for an external etcd cluster.
     run_by_agents: bool,
     pub(super) access: Arc<Access>,
@@ -167,6 +169,7 @@ impl Endpoints {
             choosing: tokio::sync::Mutex::new(()),
             candidates: Connections::default(),
             renewals: tokio::sync::watch::Sender::new(0),
+            window: Semaphore::new(SLOW_WINDOW),
             run_by_agents: ours,
             access,
         })
@@ -337,10 +340,14 @@ impl Endpoints {
             (urls, inner.expected, inner.doubted.clone(), inner.slow_calls < SLOW_CALLS_MAX)
         };
         let limit = self.access.limit();
+        // Each other member costs a handshake, and a switch repeats all watches. So the first
+        // search hears the old member out. An election takes longer than that anyway.
+        let is_first = is_favoured && self.guard().searching_since.is_none();
+        let head_start = if is_first { limit } else { limit / 5 };
         let ask = async |url: &String| {
             let kept = doubted.as_ref().filter(|doubted| *doubted.url == **url);
             if doubted.is_some() && kept.is_some() != is_favoured {
-                tokio::time::sleep(limit / 5).await;
+                tokio::time::sleep(head_start).await;
             }
             (self.probe(url, expected, kept, limit).await, kept)
         };

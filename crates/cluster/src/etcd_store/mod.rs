@@ -12,7 +12,7 @@ use etcd_client::{
     PutOptions, ResponseHeader, Txn as EtcdTxn, TxnOp, TxnOpResponse,
 };
 use futures_util::future::try_join_all;
-use tokio::sync::watch;
+use tokio::sync::{SemaphorePermit, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use quorate_base::store::retry::Backoff;
@@ -30,6 +30,7 @@ mod watching;
 pub(crate) use access::Exported;
 pub use access::{Access, ChannelOptions};
 pub(crate) use connections::Connections;
+use endpoints::Obstacle;
 pub(crate) use endpoints::read_cluster_key;
 pub use endpoints::{Bound, Endpoints};
 pub(crate) use error::{Cause, RequestError, reports_full_database, requires_root};
@@ -106,6 +107,17 @@ impl EtcdStore {
             drop(timeout(self.endpoints.access.limit(), renewals.wait_for(|it| *it == 0)).await);
         }
         bound
+    }
+
+    /// Like [`Self::acquire`]. If the store is slow, also waits for a place among the calls.
+    async fn admit(&self, is_renewal: bool) -> (Bound, Option<SemaphorePermit<'_>>) {
+        let bound = self.acquire(is_renewal).await;
+        if is_renewal || !self.endpoints.access.pace().is_slow(Instant::now().into_std()) {
+            return (bound, None);
+        }
+        let place = self.endpoints.window.acquire().await.ok();
+        // The connection may have been replaced meanwhile.
+        (self.acquire(is_renewal).await, place)
     }
 
     /// The endpoints of this store.
@@ -266,7 +278,10 @@ impl EtcdStore {
         let (mut backoff, mut tries) = (Backoff::new(PAUSES.0, PAUSES.1), 0_u32);
         let mut last = None;
         while Instant::now() < deadline {
-            let Ok(bound) = timeout_at(deadline, self.acquire(is_renewal)).await else { break };
+            let Ok((bound, place)) = timeout_at(deadline, Box::pin(self.admit(is_renewal))).await
+            else {
+                break;
+            };
             tries += 1;
             let limit = access.limit() * 2_u32.pow(tries.saturating_sub(SHORT_ATTEMPTS).min(5));
             let (sent, mut answer) = (Instant::now(), Box::pin(request(bound.client())));
@@ -278,6 +293,7 @@ impl EtcdStore {
                     result = timeout_at(deadline, &mut answer).await;
                 }
             }
+            drop(place);
             let failure = match result {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => {
                     access.pace().answered(sent.into_std(), Instant::now().into_std());
@@ -297,6 +313,7 @@ impl EtcdStore {
         let mut urls = self.endpoints.urls();
         Err(StoreError::Unavailable(match last {
             None if urls.is_empty() => "its address is not known yet".to_owned(),
+            None if self.endpoints.is_connected() => Obstacle::Slow.to_string(),
             None => {
                 let why = self.endpoints.obstacle().map(|why| format!(": {why}"));
                 format!("no connection to {}{}", urls.join(" or "), why.unwrap_or_default())
@@ -341,8 +358,13 @@ impl EtcdStore {
         let mut last = StoreError::Unavailable("no connection".into());
         let mut backoff = Backoff::new(PAUSES.0, PAUSES.1);
         while Instant::now() < deadline {
-            let Ok(bound) = timeout_at(deadline, self.acquire(false)).await else { break };
-            match Box::pin(watching::open(&self.endpoints, &bound, prefix, from, manner)).await {
+            let Ok((bound, place)) = timeout_at(deadline, Box::pin(self.admit(false))).await else {
+                break;
+            };
+            let opened =
+                Box::pin(watching::open(&self.endpoints, &bound, prefix, from, manner)).await;
+            drop(place);
+            match opened {
                 Ok(watched) => return Ok(watched),
                 Err(failure) => {
                     let why = self.note(&bound, failure)?;

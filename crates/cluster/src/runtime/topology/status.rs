@@ -30,8 +30,9 @@ const LOOK: Duration = Duration::from_secs(1);
 /// The interval at which a non-member host probes a healthy cluster. Polling is needed because an
 /// external etcd sends no event when its members are replaced.
 const SELDOM: Duration = Duration::from_secs(60);
-/// The longest pause of a non-member between two probes of a sick cluster.
-const SICK: Duration = Duration::from_secs(16);
+/// The first and the longest pause of a non-member between two probes of a sick cluster. The
+/// cluster may only be slow, and a request for the status gets a probe of its own.
+const SICK: (Duration, Duration) = (Duration::from_secs(8), Duration::from_secs(32));
 /// After a probe, the cluster status is considered up to date for this long.
 const MOMENT: Duration = Duration::from_millis(200);
 /// The number of probes after which the agent treats this host as removed. The host must be missing
@@ -78,12 +79,12 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         drop(timeout(FORMS, agent.signals.asked.notified()).await);
     }
     let (mut missed, mut members) = (0, None);
-    let mut backoff = Backoff::new(LOOK, SICK);
+    let mut backoff = Backoff::new(SICK.0, SICK.1);
     loop {
         let mut rest = None;
         if let Some(view) = look(&agent, &met).await {
             if view.is_well() {
-                backoff = Backoff::new(LOOK, SICK);
+                backoff = Backoff::new(SICK.0, SICK.1);
             }
             if agent.folder.identity().member.is_none() {
                 let now = Instant::now().into_std();

@@ -17,7 +17,7 @@ use tokio::process::{Child, Command};
 use super::catalog::{Problem, Setup};
 use crate::kind::process::environment;
 
-/// The socket of a process that forks or works on request. The process ends when the value is dropped.
+/// The socket of a process that takes requests. The process ends when the value is dropped.
 pub(super) struct Parent(UnixStream);
 
 impl Parent {
