@@ -62,6 +62,8 @@ pub(crate) struct Host {
     /// certificate.
     socket: PathBuf,
     process: Option<Process>,
+    /// The processors that the host's agent may use, as `taskset` reads them. `None` means all.
+    pub(crate) processors: Option<String>,
 }
 
 impl Host {
@@ -72,7 +74,8 @@ impl Host {
             let folder = folder.join(&name);
             fs::create_dir_all(&folder)?;
             let socket = folder.join("client:0");
-            Ok(Host { client: free_port(), peer: free_port(), name, folder, socket, process: None })
+            let (client, peer) = (free_port(), free_port());
+            Ok(Host { client, peer, name, folder, socket, process: None, processors: None })
         };
         (1..=count).map(host).collect()
     }
@@ -132,8 +135,15 @@ impl Host {
         Ok((output.status, start.elapsed()))
     }
 
+    fn agent_program(&self, programs: &Programs) -> Command {
+        let Some(processors) = &self.processors else { return Command::new(&programs.agent) };
+        let mut command = Command::new("taskset");
+        command.args(["--cpu-list", processors]).arg(&programs.agent);
+        command
+    }
+
     fn command(&self, programs: &Programs, size: usize, seeds: &[String]) -> Command {
-        let mut command = Command::new(&programs.agent);
+        let mut command = self.agent_program(programs);
         command.env("QUORATE_ETCD", &programs.etcd);
         command.args(["run", "--hostname", &self.name]).arg("--prefix").arg(self.state());
         command.args(["--ideal-cluster-size", &size.to_string()]);
@@ -195,7 +205,7 @@ impl Host {
         seed: &str,
         user: Option<u32>,
     ) -> anyhow::Result<()> {
-        let mut command = Command::new(&programs.agent);
+        let mut command = self.agent_program(programs);
         let mut certificates = programs.certificates.clone();
         if let Some(user) = user {
             nix::unistd::chown(&self.folder, Some(user.into()), None)?;

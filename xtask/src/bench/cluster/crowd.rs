@@ -15,12 +15,13 @@ use crate::processes::until;
 
 /// How many of the agents vote.
 pub(super) const VOTERS: usize = 3;
-/// Time between the starts of two agents.
-const APART: Duration = Duration::from_millis(20);
+/// The time between the starts of two agents, without and with TLS. Voters that share one processor
+/// cannot do the handshakes of more agents.
+const APART: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(150)];
 /// Time limit for anything that all agents must do.
 const PATIENCE: Duration = Duration::from_secs(180);
 /// The pause between two looks at all hosts, which take processor time from them.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
+const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The cluster is at rest if nobody has written for this time. Agents put off a report for 1 s.
 const REST: Duration = Duration::from_secs(2);
 /// The key prefixes of the claims to host names, and of the reports of convergence.
@@ -64,6 +65,31 @@ fn several_users(agents: usize) -> anyhow::Result<bool> {
     Ok(!enough)
 }
 
+/// Whether the voters have processors of their own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Processors {
+    Shared,
+    /// As on real hosts. Otherwise, hundreds of busy clients leave etcd no time for its heartbeats.
+    Apart,
+}
+
+/// Gives half of the allowed processors to the voters, and the others to the clients.
+fn divide_processors(hosts: &mut [Host]) -> anyhow::Result<()> {
+    let status = fs::read_to_string("/proc/self/status")?;
+    let list = status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:"));
+    let mut allowed = Vec::new();
+    for range in list.context("cannot find the allowed processors")?.trim().split(',') {
+        let (first, last) = range.split_once('-').unwrap_or((range, range));
+        allowed.extend((first.parse::<u32>()?..=last.parse()?).map(|it| it.to_string()));
+    }
+    ensure!(allowed.len() > 1, "this row needs at least 2 processors");
+    let (of_voters, of_clients) = allowed.split_at(allowed.len() / 2);
+    for (number, host) in hosts.iter_mut().enumerate() {
+        host.processors = Some(if number < VOTERS { of_voters } else { of_clients }.join(","));
+    }
+    Ok(())
+}
+
 /// Waits for a condition that is costly to check. Returns the time since `start`.
 pub(super) fn wait_for(
     what: &str,
@@ -86,9 +112,16 @@ pub(super) struct Crowd<'a> {
 
 impl<'a> Crowd<'a> {
     /// Prepares this number of hosts, and starts only the voters.
-    pub(super) fn of_voters(bench: &'a Bench, count: usize) -> anyhow::Result<Self> {
+    pub(super) fn of_voters(
+        bench: &'a Bench,
+        count: usize,
+        processors: Processors,
+    ) -> anyhow::Result<Self> {
         let (programs, folder) = (&bench.programs, bench.fresh()?);
-        let hosts = Host::set(count, &folder)?;
+        let mut hosts = Host::set(count, &folder)?;
+        if processors == Processors::Apart {
+            divide_processors(&mut hosts)?;
+        }
         for folder in folder.ancestors().take(2) {
             fs::set_permissions(folder, Permissions::from_mode(0o711))?;
         }
@@ -117,7 +150,7 @@ impl<'a> Crowd<'a> {
         let start = Instant::now();
         for number in VOTERS..self.hosts.len() {
             self.start(number)?;
-            std::thread::sleep(APART);
+            std::thread::sleep(APART[usize::from(self.programs.certificates.is_some())]);
         }
         wait_for("all claims", start, || self.has_all_claims())
     }

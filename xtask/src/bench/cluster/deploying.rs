@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime};
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
 
-use super::crowd::{Crowd, VOTERS};
+use super::crowd::{Crowd, Processors, VOTERS};
 use super::{Bench, FAILED, pair, row};
 use crate::processes::gateway::{Gateway, encode, range};
 use crate::processes::hosts::Host;
@@ -161,7 +161,8 @@ pub(super) fn exec_on_all(bench: &Bench) -> anyhow::Result<()> {
 }
 
 fn joined(bench: &Bench, count: usize) -> anyhow::Result<Vec<Host>> {
-    let mut crowd = Crowd::of_voters(bench, count)?;
+    let processors = if count > AGENTS[1] { Processors::Apart } else { Processors::Shared };
+    let mut crowd = Crowd::of_voters(bench, count, processors)?;
     crowd.join()?;
     crowd.wait_for_rest()?;
     Ok(crowd.hosts)

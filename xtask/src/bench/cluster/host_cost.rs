@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use super::Bench;
-use super::crowd::{Crowd, VOTERS, wait_for};
+use super::crowd::{Crowd, Processors, VOTERS, wait_for};
 use crate::processes::usage::Usage;
 
 const SMALL: usize = 50;
@@ -79,7 +79,7 @@ pub(super) fn small_and_large(bench: &Bench) -> anyhow::Result<()> {
 
 /// Prints the counts, and returns how long the join has taken.
 fn count(bench: &Bench, hosts: usize) -> anyhow::Result<Duration> {
-    let mut crowd = Crowd::of_voters(bench, hosts)?;
+    let mut crowd = Crowd::of_voters(bench, hosts, Processors::Apart)?;
     let applied = |crowd: &Crowd<'_>, version| {
         wait_for("the deploy on all hosts", Instant::now(), || crowd.has_applied(version))
     };

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 
 use super::Bench;
-use super::crowd::Crowd;
+use super::crowd::{Crowd, Processors};
 use crate::processes::until;
 use crate::processes::usage::Usage;
 
@@ -18,7 +18,7 @@ const ENDED: Duration = Duration::from_secs(30);
 
 /// Measures a cluster with as many agents as `--agents` specifies. Three of them are voters.
 pub(super) fn many(bench: &Bench) -> anyhow::Result<()> {
-    let mut crowd = Crowd::of_voters(bench, usize::from(bench.options.agents))?;
+    let mut crowd = Crowd::of_voters(bench, usize::from(bench.options.agents), Processors::Apart)?;
     let (all, took) = (crowd.hosts.len(), crowd.join()?);
     println!("many-agents: all {all} joined after {:.1} s", took.as_secs_f64());
     // After its claim, an agent still writes its facts, its key and its state.

@@ -81,7 +81,7 @@ pub(super) struct Options {
     /// round
     #[arg(long, default_value = "1", value_name = "N")]
     seed: u64,
-    /// Total number of agents in the rows `many-agents`, `host-cost` and `stall`, including the voters
+    /// The agents in the rows `many-agents`, `host-cost` and `stall`, including the voters
     #[arg(long, default_value_t = 200, value_parser = clap::value_parser!(u16).range(4..=1_000))]
     agents: u16,
     /// Duration of the soak test, which you select with `--rows soak`

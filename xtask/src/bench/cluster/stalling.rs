@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use nix::sys::signal::Signal;
 
-use super::crowd::{Crowd, VOTERS, wait_for};
+use super::crowd::{Crowd, Processors, VOTERS, wait_for};
 use super::{Bench, leader};
 
 /// Longer than the lease of a host name.
@@ -17,7 +17,7 @@ const WINDOW: Duration = Duration::from_secs(10);
 const WINDOWS_MAX: usize = 12;
 
 pub(super) fn during_deploys(bench: &Bench) -> anyhow::Result<()> {
-    let mut crowd = Crowd::of_voters(bench, usize::from(bench.options.agents))?;
+    let mut crowd = Crowd::of_voters(bench, usize::from(bench.options.agents), Processors::Apart)?;
     let hosts = crowd.hosts.len();
     crowd.store(1)?;
     crowd.join()?;
@@ -44,9 +44,7 @@ pub(super) fn during_deploys(bench: &Bench) -> anyhow::Result<()> {
     for _ in 0..WINDOWS_MAX {
         let ratio = calls_a_second(&crowd)? / calm;
         let seconds = start.elapsed().as_secs();
-        println!(
-            "stall: {seconds:3} s after the stall, {ratio:.1} times the {calm:.0} calm calls a second"
-        );
+        println!("stall: {seconds:3} s later, {ratio:.1} times the {calm:.0} calm calls a second");
         if ratio < 1.5 && crowd.has_all_claims() && crowd.has_applied(3) {
             println!("stall: {hosts} hosts have the last deploy, and no collected file was lost");
             return Ok(());
