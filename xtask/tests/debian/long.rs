@@ -85,9 +85,13 @@ fn engine_upgrade_goes_back_if_the_agent_does_not_start() {
     laptop.sh("ssh h4 'sudo systemctl stop quorate; sudo rm -r /var/lib/quorate'
         ssh h2 sudo tar -C / -c --exclude etcd var/lib/quorate etc/machine-id |
             ssh h4 sudo tar -C / -x --overwrite");
-    for command in ["remove --yes", "upgrade --allow-gap --package /usr/bin/quorate"] {
-        laptop.expect(&format!("quorate host {command} ssh://h4"), 3, "only a copy of its state");
-    }
+    laptop.expect("quorate host remove --yes ssh://h4", 3, "only a copy of its state");
+    // The upgrade of a stopped agent asks no cluster. The copy must fail, and leave h2 alone.
+    let agent_of_h2 = || laptop.on("h2", "systemctl show --property MainPID,ActiveState quorate");
+    let before = agent_of_h2();
+    laptop.expect("quorate host upgrade --package /usr/bin/quorate ssh://h4", 6, "does not start");
+    assert_eq!(agent_of_h2(), before);
+    laptop.on("h2", "quorate status");
 }
 
 #[test]
