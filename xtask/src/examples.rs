@@ -20,7 +20,7 @@ pub(crate) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Run the steps in each example's README, and check their output
+    /// Run the steps of each example, and check their output
     Run {
         /// Names of the examples [default: all examples]
         names: Vec<String>,
@@ -57,14 +57,14 @@ fn absent(name: &str, known: &[String]) -> anyhow::Error {
 /// Returns a description of the cluster that the example `name` needs.
 ///
 /// # Errors
-/// Fails if the example does not exist, or if its README is invalid.
+/// Fails if the example does not exist, or if its page is invalid.
 pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     let library = Library::own()?;
     let known = library.examples()?;
     if !known.iter().any(|known| known == name) {
         return Err(absent(name, &known));
     }
-    let Page { path, chapter } = library.example(name)?;
+    let chapter = library.example(name)?.chapter;
     let lines = &chapter.source.lines;
     let mut files: Vec<Placed> = Vec::new();
     for block in &chapter.blocks {
@@ -81,7 +81,7 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     let (nodes, voters) = (chapter.header.nodes, chapter.header.voters);
     let agent = chapter.header.agents.of_node();
     Ok(Example {
-        page: path,
+        page: chapter.source.at(0).file.to_string(),
         nodes,
         voters,
         agent,

@@ -465,11 +465,46 @@ impl Library {
         Ok(names)
     }
 
-    /// Loads `examples/NAME/README.md` as a page of the book.
+    /// Loads the steps of an example: the book's page of the same name, or else the README in its
+    /// folder.
     pub fn example(&self, name: &str) -> anyhow::Result<Page> {
-        let path = format!("examples/{name}/README.md");
-        let chapter = self.load(&path, &path).map_err(problem::error)?;
+        let (file, path) = if self.teaches(name) {
+            let page = format!("{name}.md");
+            (self.page_path(&page), page)
+        } else {
+            let readme = format!("examples/{name}/README.md");
+            (readme.clone(), readme)
+        };
+        let chapter = self.load(&file, &path).map_err(problem::error)?;
         Ok(Page { path, chapter })
+    }
+
+    /// Whether the book has a page for this example.
+    fn teaches(&self, example: &str) -> bool {
+        self.sources().join(format!("{example}.md")).is_file()
+    }
+
+    /// The names of the examples that have no page in the book. Only quorate's book has examples.
+    fn further_examples(&self) -> anyhow::Result<Vec<String>> {
+        let mut names = if self.is_own { self.examples()? } else { Vec::new() };
+        names.retain(|name| !self.teaches(name));
+        Ok(names)
+    }
+
+    /// All pages of the book, and then the examples that it has no page for.
+    pub fn pages_and_examples(&self) -> anyhow::Result<Vec<Page>> {
+        self.pages_with(&self.further_examples()?)
+    }
+
+    /// All pages of the book, and then the examples outside it that have one of these names.
+    pub fn pages_with(&self, names: &[String]) -> anyhow::Result<Vec<Page>> {
+        let mut pages = self.pages()?;
+        for name in self.further_examples()? {
+            if names.contains(&name) {
+                pages.push(self.example(&name)?);
+            }
+        }
+        Ok(pages)
     }
 
     /// Reads the chapter in the file `path`, which `SUMMARY.md` calls `page`.
@@ -629,10 +664,12 @@ impl Library {
     }
 
     /// The names of the chapters that have recorded output, but are no longer in the book.
-    pub(crate) fn orphans(&self, pages: &[Page]) -> Vec<String> {
+    pub(crate) fn orphans(&self, pages: &[Page]) -> anyhow::Result<Vec<String>> {
+        let mut used = self.further_examples()?;
+        used.extend(pages.iter().map(|page| page.chapter.name.clone()));
         let mut names = self.recorded();
-        names.retain(|name| pages.iter().all(|page| page.chapter.name != *name));
-        names
+        names.retain(|name| !used.contains(name));
+        Ok(names)
     }
 }
 

@@ -213,7 +213,7 @@ pub fn texts(library: &Library, chapter: &Chapter) -> anyhow::Result<BTreeMap<St
 /// Reports each page of a book that is not fully in the plain form.
 pub fn missing(library: &Library) -> anyhow::Result<Vec<Problem>> {
     let mut problems = Vec::new();
-    for page in library.pages()? {
+    for page in library.pages_and_examples()? {
         let chapter = &page.chapter;
         let Changes { edits, pictures } =
             changes(library, chapter, &library.record(&chapter.name)?);

@@ -117,7 +117,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
     match args.verb {
         Verb::Verify(Selection { paths, options }) => {
             let library = open(&paths)?;
-            let chosen = verify::chosen(&library.pages()?, &options)?;
+            let chosen = verify::chosen(&library.pages_with(&options.chapter)?, &options)?;
             // Other books may describe programs whose commands and flags the toolkit does not know.
             if library.is_own() {
                 check_prose(&chosen, &[], program)?;
@@ -128,7 +128,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             verify::bless(&open(&selection.paths)?, &selection.options, manner)
         }
         Verb::Prose => {
-            let pages = Library::own()?.pages()?;
+            let pages = Library::own()?.pages_and_examples()?;
             check_prose(&pages, &DOCUMENTS, program)?;
             println!("the commands in {} pages exist", pages.len() + DOCUMENTS.len());
             Ok(ExitCode::SUCCESS)

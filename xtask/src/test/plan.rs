@@ -324,7 +324,7 @@ fn book_jobs(selection: &Selection) -> Vec<Job> {
         Tier::Rest => format!(" --skip {QUICK_CHAPTER} --skip {QUICK_EXAMPLE}"),
         Tier::Full => String::new(),
     };
-    // Every example is also a chapter, so a run of the book includes the examples.
+    // The book includes the examples that it teaches. `--long` runs the others.
     let (group, command) = if selection.has_group("book") {
         ("book", "book verify")
     } else {
@@ -347,7 +347,7 @@ fn describe(rest: &[Job]) -> Vec<String> {
         format!("{containers} tests in containers"),
         format!("{} timing tests", timing.len()),
         format!("{} slow tests without a cluster", count(|job| job.load == Load::Light)),
-        format!("all examples and chapters except {QUICK_EXAMPLE} and {QUICK_CHAPTER}"),
+        format!("all chapters except {QUICK_EXAMPLE} and {QUICK_CHAPTER}"),
     ]
 }
 
@@ -396,7 +396,6 @@ mod tests {
 
     use super::*;
     use crate::test::programs::Program;
-    use chapters::library::Library;
     use lab::paths;
 
     /// Programs with all tests that the lists mention, and a few more.
@@ -489,7 +488,7 @@ mod tests {
     fn quick_tier_says_what_it_leaves_out() {
         let plan = plan(&built(), &selection(Tier::Quick, false, None)).unwrap();
         assert!(plan.jobs.iter().all(|job| job.load != Load::Alone));
-        let last = "all examples and chapters except etcd1 and deploy";
+        let last = "all chapters except etcd1 and deploy";
         assert_eq!(plan.left_out.last().unwrap(), last);
         let count = |line: &String| line.split(' ').next()?.parse::<usize>().ok();
         let counts = plan.left_out.iter().filter_map(count);
@@ -566,12 +565,10 @@ mod tests {
     }
 
     #[test]
-    fn every_example_is_a_chapter() {
-        let library = Library::own().unwrap();
-        let pages = library.pages().unwrap();
-        for name in library.examples().unwrap() {
-            assert!(pages.iter().any(|page| page.chapter.name == name), "{name}");
-        }
+    fn long_option_runs_the_examples_outside_the_book() {
+        let is_all = |job: &Job| job.name == "examples run --no-cache";
+        assert!(jobs(Tier::Full, true, None).iter().any(is_all));
+        assert!(!jobs(Tier::Full, false, None).iter().any(is_all));
     }
 
     #[test]

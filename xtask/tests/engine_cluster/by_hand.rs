@@ -10,7 +10,7 @@ fn engine_example_starts_with_its_files() {
     let file = "examples/standalone/site.yaml to /root/site.yaml of h1";
     assert!(plan.ends_with(&format!("would copy {file}\n")), "{plan}");
     let text = demo.expect(0, &["up", "--example", "standalone"]);
-    let wanted = format!("copied    {file}\nfollow    examples/standalone/README.md\n");
+    let wanted = format!("copied    {file}\nfollow    book/src/standalone.md\n");
     assert!(text.contains(&wanted) && text.contains(" shell h1\nwatch "), "{text}");
     demo.expect(0, &["exec", "h1", "--", "cd; quorate check site.yaml"]);
     let text = demo.expect(1, &["exec", "h1", "--", "quorate status"]);

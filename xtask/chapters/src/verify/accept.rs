@@ -35,7 +35,7 @@ pub struct Manner {
 /// Runs chapters, shows the differences, and writes the new output into each chapter's text and
 /// record file.
 pub fn bless(library: &Library, options: &Options, manner: Manner) -> anyhow::Result<ExitCode> {
-    let pages = chosen(&library.pages()?, options)?;
+    let pages = chosen(&library.pages_with(&options.chapter)?, options)?;
     if !manner.yes && library.is_own() && provenance::changed(library, "examples") == Some(true) {
         let text = "examples/ has uncommitted changes; commit them, or pass --yes";
         return Err(Exit::error(Exit::FAILED, text));
