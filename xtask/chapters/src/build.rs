@@ -11,7 +11,7 @@ use super::checks::{browser, links, shown};
 use super::library::Library;
 use super::limit::{self, Limit};
 use super::progress::Progress;
-use super::provenance;
+use super::{manual, provenance};
 use lab::paths::Exit;
 
 /// The file among the pages that lists the files of the last build.
@@ -73,6 +73,7 @@ pub fn run(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<Ex
     mdbook(library, Some(super::pages::render_all(library, false)?), pages)?;
     drop(progress);
     let mut wrong = if args.plain { plain(library, pages, mdbook)? } else { Vec::new() };
+    add_manual(library, pages, mdbook, false)?;
     if stamp.is_some() {
         fs::copy(library.work().join(provenance::FILE), pages.join(provenance::FILE))?;
     }
@@ -94,7 +95,22 @@ pub fn draft(library: &Library, args: &Build, mdbook: MdBook) -> anyhow::Result<
     let out = output(library, args)?;
     let staging = tempfile::tempdir()?;
     mdbook(library, Some(super::pages::render_all(library, true)?), staging.path())?;
+    add_manual(library, staging.path(), mdbook, true)?;
     publish(library, staging.path(), &out)
+}
+
+/// Builds the manual for authors below the pages of quorate's own book, which links to it.
+fn add_manual(
+    library: &Library,
+    pages: &Path,
+    mdbook: MdBook,
+    is_draft: bool,
+) -> anyhow::Result<()> {
+    if !library.is_own() {
+        return Ok(());
+    }
+    let book = Library::at(&library.folder().join(manual::FOLDER))?;
+    mdbook(&book, Some(super::pages::render_all(&book, is_draft)?), &pages.join(manual::FOLDER))
 }
 
 /// Copies the pages to `out`, and removes what is left of the last build. Other files stay.
@@ -189,7 +205,8 @@ fn check(out: &Path) -> anyhow::Result<Vec<String>> {
         // Skip `404.html`, because its links are absolute. They have to be absolute, since a server
         // shows this page at any unknown URL.
         let kinds = [".html", ".css"];
-        if kinds.iter().any(|kind| name.ends_with(kind)) && name != "404.html" {
+        let is_404 = Path::new(name).ends_with("404.html");
+        if kinds.iter().any(|kind| name.ends_with(kind)) && !is_404 {
             pages.insert(name.clone(), fs::read_to_string(out.join(name))?);
         }
     }

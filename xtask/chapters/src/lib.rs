@@ -19,6 +19,7 @@ pub mod library;
 pub mod limit;
 pub mod list;
 pub mod live;
+mod manual;
 mod output;
 mod page_files;
 pub mod pages;

@@ -8,7 +8,7 @@ use crate::chapter::header::Language;
 use crate::chapter::plain::{ONLY_PLAIN, is_fence};
 use crate::library::Library;
 use crate::output::generated::Made;
-use crate::output::{picture, timeline, topology};
+use crate::output::{commands, picture, timeline, topology};
 use crate::pages::chapter::{place, sentence};
 use crate::problem::{At, Problem};
 use crate::records::ChapterRecord;
@@ -39,8 +39,10 @@ fn changes(library: &Library, chapter: &Chapter, record: &ChapterRecord) -> Chan
     let mut wanted: BTreeMap<usize, (At, Vec<String>)> = BTreeMap::new();
     for block in &chapter.blocks {
         let (open, close) = block.span;
-        let is_listing =
-            matches!(block.action, Action::File(_) | Action::Made { made: Made::Fields(_), .. });
+        let is_listing = matches!(
+            block.action,
+            Action::File(_) | Action::Made { made: Made::Fields(_) | Made::Commands, .. }
+        );
         let is_usual = is_listing && !block.hide && chapter.header.language == Language::Two;
         let is_begun = [open, close].iter().any(|line| source.plain.contains_key(line));
         if !(library.is_plain() || is_usual || is_begun) {
@@ -122,6 +124,7 @@ fn form(
             let head = ["| field | value | meaning |", "|---|---|---|"].map(str::to_owned);
             Form::Comment(head.into_iter().chain(lines.iter().map(|line| row(line))).collect())
         }
+        Action::Made { made: Made::Commands, .. } => Form::Comment(commands::table(lines, as_text)),
         Action::Made { caption, .. } => draw(lines.join("\n"), caption),
         Action::Picture(it) => {
             draw(styled(&picture::svg(lines, &it.caption), "picture"), &it.caption)

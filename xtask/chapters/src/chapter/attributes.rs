@@ -3,7 +3,7 @@
 use crate::problem::{At, Problem};
 
 /// Every attribute, for hints in error messages.
-pub(crate) const KNOWN: [&str; 34] = [
+pub(crate) const KNOWN: [&str; 35] = [
     "node",
     "host",
     "id",
@@ -26,6 +26,7 @@ pub(crate) const KNOWN: [&str; 34] = [
     "topology",
     "schema",
     "graph",
+    "commands",
     "timeline",
     "provenance",
     "capture",

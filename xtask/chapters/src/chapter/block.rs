@@ -158,7 +158,7 @@ pub enum Action {
         /// Text under the picture.
         caption: String,
     },
-    /// Shows something that the agent generates: a table of schema fields, or a picture of a graph.
+    /// Shows something that the agent generates: a table, or a picture of a graph.
     Made {
         /// Which table or picture the block shows.
         made: Made,

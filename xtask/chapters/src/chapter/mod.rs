@@ -477,9 +477,12 @@ impl Reader<'_> {
         }
     }
 
-    /// Reads the attributes `schema` and `graph`. With `schema`, the block shows a table of fields.
-    /// With `graph`, it shows a picture of a graph. The agent generates the content of both.
+    /// Reads the attributes `commands`, `schema` and `graph`, which ask for a table of commands, a
+    /// table of fields and a picture of a graph. The agent generates their content.
     fn made(&mut self) -> Option<Made> {
+        if self.flag("commands") {
+            return Some(Made::Commands);
+        }
         match (self.text("schema"), self.text("graph")) {
             (Some(_), Some(_)) => {
                 self.wrong("a block cannot have both `schema` and `graph`");

@@ -42,7 +42,8 @@ pub(super) fn set_aside(source: Source) -> Result<Source, Problem> {
             let text = "the first `-->` must stand alone, directly after the block of this comment";
             return Err(Problem::new(source.at(open - 1), text));
         }
-        let is_row = |line: &&String| has("schema") && line.trim().starts_with('|');
+        let has_table = has("schema") || has("commands");
+        let is_row = |line: &&String| has_table && line.trim().starts_with('|');
         let rows = lines[at + 1..].iter().take_while(is_row).count();
         is_plain[open - 1] = true;
         is_plain[at..=at + rows].fill(true);

@@ -85,6 +85,14 @@ fn a_block_shows_a_part_of_the_schema_or_a_graph() {
 }
 
 #[test]
+fn table_of_commands_is_not_part_of_the_prose() {
+    let text = "<!-- quorate:\n```table {commands node=h1 id=a}\n```\n-->\n|`new`|Write|\n\nText\n";
+    let chapter = chapter(text).expect("good");
+    assert!(matches!(chapter.blocks[0].action, Action::Made { made: Made::Commands, .. }));
+    assert!(!chapter.source.text().contains("`new`"));
+}
+
+#[test]
 fn background_command_can_be_stopped() {
     let text = "```console {node=h1 id=a bg=agent}\n$ quorate run empty\nstarted\n```\n\
                 ```console {node=h1 id=b stop=agent signal=TERM exit=any}\nstopped\n```\n";

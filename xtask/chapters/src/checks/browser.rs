@@ -160,7 +160,10 @@ fn only_recorded<'a>(texts: &str, shown: &[(&'a Page, BlockRecord)]) -> Option<(
     for (page, record) in shown {
         let text = page.chapter.blocks.iter().any(|block| {
             let shown = block.id.as_ref() == Some(&record.id) && !block.hide;
-            let made = matches!(&block.action, Action::Made { made: Made::Fields(_), .. });
+            let made = matches!(
+                &block.action,
+                Action::Made { made: Made::Fields(_) | Made::Commands, .. }
+            );
             shown && (made || matches!(block.action, Action::Console(_)))
         });
         let lines = record.steps.iter().flat_map(|step| &step.lines).filter(|_| text);

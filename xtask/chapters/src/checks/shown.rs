@@ -10,6 +10,7 @@ use base64::engine::general_purpose::STANDARD;
 use regex::Regex;
 
 use crate::chapter::block::{Action, Block, Chapter, Shown};
+use crate::output::commands::{self, Command};
 use crate::output::generated::Made;
 use crate::records::{ChapterRecord, FileRecord, StepRecord};
 
@@ -192,8 +193,22 @@ fn drawn(block: &Block, steps: &[StepRecord], html: &str) -> bool {
             let picture = STANDARD.encode(lines.join("\n"));
             inside("</figure>").is_some_and(|figure| figure.contains(&picture))
         }
+        Action::Made { made: Made::Commands, .. } => {
+            commands::read(lines).iter().all(|command| shows_help(html, command))
+        }
         _ => true,
     }
+}
+
+/// Whether the page shows exactly this help below the heading of its command.
+fn shows_help(html: &str, command: &Command<'_>) -> bool {
+    // The heading is still Markdown if mdBook has not run.
+    let headings = [format!("id=\"{}\"", command.anchor()), format!("# `{}`\n", command.name)];
+    let below = headings.iter().find_map(|heading| html.split_once(heading.as_str()));
+    let code = below.and_then(|(_, rest)| rest.split_once("<pre")?.1.split_once("</code>"));
+    // A browser has added buttons before the code.
+    let code = code.and_then(|(code, _)| code.split_once("<code")?.1.split_once('>'));
+    code.is_some_and(|(_, text)| plain(text) == command.help.join("\n"))
 }
 
 /// The texts of all blocks on a page, as a reader sees them.
@@ -260,7 +275,9 @@ mod tests {
         for page in built() {
             let html = &page.3;
             assert_eq!(reported(&page, html), Vec::<String>::new(), "{}", page.0.name);
-            for (at, _) in html.match_indices("</code></pre>\n") {
+            // The help of all commands is one block, which has a test of its own.
+            let before_help = html.split("<table class=\"commands\"").next().unwrap_or(html);
+            for (at, _) in before_help.match_indices("</code></pre>\n") {
                 let more = format!("{}\nmore{}", &html[..at], &html[at..]);
                 let found = reported(&page, &more);
                 assert!(
@@ -306,6 +323,18 @@ mod tests {
         let html = chapter::page(&chapter, &sources).expect("a page");
         assert!(html.contains(WILDCARD), "{html}");
         assert_eq!(differing(&chapter, &record, &files, &html), Vec::<String>::new());
+    }
+
+    #[test]
+    fn changed_or_missing_help_is_reported() {
+        let text = "```table {commands node=h1 id=a}\n```\n";
+        let block = &crate::chapter::tests::chapter(text).expect("a chapter").blocks[0];
+        let steps = [StepRecord { lines: commands::tests::recorded(), ..StepRecord::default() }];
+        let html = commands::page("a", &steps[0].lines);
+        assert!(drawn(block, &steps, &html));
+        for part in ["&lt;URL&gt;", "## `quorate new`"] {
+            assert!(!drawn(block, &steps, &html.replace(part, "")), "{part}");
+        }
     }
 
     #[test]

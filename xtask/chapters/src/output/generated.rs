@@ -1,5 +1,5 @@
 //! Builds tables and pictures for the book from the output of `quorate` commands. A table shows a
-//! part of the JSON Schema. A picture shows a graph.
+//! part of the JSON Schema, or all commands. A picture shows a graph.
 
 use std::collections::BTreeSet;
 
@@ -7,6 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::Value;
 
+use super::commands;
 use super::topology::escape;
 use lab::project::AGENT;
 
@@ -23,6 +24,8 @@ pub enum Made {
     /// A picture of a graph. The string is the path of a graph file in the node, or `running` for
     /// the agent's current graph.
     Graph(String),
+    /// A table of all commands. The built page also has the help of each one.
+    Commands,
 }
 
 impl Made {
@@ -32,6 +35,7 @@ impl Made {
             Made::Fields(_) => format!("{AGENT} schema"),
             Made::Graph(file) if file == "running" => format!("{AGENT} graph --format svg"),
             Made::Graph(file) => format!("{AGENT} graph {file} --format svg"),
+            Made::Commands => format!("{AGENT} --help"),
         }
     }
 
@@ -44,6 +48,8 @@ impl Made {
                 Ok(output)
             }
             Made::Graph(_) => Err(format!("the command printed no SVG: {}", output.join(" "))),
+            // The runner goes on from this help to those of the subcommands.
+            Made::Commands => Ok(output),
         }
     }
 
@@ -66,6 +72,7 @@ impl Made {
                  \n\n",
                 STANDARD.encode(lines.join("\n"))
             ),
+            Made::Commands => commands::page(&id, lines),
         }
     }
 }
@@ -83,7 +90,7 @@ fn row(line: &str) -> String {
 }
 
 /// Formats words between backquotes as code.
-fn marked(text: &str) -> String {
+pub(super) fn marked(text: &str) -> String {
     let pieces = text.split('`').enumerate();
     pieces
         .map(|(at, piece)| match at % 2 {

@@ -2,6 +2,7 @@
 //! text, a picture or a table.
 
 pub(crate) mod colour;
+pub(crate) mod commands;
 pub(crate) mod generated;
 pub(crate) mod picture;
 pub(crate) mod recording;

@@ -20,7 +20,7 @@ const NEAR: usize = 18;
 
 /// Renders the lines as HTML. Calls the function `inline` to convert each piece of a line to HTML.
 /// It gets the piece, and its offset in the text of all lines, with a line break after each.
-pub(super) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str, usize) -> String) -> String {
+pub(crate) fn html(lines: &[String], help: bool, inline: &dyn Fn(&str, usize) -> String) -> String {
     let mut html = String::new();
     let mut rest = lines;
     let mut next = 0;

@@ -1,7 +1,7 @@
 //! Renders the pages of the whole book from the recorded output, without running any commands.
 
 pub(crate) mod chapter;
-mod lines;
+pub(crate) mod lines;
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use super::chapter::header::Language;
 use super::library::{Library, Page};
 use super::provenance;
 use crate::chapter::block::{Action, Block};
-use crate::checked;
 use crate::output::recording;
 use crate::problem::{self, Problem};
 use crate::records::compare;
+use crate::{checked, manual};
 use lab::paths::Exit;
 
 /// The characters around a part of a line that can differ between runs, while it is rendered.
@@ -54,7 +54,10 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
         let rules = &rules;
         let sources = chapter::Sources { record, files, rules, stamp, checked, is_draft, replayed };
         match chapter::page(&page.chapter, &sources) {
-            Ok(text) => drop(texts.insert(page.path.clone(), with_styles(&text))),
+            Ok(text) => {
+                let text = if library.is_own() { manual::with_built_links(&text) } else { text };
+                texts.insert(page.path.clone(), with_styles(&text));
+            }
             Err(drifts) => problems.extend(drifts.iter().map(|drift| library.report(drift))),
         }
     }
@@ -174,7 +177,9 @@ mod tests {
         }
         let pages = texts.iter().map(|(path, text)| (path.replace(".md", ".html"), outline(text)));
         let mut pages: BTreeMap<String, String> = pages.collect();
-        let files: BTreeSet<String> = pages.keys().cloned().collect();
+        let mut files: BTreeSet<String> = pages.keys().cloned().collect();
+        let manual = Library::at(&library.folder().join(manual::FOLDER)).unwrap().pages().unwrap();
+        files.extend(manual.iter().map(|page| format!("{}/{}", manual::FOLDER, page.html())));
         assert!(pages.len() >= 35, "{} pages", pages.len());
         assert_eq!(links::check(&pages, &files), Vec::<String>::new());
         let links: usize = pages.values().map(|html| html.matches("<a href=").count()).sum();

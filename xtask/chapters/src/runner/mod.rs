@@ -34,7 +34,7 @@ use super::chapter::values;
 use super::output::generated::Made;
 use super::output::picture::Picture;
 use super::output::recording::Clip;
-use super::output::{recording, timeline, topology};
+use super::output::{self, recording, timeline, topology};
 use super::records::compare::{Drift, Seen};
 use super::records::{StepRecord, compare};
 use lab::Output;
@@ -443,11 +443,20 @@ impl Player<'_> {
 
     fn made(&self, block: &Block, made: &Made, seen: &mut Seen) -> anyhow::Result<()> {
         let node = self.nodes(block).first().cloned().unwrap_or_default();
-        let (command, limit) = (made.command(), Duration::from_secs(10));
-        let output = self.stage.exec(&node, &format!("cd {HOME} && {command}"), limit)?;
-        in_time(&output, limit)?;
-        let lines = output.lines.iter().map(|line| self.stage.generalise(line)).collect();
-        let lines = made.lines(lines).map_err(|why| anyhow::anyhow!(why))?;
+        let run = |command: &str| {
+            let limit = Duration::from_secs(10);
+            let output = self.stage.exec(&node, &format!("cd {HOME} && {command}"), limit)?;
+            in_time(&output, limit)?;
+            let lines = output.lines.iter().map(|line| self.stage.generalise(line)).collect();
+            anyhow::Ok(Output { lines, ..output })
+        };
+
+        let command = made.command();
+        let output = run(&command)?;
+        let mut lines = made.lines(output.lines).map_err(|why| anyhow::anyhow!(why))?;
+        if *made == Made::Commands {
+            lines = output::commands::record(lines, &|command| Ok(run(command)?.lines))?;
+        }
         seen.steps.push(StepRecord { command, exit: output.exit, lines, ..StepRecord::default() });
         Ok(())
     }
