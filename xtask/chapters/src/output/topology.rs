@@ -89,7 +89,7 @@ pub(crate) fn describe(statuses: &[(String, Option<Value>)]) -> Vec<String> {
 
 /// Finds network partitions: pairs of running nodes that report each other as unreachable. Skips a
 /// node that reports all etcd members as unreachable, including its own. Such a node has a stopped
-/// etcd, not a network problem.
+/// etcd, not a network problem. No member reports on a spare or a client, so see [`lost_voter`].
 fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &str)> {
     let misses = |status: &Value, other: &str| {
         let members = || status["cluster"]["members"].as_array().into_iter().flatten();
@@ -100,9 +100,25 @@ fn cuts(statuses: &[(String, Option<Value>)]) -> impl Iterator<Item = (&str, &st
     up().enumerate().flat_map(move |(index, (one, said))| {
         let others = up().skip(index + 1);
         others
-            .filter(move |(other, heard)| misses(said, other) && misses(heard, one))
+            .filter(move |(other, heard)| {
+                (misses(said, other) && misses(heard, one))
+                    || lost_voter(said, other, heard)
+                    || lost_voter(heard, one, said)
+            })
             .map(move |(other, _)| (one, other))
     })
+}
+
+/// Whether `status` is that of a spare or a client which cannot reach `voter`, although the voter
+/// reaches its own etcd.
+fn lost_voter(status: &Value, voter: &str, voter_status: &Value) -> bool {
+    let answers = |status: &Value| {
+        let members = status["cluster"]["members"].as_array()?;
+        members.iter().find(|member| member["host"] == voter)?["answers"].as_bool()
+    };
+    matches!(status["role"].as_str(), Some("volunteer" | "client"))
+        && answers(status) == Some(false)
+        && answers(voter_status) == Some(true)
 }
 
 /// Whether two descriptions show the same nodes in the same roles. They must agree on whether there
@@ -170,16 +186,18 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     let _ok = write!(svg, "<title>{}</title>", escape(caption));
     for (one, a) in nodes.iter().enumerate() {
         for (other, b) in nodes.iter().enumerate().skip(one + 1) {
-            if !(linked(a) && linked(b)) {
+            let both_members = is_member(a) && is_member(b);
+            if !(both_members || uses(a, b) || uses(b, a)) {
                 continue;
             }
             let ((x1, y1), (x2, y2)) = (place(one), place(other));
             let up = a.state == State::Up && b.state == State::Up;
             let heard = up && !is_cut(lines, a, b);
-            let class = if heard { "link" } else { "link cut" };
+            let kind = if both_members { "link" } else { "link uses" };
+            let state = if heard { "" } else { " cut" };
             let _ok = write!(
                 svg,
-                "<line class=\"{class}\" data-edge=\"{}-{}\" x1=\"{x1:.1}\" y1=\"{y1:.1}\" \
+                "<line class=\"{kind}{state}\" data-edge=\"{}-{}\" x1=\"{x1:.1}\" y1=\"{y1:.1}\" \
                  x2=\"{x2:.1}\" y2=\"{y2:.1}\"/>",
                 a.host, b.host
             );
@@ -212,10 +230,15 @@ pub(crate) fn svg(lines: &[String], caption: &str) -> String {
     svg
 }
 
-/// Whether a node is an etcd member. The picture draws links between members, but not to spares or
-/// clients.
-fn linked(node: &Node) -> bool {
+/// Whether a node is an etcd member. The picture draws thick links between members.
+fn is_member(node: &Node) -> bool {
     matches!(node.role.as_str(), "voter" | "learner")
+}
+
+/// Whether `node` is a spare or a client that uses the etcd of `server`. The picture draws a thin
+/// link for this, because a node without links would look cut off.
+fn uses(node: &Node, server: &Node) -> bool {
+    matches!(node.role.as_str(), "volunteer" | "client") && server.role == "voter"
 }
 
 /// Escapes text for HTML and XML.
@@ -304,6 +327,23 @@ mod tests {
     }
 
     #[test]
+    fn spare_is_cut_off_only_from_a_voter_that_answers() {
+        let status = |role: &str, answers: bool| {
+            let members = json!([{"host": "h1", "role": "voter", "answers": answers}]);
+            Some(json!({"role": role, "cluster": {"members": members}}))
+        };
+        for (voter, spare, is_cut) in
+            [(true, true, false), (true, false, true), (false, false, false)]
+        {
+            let statuses =
+                [("h1".into(), status("voter", voter)), ("h2".into(), status("volunteer", spare))];
+            let lines = describe(&statuses);
+            assert_eq!(lines.contains(&"cut h1 h2".to_owned()), is_cut, "{lines:?}");
+            assert_eq!(svg(&lines, "").contains("link uses cut"), is_cut);
+        }
+    }
+
+    #[test]
     fn topology_comparison_ignores_which_node_leads() {
         let lines = describe(&statuses());
         let change = |to: &str| {
@@ -320,7 +360,9 @@ mod tests {
     fn the_picture_has_one_element_per_node_and_one_per_link() {
         let svg = svg(&describe(&statuses()), "a <b>");
         assert_eq!(svg.matches("data-node=").count(), 4);
-        assert_eq!(svg.matches("data-edge=").count(), 3, "only members are linked");
+        assert_eq!(svg.matches("data-edge=").count(), 6);
+        assert_eq!(svg.matches("class=\"link uses\"").count(), 2, "the spare reaches h1 and h2");
+        assert_eq!(svg.matches("class=\"link uses cut\" data-edge=\"h3-h4\"").count(), 1);
         assert_eq!(svg.matches("class=\"link cut\"").count(), 2);
         assert!(svg.contains("<title>a &lt;b&gt;</title>"));
     }
