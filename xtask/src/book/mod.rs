@@ -12,7 +12,6 @@ use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
 use chapters::library::{Library, Overrides, Page};
-use chapters::progress::Progress;
 use chapters::verify::{self, Manner, Selection};
 use chapters::{build, draft, list, problem, shell};
 use clap::Subcommand;
@@ -151,14 +150,18 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
 pub(crate) fn build_program() -> anyhow::Result<PathBuf> {
     // With `--workspace`, the libraries get the same features as in the toolkit's other builds, so
     // cargo does not compile them again.
+    // Without `--quiet`, cargo says when it waits for the lock of another build.
     let mut cargo = paths::cargo();
-    cargo.args(["build", "--quiet", "--workspace", "--bin", "quorate-book"]);
+    cargo.args(["build", "--workspace", "--bin", "quorate-book"]);
     cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
-    let _progress = Progress::begin("building quorate-book; the first time takes some minutes", 0);
+    let program = paths::root().join(paths::target()).join("debug/quorate-book");
+    if !program.exists() {
+        eprintln!("building quorate-book; the first time takes some minutes");
+    }
     if !cargo.status().context("cannot start cargo")?.success() {
         return Err(Exit::error(Exit::FAILED, "quorate-book does not build"));
     }
-    Ok(paths::root().join(paths::target()).join("debug/quorate-book"))
+    Ok(program)
 }
 
 /// The commands and flags of the agent, from its completion script.
