@@ -17,7 +17,7 @@ pub(super) fn took(took: Option<Duration>) -> String {
     took.map_or("never".to_owned(), |took| format!("{:.1} s", took.as_secs_f64()))
 }
 
-/// Formats the results in `rows` as a page of the book. `rows` has the newest result of each
+/// Formats the results in `rows` as a Markdown page. `rows` has the newest result of each
 /// schedule. The list named `before` holds the older failures of the same schedules.
 pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
     let Some(first) = rows.first() else { return String::new() };
@@ -30,7 +30,7 @@ pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
     let mut text = format!(
         "# Results of a fault test
 
-[Test with faults](chaos.md) shows one schedule of faults. This page shows the results of
+This page shows the results of `cargo xtask chaos` for
 {count}. Each ran for {seconds} seconds on its own cluster of {nodes} nodes {tls} certificates.
 In total, the test injected {faults} while clients wrote and read.
 
