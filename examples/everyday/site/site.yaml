@@ -4,6 +4,7 @@ groups:
   web: [h2, h3]
   stage: [h3]
 roles:
+- chores
 - etc-hosts
 - known-hosts
 - wireguard
@@ -11,18 +12,15 @@ roles:
 - {role: certificate, hosts: [h1]}
 - {role: web, hosts: {groups: web}}
 - {role: tls, hosts: {groups: web}}
-- {role: app, hosts: {groups: web}}
 - {role: db-client, hosts: {groups: web}}
 vars:
   vpn: {h1: 10.8.0.1, h2: 10.8.0.2, h3: 10.8.0.3}
   sites: [shop, blog]
-  app_port: 9000
   db_password:
   domain: example.org
-  log_level: warning
 overrides:
 - hosts: {groups: stage}
-  set: {domain: stage.example.org, log_level: debug}
+  set: {domain: stage.example.org}
   add: {sites: [preview]}
 - hosts: {groups: web}
   secrets: {db_password: secrets/db.age}

@@ -9,5 +9,4 @@ resources:
       server {
           listen 80;
           server_name {{ item }}.{{ domain }};
-          location / { proxy_pass http://127.0.0.1:{{ app_port }}; }
       }

@@ -1,4 +1,0 @@
-graph: site
-resources:
-  file:
-  - {name: /etc/motd, content: "Welcome\n"}

@@ -1,5 +1,0 @@
-graph: fragments
-resources:
-  file:
-  - name: /tmp/joined.conf
-    fragments: [parts/]

@@ -1,6 +1,0 @@
-graph: package
-resources:
-  pkg:
-  - name: nginx
-  svc:
-  - {name: nginx, state: running, startup: enabled}

@@ -1,9 +1,0 @@
-graph: purge
-resources:
-  file:
-  - name: /tmp/conf.d/
-    state: exists
-    recurse: true
-    purge: true
-  - name: /tmp/conf.d/site.conf
-    content: "listen 80\n"

@@ -1,8 +1,0 @@
-graph: remove
-resources:
-  file:
-  - name: /tmp/backup.conf
-    state: absent
-  - name: /tmp/app/
-    state: absent
-    recurse: true

@@ -1,5 +1,0 @@
-graph: template
-resources:
-  file:
-  - name: /tmp/motd
-    template: motd.txt
