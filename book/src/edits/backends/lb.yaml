@@ -1,4 +1,5 @@
-graph: lb
+language: 3
+graph: guarded
 resources:
   file:
   - name: /tmp/lb/
@@ -12,12 +13,13 @@ collect:
 - rule: backends
   kind: kv
   where: {labels: {role: web}}
-  expect: {min: 1}
+  expect: {min: 2}
   gather:
     kind: file
     name: backends
     path: /tmp/lb/backends.conf
-    content: |-
-      {% for e in exports %}server {{ e.host }}:{{ e.fields.value }};
+    content: |
+      {% for e in exports %}
+      server {{ e.host }}:{{ e.fields.value }};
       {% endfor %}
   notify: ["exec[reload]"]

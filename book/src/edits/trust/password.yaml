@@ -1,0 +1,10 @@
+language: 3
+graph: password
+resources:
+  file:
+  - name: db-password
+    path: /etc/app/db-password
+    content: "correct horse battery staple\n"
+    mode: "0600"
+    hidden: true
+    export: {to: [h3], seal: [content]}

@@ -1,0 +1,2 @@
+rules:
+- allow: {hosts: ["h*"], kinds: [line]}
