@@ -1,4 +1,4 @@
-//! Tests every cell of the book's table of permissions (see "Control who can write"). The table
+//! Tests every cell of the book's table of permissions (see "Security"). The table
 //! covers three setups: `http://`, `https://`, and `https://` after `auth enable`. The tests send
 //! their requests with `etcdctl`.
 
