@@ -19,4 +19,7 @@ overrides:
 roles:
 - base
 - {role: web, hosts: {groups: web}, after: "role:base"}
-- {role: worker, for_each: queues, name: "{{ item }}", params: {thread: 4}}
+- role: worker
+  for_each: queues
+  name: "{{ item }}"
+  params: {threads: 4}
