@@ -246,9 +246,10 @@ pub(super) fn jobs(tests: &[Job]) -> Vec<(Part, Job)> {
         (Part::Speed, Job::toolkit("heal", "bench heal", Load::Alone)),
         (
             Part::Speed,
-            Job::toolkit("stall", "bench cluster --rows stall --agents 200", Load::Alone),
+            Job::toolkit("stall", "bench cluster --rows stall --agents 500", Load::Alone),
         ),
         (Part::Chaos, Job::toolkit("chaos", "chaos --seeds 1..20", Load::Alone)),
+        (Part::Books, Job::toolkit("examples", "examples run --no-cache", Load::Alone)),
         (Part::Books, Job::toolkit("browser", "book build --browser --plain", Load::Alone)),
     ];
     for suite in SUITES {

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 
 /// The time limit for a quick store. A client must find a new leader within about a second.
 pub const SHORTEST_LIMIT: Duration = Duration::from_millis(500);
-/// The time limit for a slow store. A longer one would delay the end of a partition.
-const LONGEST_LIMIT: Duration = Duration::from_secs(4);
+/// The time limit for a slow store. It must outlast the queue of a few hundred hosts, or the store
+/// would work only on requests that nobody waits for.
+const LONGEST_LIMIT: Duration = Duration::from_secs(8);
 /// After this time, a slow answer counts only half.
 const HALF_LIFE: Duration = Duration::from_secs(8);
 /// A task that has needed no pause for this time starts with short pauses again.
@@ -157,7 +158,7 @@ mod tests {
         let (start, mut pace) = (Instant::now(), Pace::default());
         pace.timed_out(start);
         let limits = [500, 2000, 5000, 60_000].map(|at| pace.limit(after(start, at)).as_millis());
-        assert_eq!(limits, [500, 500, 2000, 4000]);
+        assert_eq!(limits, [500, 500, 2000, 8000]);
         pace.answered(after(start, 60_000), after(start, 60_001));
         assert_eq!(pace.limit(after(start, 60_001)), SHORTEST_LIMIT);
     }

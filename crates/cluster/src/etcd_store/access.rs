@@ -11,6 +11,7 @@ use tokio::time::{Instant, timeout};
 use tonic::transport::Endpoint;
 use zeroize::Zeroizing;
 
+use super::channel::{self, Pings};
 use quorate_base::store::retry::{Pace, SHORTEST_LIMIT};
 
 /// Credentials that all channels to etcd use, and what they have seen of its speed.
@@ -19,6 +20,7 @@ pub struct Access {
     pace: Mutex<Pace>,
     inner: Mutex<Inner>,
     user: Option<(String, Zeroizing<String>)>,
+    is_of_agent: bool,
 }
 
 #[derive(Default)]
@@ -31,6 +33,16 @@ struct Inner {
     /// settings requires parsing certificates, which costs more than a failed connection attempt. A
     /// host makes many such attempts while it waits for its cluster.
     prepared: HashMap<String, (Endpoint, Instant)>,
+    /// The shared channels, by their URL and the interval of their pings.
+    channels: HashMap<(String, Duration), tonic::transport::Channel>,
+}
+
+impl Inner {
+    /// Makes later clients open new connections, with the current settings.
+    fn start_afresh(&mut self) {
+        self.prepared.clear();
+        self.channels.clear();
+    }
 }
 
 /// The trusted CA, and a certificate with its key, all in PEM form.
@@ -78,6 +90,16 @@ impl Access {
         Arc::new(Access { user, ..Access::default() })
     }
 
+    /// Like [`Access::new`], for an agent. It refreshes a lease every few seconds, and so needs no
+    /// other probes to find out that a member hangs.
+    pub(crate) fn of_agent(user: Option<(String, Zeroizing<String>)>) -> Arc<Self> {
+        Arc::new(Access { user, is_of_agent: true, ..Access::default() })
+    }
+
+    pub(super) fn is_of_agent(&self) -> bool {
+        self.is_of_agent
+    }
+
     /// Sets the certificates for TLS connections. The parameter `authority` is the certificate of
     /// the trusted CA. The parameter `own` is an optional client certificate with its key. All are
     /// in PEM format.
@@ -90,7 +112,7 @@ impl Access {
         let mut inner = self.guard();
         inner.tls = Some(options);
         inner.client = Some(credentials(authority, own));
-        inner.prepared.clear();
+        inner.start_afresh();
     }
 
     /// Sets this host's own certificate and key, for connections to peer ports. On client ports,
@@ -117,7 +139,7 @@ impl Access {
     pub fn set_alias(&self, url: &str, host: &str) {
         let mut inner = self.guard();
         inner.alias = Some((url.to_owned(), host.to_owned()));
-        inner.prepared.clear();
+        inner.start_afresh();
     }
 
     /// The name of the user, if there is one.
@@ -138,14 +160,53 @@ impl Access {
     ) -> Result<Client, Error> {
         let mut endpoint = self.prepared(url)?.connect_timeout(limit);
         if let Some(interval) = options.ping_interval {
-            let patience = PING_TIMEOUT.max(self.limit() * 2);
-            endpoint = endpoint.http2_keep_alive_interval(interval).keep_alive_timeout(patience);
+            endpoint = self.pings(interval).apply(endpoint);
         }
-        let mut connect = ConnectOptions::new().with_require_leader(options.require_leader);
+        self.log_in(endpoint.connect_lazy(), options.require_leader, limit).await
+    }
+
+    /// Like [`Access::connect`], but all such clients of one member share one connection.
+    pub(crate) async fn share(
+        &self,
+        url: &str,
+        ping_interval: Duration,
+        require_leader: bool,
+    ) -> Result<Client, Error> {
+        let (endpoint, pings) = (self.prepared(url)?, self.pings(ping_interval));
+        let open = || channel::lasting(url, endpoint, pings);
+        let key = (url.to_owned(), pings.interval);
+        let channel = self.guard().channels.entry(key).or_insert_with(open).clone();
+        self.log_in(channel, require_leader, self.limit()).await
+    }
+
+    /// Makes later clients of this member open a new connection.
+    pub(super) fn forget(&self, url: &str) {
+        self.guard().channels.retain(|(known, _), _| known != url);
+    }
+
+    /// Makes later clients of all members open new connections.
+    pub(super) fn forget_all(&self) {
+        self.guard().channels.clear();
+    }
+
+    fn pings(&self, interval: Duration) -> Pings {
+        if self.is_of_agent {
+            return Pings::OF_AGENT;
+        }
+        Pings { interval, timeout: PING_TIMEOUT.max(self.limit() * 2) }
+    }
+
+    async fn log_in(
+        &self,
+        channel: tonic::transport::Channel,
+        require_leader: bool,
+        limit: Duration,
+    ) -> Result<Client, Error> {
+        let mut connect = ConnectOptions::new().with_require_leader(require_leader);
         if let Some((name, password)) = &self.user {
             connect = connect.with_user(name.as_str(), password.as_str());
         }
-        let channel = Channel::Tonic(endpoint.connect_lazy());
+        let channel = Channel::Tonic(channel);
         let connected = timeout(limit, Client::from_channel(channel, Some(connect))).await;
         connected.unwrap_or_else(|_| Err(Error::Internal("the request timed out".into())))
     }
@@ -194,7 +255,7 @@ impl Access {
             })?;
         }
         if inner.prepared.len() >= MAX_PREPARED {
-            inner.prepared.clear();
+            inner.start_afresh();
         }
         inner.prepared.insert(url.to_owned(), (endpoint.clone(), Instant::now()));
         Ok(endpoint)

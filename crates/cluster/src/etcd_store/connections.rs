@@ -1,56 +1,53 @@
-//! Keeps the connections with which a host probes etcd's members.
+//! Keeps one client for each of etcd's members, until a request to it ends with an error.
 //!
-//! A handshake costs much more than a probe. If each failed probe led to a new connection, the
-//! hosts would keep a slow cluster so busy that it could not elect a leader.
+//! A handshake or a login costs much more than a request. If a slow answer led to a new connection,
+//! the hosts would keep a slow cluster so busy that it could not elect a leader.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use etcd_client::{Client, Error};
-use tokio::time::Instant;
+use etcd_client::Client;
 
-/// A failed probe does not replace a connection that is younger than this. A client reopens a
-/// closed connection by itself.
-const YOUNG: Duration = Duration::from_secs(5);
+use super::Access;
 
-/// Connections by URL, each with the time of its creation.
-#[derive(Default)]
-pub(crate) struct Connections(Mutex<HashMap<String, (Client, Instant)>>);
+/// Clients by URL.
+pub(crate) struct Connections {
+    access: Arc<Access>,
+    ping_interval: Duration,
+    require_leader: bool,
+    clients: Mutex<HashMap<String, Client>>,
+}
 
 impl Connections {
-    /// Returns the connection to `url`. Awaits `connect` only if there is none.
-    pub(crate) async fn get(
-        &self,
-        url: &str,
-        connect: impl Future<Output = Result<Client, Error>>,
-    ) -> Option<Client> {
-        if let Some((client, _)) = self.guard().get(url) {
-            return Some(client.clone());
-        }
-        let client = connect.await.ok()?;
-        self.guard().insert(url.to_owned(), (client.clone(), Instant::now()));
-        Some(client)
+    /// The parameters are those of [`super::ChannelOptions`].
+    pub(crate) fn new(access: Arc<Access>, ping_interval: Duration, require_leader: bool) -> Self {
+        Connections { access, ping_interval, require_leader, clients: Mutex::default() }
     }
 
-    /// Notes a failed probe, whose time limit was `limit`. The connection may be dead, or its
-    /// member only slow. A handshake takes several round trips.
-    pub(crate) fn doubt(&self, url: &str, limit: Duration) {
-        let young = YOUNG.max(limit * 2);
-        self.guard().retain(|known, (_, opened)| known != url || opened.elapsed() < young);
+    /// Returns the client for `url`, or `None` if the URL is invalid or the login fails.
+    pub(crate) async fn get(&self, url: &str) -> Option<Client> {
+        if let Some(client) = self.guard().get(url) {
+            return Some(client.clone());
+        }
+        let client = self.access.share(url, self.ping_interval, self.require_leader).await.ok()?;
+        self.guard().insert(url.to_owned(), client.clone());
+        Some(client)
     }
 
     /// Drops the connection to `url`.
     pub(crate) fn forget(&self, url: &str) {
         self.guard().remove(url);
+        self.access.forget(url);
     }
 
     /// Drops all connections.
     pub(crate) fn clear(&self) {
         self.guard().clear();
+        self.access.forget_all();
     }
 
-    fn guard(&self) -> MutexGuard<'_, HashMap<String, (Client, Instant)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    fn guard(&self) -> MutexGuard<'_, HashMap<String, Client>> {
+        self.clients.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,29 +1,29 @@
 //! Selects one etcd member to receive the requests. That member stays in use until it fails.
 //! Learners and members of other clusters are not used.
 //!
-//! A slow answer is no failure. It starts a search, in which the same connection has a head start.
-//! So a busy store gets no new handshakes, and its watches go on.
+//! A slow answer is no failure, and neither is an election. Both start a search, in which the same
+//! member has a head start. So a busy store gets no new handshakes, and its watches go on.
 //!
 //! The `etcd-client` library has no failover of its own. If one of several URLs is unreachable, the
 //! library still sends some calls there, and those calls fail.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use etcd_client::{Client, GetOptions, ResponseHeader};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::time::{Instant, timeout};
 
+use super::Access;
 use super::connections::Connections;
 use super::error::{Cause, requires_root};
-use super::{Access, ChannelOptions};
 use quorate_base::store::PREFIX;
 use quorate_base::store::retry::{SHORTEST_LIMIT, SLOW_WINDOW, jittered};
 
-/// After so many slow calls in a row, other members get the head start. A member can report a good
-/// state, and still serve no request.
+/// After so many slow calls in a row, a search also asks each member for a key. A member can report
+/// a good state, and still serve no request.
 const SLOW_CALLS_MAX: u32 = 2;
 /// The shortest and the longest delay between two searches for a working member.
 const SEARCH_DELAY: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(2));
@@ -101,6 +101,8 @@ struct Inner {
     /// The start time of the current search for a working member. `None` if no search is going on.
     searching_since: Option<Instant>,
     serial: u64,
+    /// Counts the changes of the credentials.
+    generation: u64,
     /// The URL and the cluster ID of the last member that answered with an unexpected cluster ID.
     /// Used in error messages.
     foreign: Option<(String, u64)>,
@@ -129,17 +131,18 @@ impl std::fmt::Display for Obstacle {
 
 /// The endpoints of a cluster.
 pub struct Endpoints {
+    this: Weak<Endpoints>,
     inner: Mutex<Inner>,
     changed: Notify,
-    /// The highest serial number of a connection that has failed.
-    failed: tokio::sync::watch::Sender<Option<u64>>,
+    /// The result of the last search.
+    chosen: watch::Sender<Option<Bound>>,
     /// A caller holds this lock while it searches for a working member. Other callers wait for the
     /// result of that search.
-    choosing: tokio::sync::Mutex<()>,
-    /// The connections of the current search.
-    candidates: Connections,
+    choosing: Arc<tokio::sync::Mutex<()>>,
+    /// The connections to all members that were asked.
+    connections: Connections,
     /// How many calls are about to refresh a lease.
-    pub(super) renewals: tokio::sync::watch::Sender<usize>,
+    pub(super) renewals: watch::Sender<usize>,
     /// While the store is slow, each other call needs one of these places.
     pub(super) window: Semaphore,
     /// True if quorate agents run the etcd servers, false for an external etcd cluster.
@@ -162,13 +165,15 @@ impl Endpoints {
         ours: bool,
         access: Arc<Access>,
     ) -> Arc<Self> {
-        Arc::new(Endpoints {
+        let ping_interval = if ours { PING_OURS } else { PING_OTHERS };
+        Arc::new_cyclic(|this| Endpoints {
+            this: this.clone(),
             inner: Mutex::new(Inner { initial: urls.clone(), urls, expected, ..Inner::default() }),
             changed: Notify::new(),
-            failed: tokio::sync::watch::Sender::new(None),
-            choosing: tokio::sync::Mutex::new(()),
-            candidates: Connections::default(),
-            renewals: tokio::sync::watch::Sender::new(0),
+            chosen: watch::Sender::new(None),
+            choosing: Arc::default(),
+            connections: Connections::new(Arc::clone(&access), ping_interval, true),
+            renewals: watch::Sender::new(0),
             window: Semaphore::new(SLOW_WINDOW),
             run_by_agents: ours,
             access,
@@ -198,7 +203,7 @@ impl Endpoints {
 
     async fn connect_preferred(&self) -> Option<Bound> {
         let url = self.guard().preferred.take()?;
-        let (cluster, client) = (self.expected()?, self.connect(&url).await.ok()?);
+        let (cluster, client) = (self.expected()?, self.connections.get(&url).await?);
         let mut inner = self.guard();
         let bound = Bound { url: url.into(), client, cluster, member: None, serial: inner.serial };
         Some(inner.active.insert(bound).clone())
@@ -254,12 +259,11 @@ impl Endpoints {
     /// Stops using the given connection. Does nothing if another connection has already replaced
     /// it.
     pub fn fail(&self, bound: &Bound) {
-        self.failed.send_modify(|newest| *newest = Some(bound.serial).max(*newest));
         let mut inner = self.guard();
-        if inner.active.as_ref().is_some_and(|a| a.serial == bound.serial) {
-            inner.active = None;
+        let is_same = |other: &mut Bound| other.serial == bound.serial;
+        if inner.active.take_if(is_same).or(inner.doubted.take_if(is_same)).is_some() {
+            self.connections.forget(&bound.url);
         }
-        inner.doubted.take_if(|doubted| doubted.serial == bound.serial);
     }
 
     /// Looks for a better member before the next call, but keeps the connection until then.
@@ -275,6 +279,11 @@ impl Endpoints {
         self.guard().slow_calls = 0;
     }
 
+    /// Whether a recent answer of the store was slow, or is missing.
+    pub(crate) fn is_slow(&self) -> bool {
+        self.access.pace().is_slow(Instant::now().into_std())
+    }
+
     /// Whether calls need no search.
     pub(super) fn is_connected(&self) -> bool {
         self.guard().active.is_some()
@@ -285,16 +294,20 @@ impl Endpoints {
         self.guard().obstacle
     }
 
-    /// Waits until this connection or a later one has failed.
-    pub(super) async fn failed(&self, bound: &Bound) {
-        drop(self.failed.subscribe().wait_for(|newest| *newest >= Some(bound.serial)).await);
+    /// Waits until a search has chosen another member than this one.
+    pub(super) async fn left(&self, bound: &Bound) {
+        let is_other = |chosen: &Option<Bound>| {
+            chosen.as_ref().is_some_and(|it| it.url != bound.url || it.member != bound.member)
+        };
+        drop(self.chosen.subscribe().wait_for(is_other).await);
     }
 
     /// Forces the next call to open a new channel, which uses the current credentials.
     pub fn reconnect(&self) {
-        self.candidates.clear();
+        self.connections.clear();
         let mut inner = self.guard();
         (inner.active, inner.doubted) = (None, None);
+        inner.generation += 1;
         drop(inner);
         self.changed.notify_waiters();
     }
@@ -306,96 +319,123 @@ impl Endpoints {
             if let Some(active) = self.guard().active.clone() {
                 return active;
             }
-            let _choosing = self.choosing.lock().await;
-            if self.guard().active.is_some() {
-                continue;
+            let choosing = Arc::clone(&self.choosing).lock_owned().await;
+            let this = self.this.upgrade().expect("the endpoints exist only in an `Arc`");
+            // The caller that has waited longest gets the lock, and is the next to give up. Its
+            // search must go on then, or no search would last until a slow member has answered.
+            let search = tokio::spawn(async move {
+                this.search().await;
+                drop(choosing);
+            });
+            if let Err(error) = search.await
+                && error.is_panic()
+            {
+                std::panic::resume_unwind(error.into_panic());
             }
-            if let Some(preferred) = self.connect_preferred().await {
-                return preferred;
-            }
-            let changed = self.changed.notified();
-            let kept = self.guard().doubted.as_ref().map(|doubted| doubted.serial);
-            if let Some(chosen) = self.choose().await {
-                // Fetch the URLs of all voters now, without waiting for the regular update. This
-                // host may know only one member so far, and would have no fallback if that member
-                // failed.
-                self.candidates.clear();
-                if kept != Some(chosen.serial) {
-                    self.update_voters(&chosen).await;
-                }
-                continue;
-            }
+        }
+    }
+
+    /// Looks once for a working member, unless there is one. Pauses if it finds none.
+    async fn search(&self) {
+        if self.is_connected() || self.connect_preferred().await.is_some() {
+            return;
+        }
+        let changed = self.changed.notified();
+        let kept = self.guard().doubted.as_ref().map(|doubted| doubted.serial);
+        let Some(chosen) = self.choose().await else {
             let since = *self.guard().searching_since.get_or_insert_with(Instant::now);
-            // No member answered. Search again after a delay, or as soon as the URLs change.
+            // The pause ends as soon as the URLs change.
             timeout(jittered(search_delay(since.elapsed())), changed).await.ok();
+            return;
+        };
+        // Fetch the URLs of all voters now, without waiting for the regular update. This host may
+        // know only one member so far, and would have no fallback if that member failed.
+        if kept != Some(chosen.serial) {
+            self.update_voters(&chosen).await;
         }
     }
 
     /// Asks all members for their status, and selects the first usable member.
     async fn choose(&self) -> Option<Bound> {
-        let (urls, expected, doubted, is_favoured) = {
+        let (urls, doubted, is_first) = {
             let inner = self.guard();
             let mut urls = inner.urls.clone();
             urls.extend(inner.initial.iter().filter(|url| !inner.urls.contains(url)).cloned());
-            (urls, inner.expected, inner.doubted.clone(), inner.slow_calls < SLOW_CALLS_MAX)
+            let doubted =
+                inner.doubted.clone().filter(|doubted| urls.iter().any(|it| **it == *doubted.url));
+            (urls, doubted, inner.searching_since.is_none())
         };
         let limit = self.access.limit();
-        // Each other member costs a handshake, and a switch repeats all watches. So the first
-        // search hears the old member out. An election takes longer than that anyway.
-        let is_first = is_favoured && self.guard().searching_since.is_none();
+        // A switch repeats all watches, so the first search hears the old member out.
         let head_start = if is_first { limit } else { limit / 5 };
-        let ask = async |url: &String| {
-            let kept = doubted.as_ref().filter(|doubted| *doubted.url == **url);
-            if doubted.is_some() && kept.is_some() != is_favoured {
-                tokio::time::sleep(head_start).await;
+        let old_has_answered = watch::Sender::new(doubted.is_none());
+        let is_old = |url: &str| doubted.as_ref().is_some_and(|doubted| *doubted.url == *url);
+        let ask = async |url: String, is_repeated: bool| {
+            if is_repeated {
+                tokio::time::sleep(jittered(SEARCH_DELAY.1)).await;
+            } else if !is_old(&url) {
+                drop(timeout(head_start, old_has_answered.subscribe().wait_for(|it| *it)).await);
             }
-            (self.probe(url, expected, kept, limit).await, kept)
+            (self.probe(&url, limit).await, url, is_repeated)
         };
-        let mut asked: FuturesUnordered<_> = urls.iter().map(ask).collect();
+        let mut unheard = urls.len();
+        let mut asked: FuturesUnordered<_> = urls.into_iter().map(|url| ask(url, false)).collect();
         let mut obstacle = None;
-        while let Some((answer, kept)) = asked.next().await {
-            let mut inner = self.guard();
+        // After an election or a general silence, the old member probably works again too.
+        let mut may_have_recovered = !is_first;
+        while unheard > 0
+            && let Some((answer, url, is_repeated)) = asked.next().await
+        {
+            unheard -= usize::from(!is_repeated);
+            if is_old(&url) {
+                old_has_answered.send_replace(true);
+            }
             match answer {
-                ProbeResult::Fit(client, (cluster, member), url) => {
-                    if inner.expected.is_some_and(|expected| expected != cluster) {
-                        continue;
+                ProbeResult::Fit(mut member) => {
+                    if let Some(old) = doubted.as_ref().filter(|_| may_have_recovered)
+                        && !is_old(&url)
+                        && let ProbeResult::Fit(old) =
+                            self.probe(&old.url, self.access.limit()).await
+                    {
+                        member = old;
                     }
-                    let member = self.run_by_agents.then_some(member);
-                    // The connection may have failed meanwhile, or lead to another member now.
-                    let old = inner.doubted.take();
-                    let is_same = kept.is_some()
-                        && old
-                            .as_ref()
-                            .is_some_and(|it| it.member.is_none() || it.member == member);
-                    if kept.is_some() && old.is_none() {
-                        continue;
+                    if let Some(bound) = self.select(*member) {
+                        return Some(bound);
                     }
-                    if let Some(old) = old.as_ref().filter(|_| !is_same) {
-                        self.failed.send_modify(|newest| *newest = Some(old.serial).max(*newest));
-                    }
-                    inner.serial += u64::from(!is_same);
-                    inner.slow_calls = if is_same { inner.slow_calls + 1 } else { 0 };
-                    let serial = inner.serial;
-                    tracing::debug!(endpoint = url, "store endpoint chosen");
-                    let bound = Bound { url: url.into(), client: *client, cluster, member, serial };
-                    (inner.expected, inner.active) = (Some(cluster), Some(bound.clone()));
-                    (inner.searching_since, inner.obstacle) = (None, None);
-                    return Some(bound);
                 }
-                ProbeResult::Foreign(cluster, url) => inner.foreign = Some((url, cluster)),
-                ProbeResult::Unfit(why) => obstacle = obstacle.max(Some(why)),
+                ProbeResult::Foreign(cluster, url) => self.guard().foreign = Some((url, cluster)),
+                ProbeResult::Unfit(why) => {
+                    may_have_recovered |= why == Obstacle::NoLeader;
+                    obstacle = obstacle.max(Some(why));
+                    // A member that hangs must not delay the return of another one.
+                    if why != Obstacle::Slow {
+                        asked.push(ask(url, true));
+                    }
+                }
             }
         }
-        let mut inner = self.guard();
-        inner.obstacle = obstacle;
-        // After a long silence, a new connection is quicker than the old one's next packet.
-        let is_long = inner.searching_since.is_some_and(|since| since.elapsed() > limit * 2);
-        if let Some(old) =
-            inner.doubted.take_if(|_| is_long && obstacle != Some(Obstacle::NoLeader))
-        {
-            self.failed.send_modify(|newest| *newest = Some(old.serial).max(*newest));
-        }
+        self.guard().obstacle = obstacle;
         None
+    }
+
+    /// Makes this member the active one, unless the search has become outdated meanwhile.
+    fn select(&self, found: Found) -> Option<Bound> {
+        let Found { url, client, cluster, member, generation } = found;
+        let mut inner = self.guard();
+        let is_foreign = inner.expected.is_some_and(|expected| expected != cluster);
+        if is_foreign || generation != inner.generation {
+            return None;
+        }
+        let member = self.run_by_agents.then_some(member);
+        let is_same = inner.doubted.take().is_some_and(|it| *it.url == url && it.member == member);
+        inner.serial += u64::from(!is_same);
+        inner.slow_calls = if is_same { inner.slow_calls + 1 } else { 0 };
+        tracing::debug!(endpoint = url, "store endpoint chosen");
+        let bound = Bound { url: url.into(), client, cluster, member, serial: inner.serial };
+        (inner.expected, inner.active) = (Some(cluster), Some(bound.clone()));
+        (inner.searching_since, inner.obstacle) = (None, None);
+        self.chosen.send_replace(Some(bound.clone()));
+        Some(bound)
     }
 
     /// Asks the given member for the client URLs of all voters, and stores these URLs.
@@ -414,26 +454,18 @@ impl Endpoints {
         self.set(in_stable_order(&self.urls(), voters));
     }
 
-    /// Checks the member at this URL, over the connection `kept` if there is one.
-    async fn probe(
-        &self,
-        url: &str,
-        expected: Option<u64>,
-        kept: Option<&Bound>,
-        limit: Duration,
-    ) -> ProbeResult {
+    /// Checks the member at this URL.
+    async fn probe(&self, url: &str, limit: Duration) -> ProbeResult {
+        let (expected, generation, must_read) = {
+            let inner = self.guard();
+            (inner.expected, inner.generation, inner.slow_calls >= SLOW_CALLS_MAX)
+        };
         let began = Instant::now();
         let unfit = || {
             let is_slow = began.elapsed() >= SHORTEST_LIMIT;
             ProbeResult::Unfit(if is_slow { Obstacle::Slow } else { Obstacle::Refused })
         };
-        // A connection from an earlier round has not led to a working member.
-        self.candidates.doubt(url, limit);
-        let client = match kept {
-            Some(kept) => Some(kept.client()),
-            None => self.candidates.get(url, self.connect(url)).await,
-        };
-        let Some(mut client) = client else { return unfit() };
+        let Some(mut client) = self.connections.get(url).await else { return unfit() };
         let ids = |header: &ResponseHeader| (header.cluster_id(), header.member_id());
         let (ids, fit) = match self.access.timed(limit, Box::pin(client.status())).await {
             Some(Ok(status)) => {
@@ -447,7 +479,11 @@ impl Endpoints {
             Some(Err(error)) if Cause::of(&error) == Cause::NoLeader => {
                 return ProbeResult::Unfit(Obstacle::NoLeader);
             }
-            _ => return unfit(),
+            Some(Err(_)) => {
+                self.connections.forget(url);
+                return unfit();
+            }
+            None => return unfit(),
         };
         let Some((cluster, member)) = ids else { return unfit() };
         if expected.is_some_and(|expected| expected != cluster) {
@@ -456,18 +492,19 @@ impl Endpoints {
         if !fit {
             return ProbeResult::Unfit(Obstacle::NoLeader);
         }
-        ProbeResult::Fit(Box::new(client), (cluster, member), url.to_owned())
-    }
-
-    async fn connect(&self, url: &str) -> Result<Client, etcd_client::Error> {
-        let pinged = Some(if self.run_by_agents { PING_OURS } else { PING_OTHERS });
-        self.access
-            .connect(
-                url,
-                ChannelOptions { ping_interval: pinged, require_leader: true },
-                self.access.limit(),
-            )
-            .await
+        if must_read {
+            match read_cluster_key(&mut client, GetOptions::new(), limit).await {
+                None => return ProbeResult::Unfit(Obstacle::Slow),
+                // An election cancels the reads that wait.
+                Some(Err(Cause::NoLeader | Cause::Other)) => {
+                    return ProbeResult::Unfit(Obstacle::NoLeader);
+                }
+                // A member that rejects this host does serve requests.
+                Some(_) => {}
+            }
+        }
+        let found = Found { url: url.to_owned(), client, cluster, member, generation };
+        ProbeResult::Fit(Box::new(found))
     }
 
     fn guard(&self) -> MutexGuard<'_, Inner> {
@@ -475,9 +512,18 @@ impl Endpoints {
     }
 }
 
+/// A working member.
+struct Found {
+    url: String,
+    client: Client,
+    cluster: u64,
+    member: u64,
+    /// [`Inner::generation`] at the start of the probe.
+    generation: u64,
+}
+
 enum ProbeResult {
-    /// A working member: its client, its cluster ID and member ID, and its URL.
-    Fit(Box<Client>, (u64, u64), String),
+    Fit(Box<Found>),
     Foreign(u64, String),
     Unfit(Obstacle),
 }
@@ -563,6 +609,29 @@ mod tests {
         let both = async { tokio::join!(waiting, counting) };
         assert!(timeout(Duration::from_secs(1), both).await.is_err(), "no etcd runs at this URL");
         assert!((2..100).contains(&tries), "{tries} connections for 20 waiting callers");
+    }
+
+    #[tokio::test]
+    async fn search_goes_on_after_its_caller_gives_up() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let endpoints = Endpoints::new(vec![url], None, true);
+        assert!(timeout(SHORTEST_LIMIT / 10, endpoints.acquire()).await.is_err());
+        let _ended = endpoints.choosing.lock().await;
+        assert_eq!(endpoints.obstacle(), Some(Obstacle::Slow));
+    }
+
+    #[tokio::test]
+    async fn search_and_probes_of_an_agent_share_a_connection() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}", listener.local_addr().unwrap());
+        let access = Access::of_agent(None);
+        let endpoints = Endpoints::with_access(vec![url.clone()], None, true, access.clone());
+        assert!(endpoints.choose().await.is_none());
+        let mut probe = Connections::new(access, PING_OTHERS, false).get(&url).await.unwrap();
+        assert!(timeout(SHORTEST_LIMIT, probe.status()).await.is_err());
+        listener.set_nonblocking(true).unwrap();
+        assert_eq!(listener.incoming().map_while(Result::ok).count(), 1);
     }
 
     #[test]

@@ -148,6 +148,7 @@ fn classify_status(code: i32, message: &str) -> Failure {
                 _ => Rejection::Other(message),
             }))
         }
+        (_, Cause::NoLeader) => Failure::Busy(message),
         _ if BUSY.iter().any(|phrase| message.contains(phrase)) => Failure::Busy(message),
         _ => Failure::Switch(message),
     }

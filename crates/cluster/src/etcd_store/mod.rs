@@ -22,6 +22,7 @@ use quorate_base::store::{
 };
 
 mod access;
+mod channel;
 mod connections;
 mod endpoints;
 mod error;
@@ -52,8 +53,8 @@ const NO_LIMIT: i64 = 0;
 /// limit the number of entries, but not the number of bytes. So the client uses the entry sizes on
 /// the previous page to estimate how many entries fit.
 const PAGE_BYTES: usize = 2 << 20;
-/// How long a call may take before it fails. This is longer than the time needed to detect a failed
-/// leader and elect a new one.
+/// After this time, a call makes no further attempt. This is longer than the time needed to detect
+/// a failed leader and elect a new one.
 const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How many attempts of a call have the usual time limit. During an election, a member can block a
 /// write for 7 s, and these attempts reach the new leader sooner. For each later attempt, the limit
@@ -112,7 +113,7 @@ impl EtcdStore {
     /// Like [`Self::acquire`]. If the store is slow, also waits for a place among the calls.
     async fn admit(&self, is_renewal: bool) -> (Bound, Option<SemaphorePermit<'_>>) {
         let bound = self.acquire(is_renewal).await;
-        if is_renewal || !self.endpoints.access.pace().is_slow(Instant::now().into_std()) {
+        if is_renewal || !self.endpoints.is_slow() {
             return (bound, None);
         }
         let place = self.endpoints.window.acquire().await.ok();
@@ -285,12 +286,15 @@ impl EtcdStore {
             tries += 1;
             let limit = access.limit() * 2_u32.pow(tries.saturating_sub(SHORT_ATTEMPTS).min(5));
             let (sent, mut answer) = (Instant::now(), Box::pin(request(bound.client())));
-            let mut result = timeout_at(deadline.min(sent + limit), &mut answer).await;
+            // A call may have waited for most of its time. If its attempt got only the rest, a busy
+            // store would answer every request too late.
+            let last_moment = deadline.max(sent + access.limit());
+            let mut result = timeout_at(last_moment.min(sent + limit), &mut answer).await;
             if result.is_err() {
                 access.pace().timed_out(sent.into_std());
                 // Without a budget, the call waits for its answer instead of asking again.
                 if !is_renewal && !access.pace().may_repeat(Instant::now().into_std()) {
-                    result = timeout_at(deadline, &mut answer).await;
+                    result = timeout_at(last_moment, &mut answer).await;
                 }
             }
             drop(place);
@@ -401,7 +405,9 @@ impl Store for EtcdStore {
     }
 
     async fn watch(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {
-        self.open_watch(prefix, from, Manner::Probing).await
+        let is_quiet = self.endpoints.access.is_of_agent();
+        let manner = if is_quiet { Manner::Quiet } else { Manner::Probing };
+        self.open_watch(prefix, from, manner).await
     }
 
     async fn watch_quietly(&self, prefix: &str, from: i64) -> Result<WatchReceiver, StoreError> {

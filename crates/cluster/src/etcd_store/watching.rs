@@ -30,7 +30,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
 pub(super) enum Manner {
     /// It sends progress requests.
     Probing,
-    /// It waits until another request has found that out.
+    /// It waits until another request has found that out, and has chosen another member.
     Quiet,
 }
 
@@ -71,16 +71,22 @@ pub(super) async fn open(
     tokio::spawn(async move {
         let error = tokio::select! {
             error = forward((stream, first), &endpoints, &bound, &sender, manner) => error,
-            () = endpoints.failed(&bound), if manner == Manner::Quiet => {
+            () = endpoints.left(&bound), if manner == Manner::Quiet => {
                 Failure::Switch("the member has stopped answering".into())
             }
             () = sender.closed() => return,
         };
+        let unavailable =
+            |why: &str| StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()));
         let error = match error {
             Failure::Final(error) => error,
-            Failure::Switch(why) | Failure::Busy(why) => {
+            Failure::Switch(why) => {
                 endpoints.fail(&bound);
-                StoreError::Unavailable(format!("{why} (endpoint: {})", bound.url()))
+                unavailable(&why)
+            }
+            Failure::Busy(why) => {
+                endpoints.doubt(&bound);
+                unavailable(&why)
             }
         };
         // Ignore the error: the receiver may have been dropped.

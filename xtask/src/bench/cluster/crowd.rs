@@ -15,9 +15,8 @@ use crate::processes::until;
 
 /// How many of the agents vote.
 pub(super) const VOTERS: usize = 3;
-/// The time between the starts of two agents, without and with TLS. Voters that share one processor
-/// cannot do the handshakes of more agents.
-const APART: [Duration; 2] = [Duration::from_millis(20), Duration::from_millis(150)];
+/// The time between the starts of two agents.
+const APART: Duration = Duration::from_millis(20);
 /// Time limit for anything that all agents must do.
 const PATIENCE: Duration = Duration::from_secs(180);
 /// The pause between two looks at all hosts, which take processor time from them.
@@ -150,7 +149,7 @@ impl<'a> Crowd<'a> {
         let start = Instant::now();
         for number in VOTERS..self.hosts.len() {
             self.start(number)?;
-            std::thread::sleep(APART[usize::from(self.programs.certificates.is_some())]);
+            std::thread::sleep(APART);
         }
         wait_for("all claims", start, || self.has_all_claims())
     }

@@ -23,7 +23,7 @@ pub(super) fn during_deploys(bench: &Bench) -> anyhow::Result<()> {
     crowd.join()?;
     wait_for("the first deploy", Instant::now(), || crowd.has_applied(1))?;
     crowd.wait_for_rest()?;
-    let calm = calls_a_second(&crowd)?;
+    let calm = measure_calm(&crowd)?;
 
     let first = leader(&crowd.hosts[..VOTERS])?;
     crowd.store(2)?;
@@ -51,6 +51,18 @@ pub(super) fn during_deploys(bench: &Bench) -> anyhow::Result<()> {
         }
     }
     anyhow::bail!("the cluster is not calm with the last deploy on all hosts")
+}
+
+/// Prints what the calm cluster costs its voters, and returns its calls a second.
+fn measure_calm(crowd: &Crowd<'_>) -> anyhow::Result<f64> {
+    let cost = || crowd.metrics(["process_cpu_seconds_total", "process_resident_memory_bytes"]);
+    let (start, [before, _]) = (Instant::now(), cost()?);
+    let calls = calls_a_second(crowd)?;
+    let [after, bytes] = cost()?;
+    let processors = (after - before) / start.elapsed().as_secs_f64();
+    let mebibytes = bytes / f64::from(1 << 20);
+    println!("stall: the calm voters use {processors:.2} processors and {mebibytes:.0} MiB in all");
+    Ok(calls)
 }
 
 fn signal_etcd(crowd: &Crowd<'_>, signal: Signal) -> anyhow::Result<()> {

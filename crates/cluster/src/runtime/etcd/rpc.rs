@@ -13,8 +13,8 @@ use tokio::time::timeout;
 use super::peer_port;
 use crate::etcd::flags::Version;
 use crate::etcd_store::{
-    Access, Cause, ChannelOptions, Connections, RequestError, read_cluster_key,
-    reports_full_database, requires_root,
+    Access, Cause, Connections, RequestError, read_cluster_key, reports_full_database,
+    requires_root,
 };
 use crate::topology::SOMEBODY;
 pub(crate) use crate::topology::{Member, MemberStatus};
@@ -40,7 +40,8 @@ struct Refused;
 impl Rpc {
     /// Creates a client. Connections are opened on first use.
     pub(crate) fn new(access: Arc<Access>) -> Self {
-        Rpc { access, clients: Connections::default() }
+        let clients = Connections::new(Arc::clone(&access), PING, false);
+        Rpc { access, clients }
     }
 
     /// Returns the status of the member at `url`, or `None` if it does not answer in time.
@@ -84,7 +85,7 @@ impl Rpc {
     /// The function uses the key `cluster`, which every host may read. It makes three reads, each
     /// for a different part of the status. The first read gives the cluster ID, the member ID and
     /// the Raft term. The second read succeeds only if there is a leader. The third read fails with
-    /// a specific error if the member is a learner.
+    /// a specific error if the member is a learner. A voter answers it only once it has caught up.
     async fn probe_as_host(
         &self,
         url: &str,
@@ -95,19 +96,18 @@ impl Rpc {
             Some(Ok(header)) => header,
             other => return self.failed(url, other.is_some()),
         };
-        let options = ChannelOptions { ping_interval: None, require_leader: true };
-        let Ok(mut demanding) = self.access.connect(url, options, PROBE).await else {
+        let Ok(mut demanding) = self.access.share(url, PING, true).await else {
             return Ok(None);
         };
-        let led = read_cluster_key(&mut demanding, any(), PROBE)
+        let led = read_cluster_key(&mut demanding, any(), self.patience())
             .await
             .is_some_and(|answer| answer.is_ok());
-        let full = read_cluster_key(&mut demanding, GetOptions::new(), PROBE).await;
+        let full = read_cluster_key(&mut demanding, GetOptions::new(), self.patience()).await;
         let learner = matches!(full, Some(Err(Cause::Learner)));
         Ok(Some(MemberStatus {
             cluster: header.cluster_id(),
             member: header.member_id(),
-            leader: if led { SOMEBODY } else { 0 },
+            leader: if led && full.is_some() { SOMEBODY } else { 0 },
             term: header.raft_term(),
             learner,
             ..MemberStatus::default()
@@ -145,7 +145,7 @@ impl Rpc {
         match self.access.timed(limit, Box::pin(client.member_list())).await {
             Some(Ok(list)) => return members_of(&list),
             Some(Err(_)) => self.clients.forget(url),
-            None => self.clients.doubt(url, limit),
+            None => {}
         }
         None
     }
@@ -282,8 +282,7 @@ impl Rpc {
     /// Returns a connection to the member at `url`. Other modules use it to send their own
     /// requests.
     pub(crate) async fn client(&self, url: &str) -> Option<Client> {
-        let options = ChannelOptions { ping_interval: Some(PING), require_leader: false };
-        self.clients.get(url, self.access.connect(url, options, self.access.limit())).await
+        self.clients.get(url).await
     }
 
     /// How long a working member may take to report its status.
@@ -302,7 +301,6 @@ impl Rpc {
             self.clients.forget(url);
             return Err(Refused);
         }
-        self.clients.doubt(url, self.patience());
         Ok(None)
     }
 }

@@ -34,7 +34,7 @@ pub(in crate::runtime) fn prepare(
     let plan = plan::decide(flags, addresses.tls, !config.flags.no_server)?;
     let state = std::path::absolute(&config.state_dir).unwrap_or_else(|_| config.state_dir.clone());
     let mut credentials = Credentials {
-        access: Access::new(user(flags)?),
+        access: Access::of_agent(user(flags)?),
         certificates: None,
         plan,
         host: config.host.to_string(),

@@ -76,7 +76,9 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         // now, so that the status can show the members even in that case.
         met = meet(&agent).await.unwrap_or_default();
         tracing::debug!(members = met.len(), "cluster members found");
-        drop(timeout(FORMS, agent.signals.asked.notified()).await);
+        if timeout(FORMS, agent.signals.asked.notified()).await.is_err() {
+            spare_slow_store(&agent).await;
+        }
     }
     let (mut missed, mut members) = (0, None);
     let mut backoff = Backoff::new(SICK.0, SICK.1);
@@ -130,15 +132,26 @@ pub(in crate::runtime) async fn run(agent: Arc<Context>) {
         });
         if let Some(rest) = rest {
             tokio::time::sleep(MOMENT).await;
-            let news = async {
-                tokio::select! {
-                    () = agent.signals.news.notified() => {}
-                    () = agent.signals.asked.notified() => {}
-                }
-            };
-            drop(timeout(rest, news).await);
+            tokio::select! {
+                _ = timeout(rest, agent.signals.news.notified()) => spare_slow_store(&agent).await,
+                () = agent.signals.asked.notified() => {}
+            }
         } else {
             tokio::time::sleep(LOOK).await;
+        }
+    }
+}
+
+/// Puts off the probe of a non-member while the store is slow, unless a client requests the status.
+/// The probes of all hosts would otherwise come together, when the store can least afford them.
+async fn spare_slow_store(agent: &Context) {
+    let start = Instant::now();
+    while agent.folder.identity().member.is_none()
+        && agent.endpoints.is_slow()
+        && start.elapsed() < SELDOM
+    {
+        if timeout(LOOK, agent.signals.asked.notified()).await.is_ok() {
+            return;
         }
     }
 }
