@@ -8,10 +8,12 @@ use super::link::Link;
 use super::turn::Turn;
 use super::wait::{Look, until_open};
 use crate::fleet::connection::Connected;
+use crate::fleet::known::silent;
 use crate::fleet::recipient::Recipient;
 use crate::fleet::{CommandError, lock};
 use quorate_cluster::requests::Request;
 use quorate_cluster::requests::roll::{self, NextRestart};
+use quorate_cluster::runtime::requests::expel;
 use quorate_cluster::runtime::store_access;
 
 /// How often to poll the cluster. Polling is needed because there is no event that signals when the
@@ -35,12 +37,21 @@ impl Restart<'_> {
     /// Returns the host names in the order of the restarts. Blocks its thread meanwhile.
     pub(crate) async fn run(&self, connected: &Connected) -> Result<Vec<String>, CommandError> {
         let store = store_access::connect(connected.with_all_voters().await?);
+        let expelled = expel::expelled(&*store).await.map_err(silent)?;
         let link = Link { store, ssh: BTreeMap::new() };
         let turn = Turn::take(&link, &connected.by, self.timeout).await?;
         let first = self.recipient.report().await?;
         roll::may_begin(&first, self.allow_gap).map_err(CommandError::refused)?;
 
-        let done = self.restart_each(&turn, &roll::before(&first)).await;
+        // An expelled host may still be connected, but could not come back from a restart.
+        let mut before = roll::before(&first);
+        for host in expelled {
+            if before.remove(&host).is_some() {
+                (self.tell)(&format!("leaving out {host}, which is expelled"));
+            }
+        }
+
+        let done = self.restart_each(&turn, &before).await;
         lock::release().await;
         done
     }

@@ -185,7 +185,8 @@ impl Health {
             term: status.term,
             index: status.index,
             applied: status.applied,
-            lag: longest.saturating_sub(status.applied),
+            // Some members tell their position only to `root`. They are up once they have caught up.
+            lag: if status.index == 0 { 0 } else { longest.saturating_sub(status.applied) },
             db_bytes: status.db_bytes,
             db_used_bytes: status.db_used_bytes,
         }

@@ -192,6 +192,13 @@ fn healthy_cluster_is_reported_with_its_tolerance() {
 }
 
 #[test]
+fn member_that_hides_its_position_has_no_lag() {
+    assert_eq!(Health::new(&MemberStatus::default(), 404).lag, 0);
+    let behind = MemberStatus { index: 4, applied: 4, ..MemberStatus::default() };
+    assert_eq!(Health::new(&behind, 404).lag, 400);
+}
+
+#[test]
 fn spare_is_reported_with_its_reason() {
     let mut scene = three();
     scene.volunteer(4);

@@ -6,7 +6,7 @@ use super::Operator;
 use crate::leader::writes::SWEEP;
 use crate::protections::Protections;
 use crate::records::keys::{
-    self, HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord,
+    self, HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord, SiteRecord,
 };
 use crate::runtime::tls::signature;
 use crate::runtime::{Context, now_seconds};
@@ -66,6 +66,24 @@ impl Operator {
         let agent = self.agent.upgrade().ok_or("the agent is stopping")?;
         end_tokens(&agent, |token| token.is_known_to(host)).await
     }
+}
+
+/// The hosts that are decommissioned, and have a revoked certificate.
+///
+/// # Errors
+/// Fails if the store does not answer.
+pub async fn expelled(store: &dyn Store) -> Result<BTreeSet<String>, StoreError> {
+    let mut revoked = BTreeSet::new();
+    for entry in store.range(&keys::revocations()).await?.entries {
+        revoked.extend(keys::read::<RevokedRecord>(&entry.value).map(|record| record.host));
+    }
+    let mut hosts = BTreeSet::new();
+    for entry in store.range(&PerHost::Site.all()).await?.entries {
+        if keys::read::<SiteRecord>(&entry.value).is_some_and(|site| site.decommissioned) {
+            hosts.extend(PerHost::Site.host(&entry.key).filter(|host| revoked.contains(host)));
+        }
+    }
+    Ok(hosts)
 }
 
 /// Reads which keys were issued, and which were revoked.

@@ -62,7 +62,15 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
 /// recovery must not run. `Ok(false)` means that the running agent cannot tell. In that case, the
 /// recovery code checks the quorum once the agent has stopped.
 async fn lost(agent: &Context, named: &Option<String>) -> Result<bool, String> {
+    topology::status::refresh(agent).await;
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
+    if view.members.is_empty() && agent.folder.identity().member.is_some() {
+        return Err(
+            "the agent does not know the state of its cluster yet; try again when `quorate \
+             cluster status` lists the members, or stop the agent first"
+                .into(),
+        );
+    }
     if view.quorum {
         return Err(
             "recovery is not needed: the cluster has a quorum; see `quorate cluster status`".into(),
