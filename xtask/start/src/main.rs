@@ -6,6 +6,7 @@
 //! cargo would compile their common dependencies twice.
 
 use std::ffi::OsString;
+use std::fs::{File, TryLockError};
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
@@ -43,7 +44,7 @@ fn main() -> ExitCode {
 
 fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
     let own = std::env::current_exe().map_err(|e| format!("cannot find this program: {e}"))?;
-    let folder = own.parent().unwrap_or(Path::new("."));
+    let folder = own.ancestors().nth(2).unwrap_or(Path::new(".")).join("debug");
     let built = [TOOLKIT, CLUSTER, AGENT].into_iter().filter(|name| folder.join(name).exists());
     let plan = plan(arguments, &Vec::from_iter(built), given_agent());
     let toolkit = folder.join(plan.programs[0]);
@@ -57,6 +58,9 @@ fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
     }
     if toolkit.exists() {
         cargo.arg("--quiet");
+        if is_building(&folder) {
+            eprintln!("waiting for another cargo to finish its build");
+        }
     }
     let status = cargo.status().map_err(|e| format!("cannot start cargo: {e}"))?;
     if !status.success() {
@@ -64,6 +68,12 @@ fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
     }
     let failure = become_program(without_package(Command::new(&toolkit)).args(arguments));
     Err(format!("cannot start {}: {failure}", toolkit.display()))
+}
+
+/// Whether a cargo holds the lock of this directory. With `--quiet`, cargo would wait silently.
+fn is_building(folder: &Path) -> bool {
+    let Ok(lock) = File::open(folder.join(".cargo-lock")) else { return false };
+    matches!(lock.try_lock(), Err(TryLockError::WouldBlock))
 }
 
 /// `None` on Linux. This program compiles on every system, but the toolkit does not.
@@ -147,6 +157,18 @@ fn root() -> PathBuf {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn lock_of_another_build_is_noticed() {
+        let folder = std::env::temp_dir().join(format!("quorate-start-{}", std::process::id()));
+        std::fs::create_dir_all(&folder).unwrap();
+        assert!(!is_building(&folder));
+        let lock = File::create(folder.join(".cargo-lock")).unwrap();
+        assert!(!is_building(&folder));
+        lock.lock().unwrap();
+        assert!(is_building(&folder));
+        std::fs::remove_dir_all(folder).unwrap();
+    }
 
     #[test]
     fn first_build_has_only_what_the_command_needs() {
