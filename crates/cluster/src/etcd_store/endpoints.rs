@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout};
 
 use super::Access;
 use super::connections::Connections;
-use super::error::{Cause, requires_root};
+use super::error::{Cause, is_silence, requires_root};
 use quorate_base::store::PREFIX;
 use quorate_base::store::retry::{SHORTEST_LIMIT, SLOW_WINDOW, jittered};
 
@@ -479,9 +479,14 @@ impl Endpoints {
             Some(Err(error)) if Cause::of(&error) == Cause::NoLeader => {
                 return ProbeResult::Unfit(Obstacle::NoLeader);
             }
-            Some(Err(_)) => {
+            Some(Err(error)) => {
                 self.connections.forget(url);
-                return unfit();
+                // The connection may have waited for much longer than this probe.
+                return if is_silence(&error) {
+                    ProbeResult::Unfit(Obstacle::Slow)
+                } else {
+                    unfit()
+                };
             }
             None => return unfit(),
         };

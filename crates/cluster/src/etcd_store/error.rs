@@ -1,6 +1,9 @@
 //! Classifies etcd's errors. etcd uses one status code for many errors, so only the text tells them
 //! apart. No other module reads these texts.
 
+use std::error::Error as _;
+use std::io;
+
 use etcd_client::Error as EtcdError;
 use thiserror::Error;
 
@@ -152,6 +155,16 @@ fn classify_status(code: i32, message: &str) -> Failure {
         _ if BUSY.iter().any(|phrase| message.contains(phrase)) => Failure::Busy(message),
         _ => Failure::Switch(message),
     }
+}
+
+/// Whether a connection has ended, or has not opened, because the other side was silent.
+pub(super) fn is_silence(error: &EtcdError) -> bool {
+    let EtcdError::GRpcStatus(status) = error else { return false };
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    causes.any(|cause| {
+        cause.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::TimedOut)
+            || cause.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_timeout)
+    })
 }
 
 /// Whether this error means that only `root` may make the request.
