@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
+use chapters::chapter::block::Place;
 use chapters::library::{Library, Page};
 use chapters::verify;
 use chapters::verify::Options;
@@ -68,7 +69,9 @@ pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
     let lines = &chapter.source.lines;
     let mut files: Vec<Placed> = Vec::new();
     for block in &chapter.blocks {
-        if block.language == "console" && !block.hide && !files.is_empty() {
+        // A command on a node may create what a later file replaces.
+        let is_step = !files.is_empty() || block.place != Place::Host;
+        if block.language == "console" && !block.hide && is_step {
             break;
         }
         let head = lines.get(block.span.0).map_or("", String::as_str);
@@ -137,6 +140,7 @@ mod tests {
             "h4 joins later"
         );
         assert_eq!(described("etcd1").unwrap().files.len(), 5, "its files follow a command");
+        assert_eq!(described("write-a-site").unwrap().files, [], "the reader creates the site");
         let alone = described("standalone").unwrap();
         assert_eq!((alone.nodes, alone.agent), (1, Agent::Manual));
         let wrong = described("nowhere").unwrap_err().to_string();

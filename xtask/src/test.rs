@@ -36,7 +36,7 @@ use lab::{image, interrupt};
   cargo xtask test --filter life        all tests in tests/life, with the debug agent
   cargo xtask test joining              all tests with `joining` in their name
   cargo xtask test --failed             the tests that have failed and not passed since
-  cargo xtask book verify --chapter meta
+  cargo xtask book verify --chapter trust
                                         one chapter of the book
 
 The quick tier has the unit, YAML, simulation and single-host tests, and a few tests of each \

@@ -226,6 +226,8 @@ pub fn missing(library: &Library) -> anyhow::Result<Vec<Problem>> {
             problems
                 .push(Problem::new(at, format!("the plain Markdown is not up to date; {next}")));
         }
+    }
+    for page in library.pages()? {
         let file = library.page_path(&page.path);
         let text = library.read(&file)?;
         for (_, target) in crate::chapter::source::directives(&text) {

@@ -104,7 +104,7 @@ fn in_book(library: &Library, args: &Args) -> anyhow::Result<Seat> {
         return Err(Exit::error(Exit::USAGE, "--node needs a page; in a book, name only the node"));
     }
     let options = Options { chapter, block: args.at.clone(), ..Options::default() };
-    let pages = verify::chosen(&library.pages()?, &options)?;
+    let pages = verify::chosen(&library.pages_with(&options.chapter)?, &options)?;
     let chapters = pages.iter().map(|page| &page.chapter);
     let chapters: Vec<_> = chapters.filter(|it| it.header.making != Making::Nothing).collect();
     let having: Vec<_> = chapters.iter().filter(|it| it.header.names.contains(node)).collect();

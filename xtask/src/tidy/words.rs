@@ -71,7 +71,9 @@ pub(super) fn check_machine_paths(path: &str, text: &str, here: &[String]) -> Ve
                 // Match only at the start of a path, so that a search for `/work` ignores
                 // `/srv/work`.
                 let begins = !line[..at].ends_with(|c: char| c.is_alphanumeric() || c == '.');
-                if begins {
+                // The book copies keys to nodes, as in `h1:/root` followed by `/.ssh`.
+                let is_on_node = line[..at].ends_with(':') && line[at..].contains("/.ssh/");
+                if begins && !is_on_node {
                     let message = format!("contains a machine-specific path: `{word}`");
                     found.push(Finding::new(path, index + 1, message));
                 }

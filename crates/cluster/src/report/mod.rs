@@ -185,7 +185,7 @@ impl Health {
             term: status.term,
             index: status.index,
             applied: status.applied,
-            // Some members tell their position only to `root`. They are up once they have caught up.
+            // Some members tell their position only to `root`. Such a member is up only in sync.
             lag: if status.index == 0 { 0 } else { longest.saturating_sub(status.applied) },
             db_bytes: status.db_bytes,
             db_used_bytes: status.db_used_bytes,

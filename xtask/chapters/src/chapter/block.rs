@@ -86,7 +86,7 @@ pub struct Block {
     /// Whether the block runs but is folded away on the page.
     pub hide: bool,
     /// The nodes or the machine that the block runs on.
-    pub(crate) place: Place,
+    pub place: Place,
     /// The block's action.
     pub action: Action,
 }

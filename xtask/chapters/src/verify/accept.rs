@@ -140,15 +140,15 @@ pub(crate) fn accept(
         }
         same
     };
-    let pages = library.pages()?;
+    let read_pages = || library.pages_with(std::slice::from_ref(&chapter.name));
+    let pages = read_pages()?;
     if !is_unedited(&pages) {
         return Ok(None);
     }
     let texts = edited_texts(library, &chapter, &outcome, &pages)?;
     show(library, &texts)?;
     // The author may edit the chapter while the question is open.
-    let may_write =
-        texts.is_empty() || manner.yes || (confirmed()? && is_unedited(&library.pages()?));
+    let may_write = texts.is_empty() || manner.yes || (confirmed()? && is_unedited(&read_pages()?));
     if !may_write {
         println!("nothing written");
         return Ok(None);
@@ -160,7 +160,7 @@ pub(crate) fn accept(
     let is_same = |page: &Page| {
         page.chapter.name == chapter.name && page.chapter.blocks.len() == chapter.blocks.len()
     };
-    let pages = if texts.is_empty() { pages } else { library.pages()? };
+    let pages = if texts.is_empty() { pages } else { read_pages()? };
     let Some(page) = pages.into_iter().find(is_same) else { return Ok(None) };
     let refusals = drop_unacceptable(library, &page.chapter, &mut outcome);
     let is_whole = refusals.is_empty();

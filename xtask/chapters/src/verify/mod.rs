@@ -291,7 +291,7 @@ fn prepare(library: &Library, pages: &[Page], options: &Options) -> anyhow::Resu
 /// Reports the rules whose `scope` names no chapter or block.
 fn check_scopes(library: &Library) -> anyhow::Result<()> {
     let rules = library.rules(Language::Two)?;
-    let pages = library.pages()?;
+    let pages = library.pages_and_examples()?;
     let ids = pages.iter().flat_map(|page| &page.chapter.blocks).filter_map(|it| it.id.as_deref());
     let known: Vec<&str> = pages.iter().map(|page| page.chapter.name.as_str()).chain(ids).collect();
     let text = library.rules_text()?.unwrap_or_default();

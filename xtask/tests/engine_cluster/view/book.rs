@@ -10,13 +10,23 @@ use super::Page;
 use crate::engine_cluster::{eventually, need_engine};
 
 /// The pages of quorate's book that have a recording, each with some of its sentences in order.
-const CLIPS: [(&str, &[&str]); 7] = [
-    ("index", &["exec[health] fails on h2", "h3 and h4 never ran deploy 5"]),
-    ("three-nodes", &["h1 creates a cluster and leads it", "as a voter"]),
+const CLIPS: [(&str, &[&str]); 6] = [
+    ("index", &["exec[health] fails on h2", "h3 never ran deploy 3"]),
+    ("three-nodes", &["h1 exports file[address]", "collect"]),
     ("etcd1", &["h1 is killed", "h2 exports file[fileb]", "h1 collects file[fileb]"]),
-    ("deploy", &["Step 1 of 3: h1", "Step 2 of 3: h2", "Deploy 5 is rolled back"]),
-    ("node-dies", &["h1 is killed", "asks for votes", "votes for", "had no leader for"]),
-    ("network-splits", &["h1 is cut off", "h1 restores file[fileb]", "h1 reaches h2 and h3"]),
+    ("deploy", &["Step 1 of 3: h1", "Step 2 of 3: h2", "Deploy 3 is rolled back"]),
+    (
+        "failures",
+        &[
+            "h1 is killed",
+            "asks for votes",
+            "votes for",
+            "had no leader for",
+            "h1 is cut off",
+            "h1 restores file[note-h2]",
+            "h1 reaches h2 and h3",
+        ],
+    ),
     ("web-farm", &["h2 restores svc[nginx]", "svc[nginx] fails on h2", "never ran deploy 3"]),
 ];
 
@@ -65,7 +75,7 @@ fn engine_clips_play_from_files_and_without_scripts() {
         page.assert_console_is_empty();
     }
     page.0.go(&format!("{}?search=votes+asks+killed", address("index"))).unwrap();
-    page.shows("a[href*='node-dies.html?highlight=']", "Kill the leader");
+    page.shows("a[href*='failures.html?highlight=']", "Split the network");
 }
 
 #[test]

@@ -26,7 +26,7 @@ const META: [(&str, &str, &str); 12] = [
     (
         "autogroup",
         "bool",
-        "has no effect yet; meant to allow grouping with similar resources; default: true",
+        "whether a `pkg` may share its transaction with other packages; default: true",
     ),
     ("burst", "int", "how many runs can start in quick succession before `limit` applies"),
     ("delay", "int", "milliseconds between a failed run and its retry"),

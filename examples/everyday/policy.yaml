@@ -1,2 +1,0 @@
-rules:
-- allow: {hosts: ["h*"], kinds: [line]}
