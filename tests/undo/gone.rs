@@ -233,6 +233,22 @@ fn file_with_a_kept_setting_stays_private() {
     assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
 }
 
+#[test]
+fn file_stays_private_if_its_undo_comes_after_a_restart() {
+    let site = with(&[("a.ini", "")]);
+    apply(
+        &site,
+        "file: [{name: DIR/o/a.ini, mode: '0600'}], \
+         exec: [{name: e, cmd: 'true', undocmd: test -e DIR/go, after: ['file[DIR/o/a.ini]']}], \
+         setting: [{name: password, file: DIR/o/a.ini, value: x, after: ['exec[e]']}]",
+    );
+    fs::write(site.path("o/a.ini"), "password = y\n").unwrap();
+    once(&site, &removing(""), 5);
+    site.write("go", "");
+    apply(&site, "");
+    assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
+}
+
 fn set_mode(site: &Site, name: &str, mode: u32) {
     fs::set_permissions(site.path("o").join(name), fs::Permissions::from_mode(mode))
         .expect("a mode");

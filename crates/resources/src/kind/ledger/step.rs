@@ -67,6 +67,12 @@ pub(super) struct Effects {
     pub(super) error: Option<String>,
 }
 
+/// Whether an entry stays if a part of its file does. The old mode could open that part to others.
+fn follows_content(entry: &Entry) -> bool {
+    let part = &entry.claim.aspect;
+    entry.claim.path().is_some() && (part.is_attribute() || *part == Part::Existence)
+}
+
 impl Step {
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let Some(undo) = super::of(&job.entry.kind) else {
@@ -115,9 +121,7 @@ impl Step {
         for entry in entries {
             let job = Job { entry, cx: cx.clone(), needs: self.needs.clone() };
             let claim = &job.entry.claim;
-            // The old mode could open content that stays to other users.
-            let follows = claim.aspect.is_attribute() || claim.aspect == Part::Existence;
-            let stays = follows && claim.path().is_some() && kept().contains(&claim.object);
+            let stays = follows_content(&job.entry) && kept().contains(&claim.object);
             let effect = if all.is_held {
                 Ok(Effect::Held)
             } else if stays {
@@ -141,6 +145,7 @@ impl Step {
                 }
                 Ok(Effect::Kept(why)) => {
                     kept().insert(claim.object.clone());
+                    all.fates.extend(self.staying_with(&job.entry));
                     let is_named =
                         claim.path().is_none_or(|it| it == Path::new(job.entry.owner.id().name()));
                     all.kept.push(if is_named { why } else { format!("{}: {why}", claim.object) });
@@ -154,6 +159,19 @@ impl Step {
             all.fates.push((job.entry.n, fate));
         }
         all
+    }
+
+    /// Ends the entries of other steps that stay because this one is kept. Those steps may only run
+    /// in a later graph, or after a restart.
+    fn staying_with(&self, kept: &Entry) -> Vec<(u64, Fate)> {
+        let stays = |entry: &&Entry| {
+            entry.claim.object == kept.claim.object
+                && follows_content(entry)
+                && matches!(entry.fate, Fate::Due(_))
+                && !self.entries.contains(&entry.n)
+        };
+        let ended = |entry: &Entry| (entry.n, Fate::Done { changed: false });
+        self.ledger.with(|all| all.values().filter(stays).map(ended).collect())
     }
 
     /// Says what the undo of these entries would do, such as `delete` or `keep: not empty`.
