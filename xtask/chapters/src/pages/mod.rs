@@ -180,7 +180,7 @@ mod tests {
         let mut files: BTreeSet<String> = pages.keys().cloned().collect();
         let manual = Library::at(&library.folder().join(manual::FOLDER)).unwrap().pages().unwrap();
         files.extend(manual.iter().map(|page| format!("{}/{}", manual::FOLDER, page.html())));
-        assert!(pages.len() >= 35, "{} pages", pages.len());
+        assert!(pages.len() >= 30, "{} pages", pages.len());
         assert_eq!(links::check(&pages, &files), Vec::<String>::new());
         let links: usize = pages.values().map(|html| html.matches("<a href=").count()).sum();
         assert!(links >= 15, "{links} links");

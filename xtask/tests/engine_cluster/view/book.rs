@@ -27,7 +27,10 @@ const CLIPS: [(&str, &[&str]); 6] = [
             "h1 reaches h2 and h3",
         ],
     ),
-    ("web-farm", &["h2 restores svc[nginx]", "svc[nginx] fails on h2", "never ran deploy 3"]),
+    (
+        "web-farm",
+        &["h2 restores svc[nginx]", "validate[nginx -t] fails on h2", "never ran deploy 3"],
+    ),
 ];
 
 /// Runs `cargo xtask book`, and returns whether it has succeeded, and its output.
