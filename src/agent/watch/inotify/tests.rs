@@ -166,10 +166,12 @@ async fn polled_path_is_reported_when_it_gets_a_watch() {
     let error = scene.watcher.add(2, scene.path("b/f").into(), Scope::Entry).await.unwrap_err();
     assert!(error.exhausted, "{}", error.message);
     scene.watcher.remove(1).await;
-    assert_eq!(
-        scene.expect(2).await,
-        WatchEvent { id: 2, happened: true, error: None, unclosed: false }
-    );
+    // A mount elsewhere on the machine can report the path while it still has no watch.
+    let mut event = scene.expect(2).await;
+    while event.error.is_some() {
+        event = scene.expect(2).await;
+    }
+    assert_eq!(event, WatchEvent { id: 2, happened: true, error: None, unclosed: false });
 }
 
 #[tokio::test]
