@@ -38,6 +38,18 @@ impl Disk {
         Some(disk)
     }
 
+    /// A FUSE file system, as container engines use. It cannot lose its power.
+    pub(super) fn in_user_space(site: &Site, name: &str) -> Option<Disk> {
+        let disk = Disk { point: site.path(name), kind: "fuse-overlayfs" };
+        let mount = r#"mkdir "$1" "$1.lower" "$1.upper" "$1.work"
+            "$2" -o "lowerdir=$1.lower,upperdir=$1.upper,workdir=$1.work" "$1" >/dev/null 2>&1"#;
+        if script(mount, &disk.point, disk.kind).is_err() {
+            skip_even_in_ci("this test needs root and fuse-overlayfs");
+            return None;
+        }
+        Some(disk)
+    }
+
     fn mount(&self) -> Result<(), String> {
         // A container of another test may still have the last image of this file system.
         let options = if self.kind == "xfs" { "loop,nouuid" } else { "loop" };

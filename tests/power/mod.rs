@@ -7,6 +7,7 @@ mod model;
 
 use std::fs;
 
+use quorate_base::disk::Places;
 use support::{Site, wait_for};
 
 use self::disk::Disk;
@@ -135,4 +136,25 @@ fn file_without_a_ledger_is_old_or_new_after_a_power_loss() {
     disk.commit_journal();
     disk.lose_power();
     assert_eq!(files.map(|name| site.read(&format!("root/{name}")).unwrap()), ["new"; 3]);
+}
+
+#[test]
+fn sync_succeeds_while_others_remove_the_directory() {
+    let site = Site::new();
+    let Some(disk) = Disk::in_user_space(&site, "disk") else { return };
+    let directory = disk.point.join("d");
+    let (mut alone, mut whole) = (Places::default(), Places::default());
+    alone.add_content(&directory);
+    whole.add_tree(&directory);
+
+    std::thread::scope(|scope| {
+        let syncs = scope.spawn(|| {
+            (0..300).for_each(|_| alone.sync().unwrap());
+            (0..10).for_each(|_| whole.sync().unwrap());
+        });
+        while !syncs.is_finished() {
+            fs::create_dir(&directory).unwrap();
+            fs::remove_dir(&directory).unwrap();
+        }
+    });
 }

@@ -6,13 +6,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use nix::sys::stat::fstat;
-use nix::unistd::syncfs;
 use tokio::task::JoinHandle;
 
 use super::Executor;
 use crate::agent::settings::Settings;
-use quorate_base::disk::nearest_directory;
+use quorate_base::disk::FileSystems;
 use quorate_resources::kind::{Hints, Outcome};
 
 /// The result of a sync. The error is a full sentence.
@@ -140,13 +138,9 @@ impl Executor {
 
 /// Calls syncfs once for each file system that contains one of these directories.
 fn sync(folders: &BTreeSet<PathBuf>) -> Synced {
-    let mut synced = BTreeSet::new();
+    let mut file_systems = FileSystems::default();
     for folder in folders {
-        let result = nearest_directory(folder).and_then(|handle| {
-            let new = synced.insert(fstat(&handle)?.st_dev);
-            if new { syncfs(&handle) } else { Ok(()) }
-        });
-        result.map_err(|error| {
+        file_systems.sync(folder).map_err(|error| {
             format!(
                 "cannot sync {} to disk: {}; a power failure could lose changes; fix the error, \
                  then restart the agent",

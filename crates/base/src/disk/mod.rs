@@ -12,7 +12,7 @@ mod sync;
 mod temporary;
 
 pub use self::names::{TEMPORARY, is_leftover, remove_leftovers};
-pub use self::sync::{CHANGES, Places, RECORDS, nearest_directory, sync_after_command};
+pub use self::sync::{CHANGES, FileSystems, Places, RECORDS, sync_after_command};
 pub use self::temporary::{Temporary, unnamed};
 
 /// What a write must survive. After less than that, the file has its old content.

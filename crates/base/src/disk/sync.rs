@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
-use std::os::fd::{AsRawFd, OwnedFd};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -57,22 +57,24 @@ impl Places {
             }
         }
 
-        let mut devices = BTreeSet::new();
+        let mut file_systems = FileSystems::default();
         for directory in whole {
-            let handle = match nearest_directory(directory) {
+            match file_systems.sync(directory) {
                 // A user's agent may be allowed to write where it cannot read.
                 Err(Errno::EACCES) => {
                     nix::unistd::sync();
                     return Ok(());
                 }
-                opened => opened?,
-            };
-            if devices.insert(fstat(&handle)?.st_dev) {
-                syncfs(&handle)?;
+                synced => synced?,
             }
         }
         Ok(())
     }
+}
+
+/// Whether the error says that the path was removed. FUSE and NFS say so even for an open handle.
+fn is_removed(error: Errno) -> bool {
+    matches!(error, Errno::ENOENT | Errno::ENOTDIR | Errno::ESTALE)
 }
 
 /// Syncs a file or a directory. Returns false if only a sync of its file system can do that.
@@ -81,18 +83,23 @@ impl Places {
 fn sync_one(path: &Path) -> io::Result<bool> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     let found = open(path, flags, Mode::empty()).map(File::from);
+    let sync_parent = || path.parent().map_or(Ok(true), sync_one);
     let handle = match found {
         Ok(handle) if handle.metadata().is_ok_and(|it| it.is_file() || it.is_dir()) => handle,
         Ok(_) if path.is_dir() => return Ok(false),
         // A link and a removal are part of their directory.
-        Ok(_) | Err(Errno::ENOENT | Errno::ENOTDIR) => {
-            return path.parent().map_or(Ok(true), sync_one);
-        }
+        Ok(_) => return sync_parent(),
+        Err(error) if is_removed(error) => return sync_parent(),
         Err(_) => return Ok(false),
     };
-    match File::open(format!("/proc/self/fd/{}", handle.as_raw_fd())) {
-        Ok(file) => sync_file(&file).map(|()| true),
-        Err(_) => Ok(false),
+    let Ok(file) = File::open(format!("/proc/self/fd/{}", handle.as_raw_fd())) else {
+        return Ok(false);
+    };
+    match sync_file(&file) {
+        Err(error) if error.raw_os_error().map(Errno::from_raw).is_some_and(is_removed) => {
+            sync_parent()
+        }
+        synced => synced.map(|()| true),
     }
 }
 
@@ -106,12 +113,34 @@ pub(super) fn sync_file(file: &File) -> io::Result<()> {
     }
 }
 
-/// Opens a directory for `syncfs`, or its nearest ancestor if it was removed.
-pub fn nearest_directory(directory: &Path) -> nix::Result<OwnedFd> {
-    let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
-    let mut opened = directory.ancestors().map(|at| open(at, flags, Mode::empty()));
-    let there = |one: &nix::Result<_>| !matches!(one, Err(Errno::ENOENT | Errno::ENOTDIR));
-    opened.find(there).unwrap_or(Err(Errno::ENOENT))
+/// Syncs whole file systems, each at most once.
+#[derive(Debug, Default)]
+pub struct FileSystems {
+    synced_devices: BTreeSet<u64>,
+}
+
+impl FileSystems {
+    /// Syncs the file system of a directory, or that of its nearest ancestor if it was removed.
+    pub fn sync(&mut self, directory: &Path) -> nix::Result<()> {
+        for ancestor in directory.ancestors() {
+            match self.sync_at(ancestor) {
+                Err(error) if is_removed(error) => {}
+                synced => return synced,
+            }
+        }
+        Err(Errno::ENOENT)
+    }
+
+    fn sync_at(&mut self, directory: &Path) -> nix::Result<()> {
+        let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
+        let handle = open(directory, flags, Mode::empty())?;
+        let device = fstat(&handle)?.st_dev;
+        if !self.synced_devices.contains(&device) {
+            syncfs(&handle)?;
+            self.synced_devices.insert(device);
+        }
+        Ok(())
+    }
 }
 
 /// Places that wait for a sync. All threads that flush at the same time share one.
@@ -151,12 +180,9 @@ impl Unsynced {
 /// error here: most likely the command has not used it.
 pub fn sync_after_command() {
     let mounts = fs::read("/proc/self/mounts").unwrap_or_default();
-    let mut devices = BTreeSet::new();
+    let mut file_systems = FileSystems::default();
     for point in local_disks(&String::from_utf8_lossy(&mounts)) {
-        let synced = nearest_directory(&point).and_then(|handle| {
-            if devices.insert(fstat(&handle)?.st_dev) { syncfs(&handle) } else { Ok(()) }
-        });
-        if let Err(error) = synced {
+        if let Err(error) = file_systems.sync(&point) {
             tracing::debug!("cannot sync {}: {error}", point.display());
         }
     }
