@@ -4,6 +4,7 @@
 use std::fs;
 use std::io::BufRead;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::sync::mpsc::{self, Receiver};
 use std::time::{Duration, Instant, SystemTime};
 
@@ -102,7 +103,7 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
         let (mut stored, mut ended) = (Vec::new(), Vec::new());
         let (mut etcd_alone, mut files_alone) = (Vec::new(), Vec::new());
         let (folder, mut safe) = (bench.fresh()?, Vec::new());
-        replace_files(&folder, count)?;
+        replace_files(&folder, &hosts)?;
         let (agents, least) = bench.both(
             || {
                 std::thread::sleep(QUIET);
@@ -119,10 +120,10 @@ pub(super) fn to_all(bench: &Bench) -> anyhow::Result<()> {
             || {
                 std::thread::sleep(QUIET);
                 let delivered = write_plainly(&member, &watches)?;
-                let replaced = replace_files(&folder, count)?;
+                let replaced = replace_files(&folder, &hosts)?;
                 etcd_alone.push(delivered);
                 files_alone.push(replaced);
-                safe.push(delivered + replaced + save_deploys(&folder, count)?);
+                safe.push(delivered + replaced + save_deploys(&folder, &hosts)?);
                 Ok(delivered + replaced)
             },
         )?;
@@ -186,7 +187,7 @@ fn timed(bench: &Bench, hosts: &[Host], words: &[&str]) -> anyhow::Result<Durati
 /// baseline, after [`write_plainly`].
 ///
 /// This function replaces the files of all hosts directly, without agents or etcd.
-fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
+fn replace_files(folder: &Path, hosts: &[Host]) -> anyhow::Result<Duration> {
     on_each_host(folder, hosts, |folder| {
         let drafts = Vec::from_iter((0..SMALL.0).map(|n| folder.join(format!("f{n}.new"))));
         for draft in &drafts {
@@ -204,7 +205,7 @@ fn replace_files(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
 
 /// Measures how long it takes to give each host a copy of the deploy, and then a record that names
 /// the copy. Both survive a power cut.
-fn save_deploys(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
+fn save_deploys(folder: &Path, hosts: &[Host]) -> anyhow::Result<Duration> {
     on_each_host(folder, hosts, |folder| {
         for (name, bytes) in [("deploy", SMALL.0 * SMALL.1), ("record", 100)] {
             let draft = folder.join(format!("{name}.new"));
@@ -217,15 +218,21 @@ fn save_deploys(folder: &Path, hosts: usize) -> anyhow::Result<Duration> {
     })
 }
 
-/// Measures some work in the folder of each host, on one thread per processor.
+/// Measures some work in the folder of each host, on one thread per processor of the machine. Like
+/// the clients, these threads may have to leave some processors to the voters.
 fn on_each_host(
     folder: &Path,
-    hosts: usize,
+    hosts: &[Host],
     work: fn(&Path) -> std::io::Result<()>,
 ) -> anyhow::Result<Duration> {
+    let processors = hosts.last().and_then(|client| client.processors.as_deref());
+    let count = hosts.len();
     let (threads, start) = (std::thread::available_parallelism()?.get(), Instant::now());
-    let share = |first: usize| -> std::io::Result<()> {
-        for host in (first..hosts).step_by(threads) {
+    let share = |first: usize| -> anyhow::Result<()> {
+        if let Some(processors) = processors {
+            confine_thread(processors)?;
+        }
+        for host in (first..count).step_by(threads) {
             let folder = folder.join(host.to_string());
             fs::create_dir_all(&folder)?;
             work(&folder)?;
@@ -237,6 +244,15 @@ fn on_each_host(
         all.into_iter().try_for_each(|one| one.join().expect("writing files does not panic"))
     })?;
     Ok(start.elapsed())
+}
+
+/// Lets the calling thread use only these processors.
+fn confine_thread(processors: &str) -> anyhow::Result<()> {
+    let thread = nix::unistd::gettid().to_string();
+    let output =
+        Command::new("taskset").args(["--pid", "--cpu-list", processors, &thread]).output();
+    ensure!(output?.status.success(), "taskset cannot confine a thread to {processors}");
+    Ok(())
 }
 
 /// Deploys a directory from the first host, and waits until all hosts have converged.
