@@ -11,7 +11,7 @@ use super::ends::{Index, Pattern, Target, patterns, patterns_here, rule_id};
 use super::fill::{Item, Link, Made, RESOURCES_MAX, is_hidden};
 use super::walk::{Frame, Placed, Walk};
 use crate::yaml::findings::Findings;
-use crate::yaml::program::checks;
+use crate::yaml::program::checks::{self, Passed};
 use crate::yaml::rules::shadowed;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
@@ -128,7 +128,8 @@ struct Assembler<'w> {
     sink: Findings,
 }
 
-pub(super) fn of(walk: &Walk<'_>) -> Expansion {
+/// `passed` has the last program without findings, and gets the new one.
+pub(super) fn of(walk: &Walk<'_>, passed: &mut Option<Passed>) -> Expansion {
     let count = walk.placed.iter().map(|placed| placed.expanded.items.len()).sum();
     let (name, resources) = (walk.source.name.clone(), Vec::with_capacity(count));
     let mut assembler = Assembler {
@@ -169,11 +170,11 @@ pub(super) fn of(walk: &Walk<'_>) -> Expansion {
             assembler.link(placed, item, owner);
         }
     }
-    let (program, sink) = assembler.finish();
+    let (program, sink) = assembler.finish(passed);
     let is_left_out = |it: &Placed<'_>| it.declaration.script().is_some() && it.expanded.is_partial;
     expansion.is_whole = !walk.placed.iter().any(is_left_out)
         && !program.resources.iter().any(ResourceSpec::is_stand_in);
-    expansion.program = (sink.errors == 0).then(|| Arc::new(program));
+    expansion.program = (sink.errors == 0).then_some(program);
     expansion.findings.extend(sink.found);
     expansion
 }
@@ -584,7 +585,7 @@ impl<'w> Assembler<'w> {
         }
     }
 
-    fn finish(self) -> (Program, Findings) {
+    fn finish(self, passed: &mut Option<Passed>) -> (Arc<Program>, Findings) {
         let Assembler { mut program, mut rules, mut sink, .. } = self;
         if let Some(spec) = program.resources.get(RESOURCES_MAX) {
             sink.add(Diagnostic::error(spec.span, too_many("resources")));
@@ -593,9 +594,14 @@ impl<'w> Assembler<'w> {
         rules.sort_by_key(|rule| rule.gather.is_none() || rule.last);
         program.collect = rules.into_iter().map(|it| CollectRule::Full(Arc::new(it))).collect();
         program.resources.shrink_to_fit();
+        let program = Arc::new(program);
         if sink.errors == 0 {
             shadowed(&program.collect, &mut sink);
-            checks::between(kind::all(), &program, &mut sink);
+            let shared = match passed.take().filter(|last| last.covers(kind::all(), &program)) {
+                Some(last) => last.shared,
+                None => checks::between(kind::all(), &program, &mut sink),
+            };
+            *passed = sink.found.is_empty().then(|| Passed { program: program.clone(), shared });
         }
         (program, sink)
     }

@@ -11,6 +11,7 @@ use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
 use super::form::hash;
 use super::values::{HostValues, with_defaults};
 use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
+use crate::yaml::program::checks::Passed;
 use quorate_base::diag::{self, Diagnostic, Span};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
@@ -24,6 +25,7 @@ pub struct Memo {
     /// For each use of a role, an entry for each of its declarations.
     entries: HashMap<String, Vec<Option<Entry>>>,
     last: Option<(Vec<Arc<Expanded>>, Expansion)>,
+    passed: Option<Passed>,
     /// What the last expansion says about undoing.
     #[doc(hidden)]
     pub undo: Arc<UndoPolicy>,
@@ -97,8 +99,8 @@ impl Source {
         if last.is_none() {
             memo.undo = Arc::new(undo_keys::policy(&walk));
         }
-        let (_, expansion) =
-            memo.last.insert(last.unwrap_or_else(|| (results, assemble::of(&walk))));
+        let last = last.unwrap_or_else(|| (results, assemble::of(&walk, &mut memo.passed)));
+        let (_, expansion) = memo.last.insert(last);
         let mut expansion = expansion.clone();
         let waits = host.private.is_some() && !memo.mcl.awaited().is_empty();
         if !waits && !expansion.findings.iter().any(Diagnostic::is_error) {

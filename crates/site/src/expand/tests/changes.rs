@@ -44,6 +44,47 @@ fn only_the_readers_of_an_input_are_expanded_again() {
 }
 
 #[test]
+fn findings_do_not_depend_on_the_previous_expansion() {
+    let source = site(
+        "
+resources:
+  file:
+  - {name: a, path: /a, content: one}
+  - {name: b, path: '/{{ me.labels.path }}', content: '{{ me.labels.text }}'}
+  noop:
+  - {name: first, before: 'noop[{{ me.labels.next }}]'}
+  - {name: second, before: 'noop[first]'}
+  - {name: third}
+  line: [{name: l, file: /b, content: one, state: '{{ me.labels.state }}'}]
+",
+    );
+    let mut hosts = Vec::new();
+    for path in ["a", "b", "c"] {
+        for text in ["one", "two"] {
+            for next in ["second", "third"] {
+                for state in ["exists", "absent"] {
+                    let labels = format!("path={path} text={text} next={next} state={state}");
+                    hosts.push(Machine::new(&format!("h1 {labels}")));
+                }
+            }
+        }
+    }
+
+    let mut clean = 0;
+    for host in &hosts {
+        let alone = source.for_host(host.preview(), &mut Memo::default());
+        clean += usize::from(alone.findings.is_empty());
+        for previous in &hosts {
+            let memo = &mut Memo::default();
+            source.for_host(previous.preview(), memo);
+            let after = source.for_host(host.preview(), memo);
+            assert_eq!((&after.findings, &after.program), (&alone.findings, &alone.program));
+        }
+    }
+    assert!((5..hosts.len() / 2).contains(&clean), "{clean} hosts have no finding");
+}
+
+#[test]
 fn failed_declaration_keeps_its_last_result() {
     let (source, memo, private) = (site(TEXT), &mut Memo::default(), private(Some("ssh A")));
     let good = source.for_host(Machine::new("h1 env=a list=a").with(&private), memo);

@@ -3,6 +3,8 @@
 
 use std::collections::hash_map::Entry;
 use std::collections::{BTreeSet, HashMap};
+use std::iter::zip;
+use std::sync::Arc;
 
 use super::owners;
 use super::resource::ReadSoFar;
@@ -25,14 +27,51 @@ pub(crate) fn check(
     between(kinds, program, sink);
 }
 
-/// Reports mistakes that involve several resources, edges or rules.
-pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
+/// A program in which [`between`] has found nothing.
+pub(crate) struct Passed {
+    pub(crate) program: Arc<Program>,
+    /// The objects that several resources manage.
+    pub(crate) shared: BTreeSet<String>,
+}
+
+impl Passed {
+    /// Whether [`between`] would find nothing in `new` either. That is so if only fields differ,
+    /// and each changed resource still has its object to itself.
+    pub(crate) fn covers(&self, kinds: &[&Kind], new: &Program) -> bool {
+        let old = &*self.program;
+        old.resources.len() == new.resources.len()
+            && old.edges == new.edges
+            && old.collect == new.collect
+            && zip(&old.resources, &new.resources).all(|(old, new)| self.is_alike(kinds, old, new))
+    }
+
+    fn is_alike(&self, kinds: &[&Kind], old: &ResourceSpec, new: &ResourceSpec) -> bool {
+        let ResourceSpec { id, fields, meta, receives, export, hosts, .. } = new;
+        if (id, meta, receives, export, hosts)
+            != (&old.id, &old.meta, &old.receives, &old.export, &old.hosts)
+        {
+            return false;
+        }
+        if *fields == old.fields {
+            return true;
+        }
+
+        let Some(kind) = kinds.iter().find(|kind| kind.name() == id.kind()) else { return false };
+        let object = kind.managed_object(id, fields);
+        object == kind.managed_object(id, &old.fields)
+            && object.is_none_or(|object| !self.shared.contains(&object))
+    }
+}
+
+/// Reports mistakes that involve several resources, edges or rules. Returns the objects that
+/// several resources manage.
+pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) -> BTreeSet<String> {
     let applied = |spec: &&ResourceSpec| spec.export.as_ref().is_none_or(|export| !export.hidden);
     let all = program.resources.len();
     let here = unique(program.resources.iter().filter(applied), all, sink, |spec| {
         format!("{} is declared twice", spec.id)
     });
-    owners::check(kinds, program.resources.iter().filter(applied), sink);
+    let shared = owners::check(kinds, program.resources.iter().filter(applied), sink);
     let usual = Terms::default();
     let under_its_name = |terms: &Terms| terms.name == usual.name && terms.channel == usual.channel;
     let published = program
@@ -71,6 +110,7 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) {
     for cycle in graph::declared_cycles(&edges) {
         sink.add(cycle);
     }
+    shared
 }
 
 /// Reports duplicate resource IDs in `specs`. Skips a duplicate if either declaration has a `hosts`

@@ -2,7 +2,7 @@
 //! resources would revert each other's changes forever. The check skips resources whose `hosts` key
 //! limits them to certain hosts.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 
 use crate::yaml::findings::Findings;
 use quorate_base::diag::Diagnostic;
@@ -30,12 +30,12 @@ struct Owners<'a> {
 const COMPARED_MAX: usize = 20;
 
 /// Compares resources that manage the same file or store key. Reports contradictions and
-/// duplicates.
+/// duplicates. Returns the objects that several resources manage.
 pub(crate) fn check<'a>(
     kinds: &[&Kind],
     resources: impl Iterator<Item = &'a ResourceSpec>,
     sink: &mut Findings,
-) {
+) -> BTreeSet<String> {
     // Skip resources with `noop`, which change nothing, and resources with `recv`, whose values are
     // not known yet.
     let known =
@@ -48,8 +48,9 @@ pub(crate) fn check<'a>(
     // The sort is stable, so the resources of one object stay in the order of the graph file.
     managing.sort_by(|(first, ..), (second, ..)| first.cmp(second));
     let groups = managing.chunk_by(|(first, ..), (second, ..)| first == second);
-    let mut found = Vec::new();
+    let (mut found, mut shared) = (Vec::new(), BTreeSet::new());
     for group in groups.filter(|group| group.len() > 1) {
+        shared.insert(group[0].0.clone());
         let mut owners = Owners::default();
         for (thing, kind, spec) in group {
             let new = Owner { spec, aspects: kind.aspects(&spec.id, &spec.fields) };
@@ -62,6 +63,7 @@ pub(crate) fn check<'a>(
     // `sink` keeps a limited number of findings, which must be the first ones in the file.
     found.sort_by_key(|finding| finding.span);
     found.into_iter().for_each(|finding| sink.add(finding));
+    shared
 }
 
 impl<'a> Owners<'a> {
