@@ -164,9 +164,8 @@ pub(super) fn variables(args: &[OsString]) -> Vec<(String, String)> {
         let is_set = std::env::var_os(name).is_some_and(|value| !value.is_empty());
         (is_set && !is_typed(args, arg)).then(|| (format!("--{flag}"), name.to_owned()))
     };
-    let command = super::Cli::command();
-    let run = command.find_subcommand("run");
-    run.into_iter().flat_map(|run| run.get_arguments().filter_map(set)).collect()
+    let run = <super::run::Args as clap::Args>::augment_args(Command::new("run"));
+    run.get_arguments().filter_map(set).collect()
 }
 
 #[cfg(test)]

@@ -206,12 +206,9 @@ impl Engine {
         (self.slots[at].id.generation == vertex.generation).then_some(at)
     }
 
-    /// Does the same as [`Engine::position`], but first tries the slot at `last_found` and the next
-    /// slot.
+    /// Does the same as [`Engine::position`], and remembers the result for the next search.
     fn position_near(&mut self, id: &ResourceId) -> Option<usize> {
-        let is = |at: &usize| self.slots.get(*at).is_some_and(|slot| slot.id.resource == *id);
-        let near = [self.last_found + 1, self.last_found].into_iter().find(is);
-        let at = near.or_else(|| self.position(id))?;
+        let at = self.position(id)?;
         self.last_found = at;
         Some(at)
     }
@@ -228,9 +225,12 @@ impl Engine {
         Some(&self.slots[at].vertex)
     }
 
-    /// Searches `slots` for this resource, and returns its index.
+    /// Searches `slots` for this resource, and returns its index. Tries the slot at `last_found`
+    /// and the next one first, because most events come in that order.
     fn position(&self, id: &ResourceId) -> Option<usize> {
-        self.slots.binary_search_by(|slot| slot.id.resource.cmp(id)).ok()
+        let is = |at: &usize| self.slots.get(*at).is_some_and(|slot| slot.id.resource == *id);
+        let near = [self.last_found, self.last_found + 1].into_iter().find(is);
+        near.or_else(|| self.slots.binary_search_by(|slot| slot.id.resource.cmp(id)).ok())
     }
 
     /// Marks the vertex in slot `at`, so that its state is recomputed before the step ends.
