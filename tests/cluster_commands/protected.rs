@@ -58,6 +58,20 @@ fn restore_keeps_expel_and_authentication() {
 }
 
 #[test]
+fn dry_run_of_a_roll_leaves_out_an_expelled_host() {
+    let h1 = founder();
+    let token = h1.cluster(&["token"]).exits(0).out;
+    let mut h2 = Host::new("h2");
+    h2.start(&["--no-server", "--seeds", &h1.secured_url(), "--token", token.trim()]);
+    h1.until("h2 has joined", |report| of(report, "h2")["role"] == "client");
+    let dry_run = || h1.cluster(&["roll", "--allow-gap", "--dry-run"]).exits(0);
+    assert_eq!(dry_run().out, "would restart: h2, h1\n");
+
+    h1.cluster(&["expel", "h2"]).exits(0);
+    assert_eq!(dry_run().says("leaving out h2, which is expelled").out, "would restart: h1\n");
+}
+
+#[test]
 fn restore_completes_after_the_program_was_removed() {
     let mut host = Host::new("h1");
     let program = host.path("quorate");

@@ -46,6 +46,16 @@ impl Pace {
     pub(super) fn timeout(&self) -> Duration {
         Duration::from_secs(self.timeout)
     }
+
+    fn restart<'a>(&self, recipient: &'a Recipient, quiet: bool) -> Restart<'a> {
+        Restart {
+            recipient,
+            tell: if quiet { &|_| () } else { &tell_line },
+            pause: Duration::from_secs(self.pause),
+            timeout: self.timeout(),
+            allow_gap: self.allow_gap,
+        }
+    }
 }
 
 /// Arguments of `cluster roll`.
@@ -69,8 +79,9 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     let recipient = args.connection.recipient()?;
     may_begin(&recipient, &args.pace)?;
     if args.dry_run {
-        let report = block_on(recipient.report())?;
-        return print_hosts(args, &roll::order_of(&report), "would restart");
+        let restart = args.pace.restart(&recipient, args.json);
+        let order = block_on(async { restart.order(&args.connection.open().await?).await })?;
+        return print_hosts(args, &order, "would restart");
     }
     let Args { pace, json, .. } = *args;
     let connection = args.connection.clone();
@@ -103,17 +114,7 @@ pub(super) fn restart_all(
     pace: &Pace,
     quiet: bool,
 ) -> Result<Vec<String>, CommandError> {
-    let restart = Restart {
-        recipient,
-        tell: &|line| {
-            if !quiet {
-                tell_line(line);
-            }
-        },
-        pause: Duration::from_secs(pace.pause),
-        timeout: pace.timeout(),
-        allow_gap: pace.allow_gap,
-    };
+    let restart = pace.restart(recipient, quiet);
     Handle::current().block_on(async {
         let connected = connection.open().await?;
         restart.run(&connected).await

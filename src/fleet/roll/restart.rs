@@ -11,6 +11,7 @@ use crate::fleet::connection::Connected;
 use crate::fleet::known::silent;
 use crate::fleet::recipient::Recipient;
 use crate::fleet::{CommandError, lock};
+use quorate_cluster::report::Report;
 use quorate_cluster::requests::Request;
 use quorate_cluster::requests::roll::{self, NextRestart};
 use quorate_cluster::runtime::requests::expel;
@@ -37,23 +38,40 @@ impl Restart<'_> {
     /// Returns the host names in the order of the restarts. Blocks its thread meanwhile.
     pub(crate) async fn run(&self, connected: &Connected) -> Result<Vec<String>, CommandError> {
         let store = store_access::connect(connected.with_all_voters().await?);
-        let expelled = expel::expelled(&*store).await.map_err(silent)?;
         let link = Link { store, ssh: BTreeMap::new() };
         let turn = Turn::take(&link, &connected.by, self.timeout).await?;
         let first = self.recipient.report().await?;
         roll::may_begin(&first, self.allow_gap).map_err(CommandError::refused)?;
 
-        // An expelled host may still be connected, but could not come back from a restart.
-        let mut before = roll::before(&first);
-        for host in expelled {
-            if before.remove(&host).is_some() {
-                (self.tell)(&format!("leaving out {host}, which is expelled"));
-            }
-        }
-
+        let before = self.chosen(connected, &first).await?;
         let done = self.restart_each(&turn, &before).await;
         lock::release().await;
         done
+    }
+
+    /// Returns the hosts that [`Restart::run`] would restart now, in their order.
+    pub(crate) async fn order(&self, connected: &Connected) -> Result<Vec<String>, CommandError> {
+        let report = self.recipient.report().await?;
+        let chosen = self.chosen(connected, &report).await?;
+        let mut order = roll::order_of(&report);
+        order.retain(|host| chosen.contains_key(host));
+        Ok(order)
+    }
+
+    /// Returns the hosts to restart, each with the start time of its agent.
+    async fn chosen(
+        &self,
+        connected: &Connected,
+        report: &Report,
+    ) -> Result<BTreeMap<String, u64>, CommandError> {
+        let mut chosen = roll::before(report);
+        // An expelled host may still be connected, but could not come back from a restart.
+        for host in expel::expelled(&*connected.store).await.map_err(silent)? {
+            if chosen.remove(&host).is_some() {
+                (self.tell)(&format!("leaving out {host}, which is expelled"));
+            }
+        }
+        Ok(chosen)
     }
 
     async fn restart_each(
