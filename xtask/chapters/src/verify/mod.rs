@@ -252,7 +252,9 @@ pub fn verify(
         good = false;
     }
     if full && whole && here {
-        let wrong = overall(library, &all, &memory, good && options.skip.is_empty())?;
+        let fired = all.iter().flat_map(|one| &one.outcome.fired).chain(&memory.fired).collect();
+        let have_all_run = good && options.skip.is_empty();
+        let wrong = overall(library, have_all_run.then_some(&fired))?;
         wrong.iter().for_each(|wrong| eprintln!("error: {wrong}"));
         good &= wrong.is_empty();
         if good && memory.passed == 0 && options.skip.is_empty() {
@@ -345,19 +347,12 @@ fn rounds(
     Ok((all, second))
 }
 
-/// Checks the book as a whole. Each redaction rule that applies to all chapters must have matched
-/// some output, if all blocks ran. The book must also meet its size requirements. For example, it
-/// must have enough code blocks that run commands.
-fn overall(
-    library: &Library,
-    all: &[Played],
-    memory: &Memory,
-    have_all_run: bool,
-) -> anyhow::Result<Vec<String>> {
-    let fired: BTreeSet<&String> =
-        all.iter().flat_map(|one| &one.outcome.fired).chain(&memory.fired).collect();
+/// Checks the book as a whole. If all blocks ran, `fired` names the redaction rules that matched.
+/// Each rule that applies to all chapters must be among them. The book must also meet its size
+/// requirements. For example, it must have enough code blocks that run commands.
+fn overall(library: &Library, fired: Option<&BTreeSet<&String>>) -> anyhow::Result<Vec<String>> {
     let mut wrong = Vec::new();
-    if have_all_run {
+    if let Some(fired) = fired {
         let rules = library.rules(library.language())?;
         let idle = rules.general().filter(|name| !fired.contains(&(*name).to_owned()));
         wrong.extend(idle.map(|name| {
@@ -661,6 +656,18 @@ mod tests {
         let text = format!("```console {{node=h1 id={name}-block}}\n$ one\n1\n```\n");
         let chapter = Chapter { name: name.to_owned(), ..chapter(&text).unwrap() };
         Page { path: format!("{name}.md"), chapter }
+    }
+
+    /// The required tests run the book in two tiers, so neither of them checks it as a whole.
+    #[test]
+    fn own_book_passes_as_a_whole_with_its_recorded_output() {
+        let library = Library::own().unwrap();
+        let mut blocks = Vec::new();
+        for page in library.pages().unwrap() {
+            blocks.extend(library.record(&page.chapter.name).unwrap().blocks);
+        }
+        let fired = blocks.iter().flat_map(|block| &block.rules).collect();
+        assert_eq!(overall(&library, Some(&fired)).unwrap(), Vec::<String>::new());
     }
 
     #[test]
