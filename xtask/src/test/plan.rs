@@ -210,6 +210,11 @@ impl Job {
         self.variable == NO_SPEED_LIMITS
     }
 
+    /// Whether the job belongs to [`Part::Variants`].
+    pub(super) fn is_variant(&self) -> bool {
+        ["variants", "dialects"].contains(&self.group.as_str())
+    }
+
     /// Whether the job may start etcd.
     pub(super) fn starts_cluster(&self) -> bool {
         self.load != Load::Light

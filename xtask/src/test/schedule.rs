@@ -23,6 +23,9 @@ const CLUSTERS_MAX: usize = 8;
 /// A test counts as hung after this time. The slowest test takes about two minutes on a busy
 /// machine.
 const TEST_LIMIT: Duration = Duration::from_mins(8);
+/// Like [`TEST_LIMIT`], for a test with many rounds. The slowest takes about ten minutes on a busy
+/// machine.
+const VARIANT_LIMIT: Duration = Duration::from_mins(25);
 /// Like [`TEST_LIMIT`], for a command of the toolkit, such as the check of the whole book, and for
 /// a test that compiles the project.
 const COMMAND_LIMIT: Duration = Duration::from_mins(60);
@@ -128,12 +131,13 @@ async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyho
     let shared = environment.temporary.path();
     let own = tempfile::Builder::new().prefix("t").rand_bytes(4).tempdir_in(shared)?;
     command.env("TMPDIR", if job.needs_engine { shared } else { own.path() });
+    let test_limit = if job.is_variant() { VARIANT_LIMIT } else { TEST_LIMIT };
     let (time, on_stop) = match job.runner {
         Runner::Tests { .. } if job.group == "machines" => {
             (COMMAND_LIMIT, OnStop::InterruptCommands)
         }
-        Runner::Tests { .. } if job.needs_engine => (TEST_LIMIT, OnStop::Finish),
-        Runner::Tests { .. } => (TEST_LIMIT, OnStop::Kill),
+        Runner::Tests { .. } if job.needs_engine => (test_limit, OnStop::Finish),
+        Runner::Tests { .. } => (test_limit, OnStop::Kill),
         Runner::Toolkit => (COMMAND_LIMIT, OnStop::Interrupt),
     };
     let started = Instant::now();

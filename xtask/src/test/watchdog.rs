@@ -19,10 +19,13 @@ use lab::interrupt::Stop;
 /// The environment variable that marks a program and all processes that it starts. It also tells a
 /// test that it may exit with [`super::outcome::EXIT_SKIPPED`].
 const MARK: &str = "XTASK_TEST_PROGRAM";
+/// How long a late program may take to remove its containers.
+const CLEAN_UP: Duration = Duration::from_mins(1);
 
 /// When to end a program.
 pub(super) struct Limit<'a> {
-    /// After this time, the program is killed together with the processes that it started.
+    /// After this time, the program may only clean up. Then it is killed together with the
+    /// processes that it started.
     pub(super) time: Duration,
     /// Reports that the user has asked the toolkit to stop.
     pub(super) stop: &'a Stop,
@@ -40,6 +43,17 @@ pub(super) enum OnStop {
     InterruptCommands,
     /// The program runs to its end, because only then does it remove its containers.
     Finish,
+}
+
+impl OnStop {
+    /// How to make a late program clean up. `None` if it has nothing to clean up.
+    fn when_late(self) -> Option<OnStop> {
+        match self {
+            OnStop::Kill => None,
+            OnStop::Interrupt => Some(OnStop::Interrupt),
+            OnStop::InterruptCommands | OnStop::Finish => Some(OnStop::InterruptCommands),
+        }
+    }
 }
 
 /// How a program has ended.
@@ -61,14 +75,15 @@ pub(super) async fn run(mut command: Command, limit: Limit<'_>) -> anyhow::Resul
     let mut child =
         child.with_context(|| format!("cannot start {:?}", command.as_std().get_program()))?;
     let pid = Pid::from_raw(child.id().context("a test has no process ID")?.cast_signed());
+    let end = |way| match way {
+        OnStop::Kill => drop(kill_marked(&mark)),
+        OnStop::Interrupt => kill(pid, Signal::SIGINT).unwrap_or(()),
+        OnStop::InterruptCommands => drop(signal_marked(&mark, Signal::SIGINT, Some(pid))),
+        OnStop::Finish => {}
+    };
     let exit = async {
         if limit.stop.race(async { Ok(child.wait().await) }).await.is_err() {
-            match limit.on_stop {
-                OnStop::Kill => drop(kill_marked(&mark)),
-                OnStop::Interrupt => kill(pid, Signal::SIGINT).unwrap_or(()),
-                OnStop::InterruptCommands => drop(signal_marked(&mark, Signal::SIGINT, Some(pid))),
-                OnStop::Finish => {}
-            }
+            end(limit.on_stop);
         }
         child.wait().await
     };
@@ -76,6 +91,10 @@ pub(super) async fn run(mut command: Command, limit: Limit<'_>) -> anyhow::Resul
     let mut remarks = String::new();
     if exit.is_err() {
         remarks += &format!("\nno result within {} s", limit.time.as_secs());
+        if let Some(way) = limit.on_stop.when_late() {
+            end(way);
+            drop(tokio::time::timeout(CLEAN_UP, child.wait()).await);
+        }
     }
     if !exit.is_ok_and(|exit| exit.is_ok_and(|status| status.success())) {
         remarks.extend(kill_marked(&mark).iter().flat_map(|process| ["\nkilled: ", process]));
@@ -111,11 +130,14 @@ mod tests {
     use super::*;
 
     async fn run_script(script: &str, seconds: u64) -> Ended {
+        run_with(script, seconds, OnStop::Kill).await
+    }
+
+    async fn run_with(script: &str, seconds: u64, on_stop: OnStop) -> Ended {
         let mut command = Command::new("sh");
         command.args(["-c", script]);
         let (_sender, stop) = Stop::new();
-        let limit =
-            Limit { time: Duration::from_secs(seconds), stop: &stop, on_stop: OnStop::Kill };
+        let limit = Limit { time: Duration::from_secs(seconds), stop: &stop, on_stop };
         run(command, limit).await.unwrap()
     }
 
@@ -135,6 +157,14 @@ mod tests {
         assert!(!ended.status.success());
         assert!(ended.output.starts_with("test a ... \nno result within 3 s"), "{}", ended.output);
         assert!(ended.output.contains("\nkilled: sleep 1000"), "{}", ended.output);
+    }
+
+    #[tokio::test]
+    async fn late_test_with_containers_gets_time_to_clean_up() {
+        let script = "sleep 1000; sleep 1; printf 'cleaned up'; exit 3";
+        let ended = run_with(script, 3, OnStop::Finish).await;
+        assert_eq!(ended.status.code(), Some(3));
+        assert!(ended.output.ends_with("cleaned up\nno result within 3 s"), "{}", ended.output);
     }
 
     #[tokio::test]
