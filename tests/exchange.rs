@@ -8,7 +8,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -113,8 +113,10 @@ struct Counted {
     /// Number of entries that `Store::changed` returned.
     changed: AtomicUsize,
     txns: AtomicUsize,
-    /// For each watched prefix, the number of changes that were received.
-    received: Arc<Mutex<Vec<(String, usize)>>>,
+    /// The watched prefix and the revision of each change that was received.
+    received: Arc<Mutex<Vec<(String, i64)>>>,
+    /// Changes up to this revision do not count, even if a watch delivers them late.
+    forgotten: AtomicI64,
 }
 
 impl Counted {
@@ -126,6 +128,7 @@ impl Counted {
             changed: AtomicUsize::new(0),
             txns: AtomicUsize::new(0),
             received: Arc::default(),
+            forgotten: AtomicI64::new(0),
         }
     }
 
@@ -138,11 +141,13 @@ impl Counted {
 
     fn received_below(&self, prefix: &str) -> usize {
         let received = self.received.lock().expect("nobody panicked");
-        received.iter().filter(|(about, _)| about == prefix).map(|(_, count)| count).sum()
+        let forgotten = self.forgotten.load(Ordering::SeqCst);
+        received.iter().filter(|(about, revision)| about == prefix && *revision > forgotten).count()
     }
 
-    fn forget(&self) {
-        self.received.lock().expect("nobody panicked").clear();
+    async fn forget(&self) {
+        let now = self.inner.keys(&keys::presence_prefix()).await.expect("etcd answers");
+        self.forgotten.store(now.revision, Ordering::SeqCst);
         for count in [&self.ranges, &self.changed, &self.txns] {
             count.store(0, Ordering::SeqCst);
         }
@@ -189,8 +194,13 @@ impl Store for Counted {
                     },
                 };
                 if let Ok(batch) = &message {
-                    let count = (about.clone(), batch.changes.len());
-                    received.lock().expect("nobody panicked").push(count);
+                    for change in &batch.changes {
+                        let revision = match change {
+                            quorate::store::Change::Put(entry) => entry.revision,
+                            quorate::store::Change::Delete { .. } => batch.revision,
+                        };
+                        received.lock().expect("nobody panicked").push((about.clone(), revision));
+                    }
                 }
                 let last = message.is_err();
                 if to.send(message).await.is_err() || last {
@@ -322,8 +332,8 @@ async fn exports_are_read_once_and_then_only_their_changes() {
     let none = collector(idle.clone(), folder.path(), "none", &["kv"]);
     until(&two, "all", |view| view.exports.len() == 10_001).await;
     until(&none, "nothing of it", |view| view.state == StoreState::Live).await;
-    store.forget();
-    idle.forget();
+    store.forget().await;
+    idle.forget().await;
     one.publish.send_replace(Some(vec![published("file", "a", "2")]));
     until(&two, "the change", |view| content(view, "a").as_deref() == Some("2")).await;
     let files = keys::slot_prefix(&ExportTopic::new("default", "file"));
@@ -355,7 +365,7 @@ async fn changes_during_an_outage_are_read_after_compaction() {
         .expect("runs");
     let now = etcd.store().range("/quorate/1/xo/").await.expect("etcd answers").revision;
     etcd.compact(now);
-    store.forget();
+    store.forget().await;
     store.gone.send_replace(false);
     until(&two, "both", |view| {
         view.exports.len() == 49 && content(view, "f8").as_deref() == Some("2")
@@ -396,7 +406,7 @@ async fn two_hundred_changes_are_seen_at_once() {
             views.changed().await.expect("it runs");
         }
     });
-    publishing.forget();
+    publishing.forget().await;
     for round in 1..=5 {
         one.publish.send_replace(Some(set(&round.to_string())));
         let mut seen = one.published.clone();

@@ -105,9 +105,16 @@ impl Site {
     /// counters in `self.seen`. Without the wait, `lb1` might write its presence record after the
     /// reset, and that write would be counted.
     fn forget(&self) {
-        let there = || self.watching.exports.borrow().hosts.len();
-        wait_for("all are there", &[], || there() == 3);
-        self.seen.forget();
+        self.sees(3, 2);
+        self.runtime.block_on(self.seen.forget());
+    }
+
+    /// Waits until the test's own client sees this many hosts and exports. `lb1` may be quicker.
+    fn sees(&self, hosts: usize, exports: usize) {
+        wait_for("the hosts and exports", &[], || {
+            let view = self.watching.exports.borrow();
+            view.hosts.len() == hosts && view.exports.len() == exports
+        });
     }
 
     /// Counts the changes that were received since the last call to `forget`. The first count is
@@ -147,6 +154,7 @@ fn exports_of_killed_host_go_with_its_lease() {
         site.runtime.block_on(site.seen.revoke(lease)).expect("etcd answers");
         site.lists(&[]);
     }
+    site.sees(2, 0);
     assert_eq!(site.received(), [1, 0], "one event, and none about the exports");
     assert!(here.iter().all(|path| path.is_file()), "forgotten, not removed");
 }
@@ -165,6 +173,7 @@ fn exporting_host_that_restarts_soon_causes_no_event() {
     // order, so all earlier events have been counted by then.
     let third = agent(site.folder.path(), &site.etcd, "web3", &exports(&["c"]));
     site.lists(&["a", "b", "c"]);
+    site.sees(4, 3);
     drop(third);
     assert_eq!(site.keys(), before, "nothing was written");
     assert_eq!(site.received(), [1, 2], "only the third host caused events");
