@@ -279,9 +279,10 @@ fn exporter(store: Arc<Counted>, folder: &Path, name: &str, all: &[WantedExport]
 
 async fn until(exchange: &ExchangeTasks, what: &str, good: impl Fn(&ExportsView) -> bool) {
     let mut views = exchange.exports.clone();
-    let found = timeout(DEADLINE, views.wait_for(|view| good(view))).await;
+    // The result holds a read lock. A second borrow beside it would deadlock with a waiting writer.
+    let is_found = timeout(DEADLINE, views.wait_for(|view| good(view))).await.is_ok();
     let view = exchange.exports.borrow();
-    assert!(found.is_ok(), "{what}: {} exports, {:?}", view.exports.len(), view.state);
+    assert!(is_found, "{what}: {} exports, {:?}", view.exports.len(), view.state);
 }
 
 fn content(view: &ExportsView, name: &str) -> Option<String> {
