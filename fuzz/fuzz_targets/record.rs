@@ -6,6 +6,8 @@
 //! - the export policy
 //! - a deploy
 //!
+//! The same bytes go to the readers of the saved exports and guards.
+//!
 //! Invalid bytes must be rejected with a reason. A decoded value must survive a round trip. This
 //! fuzz target recomputes the record's digest, because almost every input would otherwise fail the
 //! digest check.
@@ -14,10 +16,12 @@
 
 use libfuzzer_sys::fuzz_target;
 use quorate::deploy::{DeployRecord, Directory};
+use quorate::exchange::collector::SavedGuards;
 use quorate::exchange::records::host::{Presence, Publisher};
 use quorate::exchange::records::record::{
     About, Body, Decoded, Record, content_of, decode, decode_any, digest_of, encode, encode_apart,
 };
+use quorate::exchange::working_set::saved;
 use quorate::exchange::{Content, Policy, sealing};
 use quorate::spec::Fields;
 use serde_json::Value as Json;
@@ -28,6 +32,11 @@ fuzz_target!(|bytes: &[u8]| {
     let _ = sealing::decode(bytes)
         .map(|key| assert_eq!(sealing::decode(&sealing::encode(&key)), Some(key)));
     read(bytes);
+    drop(saved::read(bytes));
+    if let Some(guards) = SavedGuards::decode(bytes, Default::default()) {
+        let again = SavedGuards::decode(&guards.encode(Default::default()), Default::default());
+        assert_eq!(again, Some(guards));
+    }
     if let Some(record) = DeployRecord::decode(bytes) {
         assert_eq!(DeployRecord::decode(&record.encode()), Some(record));
     }

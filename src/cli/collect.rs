@@ -75,9 +75,10 @@ enum Verb {
 const ACCEPT_HELP: &str = "\
 If the store was emptied, restored or replaced, exports may be missing by mistake. To be safe, the \
 agent keeps applying the exports that it collected earlier. The agent also keeps them if too many \
-exports disappear at once (see `max_drop`). `quorate status` reports both cases. If the exports \
-should really be gone, run this command. The agent then uses only the exports that are in the \
-store now.
+exports disappear at once (see `max_drop`). And it leaves a file alone if it has no usable version \
+of an export, for example after it has lost its key. `quorate status` reports these cases. To go \
+on without the missing exports, run this command. The agent then uses only the exports that it can \
+read in the store now.
 
 Exit codes:
   0  done
@@ -87,8 +88,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// The name of a paused collect rule. A rule pauses if too many exports disappear at once (see
-    /// `max_drop`). This command resumes it with the remaining exports
+    /// The name of a collect rule that holds back a change, as `quorate status` shows it. The rule
+    /// goes on with the remaining exports
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Resume collecting after the store was replaced or restored from a backup
@@ -181,9 +182,7 @@ fn accept(args: &AcceptArgs) -> ExitCode {
                         .to_owned()
                 }
                 (Some(rule), true) => {
-                    format!(
-                        "rule `{rule}` now drops the exports that have disappeared from the store\n"
-                    )
+                    format!("rule `{rule}` now goes on without the missing exports\n")
                 }
                 (None, false) => {
                     "nothing to accept: the agent already uses the current store\n".to_owned()

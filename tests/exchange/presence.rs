@@ -146,9 +146,9 @@ fn exports_of_killed_host_go_with_its_lease() {
     if std::env::var("QUORATE_LEASES").is_ok_and(|how| how == "whole") {
         site.lists(&[]);
         // The agent renews its lease three times per TTL. So at least two thirds of the TTL
-        // remained when the agent was killed.
+        // remained when the agent was killed. The host then has 10 s to register again.
         let took = killed.elapsed();
-        assert!((TTL * 2 / 3..TTL + Duration::from_secs(5)).contains(&took), "{took:?}");
+        assert!((TTL * 2 / 3..TTL + Duration::from_secs(15)).contains(&took), "{took:?}");
     } else {
         let lease = site.lease();
         site.runtime.block_on(site.seen.revoke(lease)).expect("etcd answers");

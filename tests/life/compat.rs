@@ -32,6 +32,8 @@ const WITH_DEPLOYS: &str = "050f5e2.tar.xz";
 const WITH_SITES: &str = "4c59ce8.tar.xz";
 /// The first version with a ledger. Its archive also has the managed files (`files/`).
 const WITH_LEDGER: &str = "bb5c221.tar.xz";
+/// The last version that saved its collected exports as one object. Its archive also has a client.
+const WITH_CLIENT: &str = "847d61e.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -46,6 +48,19 @@ fn has_xz() -> bool {
     Command::new("xz").arg("--version").output().is_ok()
 }
 
+/// Unpacks an archive, and puts its managed files in place. Keep the lock while they are in use.
+fn install(archive: &str) -> (Site, File) {
+    let lock = File::create("/tmp/quorate-compat.lock").expect("a lock file");
+    lock.lock().expect("a lock");
+    fs::remove_dir_all(FILES).ok();
+    let site = unpack(archive);
+    if site.path("files").exists() {
+        let mut copy = Command::new("cp");
+        assert!(copy.arg("-a").arg(site.path("files")).arg(FILES).status().expect("cp").success());
+    }
+    (site, lock)
+}
+
 /// An agent that runs on an archived state directory.
 struct Sample {
     agent: Agent,
@@ -57,16 +72,7 @@ struct Sample {
 impl Sample {
     /// Starts the agent with this graph, and waits until it has converged.
     fn start(archive: &str, graph: &[&str]) -> Sample {
-        let lock = File::create("/tmp/quorate-compat.lock").expect("a lock file");
-        lock.lock().expect("a lock");
-        fs::remove_dir_all(FILES).ok();
-        let site = unpack(archive);
-        if site.path("files").exists() {
-            let mut copy = Command::new("cp");
-            assert!(
-                copy.arg("-a").arg(site.path("files")).arg(FILES).status().expect("cp").success()
-            );
-        }
+        let (site, lock) = install(archive);
         let mut command = support::PROGRAM.command();
         command.args(["run", "--hostname", "compat", "--prefix"]).arg(site.state()).args(ADDRESSES);
         command.args(graph.iter().map(|word| site.fill(word))).env("QUORATE_ETCD", etcd());
@@ -216,6 +222,40 @@ fn ledger_of_released_version_opens_and_undoes() {
     sample.stop();
 }
 
+#[test]
+fn voter_of_version_with_client_opens() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    let sample = Sample::start(WITH_CLIENT, &["empty"]);
+    sample.agent.until(|now| now.deploy_id() == Some(2) && now.converged);
+    sample.is_whole();
+    let (old, new) = sample.answers("deploy-list", &["deploy", "list", "--json"]);
+    assert_eq!(new["deploys"], old["deploys"]);
+    sample.stop();
+}
+
+#[test]
+fn saved_exports_of_released_client_open_without_the_store() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    let (site, _lock) = install(WITH_CLIENT);
+    let list = Path::new(FILES).join("list");
+    let wanted = fs::read_to_string(&list).expect("the stored list");
+    fs::remove_file(&list).expect("the stored list");
+    let mut command = support::PROGRAM.command();
+    command.args(["run", "--hostname", "client", "--no-server", "--seeds", ADDRESSES[1]]);
+    command.arg("--prefix").arg(site.path("client")).arg("yaml").arg(site.path("client.yaml"));
+    let agent = Agent::spawn(command, site.path("client"), site.path("client.log"));
+    support::wait_with(
+        || agent.log(),
+        || fs::read_to_string(&list).ok().filter(|it| *it == wanted),
+    );
+    drop(agent);
+    fs::remove_dir_all(FILES).expect("the files of this test");
+}
+
 /// Collects the JSON keys that are in the old output but not in the new output. In lists, only the
 /// first element is compared.
 fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
@@ -243,7 +283,7 @@ fn released_commands_flags_and_variables_exist() {
         return support::skip("some tests need xz");
     }
     let stored = |archive| unpack(archive).read("out/help.txt").expect("the stored help");
-    let old = [FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER].map(stored);
+    let old = [FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER, WITH_CLIENT].map(stored);
     let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for section in old.iter().flat_map(|help| help.split("## quorate").skip(1)) {
         let (command, text) = section.split_once('\n').expect("a heading");

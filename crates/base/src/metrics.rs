@@ -45,6 +45,7 @@ pub const TABLE: &[Metric] = &[
     gauge("quorate_drift", "Resources that differ and are left alone, because of a pause or noop."),
     gauge("quorate_exports", "Resources that this host has published for other hosts."),
     gauge("quorate_collected", "Resources that this host collects from exports."),
+    gauge("quorate_rules_held", "Collect rules that hold back a change, as after a sudden drop."),
     gauge("quorate_cluster_role", "Always 1; the label gives this host's role in the cluster."),
     gauge("quorate_cluster_members", "Cluster members, by role and reachability."),
     gauge("quorate_cluster_voters_wanted", "How many voters the cluster should have."),
@@ -119,6 +120,8 @@ pub struct Reading {
     pub exports: usize,
     /// Number of collected resources.
     pub collected: usize,
+    /// Number of collect rules that hold back a change.
+    pub held_rules: usize,
     /// Values about the cluster; `None` for a standalone agent.
     pub cluster: Option<Cluster>,
 }
@@ -159,6 +162,7 @@ pub fn render(version: &str, counters: &Counters, now: &Reading) -> String {
     one("quorate_drift", &[], &now.drift);
     one("quorate_exports", &[], &now.exports);
     one("quorate_collected", &[], &now.collected);
+    one("quorate_rules_held", &[], &now.held_rules);
     if let Some(cluster) = &now.cluster {
         one("quorate_cluster_role", &[("role", cluster.role)], &1);
         for ((role, up), n) in &cluster.members {

@@ -2,13 +2,10 @@
 //! resources need the complete set before they can run: a directory with `purge`, and a resource
 //! that combines many exports.
 
-use std::collections::BTreeSet;
-
 use tokio::time::{Duration, Instant};
 
 use crate::agent::exchange::ExportsView;
 use crate::protocol::status::StoreState;
-use quorate_exchange::exchange::ExportTopic;
 use quorate_exchange::exchange::roster::interest::Interest;
 use quorate_resources::graph::Program;
 
@@ -24,9 +21,6 @@ const SETTLING: Duration = Duration::from_secs(5);
 /// store.
 #[derive(Default)]
 pub(in crate::agent) struct Completeness {
-    /// The topics for which this host has read all exports at least once. A topic is a pair of a
-    /// channel and a resource kind.
-    known_once: BTreeSet<ExportTopic>,
     /// The time when the graph file was loaded or when the store became available, whichever was
     /// later.
     pub(in crate::agent) taken: Option<Instant>,
@@ -58,34 +52,16 @@ impl Completeness {
         self.settles_at = Some(until).filter(|until| Instant::now() < *until);
     }
 
-    /// Whether this host has read all exports that its current rules could match.
-    ///
-    /// One complete read of these exports is enough. Later, `view` may briefly lack some exports
-    /// while another host updates them. This method then still returns true.
-    pub(in crate::agent) fn was_read(
-        &mut self,
-        view: &ExportsView,
-        interest: Option<&Interest>,
-    ) -> bool {
-        let wanted = interest.map(Interest::slots).unwrap_or_default();
-        let there = wanted.is_subset(&view.slots);
-        if there && !view.partial {
-            self.known_once = wanted;
-            return true;
-        }
-        there && wanted.is_subset(&self.known_once)
-    }
-
     /// Whether this host has finished reading the exports that its rules select. Until then, a
     /// graph may lack some exports, because `view` may be incomplete.
     pub(in crate::agent) fn is_whole(
-        &mut self,
+        &self,
         view: &ExportsView,
         interest: Option<&Interest>,
         hears_itself: impl FnOnce() -> bool,
     ) -> bool {
         let settled = view.known && self.settles_at.is_none();
-        settled && self.was_read(view, interest) && (self.is_live || hears_itself())
+        settled && view.covers(interest) && (self.is_live || hears_itself())
     }
 
     /// Whether the agent is delaying the `purge` of a directory to give missing exports time to

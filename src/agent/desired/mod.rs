@@ -3,19 +3,23 @@
 
 pub(crate) mod collected_before;
 mod completeness;
+mod guards_file;
 pub(crate) mod removals_file;
 
 use std::path::Path;
+use std::time::Duration;
 
 use tokio::time::Instant;
 
 use self::collected_before::CollectedBefore;
 use self::completeness::Completeness;
+use self::guards_file::GuardsFile;
 use crate::protocol::status::StoreState;
 use quorate_base::ident::ResourceId;
 use quorate_base::store::Store;
 use quorate_exchange::desired::Planner;
-use quorate_exchange::exchange::collector::Problems;
+use quorate_exchange::desired::own_exports::OwnExports;
+use quorate_exchange::exchange::collector::{Problems, SavedGuards};
 use quorate_resources::graph::{Collected, Program};
 
 /// The data that the running graph was made from.
@@ -30,6 +34,8 @@ pub(super) struct DesiredState {
     /// Suppose an export is withdrawn while the agent is stopped. After the restart, the agent uses
     /// this list to find the resource that it must remove.
     pub(super) pending_removals: Vec<Collected>,
+    pub(super) guards: GuardsFile,
+    pub(super) own_exports: OwnExports,
     /// The state of the connection to the store (syncing, live or stale) when the exports were
     /// read.
     pub(super) store_state: StoreState,
@@ -41,11 +47,21 @@ pub(super) struct DesiredState {
 
 impl DesiredState {
     /// Creates the initial state from the data that the previous agent saved in the state
-    /// directory.
-    pub(super) fn recall(store: &dyn Store, state_dir: &Path, has_rules_option: bool) -> Self {
+    /// directory. `start` is the Unix time at which the planner's clock is zero.
+    pub(super) fn recall(
+        store: &dyn Store,
+        state_dir: &Path,
+        has_rules_option: bool,
+        start: Duration,
+    ) -> Self {
+        let mut guards = GuardsFile::new(state_dir, start);
+        // The store of a standalone agent is empty after a restart.
+        let saved = if store.leases_expire() { guards.recall() } else { SavedGuards::default() };
         let pending_removals = removals_file::recall(store, state_dir);
         DesiredState {
-            planner: Planner::new(pending_removals.clone()),
+            planner: Planner::new(pending_removals.clone(), saved),
+            guards,
+            own_exports: OwnExports::default(),
             messages: Vec::new(),
             problems: Problems::default(),
             pending_removals,

@@ -15,9 +15,10 @@ use crate::agent::graph_file::read::FileChange;
 use crate::agent::graph_file::{AfterRead, Before, Change, GraphFile, Loaded, warn_each};
 use crate::protocol::status::StoreState;
 use quorate_base::diag::Diagnostic;
+use quorate_exchange::desired::own_exports::OwnExport;
 use quorate_exchange::desired::{self, Input, Plan};
 use quorate_exchange::exchange::collector::{KnownExports, Problems};
-use quorate_resources::engine::Event;
+use quorate_resources::engine::{Event, State};
 use quorate_resources::graph::{Collected, Graph, Program};
 use quorate_site::yaml::Edit;
 
@@ -104,7 +105,15 @@ impl Agent {
         let (exports, overrides) = (&view.exports, &self.settings.everywhere());
         let (program, Exchange { me, site, .. }) = (self.graph_file.program(), &self.exchange);
         let input = Input { program, me, site, exports, known, overrides };
+        let mut own_exports = self.desired.own_exports.clone();
+        if is_new && !self.settings.noop {
+            own_exports.declare(program, me);
+        }
+        let mut awaited = own_exports.awaited(exports);
+        awaited.extend(view.awaited.iter().cloned());
+        self.desired.planner.set_awaited(awaited);
         let plan = self.desired.planner.step(self.executor.clock.start.elapsed(), input)?;
+        self.desired.own_exports = own_exports;
 
         let is_due = self.offer_exports(known.once);
         self.run_plan(&view, plan).await;
@@ -117,10 +126,21 @@ impl Agent {
     /// Runs the compiled graph in `plan`, unless that graph is already running. `view` holds the
     /// exports that the graph was compiled from.
     async fn run_plan(&mut self, view: &ExportsView, plan: Plan) {
-        let Plan { graph, is_whole, is_amended, messages, problems, notes, pending_removals } =
-            plan;
+        let Plan {
+            graph,
+            is_whole,
+            is_amended,
+            messages,
+            problems,
+            notes,
+            pending_removals,
+            guards,
+        } = plan;
         for note in &notes {
             tracing::debug!("{note}");
+        }
+        if !self.settings.noop && self.store.leases_expire() {
+            self.desired.guards.keep(guards).await;
         }
         self.note_collected(view, messages, problems, pending_removals).await;
         // Let the engine know whether exports are still missing, so that it does not report
@@ -386,10 +406,16 @@ impl Agent {
     async fn note_collected(
         &mut self,
         view: &ExportsView,
-        messages: Vec<String>,
-        problems: Problems,
+        mut messages: Vec<String>,
+        mut problems: Problems,
         pending_removals: Vec<Collected>,
     ) {
+        if !self.graph_file.program().collect.is_empty() {
+            for failure in view.unsaved.iter().chain(&self.desired.guards.failure) {
+                messages.push(failure.clone());
+                problems.count += 1;
+            }
+        }
         for message in messages.iter().filter(|one| !self.desired.messages.contains(one)) {
             tracing::warn!("{message}");
         }
@@ -424,11 +450,23 @@ impl Agent {
         completeness.look(view, clock.start);
         let now = view.state == StoreState::Live && self.exchange.hears(view);
         let interest = self.exchange.tasks.follower.interest.borrow();
-        let read =
-            view.state != StoreState::Syncing && completeness.was_read(view, interest.as_ref());
-        let settled = completeness.settles_at.is_none()
-            || self.exchange.hears_itself(view, self.graph_file.program());
-        KnownExports { now, once: read && settled }
+        let once = view.state != StoreState::Syncing && view.covers(interest.as_ref());
+        KnownExports { now, once }
+    }
+
+    /// Lets the rules with `gather` go on without the exports of this host that will not come.
+    pub(super) async fn review_own_exports(&mut self) {
+        let Agent { desired, exchange, executor, graph_file, .. } = self;
+        let will_not_come = |own: &OwnExport| {
+            let engine = &executor.engine;
+            let is_stuck = engine.is_quiescent() && graph_file.awaited().next().is_none();
+            let state = engine.state_of(&own.resource);
+            let has_failed = is_stuck || matches!(state, Some(State::Failed | State::Blocked));
+            exchange.has_refused(own) || (exchange.delays(own) && has_failed)
+        };
+        if desired.own_exports.excuse(will_not_come) {
+            self.apply_desired().await;
+        }
     }
 
     /// Checks whether the graph is complete, and stores the result. Returns true if the graph has

@@ -121,6 +121,7 @@ impl Agent {
         }
         self.desired.store_state == StoreState::Live
             && self.exchange.hears_all()
+            && self.exchange.waits_for().is_none()
             && !self.desired.planner.is_waiting()
             && !self.desired.waits_for_more(program)
             && !self.undos_wait_for_exports()
@@ -166,7 +167,8 @@ impl Agent {
                 _ if unpublished > 0 => {
                     format!("{} not published yet", counted(unpublished, "export"))
                 }
-                StoreState::Live => "the exports of other hosts are being read".to_owned(),
+                StoreState::Live => (self.exchange.waits_for())
+                    .unwrap_or_else(|| "the exports of other hosts are being read".to_owned()),
                 StoreState::Stale if self.exchange.distrusts_store() => {
                     "the store has not been accepted yet".to_owned()
                 }

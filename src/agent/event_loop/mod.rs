@@ -140,6 +140,7 @@ impl Agent {
             let only_reads = matches!(event, LoopEvent::Request(_));
             self.handle(event).await;
             self.take_inputs().await;
+            self.review_own_exports().await;
             self.review_undos().await;
             self.executor.sync_at_rest();
             self.report_deploy_activity();

@@ -333,7 +333,6 @@ impl RunningAgent {
         let following = (&source.program.collect[..], accepted, pause.current.subscribe());
         let cluster = membership.status();
         let deploys = DeployFollower::start(&settings, &store, &state_dir, following, cluster);
-        let desired = DesiredState::recall(&*store, &state_dir, settings.rules.is_some());
         environment::prepare(&state_dir);
         let state_dir: Arc<Path> = Arc::from(state_dir);
         let Watching { watches, file_events, commands } = watching;
@@ -356,6 +355,8 @@ impl RunningAgent {
             site: granted.clone(),
         });
         let executor = Executor::new(&settings, watches, sources, surroundings, ledger);
+        let start = executor.clock.start_unix;
+        let desired = DesiredState::recall(&*store, &state_dir, settings.rules.is_some(), start);
         let own = (host.clone(), store.clone());
         let own_service = OwnService::start(own, membership.operator(), membership.status(), trial);
         executor.notes.set_own_restart(own_service.clone());

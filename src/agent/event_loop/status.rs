@@ -251,6 +251,7 @@ impl Agent {
             drift: self.executor.engine.count(quorate_resources::engine::State::WouldChange),
             exports: self.exchange.tasks.published.borrow().exports,
             collected: self.desired.planner.collected().len(),
+            held_rules: self.desired.problems.held_rules,
             ..Reading::default()
         };
         for one in self.executor.engine.vertices() {

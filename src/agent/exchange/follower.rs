@@ -7,8 +7,12 @@
 //! The last view stays in use while the store is unavailable. It also stays in use if the store's
 //! revision goes backwards. Such a store was probably replaced or restored, and may lack exports
 //! that are still valid.
+//!
+//! The [`WorkingSet`] decides which exports a view has. Each change is saved before its view is
+//! sent.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +21,8 @@ use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::body_fetcher::Fetching;
+use super::saved_exports::ExportsFile;
+use super::store_clock::StoreClock;
 use super::trust::{StoreVersion, Trust};
 use super::{ExportsView, unix_now};
 use crate::protocol::status::StoreState;
@@ -27,8 +33,11 @@ use quorate_base::store::{Change, LeaseId, Snapshot, Store};
 use quorate_exchange::exchange::publish::plan::{StoredExports, WantedExport};
 use quorate_exchange::exchange::records::keys::{self, Key};
 use quorate_exchange::exchange::roster::interest::Interest;
-use quorate_exchange::exchange::roster::{Present, Roster};
-use quorate_exchange::exchange::{ExportTopic, Site};
+use quorate_exchange::exchange::roster::{Present, Roster, Wanting};
+use quorate_exchange::exchange::working_set::saved::Header;
+use quorate_exchange::exchange::working_set::{Reader, WorkingSet};
+use quorate_exchange::exchange::{Address, ExportTopic, Site};
+use quorate_template::matching::ThisHost;
 
 /// The capacity of the shared message queue. Each followed prefix also has its own queue.
 const QUEUE: usize = 16;
@@ -87,6 +96,13 @@ impl Followed {
     }
 }
 
+/// The collect rules, and what follows from them.
+struct Rules {
+    interest: Interest,
+    topics: BTreeSet<ExportTopic>,
+    wanting: Wanting,
+}
+
 /// The state of the watch on one key prefix in the store.
 struct FollowedPrefix {
     prefix: String,
@@ -135,12 +151,15 @@ pub(super) struct Follower {
     host: HostName,
     channels: FollowerChannels,
     roster: Roster,
+    used: WorkingSet,
+    /// `None` for a standalone agent, whose store is empty after every restart.
+    file: Option<ExportsFile>,
     /// This host's own records. They are watched even if no collect rule selects them.
     own: Roster,
     parts: BTreeMap<Followed, FollowedPrefix>,
     last_number: u64,
     to: mpsc::Sender<FollowerMessage>,
-    interest: Option<Interest>,
+    rules: Option<Rules>,
     /// True once the follower has finished its first read of everything that the collect rules
     /// need.
     started: bool,
@@ -148,39 +167,74 @@ pub(super) struct Follower {
     /// Hosts that went offline before they finished publishing. The value is the time at which the
     /// follower noticed that the host was offline.
     incomplete: BTreeMap<HostName, Instant>,
-    /// Whether the list of exports in `roster` has changed since the follower last sent a view.
-    outdated: bool,
+    clock: StoreClock,
+    started_at: Instant,
+    /// Whether a request has failed since the store was last seen working.
+    has_outage: bool,
+    /// Whether this host was online in the store at any time, and therefore should be now.
+    was_registered: bool,
+    noop: bool,
     /// How many times the connection to the store was lost.
     losses: u64,
 }
 
 impl Follower {
-    /// Creates a follower. `known` is the store's identity and revision, as cached before the agent
-    /// restarted.
-    pub(super) fn new(
+    /// Creates a follower, and sends a view of the saved exports if there are any.
+    pub(super) async fn start(
         store: Arc<dyn Store>,
-        host: HostName,
+        me: &ThisHost,
+        state_dir: &Path,
+        noop: bool,
         channels: FollowerChannels,
-        known: Option<StoreVersion>,
     ) -> (Self, mpsc::Receiver<FollowerMessage>) {
-        let (to, messages) = mpsc::channel(QUEUE);
+        let mut file = None;
+        let mut saved = None;
+        if store.leases_expire() {
+            let (opened, content) = ExportsFile::open(state_dir).await;
+            file = Some(opened);
+            saved = content;
+        }
+        let mut used = WorkingSet::default();
+        let mut known = None;
+        if let Some(saved) = saved {
+            let Header { store, revision, saved_at, .. } = saved.header;
+            used = WorkingSet::resume(saved, me);
+            known = Some(StoreVersion { store, revision });
+            channels.views.send_replace(ExportsView {
+                state: StoreState::Stale,
+                revision,
+                since: Some(saved_at),
+                exports: used.exports(),
+                awaited: used.awaited(),
+                slots: used.topics().clone(),
+                ..ExportsView::default()
+            });
+        }
         channels.trust.set_known(known);
+
+        let (to, messages) = mpsc::channel(QUEUE);
         let mut own = Roster::default();
         own.follow(BTreeSet::new());
         let follower = Follower {
             fetching: Fetching::new(store.clone()),
+            clock: StoreClock::new(store.clone(), keys::presence(&me.host)),
             store,
-            host,
+            host: me.host.clone(),
             channels,
             roster: Roster::default(),
+            used,
+            file,
             own,
             parts: BTreeMap::new(),
             last_number: 0,
             to,
-            interest: None,
+            rules: None,
             started: false,
             incomplete: BTreeMap::new(),
-            outdated: false,
+            started_at: Instant::now(),
+            has_outage: false,
+            was_registered: false,
+            noop,
             losses: 0,
         };
         (follower, messages)
@@ -201,28 +255,40 @@ impl Follower {
         let mut verdicts = self.channels.trust.subscribe();
         loop {
             let patience = self.incomplete.values().min().map(|since| *since + PATIENCE);
+            let retry = self.file.as_ref().and_then(ExportsFile::next_try);
+            let retry = retry.filter(|_| self.header().is_some());
             tokio::select! {
-                () = cancel.cancelled() => return,
-                Some(message) = messages.recv() => self.take(message),
+                () = cancel.cancelled() => break,
+                Some(message) = messages.recv() => {
+                    self.take(message);
+                    // The changes that have arrived during the last sync share the next one.
+                    for _ in 0..messages.len() {
+                        if let Ok(message) = messages.try_recv() {
+                            self.take(message);
+                        }
+                    }
+                }
                 Ok(()) = self.channels.interest.changed() => self.follow_interest(),
                 Ok(()) = self.channels.wanted.changed() => self.follow_own(),
-                Ok(()) = self.channels.needs_digest.changed() => {
-                    self.follow_hosts();
-                    self.update_view();
-                }
-                Ok(()) = self.channels.granted.changed() => {
-                    self.apply_site();
-                    self.update_view();
-                }
+                Ok(()) = self.channels.needs_digest.changed() => self.follow_hosts(),
+                Ok(()) = self.channels.granted.changed() => self.apply_site(),
                 Ok(()) = self.channels.accepted.changed() => self.accept_store(),
-                Ok(()) = verdicts.changed() => self.update_view(),
+                Ok(()) = verdicts.changed() => {}
                 (digest, content) = self.fetching.next() => {
-                    self.outdated |= self.roster.fetched(&digest, content);
+                    self.roster.fetched(&digest, content);
                     self.fetch_bodies();
-                    self.update_view();
                 }
+                step = self.clock.next() => match step {
+                    Ok(worked) => self.used.count(worked),
+                    Err(_) => self.has_outage = true,
+                },
                 () = until(patience) => self.accept_incomplete(),
+                () = until(retry) => {}
             }
+            self.update_view().await;
+        }
+        if let (Some(header), Some(file)) = (self.header(), self.file) {
+            file.close(&self.used, header).await;
         }
     }
 
@@ -285,13 +351,13 @@ impl Follower {
     fn apply_site(&mut self) {
         let grants = Arc::clone(&self.channels.granted.borrow_and_update());
         let gone = grants.decommissioned();
-        self.outdated |= self.roster.decommission(&gone);
+        self.roster.decommission(&gone);
     }
 
     /// Watches exactly those export topics (channel and kind) that this host's collect rules need.
     fn follow_interest(&mut self) {
         let Some(interest) = self.channels.interest.borrow_and_update().clone() else { return };
-        if self.interest.as_ref() == Some(&interest) {
+        if self.rules.as_ref().is_some_and(|rules| rules.interest == interest) {
             return;
         }
         let slots = interest.slots();
@@ -299,23 +365,23 @@ impl Follower {
         for slot in &slots {
             self.follow(Followed::Slot(slot.clone()));
         }
-        self.outdated |= self.roster.follow(slots);
-        self.outdated |= self.roster.want(interest.wanting());
-        self.interest = Some(interest);
+        let wanting = interest.wanting();
+        self.roster.follow(slots.clone());
+        self.roster.want(wanting.clone());
+        self.rules = Some(Rules { interest, topics: slots, wanting });
         self.follow_hosts();
         self.fetch_bodies();
-        self.update_view();
     }
 
     /// Watches the records of all hosts, or stops that if nothing needs them.
     fn follow_hosts(&mut self) {
-        let Some(interest) = &self.interest else { return };
-        let is_needed = *self.channels.needs_digest.borrow() || !interest.slots().is_empty();
+        let Some(rules) = &self.rules else { return };
+        let is_needed = *self.channels.needs_digest.borrow() || !rules.topics.is_empty();
         for of in ALL_HOSTS {
             if is_needed {
                 self.follow(of);
             } else if let Some(part) = self.parts.remove(&of) {
-                self.outdated |= self.roster.replace(&part.prefix, Snapshot::default());
+                self.roster.replace(&part.prefix, Snapshot::default());
             }
         }
     }
@@ -361,6 +427,10 @@ impl Follower {
             FollowEvent::Reset(snapshot) => {
                 (part.complete, part.answers, part.revision) = (true, true, snapshot.revision);
                 self.channels.trust.check(part.since, &*self.store, snapshot.revision);
+                let is_of_known_store = part.since.is_some() && matches!(of, Followed::Slot(_));
+                if is_of_known_store && self.used.is_newer_than(snapshot) {
+                    self.channels.trust.has_older_exports();
+                }
             }
             FollowEvent::Changes(batch) => {
                 part.answers = true;
@@ -370,24 +440,28 @@ impl Follower {
                 tracing::debug!(%error, prefix, "cannot watch the store");
                 (part.answers, part.since) = (false, self.channels.trust.known());
                 self.losses += 1;
+                self.has_outage = true;
             }
         }
         let turned = answered != part.answers;
         let ours = of.is_own() && (self.take_own(&prefix, &message) || turned);
         if !of.is_own() {
-            self.outdated |= match message {
+            match message {
                 FollowEvent::Reset(snapshot) => self.roster.replace(&prefix, snapshot),
                 FollowEvent::Changes(batch) => self.roster.apply(batch.changes),
                 FollowEvent::Lost(_) => false,
             };
         }
         if ours {
+            // Nothing looks up single exports in this roster.
+            self.own.take_changes();
+            self.was_registered |= self.own.present(&self.host).is_some();
+            self.has_outage |= self.has_lost_own_lease();
             self.follow_own();
             self.update_own();
         }
         self.fetch_bodies();
         self.note_incomplete();
-        self.update_view();
     }
 
     /// Applies a message, but only to this host's own keys. Returns false if the message only
@@ -443,11 +517,10 @@ impl Follower {
             // Give up on the missing exports only after every watched prefix has been read. Until
             // then, those exports may be in the store but not read yet.
             if self.all_read() {
-                self.outdated |= self.roster.accept(&name);
+                self.roster.accept(&name);
             }
         }
         self.note_incomplete();
-        self.update_view();
     }
 
     fn update_own(&self) {
@@ -476,87 +549,139 @@ impl Follower {
     }
 
     fn all_read(&self) -> bool {
-        self.interest.is_some() && self.shown_parts().all(|(_, part)| part.complete)
+        self.rules.is_some() && self.shown_parts().all(|(_, part)| part.complete)
     }
 
-    fn update_view(&mut self) {
+    /// Whether the store has ended the lease of this running host, which has not registered again
+    /// yet. Other hosts have most likely met the same fate.
+    fn has_lost_own_lease(&self) -> bool {
+        let registers = !self.noop && !self.channels.granted.borrow().is_decommissioned(&self.host);
+        registers && self.was_registered && self.own.present(&self.host).is_none()
+    }
+
+    /// What to save beside the exports. `None` while the store is in doubt or has not been read.
+    fn header(&self) -> Option<Header> {
+        if !self.started || self.channels.trust.doubt().is_some() {
+            return None;
+        }
+        Some(Header {
+            store: self.store.identity(),
+            revision: self.parts.values().map(|part| part.revision).max().unwrap_or_default(),
+            saved_at: unix_now(),
+            topics: self.used.topics().clone(),
+        })
+    }
+
+    /// Gives all hosts new time during an outage and at its end. Returns whether the store works.
+    fn note_outage(&mut self, is_live: bool) -> bool {
+        let works = is_live && !self.has_lost_own_lease();
+        if self.has_outage {
+            self.used.note_outage(self.started_at.elapsed());
+            self.has_outage = !works;
+        }
+        works
+    }
+
+    fn update_used(&mut self) {
+        let Some(rules) = &self.rules else { return };
+        let mut read = BTreeSet::new();
+        for (of, part) in &self.parts {
+            // An export counts only with the records of its host.
+            if let Followed::Slot(topic) = of
+                && part.complete
+                && self.knows_hosts()
+            {
+                read.insert(topic.clone());
+            }
+        }
+        let reader = Reader {
+            me: rules.interest.host(),
+            wanting: &rules.wanting,
+            followed: &rules.topics,
+            read: &read,
+            now: self.started_at.elapsed(),
+        };
+        self.used.update(&mut self.roster, reader);
+    }
+
+    /// Saves the changes since the last view, and then sends a new one.
+    async fn update_view(&mut self) {
         self.started |= self.all_read();
         if !self.started {
-            return;
+            return self.clock.set_running(false);
         }
-        let answers = self.shown_parts().all(|(_, part)| part.answers || !part.complete);
         let doubt = self.channels.trust.doubt();
-        let revision = self.parts.values().map(|part| part.revision).max().unwrap_or_default();
-        let state = if answers && doubt.is_none() { StoreState::Live } else { StoreState::Stale };
-        if state == StoreState::Live {
-            self.channels
-                .trust
-                .set_known(Some(StoreVersion { store: self.store.identity(), revision }));
+        let answers = self.shown_parts().all(|(_, part)| part.answers || !part.complete);
+        let is_live = answers && doubt.is_none();
+        let works = self.note_outage(is_live);
+        if doubt.is_none() {
+            self.update_used();
         }
-        // An export counts only with the records of its host.
-        let knows_hosts = self.knows_hosts();
-        let read = |(of, part): (&Followed, &FollowedPrefix)| match of {
-            Followed::Slot(slot) if part.complete && knows_hosts => Some(slot.clone()),
-            _ => None,
-        };
-        let slots: BTreeSet<ExportTopic> = self.shown_parts().filter_map(read).collect();
-        let has_changed = self.outdated && doubt.is_none();
-        self.outdated &= doubt.is_some();
-        let partial = self.roster.incomplete().any(|(_, present)| present);
-        let update = ViewUpdate { state, revision, slots, doubt, partial };
-        self.send_view(update, has_changed);
+        self.clock.set_running(works && self.used.overdue_host().is_some());
+
+        // A store in doubt changes nothing: the view keeps its exports and their topics.
+        let Some(header) = self.header() else { return self.send_doubt() };
+        let revision = header.revision;
+        if is_live {
+            self.channels.trust.set_known(Some(StoreVersion { store: header.store, revision }));
+        }
+        let changed = self.used.take_changes();
+        if let Some(file) = &mut self.file {
+            file.save(&self.used, &changed, header).await;
+        }
+        let state = if is_live { StoreState::Live } else { StoreState::Stale };
+        self.send_view(state, revision, &changed);
     }
 
-    /// Sends an updated view. `has_changed` says whether the exports differ from the last view.
-    fn send_view(&mut self, update: ViewUpdate, has_changed: bool) {
-        let ViewUpdate { state, revision, slots, doubt, partial } = update;
-        let (hosts, digest) = if doubt.is_none() && self.knows_hosts() {
-            (self.roster.present_hosts(), self.roster.digest())
-        } else {
-            (Arc::default(), String::new())
-        };
-        let (views, roster) = (&self.channels.views, &mut self.roster);
-        views.send_if_modified(|view| {
-            let first = !view.known && doubt.is_none();
-            // If the store seems to have been replaced or rolled back, the view keeps its old
-            // exports. It must then also keep its old `slots`, the list of fully read topics.
-            // Otherwise, the view could list a new topic but lack that topic's exports. The topic
-            // would then look empty.
-            let (slots, partial) = match doubt {
-                Some(_) => (view.slots.clone(), view.partial),
-                None => (slots, partial),
-            };
-            let same = (&view.slots, view.partial) == (&slots, partial)
-                && (doubt.is_some() || (&view.hosts, &view.digest) == (&hosts, &digest));
-            if !has_changed && !first && same && view.state == state && view.doubt == doubt {
-                return false;
-            }
-            if state == StoreState::Stale && view.since.is_none() {
-                view.since = Some(unix_now());
-            }
-            if state == StoreState::Live {
-                view.since = None;
-            }
-            if doubt.is_none() {
-                (view.hosts, view.digest, view.known) = (hosts, digest, true);
-                view.revision = revision;
-            }
-            (view.slots, view.doubt, view.state, view.partial) = (slots, doubt, state, partial);
-            if has_changed || first {
-                roster.catch_up(&mut view.exports);
-            }
-            true
+    fn send_doubt(&self) {
+        let doubt = self.channels.trust.doubt();
+        self.channels.views.send_if_modified(|view| {
+            view.since.get_or_insert_with(unix_now);
+            view.state = StoreState::Stale;
+            std::mem::replace(&mut view.doubt, doubt.clone()) != doubt
         });
     }
-}
 
-/// New values for the status fields of an [`ExportsView`].
-struct ViewUpdate {
-    state: StoreState,
-    revision: i64,
-    slots: BTreeSet<ExportTopic>,
-    doubt: Option<String>,
-    partial: bool,
+    /// Why the exports will change without another write to the store.
+    fn waits_for(&self) -> Option<String> {
+        if self.roster.is_downloading() {
+            return Some("a large export is being downloaded".to_owned());
+        }
+        let host = self.used.overdue_host()?;
+        Some(format!("the lease of {host} has ended, and that host has time to register again"))
+    }
+
+    fn send_view(&self, state: StoreState, revision: i64, changed: &BTreeSet<Address>) {
+        let mut new = ExportsView {
+            state,
+            awaited: self.used.awaited(),
+            slots: self.used.topics().clone(),
+            known: true,
+            partial: self.roster.incomplete().any(|(_, present)| present),
+            waits_for: self.waits_for(),
+            unsaved: self.file.as_ref().and_then(ExportsFile::failure),
+            ..ExportsView::default()
+        };
+        if self.knows_hosts() {
+            new.hosts = self.roster.present_hosts();
+            new.digest = self.roster.digest();
+        }
+        self.channels.views.send_if_modified(|view| {
+            if state == StoreState::Stale {
+                new.since = Some(view.since.unwrap_or_else(unix_now));
+            }
+            // Neither the list nor the revision takes part in the comparison.
+            let mut exports = std::mem::take(&mut view.exports);
+            new.revision = view.revision;
+            let differs = new != *view || !changed.is_empty();
+            if differs {
+                *view = ExportsView { revision, ..new };
+            }
+            self.used.catch_up(&mut exports, changed);
+            view.exports = exports;
+            differs
+        });
+    }
 }
 
 fn is_of(key: &str, host: &HostName) -> bool {

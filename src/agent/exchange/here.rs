@@ -13,6 +13,7 @@ use super::site::depends_on_labels;
 use super::{ExchangeTasks, ExportsView};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::CollectRule;
+use quorate_exchange::desired::own_exports::OwnExport;
 use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::publish::plan::WantedExport;
@@ -203,6 +204,21 @@ impl Exchange {
             }
             differs
         });
+    }
+
+    /// Whether the publisher has given up on this export, at least for now.
+    pub(in crate::agent) fn has_refused(&self, own: &OwnExport) -> bool {
+        self.tasks.published.borrow().refused.contains(&own.export.address)
+    }
+
+    /// Whether this export is still delayed (see [`Exchange::awaited`]).
+    pub(in crate::agent) fn delays(&self, own: &OwnExport) -> bool {
+        own.awaits.as_ref().is_some_and(|id| self.awaited.contains_key(id))
+    }
+
+    /// Why the exports will soon change without a write to the store.
+    pub(in crate::agent) fn waits_for(&self) -> Option<String> {
+        self.tasks.exports.borrow().waits_for.clone()
     }
 
     /// How many of this host's exports are missing from the store. The count excludes delayed

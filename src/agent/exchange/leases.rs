@@ -20,13 +20,15 @@ const REFRESH_MAX: Duration = Duration::from_secs(60);
 /// The leases that this host refreshes.
 #[derive(Default)]
 pub(super) struct Leases {
+    /// For each TTL, the lease and the time of its next refresh.
     kept: BTreeMap<u64, (LeaseId, Instant)>,
+    /// The revision at which the last key was written.
+    pub(super) written: i64,
 }
 
 impl Leases {
-    /// Creates and refreshes the leases of this host's exports. All exports with the same TTL share
-    /// one lease. The parameter `wanted` lists the required TTLs in seconds. Returns the time of
-    /// the next refresh.
+    /// Creates the leases of this host's exports. All exports with the same TTL share one lease.
+    /// The parameter `wanted` lists the required TTLs in seconds.
     ///
     /// Each lease is recorded under a key in the store, so that a restarted agent can find its
     /// leases. The parameter `there` holds these recorded leases, indexed by TTL. For each TTL:
@@ -40,32 +42,22 @@ impl Leases {
         there: &BTreeMap<u64, Option<LeaseId>>,
         wanted: &BTreeSet<u64>,
         guard: &Compare,
-    ) -> Result<Option<Instant>, StoreError> {
+    ) -> Result<(), StoreError> {
         for seconds in wanted {
-            let ttl = Duration::from_secs(*seconds);
-            let known = there.get(seconds).copied().flatten();
-            let kept = self.kept.get(seconds).copied();
-            match (known, kept) {
-                (Some(lease), Some((ours, at))) if lease == ours && at > Instant::now() => {}
-                (Some(lease), _) => match with_timeout(store.refresh(lease)).await {
-                    Ok(()) => self.note(*seconds, lease),
-                    Err(StoreError::LeaseGone) => {
-                        self.kept.remove(seconds);
-                    }
-                    Err(error) => return Err(error),
-                },
-                // This agent has just created the lease and stored a key for it. The map `there`
-                // does not show the key yet, because the watch event has not arrived.
-                (None, Some((_, at))) if at > Instant::now() => {}
-                (None, _) => {
-                    let lease = with_timeout(store.grant(ttl)).await?;
-                    let key = keys::lifetime(host, *seconds);
-                    let put = Op::Put { key, value: b"{\"v\":1}".to_vec(), lease: Some(lease) };
-                    let txn = Txn { when: vec![guard.clone()], then: vec![put] };
-                    if with_timeout(store.txn(txn)).await?.applied {
-                        self.note(*seconds, lease);
-                    }
+            if let Some(lease) = there.get(seconds).copied().flatten() {
+                if self.kept.get(seconds).is_none_or(|(ours, _)| *ours != lease) {
+                    self.kept.insert(*seconds, (lease, Instant::now()));
                 }
+                continue;
+            }
+            let lease = with_timeout(store.grant(Duration::from_secs(*seconds))).await?;
+            let key = keys::lifetime(host, *seconds);
+            let put = Op::Put { key, value: b"{\"v\":1}".to_vec(), lease: Some(lease) };
+            let txn = Txn { when: vec![guard.clone()], then: vec![put] };
+            let committed = with_timeout(store.txn(txn)).await?;
+            if committed.applied {
+                self.kept.insert(*seconds, (lease, next_refresh(*seconds)));
+                self.written = committed.revision;
             }
         }
         let gone = there.keys().filter(|seconds| !wanted.contains(seconds));
@@ -75,17 +67,49 @@ impl Leases {
             with_timeout(store.txn(Txn { when: vec![guard.clone()], then: ops })).await?;
         }
         self.kept.retain(|seconds, _| wanted.contains(seconds));
-        let next = self.kept.values().map(|(_, at)| *at).min();
-        Ok(next.filter(|_| store.leases_expire()))
+        Ok(())
     }
 
-    fn note(&mut self, seconds: u64, lease: LeaseId) {
-        let pause = (Duration::from_secs(seconds) / 3).min(REFRESH_MAX);
-        self.kept.insert(seconds, (lease, Instant::now() + pause));
+    /// Refreshes the leases that are due, and returns the time of the next refresh. A lease that
+    /// has ended is forgotten, and the end of its key makes [`Leases::keep`] replace it.
+    pub(super) async fn refresh(
+        &mut self,
+        store: &dyn Store,
+        host: &HostName,
+    ) -> Result<Option<Instant>, StoreError> {
+        for (seconds, (lease, due)) in self.kept.clone() {
+            if due > Instant::now() {
+                continue;
+            }
+            match renew(store, host, lease).await {
+                Ok(()) => self.kept.insert(seconds, (lease, next_refresh(seconds))),
+                Err(StoreError::LeaseGone) => self.kept.remove(&seconds),
+                Err(error) => return Err(error),
+            };
+        }
+        let next = self.kept.values().map(|(_, due)| *due).min();
+        Ok(next.filter(|_| store.leases_expire()))
     }
 
     /// Returns all leases, so that the caller can revoke them.
     pub(super) fn leases(&self) -> impl Iterator<Item = LeaseId> + '_ {
         self.kept.values().map(|(lease, _)| *lease)
     }
+}
+
+fn next_refresh(seconds: u64) -> Instant {
+    Instant::now() + (Duration::from_secs(seconds) / 3).min(REFRESH_MAX)
+}
+
+/// Refreshes a lease of this host, and makes sure that a working member of the store has done so.
+///
+/// A leader whose disk hangs goes on confirming refreshes, while the new leader lets the lease
+/// expire (etcd-io/etcd#15247). It cannot answer a read, and that makes the host switch members.
+pub(super) async fn renew(
+    store: &dyn Store,
+    host: &HostName,
+    lease: LeaseId,
+) -> Result<(), StoreError> {
+    with_timeout(store.keys(&keys::presence(host))).await?;
+    with_timeout(store.refresh(lease)).await
 }

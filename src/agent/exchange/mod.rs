@@ -20,14 +20,15 @@ use quorate_base::ident::HostName;
 use quorate_base::seal::PrivateKey;
 use quorate_base::store::{Store, StoreError};
 use quorate_cluster::leader::writes::NameClaim;
+use quorate_exchange::exchange::collector::AwaitedExport;
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::publish::presence::AgentInstance;
 use quorate_exchange::exchange::roster::interest::Interest;
-use quorate_exchange::exchange::{ExportTopic, Exports, Site};
+use quorate_exchange::exchange::{Address, ExportTopic, Exports, Site};
+use quorate_template::matching::ThisHost;
 
 pub(super) mod body_fetcher;
-mod cache;
 pub(crate) mod convergence;
 pub(super) mod digests;
 mod follower;
@@ -36,9 +37,11 @@ mod instance;
 mod leases;
 pub(crate) mod private_key;
 mod publisher;
+mod saved_exports;
 mod seal_keys;
 mod sealer;
 pub(crate) mod site;
+mod store_clock;
 mod trust;
 
 pub(super) use self::here::{Exchange, ExchangeEvent};
@@ -53,8 +56,10 @@ pub struct ExportsView {
     pub state: StoreState,
     /// The revision that the store had when this view was last updated.
     pub revision: i64,
-    /// All published exports in the topics that this host follows, sorted by address.
+    /// The exports that this host uses, sorted by address.
     pub exports: Exports,
+    /// The versions in the store that this host cannot use, although it may need them.
+    pub awaited: Vec<AwaitedExport>,
     /// All hosts that are online, sorted by name. Empty if `digest` is empty.
     pub hosts: Arc<Vec<HostName>>,
     /// The topics for which this view contains all exports. A topic is a channel plus a resource
@@ -73,9 +78,20 @@ pub struct ExportsView {
     pub doubt: Option<String>,
     /// Whether this agent process has read the store at least once.
     pub known: bool,
-    /// True if an online host has not finished publishing, or if some of its data is still being
-    /// fetched.
+    /// True if an online host has not finished publishing.
     pub partial: bool,
+    /// Why `exports` will soon change by itself, as a text for the status.
+    pub waits_for: Option<String>,
+    /// A message for the user, set while the exports cannot be saved.
+    pub unsaved: Option<String>,
+}
+
+impl ExportsView {
+    /// Whether this host has read all exports that these rules could match, now or before a
+    /// restart.
+    pub(super) fn covers(&self, interest: Option<&Interest>) -> bool {
+        interest.is_none_or(|interest| interest.slots().is_subset(&self.slots))
+    }
 }
 
 impl Default for ExportsView {
@@ -84,6 +100,7 @@ impl Default for ExportsView {
             state: StoreState::Syncing,
             revision: 0,
             exports: Arc::default(),
+            awaited: Vec::new(),
             hosts: Arc::default(),
             slots: BTreeSet::new(),
             digest: String::new(),
@@ -91,6 +108,8 @@ impl Default for ExportsView {
             doubt: None,
             known: false,
             partial: false,
+            waits_for: None,
+            unsaved: None,
         }
     }
 }
@@ -111,6 +130,32 @@ pub struct PublishView {
     /// Whether the publisher is going to retry, because its last attempt failed with an error that
     /// may be temporary.
     pub retrying: bool,
+    /// The exports that cannot be published.
+    pub refused: Refused,
+}
+
+/// The exports of this host that cannot be published.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Refused {
+    /// Each of these exports has a problem of its own.
+    These(BTreeSet<Address>),
+    /// The host cannot write to the store at all.
+    All,
+}
+
+impl Default for Refused {
+    fn default() -> Self {
+        Refused::These(BTreeSet::new())
+    }
+}
+
+impl Refused {
+    fn contains(&self, address: &Address) -> bool {
+        match self {
+            Refused::These(addresses) => addresses.contains(address),
+            Refused::All => true,
+        }
+    }
 }
 
 impl PublishView {
@@ -163,7 +208,7 @@ pub struct ExchangeTasks {
 /// Starts the exchange tasks. They publish the exports of `host` to `store`, and they watch the
 /// exports of all hosts. With `noop`, nothing is written.
 ///
-/// `state_dir` holds the cached exports and the agent's ID.
+/// `state_dir` holds the saved exports and the agent's ID.
 ///
 /// A presence record in the store marks the host as online. It contains the agent's ID, and
 /// outlives the agent by up to 60 s. An agent that restarts within that time recognizes its ID and
@@ -199,36 +244,22 @@ pub fn start(
     let (seals, sealing) = watch::channel(false);
     let key = private_key::key(&state_dir);
     let following = {
-        let (store, host, cancel, folder) =
-            (store.clone(), host.clone(), cancel.clone(), state_dir.clone());
-        let (wanted, seen, granted) = (wanted.clone(), exports.clone(), granted.clone());
+        let channels = FollowerChannels {
+            interest: interests,
+            wanted: wanted.clone(),
+            views,
+            own: own_views,
+            accepted,
+            needs_digest: digest_needed,
+            trust,
+            granted: granted.clone(),
+        };
+        let me = ThisHost { key: key.clone(), ..ThisHost::new(host.clone()) };
+        let (store, cancel, state_dir) = (store.clone(), cancel.clone(), state_dir.clone());
         async move {
-            // `lasts` is false for a standalone agent. Its store is empty after every restart, so
-            // the agent does not cache exports.
-            let lasts = store.leases_expire();
-            let cached = if lasts { cache::read(&folder).await } else { None };
-            let known = cached.as_ref().map(|cached| cached.known);
-            if let Some(cached) = cached {
-                views.send_replace(cached.view);
-            }
-            let own = own_views;
-            let ends = FollowerChannels {
-                interest: interests,
-                wanted,
-                views,
-                own,
-                accepted,
-                needs_digest: digest_needed,
-                trust,
-                granted,
-            };
-            let (follower, messages) = Follower::new(store.clone(), host, ends, known);
-            let keeping = async {
-                if lasts {
-                    cache::run(folder, store, seen, cancel.clone()).await;
-                }
-            };
-            tokio::join!(follower.run(messages, cancel.clone()), keeping);
+            let (follower, messages) =
+                Follower::start(store, &me, &state_dir, noop, channels).await;
+            follower.run(messages, cancel).await;
         }
     };
     let shown =

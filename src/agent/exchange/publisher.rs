@@ -19,29 +19,28 @@ use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
 use super::follower::OwnRecords;
-use super::leases::Leases;
+use super::leases::{Leases, renew};
 use super::sealer::Sealer;
-use super::{PublishView, unix_now};
+use super::{PublishView, Refused, unix_now};
 use quorate_base::events::{Action, Event, Kind, word};
 use quorate_base::ident::{HostName, counted};
 use quorate_base::store::retry::Backoff;
-use quorate_base::store::{Compare, Entry, LeaseId, Op, Store, StoreError, Txn};
+use quorate_base::store::{Compare, Entry, LeaseId, Op, Rejection, Store, StoreError, Txn};
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::publish::plan::{
-    PublishPlan, Session, StoredExports, WantedExport, plan,
+    PublishPlan, Sealing, Session, StoredExports, WantedExport, plan,
 };
 use quorate_exchange::exchange::publish::presence::{
     AgentInstance, PresenceState, Rival, standing,
 };
-use quorate_exchange::exchange::records::host::Presence;
+use quorate_exchange::exchange::records::host::{Presence, SESSION_SECONDS};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::records::record::{Life, shown};
 use quorate_exchange::exchange::{ExportTopic, Site};
 
-/// How long the store keeps a host's exports after the host's agent has stopped. This is enough
-/// time to restart or upgrade the agent.
-const TTL: Duration = Duration::from_secs(60);
+/// How long the store keeps a host's exports after the host's agent has stopped.
+const TTL: Duration = Duration::from_secs(SESSION_SECONDS);
 /// The time between two refreshes of the lease: a third of [`TTL`].
 const REFRESH: Duration = Duration::from_secs(20);
 /// The minimum time between two writes of this host's convergence status to the store.
@@ -54,6 +53,8 @@ const CONVERGENCE_DELAY: Duration = Duration::from_millis(200);
 /// The time limit for a call to the store. A write that times out may still succeed. In that case,
 /// the follower (the task that watches the store) reports the write to the publisher.
 const PATIENCE: Duration = Duration::from_secs(5);
+/// The first and the longest pause after the store has rejected a write because it is full.
+const FULL_STORE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
 
 pub(super) struct Publisher {
     pub(super) store: Arc<dyn Store>,
@@ -115,9 +116,39 @@ struct PublisherState {
     /// The time when the host became busy.
     busy_since: Option<Instant>,
     /// Why the store rejected this host's public key at the last attempt.
-    key_error: Option<String>,
+    key_error: Option<Refusal>,
     /// The pauses after errors. No event signals that the store accepts writes again.
     backoff: Backoff,
+    /// Set from a rejected write until all writes have succeeded.
+    refusal: Option<Refusal>,
+    /// The result of the last plan. The status shows it when there is no `refusal`.
+    report: PublishView,
+}
+
+/// A write that keeps failing.
+struct Refusal {
+    why: String,
+    backoff: Backoff,
+    next_try: Instant,
+}
+
+impl Refusal {
+    /// Notes another failure. The pauses go on growing from those of `before`.
+    fn after(before: Option<Refusal>, error: &StoreError) -> Refusal {
+        let mut backoff = match (before, error) {
+            (Some(before), _) => before.backoff,
+            (None, StoreError::Refused(Rejection::DatabaseFull(_))) => {
+                Backoff::new(FULL_STORE_PAUSES.0, FULL_STORE_PAUSES.1)
+            }
+            (None, _) => Backoff::default(),
+        };
+        Refusal { why: error.to_string(), next_try: backoff.next_try(), backoff }
+    }
+
+    /// The end of the pause, unless it is over.
+    fn pause(&self) -> Option<Instant> {
+        Some(self.next_try).filter(|at| *at > Instant::now())
+    }
 }
 
 /// When to run the next step, unless an event arrives earlier.
@@ -136,14 +167,8 @@ impl Publisher {
         if self.noop || !withdraw.load(Ordering::Acquire) {
             return;
         }
-        let own = Op::Delete { key: keys::convergence(&self.host) };
-        // Delete the convergence record only if this agent wrote one. A needless request would
-        // delay the shutdown if the store is unreachable.
-        if state.last_convergence.is_some()
-            && let Err(error) =
-                with_timeout(self.store.txn(Txn { when: Vec::new(), then: vec![own] })).await
-        {
-            tracing::debug!(%error, "cannot remove this host's convergence status from the store");
+        if let Err(error) = self.announce_leave(&state).await {
+            tracing::debug!(%error, "cannot tell the other hosts that this host leaves");
         }
         for lease in state.lease.into_iter().chain(state.lifetimes.leases()) {
             // If the lease is gone, etcd has already removed its exports.
@@ -156,6 +181,34 @@ impl Publisher {
                 );
             }
         }
+    }
+
+    /// Removes this host's convergence record, and marks its exports as withdrawn on purpose.
+    async fn announce_leave(&self, state: &PublisherState) -> Result<(), StoreError> {
+        let mut txn = Txn::default();
+        if state.last_convergence.is_some() {
+            txn.then.push(Op::Delete { key: keys::convergence(&self.host) });
+        }
+        let summary = self.own.borrow().own.publisher.clone();
+        // A summary that the watch has not updated yet would hide the newest exports.
+        let is_current = self.own.borrow().exports_revision >= state.exports_written;
+        if let Some(mut summary) = summary
+            && state.lease.is_some()
+            && is_current
+            && !self.granted.borrow().is_decommissioned(&self.host)
+        {
+            summary.left = true;
+            let key = keys::publisher(&self.host);
+            txn.when.extend(
+                self.own.borrow().own.revision.map(|at| Compare::Revision(key.clone(), at)),
+            );
+            txn.then.push(Op::Put { key, value: summary.encode(), lease: None });
+        }
+        // A needless request would delay the shutdown if the store is unreachable.
+        if txn.then.is_empty() {
+            return Ok(());
+        }
+        with_timeout(self.store.txn(txn)).await.map(drop)
     }
 
     async fn keep(
@@ -183,9 +236,8 @@ impl Publisher {
                 match self.step(state, sealer, &own, wanted.as_deref(), own_convergence).await {
                     Ok(next) => next,
                     Err(error) => {
-                        self.failed(&error);
                         (state.bodies, state.clean) = (None, false);
-                        Some(state.backoff.next_try())
+                        Some(self.failed(state, &error))
                     }
                 }
             };
@@ -206,11 +258,11 @@ impl Publisher {
                     Err(_) => return,
                 },
                 changed = self.wanted.changed() => match changed {
-                    Ok(()) => state.clean = false,
+                    Ok(()) => state.start_over(),
                     Err(_) => return,
                 },
                 changed = self.own_convergence.changed() => if changed.is_err() { return },
-                Ok(()) = self.granted.changed() => state.clean = false,
+                Ok(()) = self.granted.changed() => state.start_over(),
                 Ok(()) = self.name_claim.changed() => {}
                 () = sealer.changed() => {}
                 () = until => {}
@@ -240,7 +292,7 @@ impl Publisher {
             let text =
                 format!("XE03 cannot publish the exports of {host}: the host is decommissioned");
             let undo = format!("to undo, run `quorate host decommission {host} --undo`");
-            self.report((0, 0), vec![format!("{text}; {undo}")]);
+            self.refuse_all(state, format!("{text}; {undo}"));
             return Ok(next);
         }
         // The publisher compares the wanted exports with the stored exports in `own`. Another task
@@ -250,14 +302,20 @@ impl Publisher {
         if wanted.is_some_and(|wanted| !wanted.iter().all(known)) {
             return Ok(next);
         }
-        match standing(&self.me, own.present.as_ref(), &own.own, state.exports_written) {
+        let standing = standing(&self.me, own.present.as_ref(), &own.own, state.exports_written);
+        if let Some(pause) = state.refusal.as_ref().and_then(Refusal::pause)
+            && !matches!(standing, PresenceState::Taken { .. })
+        {
+            return Ok(next.into_iter().chain([pause]).min());
+        }
+        match standing {
             PresenceState::Taken { by } => {
                 // Another agent uses this host name, and now owns the host's records and leases.
                 // Forget the records and leases, so that this agent does not remove them during its
                 // shutdown.
                 (state.lease, state.refresh) = (None, None);
                 (state.last_convergence, state.lifetimes) = (None, Leases::default());
-                self.report((0, 0), vec![name_in_use(&self.host, &by)]);
+                self.refuse_all(state, name_in_use(&self.host, &by));
                 Ok(None)
             }
             PresenceState::Ours { lease, session, revision } => {
@@ -267,19 +325,23 @@ impl Publisher {
                 }
                 state.session = Some(session.clone());
                 let guard = Compare::Revision(keys::presence(&self.host), revision);
-                let lives = match wanted {
+                let published = match wanted {
                     Some(wanted) => self.publish(state, own, wanted, &guard, &session).await,
-                    None => Ok(None),
+                    None => Ok(()),
                 };
                 // Publish this host's public key even if publishing the exports has failed.
                 let shown = self.publish_key(state, sealer, &guard).await;
-                let lives = lives?;
+                published?;
                 self.check_convergence(state, own.losses).await?;
                 let again = match own_convergence {
                     Some(record) => self.write_convergence(state, lease, revision, record).await?,
                     None => None,
                 };
-                Ok(state.refresh.into_iter().chain(again).chain(lives).chain(shown).min())
+                if again.is_none() && state.refusal.take().is_some() {
+                    self.update_view(state.report.clone());
+                }
+                let next = self.keep_alive(state).await?;
+                Ok(next.into_iter().chain(again).chain(shown).min())
             }
             PresenceState::Inherited { session, revision } if wanted.is_some() && !self.noop => {
                 self.inherit(state, &session, revision).await
@@ -325,14 +387,16 @@ impl Publisher {
         wanted: &[WantedExport],
         guard: &Compare,
         session: &str,
-    ) -> Result<NextLook, StoreError> {
-        let lives = self.keep_lifetimes(state, own, wanted, guard).await?;
+    ) -> Result<(), StoreError> {
+        let mut committed = Ok(());
         if !state.clean {
             let plan = self.plan(state, own, wanted, session).await?;
-            self.commit(state, own, plan, guard.clone(), None).await?;
-            state.clean = true;
+            committed = self.commit(state, own, plan, guard.clone(), None).await;
+            state.clean = committed.is_ok();
         }
-        Ok(lives)
+        // A new lease comes second, because it would revive the expired versions of the exports.
+        let kept = self.keep_lifetimes(state, own, wanted, guard).await;
+        committed.and(kept)
     }
 
     /// Publishes this host's public key, so that others can seal exports for it. An error is logged
@@ -346,20 +410,23 @@ impl Publisher {
         if self.noop {
             return None;
         }
+        if let Some(pause) = state.key_error.as_ref().and_then(Refusal::pause) {
+            return Some(pause);
+        }
         let since = self.granted.borrow().proved;
         let (put, again) = sealer.publish_key(since);
         let Some(put) = put else { return again };
         let txn = Txn { when: vec![guard.clone()], then: vec![put] };
-        let why = with_timeout(self.store.txn(txn)).await.err().map(|error| error.to_string());
-        if let Some(why) = why.as_ref().filter(|why| state.key_error.as_ref() != Some(*why)) {
+        let before = state.key_error.take();
+        let Err(error) = with_timeout(self.store.txn(txn)).await else { return again };
+        if before.as_ref().is_none_or(|before| before.why != error.to_string()) {
             tracing::warn!(
-                error = %why,
+                %error,
                 "this host cannot receive encrypted exports yet, because it failed to publish its \
                  public key; retrying"
             );
         }
-        state.key_error = why;
-        again
+        Some(state.key_error.insert(Refusal::after(before, &error)).next_try)
     }
 
     /// After a lost connection, checks that the store still has the convergence status that this
@@ -451,18 +518,19 @@ impl Publisher {
         Ok(None)
     }
 
-    /// Refreshes the lease when it is due. Forgets a lease that has expired.
+    /// Refreshes the leases that are due. Forgets a lease that has expired.
     async fn keep_alive(&self, state: &mut PublisherState) -> Result<NextLook, StoreError> {
-        let Some((lease, at)) = state.lease.zip(state.refresh) else { return Ok(None) };
-        if Instant::now() < at {
-            return Ok(Some(at));
+        if let Some((lease, at)) = state.lease.zip(state.refresh)
+            && at <= Instant::now()
+        {
+            match renew(&*self.store, &self.host, lease).await {
+                Ok(()) => state.refresh = self.next_refresh(),
+                Err(StoreError::LeaseGone) => (state.lease, state.refresh) = (None, None),
+                Err(error) => return Err(error),
+            }
         }
-        match with_timeout(self.store.refresh(lease)).await {
-            Ok(()) => state.refresh = self.next_refresh(),
-            Err(StoreError::LeaseGone) => (state.lease, state.refresh) = (None, None),
-            Err(error) => return Err(error),
-        }
-        Ok(state.refresh)
+        let lifetimes = state.lifetimes.refresh(&*self.store, &self.host).await?;
+        Ok(state.refresh.into_iter().chain(lifetimes).min())
     }
 
     /// Writes this host's exports, and marks the host as online.
@@ -539,26 +607,29 @@ impl Publisher {
     }
 
     /// Some exports stay published for a set time after this host goes offline. This method creates
-    /// and refreshes their leases.
+    /// their leases.
     async fn keep_lifetimes(
         &self,
         state: &mut PublisherState,
         own: &OwnRecords,
         wanted: &[WantedExport],
         guard: &Compare,
-    ) -> Result<NextLook, StoreError> {
-        let durations: BTreeSet<u64> = wanted
-            .iter()
-            .filter_map(|export| match export.life {
-                Life::For(seconds) => Some(seconds),
-                Life::Session | Life::Permanent => None,
-            })
-            .collect();
-        if self.noop || (durations.is_empty() && own.lifetimes.is_empty()) {
-            return Ok(None);
+    ) -> Result<(), StoreError> {
+        let mut durations = BTreeSet::new();
+        for export in wanted {
+            // An export that is not ready keeps its stored version, and the lifetime of that.
+            let mut stored = None;
+            if export.awaits.is_some() || matches!(export.sealing, Sealing::Waits(_)) {
+                stored = own.own.records.get(&export.address(&self.host));
+            }
+            if let Life::For(seconds) = stored.map_or(export.life, |record| record.life) {
+                durations.insert(seconds);
+            }
         }
-        let (there, lifetimes) = (&own.lifetimes, &mut state.lifetimes);
-        lifetimes.keep(&self.store, &self.host, there, &durations, guard).await
+        if self.noop || (durations.is_empty() && own.lifetimes.is_empty()) {
+            return Ok(());
+        }
+        state.lifetimes.keep(&self.store, &self.host, &own.lifetimes, &durations, guard).await
     }
 
     /// Returns a valid lease: the current one or a new one.
@@ -588,8 +659,17 @@ impl Publisher {
         guard: Compare,
         presence: Option<Op>,
     ) -> Result<(), StoreError> {
-        let PublishPlan { bodies, mut txns, garbage, exports, stays, put, deleted, mut messages } =
-            plan;
+        let PublishPlan {
+            bodies,
+            mut txns,
+            garbage,
+            exports,
+            stays,
+            put,
+            deleted,
+            mut messages,
+            refused,
+        } = plan;
         let there = own.own.records.len();
         if self.noop {
             let problems = messages.len();
@@ -611,6 +691,8 @@ impl Publisher {
         // `garbage` transactions would fail.
         let garbage = if claims { Vec::new() } else { garbage };
         for mut txn in bodies.into_iter().chain(txns).chain(garbage) {
+            // A large upload can take longer than a short lifetime.
+            state.lifetimes.refresh(&*self.store, &self.host).await?;
             txn.when.push(guard.clone());
             let ops = txn.then.clone();
             let committed = with_timeout(self.store.txn(txn)).await?;
@@ -629,15 +711,25 @@ impl Publisher {
                 "exports updated: {put} written, {deleted} withdrawn, {exports} in total"
             );
         }
-        self.report((exports, stays), messages);
+        let problems = messages.len();
+        let refused = Refused::These(refused);
+        state.report = PublishView { exports, stays, messages, problems, retrying: false, refused };
+        // After a rejection, only the last write of a step shows that the store accepts writes.
+        if state.refusal.is_none() {
+            self.update_view(state.report.clone());
+        }
         Ok(())
     }
 
-    /// Sends the publishing status to the agent's loop. [`PublishView`] explains the counts
-    /// `exports` and `stays`. Each of the `messages` must describe a problem.
-    fn report(&self, (exports, stays): (usize, usize), messages: Vec<String>) {
-        let problems = messages.len();
-        self.update_view(PublishView { exports, stays, messages, problems, retrying: false });
+    /// Reports a problem that keeps this host from publishing, and that no retry can fix.
+    fn refuse_all(&self, state: &mut PublisherState, message: String) {
+        state.refusal = None;
+        self.update_view(PublishView {
+            messages: vec![message],
+            problems: 1,
+            refused: Refused::All,
+            ..PublishView::default()
+        });
     }
 
     fn update_view(&self, view: PublishView) {
@@ -653,7 +745,8 @@ impl Publisher {
         });
     }
 
-    fn failed(&self, error: &StoreError) {
+    /// Reports an error, and returns the time of the next step.
+    fn failed(&self, state: &mut PublisherState, error: &StoreError) -> Instant {
         // The full message of `Unavailable` starts with "the store is unavailable". Omit those
         // words, because they can be wrong: `commit` also returns this error for a write conflict.
         let why = match error {
@@ -661,16 +754,31 @@ impl Publisher {
             other => other.to_string(),
         };
         tracing::debug!(error = why, "cannot publish exports, retrying");
-        if let StoreError::Refused(why) = error {
-            let before = self.view.borrow().clone();
-            let messages =
-                vec![format!("XE03 cannot publish the exports of {}: {why}; retrying", self.host)];
-            self.update_view(PublishView { messages, problems: 1, retrying: true, ..before });
-        }
+        let StoreError::Refused(why) = error else { return state.backoff.next_try() };
+        let before = self.view.borrow().clone();
+        let message = format!("XE03 cannot publish the exports of {}: {why}; retrying", self.host);
+        self.update_view(PublishView {
+            messages: vec![message],
+            problems: 1,
+            retrying: true,
+            refused: Refused::All,
+            ..before
+        });
+        state.refusal = Some(Refusal::after(state.refusal.take(), error));
+        // A step during the pause only refreshes the leases.
+        state.backoff.next_try().min(Instant::now() + FULL_STORE_PAUSES.0)
     }
 }
 
 impl PublisherState {
+    /// Compares the exports again, and ends a pause: the store may accept the new write.
+    fn start_over(&mut self) {
+        self.clean = false;
+        if let Some(refusal) = &mut self.refusal {
+            refusal.next_try = Instant::now();
+        }
+    }
+
     /// Checks whether the store was replaced, emptied or restored. If so, the publisher forgets
     /// what it has written to the store.
     fn see(&mut self, store: Option<u64>, revision: i64) {
@@ -690,7 +798,7 @@ impl PublisherState {
             own.slots.get(slot).is_some_and(|revision| revision < written)
         };
         own.exports_revision < self.exports_written
-            || own.presence_revision < self.presence_written
+            || own.presence_revision < self.presence_written.max(self.lifetimes.written)
             || (!own.whole && self.slots_written.iter().any(lags))
     }
 

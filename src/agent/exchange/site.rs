@@ -14,7 +14,7 @@ use super::Trust;
 use crate::agent::requests::site::SiteRequests;
 use quorate_base::ident::HostName;
 use quorate_base::spec::{CollectRule, HostSelector};
-use quorate_base::state_file::{Survives, write_from_task};
+use quorate_base::state_file::{self, Survives, write_from_task};
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::read_only::ReadOnlyStore;
 use quorate_base::store::retry::Backoff;
@@ -100,8 +100,9 @@ pub(crate) fn start(
             let grants = Site { proved, ..known.grants() };
             let differs = grants.complete && **views.borrow() != grants;
             if differs {
-                views.send_replace(Arc::new(grants));
+                // An older policy in the file would admit denied exports again after a restart.
                 write_file(file.as_deref(), &known).await;
+                views.send_replace(Arc::new(grants));
             }
         }
     });
@@ -118,12 +119,14 @@ async fn read_file(file: Option<&Path>) -> SiteRecords {
 }
 
 /// Writes the host labels, the decommissioned hosts and the policy to the cache file. The agent can
-/// then restart without the store.
+/// then restart without the store. A failure leaves no file, so that it is never outdated.
 async fn write_file(file: Option<&Path>, known: &SiteRecords) {
     let (Some(file), Some(bytes)) = (file, known.keep()) else { return };
-    let written = write_from_task(file, bytes, Survives::Restart);
+    let written = write_from_task(file, bytes, Survives::PowerFailure);
     if let Err(error) = written.await {
         tracing::warn!(path = %file.display(), %error, "cannot save host labels and policy");
+        let file = file.to_owned();
+        drop(tokio::task::spawn_blocking(move || state_file::remove(&file)).await);
     }
 }
 

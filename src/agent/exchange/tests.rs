@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -21,6 +21,8 @@ use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::records::record::Life;
 use quorate_exchange::exchange::{Address, Content, Export, ExportTopic};
 use quorate_template::matching::ThisHost;
+
+mod failures;
 
 /// How long a test waits for an expected state. This is longer than the lease of a host's presence
 /// record.
@@ -42,6 +44,8 @@ struct Switched {
     /// changes in the batch.
     reported: Arc<Mutex<Vec<(String, usize)>>>,
     refreshed: AtomicUsize,
+    /// Whether the content of large exports cannot be read.
+    stalls_bodies: AtomicBool,
 }
 
 impl Switched {
@@ -57,6 +61,9 @@ impl Switched {
 impl Store for Switched {
     async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError> {
         self.check()?;
+        if prefix.contains("/xb/") && self.stalls_bodies.load(Ordering::Relaxed) {
+            return Err(StoreError::Unavailable("too slow".to_owned()));
+        }
         self.read.lock().unwrap().push(prefix.to_owned());
         self.inner.range(prefix).await
     }
@@ -305,7 +312,7 @@ async fn exports_of_a_dead_host_end_with_its_lease() {
     drop(one);
     shows(&two, &[]).await;
     let after = died.elapsed().as_secs();
-    assert!((40..=61).contains(&after), "{after} s after its death, 60 s after a refresh");
+    assert!((50..=71).contains(&after), "{after} s after its death, 70 s after a refresh");
 }
 
 #[tokio::test(start_paused = true)]
@@ -646,12 +653,16 @@ async fn unchanged_exports_cause_no_store_calls() {
     let mut published = one.published.clone();
     timeout(PATIENCE, published.wait_for(|view| view.exports == 300)).await.unwrap().unwrap();
     sleep(Duration::from_secs(5)).await;
-    let calls = || (site.store.tried.lock().unwrap().len(), site.store.read.lock().unwrap().len());
+    let calls = || {
+        let reads = site.store.read.lock().unwrap().len();
+        let renewals = site.store.refreshed.load(Ordering::Relaxed);
+        (site.store.tried.lock().unwrap().len(), reads - renewals)
+    };
     let before = calls();
     one.publish.send_replace(Some(all.clone()));
     one.convergence.send_replace(None);
     sleep(Duration::from_secs(300)).await;
-    assert_eq!(calls(), before, "keepalives only");
+    assert_eq!(calls(), before, "only renewals, each with one read");
     one.stop(false).await;
     let tried = site.store.tried.lock().unwrap().len();
     let one = site.start("h1", &all);
@@ -878,12 +889,12 @@ async fn export_with_a_duration_outlives_its_host() {
     let died = Instant::now();
     drop(one);
     shows(&two, &["h1 long 1"]).await;
-    assert!(died.elapsed().as_secs() <= 61);
+    assert!(died.elapsed().as_secs() <= 71);
     let mut seen = two.exports.clone();
     let gone = timeout(Duration::from_secs(900), seen.wait_for(|view| view.exports.is_empty()));
     gone.await.unwrap().unwrap();
     let after = died.elapsed().as_secs();
-    assert!((530..=601).contains(&after), "{after} s, refreshed at least once a minute");
+    assert!((540..=611).contains(&after), "{after} s, refreshed at least once a minute");
     let one = site.start("h1", &[published("short", "1")]);
     shows(&two, &["h1 short 1"]).await;
     sleep(Duration::from_secs(5)).await;

@@ -8,6 +8,9 @@ use tokio::sync::{mpsc, watch};
 use quorate_base::store::Store;
 use quorate_base::store::follow::{FollowEvent, follow};
 
+const NEXT_STEP: &str = "keeping the previously collected exports; to use the store as it is now, \
+     run `quorate collect accept --store`";
+
 /// The identity and revision of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct StoreVersion {
@@ -17,13 +20,12 @@ pub(super) struct StoreVersion {
 
 /// Returns a message if the store seems to have been replaced or rolled back.
 fn doubt(known: StoreVersion, now: StoreVersion) -> Option<String> {
-    let next = "keeping the previously collected exports; to use the store as it is now, run \
-         `quorate collect accept --store`";
     if known.store.is_some() && now.store.is_some() && known.store != now.store {
-        return Some(format!("stale: the store was replaced by another one; {next}"));
+        return Some(format!("stale: the store was replaced by another one; {NEXT_STEP}"));
     }
     let (new, old) = (now.revision, known.revision);
-    (new < old).then(|| format!("stale: the store went back from revision {old} to {new}; {next}"))
+    (new < old)
+        .then(|| format!("stale: the store went back from revision {old} to {new}; {NEXT_STEP}"))
 }
 
 #[derive(Default)]
@@ -65,8 +67,17 @@ impl Trust {
     pub(super) fn check(&self, since: Option<StoreVersion>, store: &dyn Store, revision: i64) {
         let now = StoreVersion { store: store.identity(), revision };
         if let Some(new) = since.and_then(|known| doubt(known, now)) {
-            self.0.send_modify(|verdict| verdict.doubt = verdict.doubt.take().or(Some(new)));
+            self.raise(new);
         }
+    }
+
+    /// Reports a restored store whose revision has caught up again.
+    pub(super) fn has_older_exports(&self) {
+        self.raise(format!("stale: the store has older exports than this host; {NEXT_STEP}"));
+    }
+
+    fn raise(&self, doubt: String) {
+        self.0.send_modify(|verdict| verdict.doubt = verdict.doubt.take().or(Some(doubt)));
     }
 
     /// Takes the store as it is.

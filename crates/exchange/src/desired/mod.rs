@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use crate::exchange::collector::{self, Collector, KnownExports, Problems, trace};
+use crate::exchange::collector::{
+    self, AwaitedExport, Collector, KnownExports, Problems, SavedGuards, trace,
+};
 use crate::exchange::publish::plan::{self, WantedExport};
 use crate::exchange::{Collection, Export, Policy, Site};
 use quorate_base::diag::Diagnostic;
@@ -13,6 +15,8 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::{CollectRule, Meta, Semaphore};
 use quorate_resources::graph::{self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec};
 use quorate_template::matching::ThisHost;
+
+pub mod own_exports;
 
 /// Command-line settings that apply to every resource.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -77,6 +81,8 @@ pub struct Plan {
     /// be withdrawn while the agent is stopped. So the agent saves this list on disk, and uses it
     /// after a restart to remove such resources.
     pub pending_removals: Vec<Collected>,
+    /// What the guards of the rules must remember. The agent saves it before it runs the graph.
+    pub guards: SavedGuards,
 }
 
 /// Computes each [`Plan`]. It reuses the results of the previous plan to avoid repeating work for
@@ -97,6 +103,8 @@ pub struct Planner {
     /// The collect rules that were passed to [`Planner::accept`]. The next call to
     /// [`Planner::step`] ignores their `max_drop` limit.
     accepted: Vec<Arc<str>>,
+    /// See [`Planner::set_awaited`].
+    awaited: Vec<AwaitedExport>,
     /// Whether some exports have not been read from the store yet. [`Planner::step`] updates this
     /// field and the three below, even if compiling the graph fails.
     is_unread: bool,
@@ -135,11 +143,18 @@ impl MadeOf {
 }
 
 impl Planner {
-    /// Creates a planner. The agent saves [`Plan::pending_removals`] on disk, and passes that list
-    /// here after a restart. Each listed resource is removed from this host once its export has
-    /// been withdrawn.
-    pub fn new(pending_removals: Vec<Collected>) -> Self {
-        Planner { collector: Collector::new(pending_removals), ..Planner::default() }
+    /// Creates a planner. The agent saves [`Plan::pending_removals`] and [`Plan::guards`] on disk,
+    /// and passes them here after a restart. Each listed resource is removed from this host once
+    /// its export has been withdrawn.
+    pub fn new(pending_removals: Vec<Collected>, guards: SavedGuards) -> Self {
+        let mut collector = Collector::new(pending_removals);
+        collector.resume_guards(guards);
+        Planner { collector, ..Planner::default() }
+    }
+
+    /// Sets the versions of exports that this host cannot use yet, for the next steps.
+    pub fn set_awaited(&mut self, awaited: Vec<AwaitedExport>) {
+        self.awaited = awaited;
     }
 
     /// Plans the graph that should run now. If the program has mistakes, the planner returns them
@@ -157,7 +172,17 @@ impl Planner {
         let (applied, removed, accepted) = (&self.collected, &removed, &accepted);
         let collection = self.collector.step(
             now,
-            collector::Input { program, me, site, exports, known, applied, removed, accepted },
+            collector::Input {
+                program,
+                me,
+                site,
+                exports,
+                awaited: &self.awaited,
+                known,
+                applied,
+                removed,
+                accepted,
+            },
         );
         (self.is_unread, self.is_waiting) = (!known.once, collection.is_waiting);
         (self.next_look, self.judged) = (collection.next_look, collection.judged);
@@ -190,7 +215,16 @@ impl Planner {
         self.graph = Arc::clone(&graph);
         self.collected = collection.resources;
         let (is_whole, pending_removals) = (!collection.is_withheld, collection.pending_removals);
-        Ok(Plan { graph, is_whole, is_amended, messages, problems, notes, pending_removals })
+        Ok(Plan {
+            graph,
+            is_whole,
+            is_amended,
+            messages,
+            problems,
+            notes,
+            pending_removals,
+            guards: collection.guards,
+        })
     }
 
     /// Updates the collected resources in the current graph. Returns `None` if the whole graph must
@@ -297,8 +331,7 @@ impl Planner {
         self.is_unread
     }
 
-    /// Whether a collect rule with `wait` is delaying an update. After an export has changed, such
-    /// a rule waits in case more exports change.
+    /// Whether a collect rule is delaying an update, as in [`Collection::is_waiting`].
     pub fn is_waiting(&self) -> bool {
         self.is_waiting
     }

@@ -185,6 +185,11 @@ impl Engine {
         (0..self.slots.len()).map(|at| self.view(at))
     }
 
+    /// The state of a resource, if the graph has it.
+    pub fn state_of(&self, id: &ResourceId) -> Option<State> {
+        self.position(id).map(|at| self.slots[at].state)
+    }
+
     fn view(&self, at: usize) -> VertexView<'_> {
         let slot = &self.slots[at];
         let blocked = slot.state == State::Blocked;

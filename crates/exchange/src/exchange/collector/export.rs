@@ -30,7 +30,7 @@ pub(super) struct OfferedExport<'a> {
     pub(super) opened: Option<Fields>,
 }
 
-pub(super) static NO_FIELDS: LazyLock<Fields> = LazyLock::new(Fields::new);
+static NO_FIELDS: LazyLock<Fields> = LazyLock::new(Fields::new);
 
 /// Decrypts an export that has sealed fields. Returns all its fields, or the reason why this host
 /// cannot decrypt them.
@@ -41,6 +41,23 @@ pub(super) fn opened(
     match &export.content {
         Content::Sealed(sealed) => sealing::open(export, sealed, me).map(Some),
         _ => Ok(None),
+    }
+}
+
+/// What the conditions of a rule see of an export. That excludes its sealed fields.
+pub(super) fn subject_of<'a>(
+    export: &'a Export,
+    host_labels: &'a BTreeMap<String, String>,
+) -> Subject<'a> {
+    let address = &export.address;
+    Subject {
+        name: &address.name,
+        kind: &address.kind,
+        host: &address.from,
+        channel: &address.channel,
+        labels: &export.labels,
+        host_labels,
+        fields: export.content.open().unwrap_or(&NO_FIELDS),
     }
 }
 
@@ -82,16 +99,7 @@ impl OfferedExport<'_> {
     }
 
     pub(super) fn subject(&self) -> Subject<'_> {
-        let address = &self.export.address;
-        Subject {
-            name: &address.name,
-            kind: &address.kind,
-            host: &address.from,
-            channel: &address.channel,
-            labels: &self.export.labels,
-            host_labels: self.host_labels,
-            fields: self.export.content.open().unwrap_or(&NO_FIELDS),
-        }
+        subject_of(self.export, self.host_labels)
     }
 
     /// The fields of the export, or the reason why this host cannot read them.

@@ -1,13 +1,14 @@
 //! Makes one resource from many exports, for rules with `gather`. The exports are sorted by host
 //! and name, so that every host makes the same resource.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::Arc;
 
 use super::checks::{
     UNKNOWN_KIND, build, check_fields, consent_to_fields, needs_power, not_authenticated,
 };
-use super::export::{NO_FIELDS, TemplateValues, opened};
+use super::export::{TemplateValues, opened, subject_of};
 use super::outcome::subject;
 use super::rule::{CompiledRule, FieldTemplate, RenderError};
 use super::{Candidate, Context, Rule, hold};
@@ -20,10 +21,12 @@ use quorate_resources::kind::{self, Kind, Power};
 use quorate_template::matching::{Subject, Vars};
 
 /// Makes one resource for each rule that has `gather`, and adds it to `candidates`. The parameter
-/// `exports` holds one list per rule: the exports that the rule has selected.
+/// `exports` holds one list per rule: the exports that the rule has selected. The rules in
+/// `blocked` still lack an export.
 pub(super) fn all(
     context: &Context<'_>,
     exports: Vec<Vec<&Export>>,
+    blocked: &BTreeSet<Arc<str>>,
     candidates: &mut Vec<Candidate>,
     held: &mut Vec<HeldExport>,
 ) {
@@ -32,7 +35,7 @@ pub(super) fn all(
         let Some(fields) = &rule.gather else { continue };
         // After the agent starts, wait until all exports have been read. A resource made from only
         // some of them would be wrong.
-        if !context.known.once {
+        if !context.known.once || blocked.contains(&rule.declared.id) {
             candidates.extend(hold::last_set(context, rule));
             continue;
         }
@@ -184,18 +187,8 @@ fn seen<'a>(
     exports: &[&'a Export],
     secret: &'a [Option<Fields>],
 ) -> TemplateValues<'a> {
-    let open: Vec<Subject<'a>> = exports
-        .iter()
-        .map(|one| Subject {
-            name: &one.address.name,
-            kind: &one.address.kind,
-            host: &one.address.from,
-            channel: &one.address.channel,
-            labels: &one.labels,
-            host_labels: context.labels_of(&one.address.from),
-            fields: one.content.open().unwrap_or(&NO_FIELDS),
-        })
-        .collect();
+    let open: Vec<Subject<'a>> =
+        exports.iter().map(|one| subject_of(one, context.labels_of(&one.address.from))).collect();
     let all = open.iter().zip(secret).map(|(subject, secret)| Subject {
         fields: secret.as_ref().unwrap_or(subject.fields),
         ..*subject

@@ -9,30 +9,61 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::checks::build;
-use super::judgements::{Judged, Verdict};
+use super::judgements::{Judged, Judgements};
+use super::messages::accept_command;
+use super::saved_guards::{SavedGuard, SavedGuards};
+use super::sudden_drop::{DROP_WINDOW, SuddenDrop};
+use super::trace::Trace;
 use super::{Candidate, CompiledRule, Context, Message, Rule};
 use crate::exchange::site::policy::Ruling;
-use crate::exchange::{Address, HeldExport, ReasonCode};
+use crate::exchange::{Address, Export, HeldExport, ReasonCode};
 use quorate_base::ident::{ResourceId, counted};
 use quorate_base::spec::rule::{Consent, Expect, Gone, Wait};
 use quorate_base::spec::{CollectRule, Fields, FullRule};
 use quorate_resources::graph::Collected;
 use quorate_resources::kind::{self, Kind, Power};
 
-/// How long a rule keeps its previous resources if the number of exports drops by more than
-/// `max_drop`. The rule's `hold` setting overrides this default.
-const HOLD: Duration = Duration::from_secs(600);
-
 /// Tracks the changes that each collect rule is delaying, by rule ID. A rule delays changes because
-/// of its `wait` setting, or after a sudden drop in the number of exports.
+/// of its `wait` setting, or while its `expect` setting is violated.
 #[derive(Clone, Default)]
-pub(super) struct Holds(BTreeMap<Arc<str>, Hold>);
+pub(super) struct Holds {
+    rules: BTreeMap<Arc<str>, Hold>,
+    /// The state from before a restart, for the rules that have not appeared yet. The rules of a
+    /// site can appear late, when their outputs are known.
+    resumed: BTreeMap<Arc<str>, SavedGuard>,
+    /// When to forget `resumed`.
+    resumed_until: Option<Duration>,
+    /// The rules that select an export whose last usable version is lost.
+    with_lost_export: BTreeSet<Arc<str>>,
+    /// Those of them that an operator has told to go on without it.
+    pub(super) going_on: BTreeSet<Arc<str>>,
+}
+
+/// A rule whose `expect` setting is violated.
+pub(super) struct Violation {
+    rule: Arc<CompiledRule>,
+    /// What is wrong. `None` while the rule's exports are not all known.
+    problem: Option<Problem>,
+    /// How many earlier exports the rule keeps using. With `None`, it keeps its resources.
+    kept: Option<usize>,
+}
+
+enum Problem {
+    TooFew { found: usize, min: usize },
+    TooMany { found: usize, max: usize },
+    SuddenDrop { found: usize, before: usize },
+}
 
 #[derive(Clone)]
 struct Hold {
     /// The rule that this state belongs to.
     rule: Arc<FullRule>,
     drop: SuddenDrop,
+    /// The last exports that have met the rule's `expect` setting.
+    accepted: Vec<Arc<Export>>,
+    /// What the rules make of `accepted` now. The policy and expulsions also apply during a hold.
+    judgements: Judgements,
+    is_violated: bool,
     /// The exports that a rule with `wait` is currently using. If the exports in the store change,
     /// the rule keeps using these old exports until the wait is over.
     ///
@@ -40,20 +71,6 @@ struct Hold {
     /// exports have been read. The field is also reset to `None` when the graph file or other
     /// configuration changes.
     settled: Option<Settled>,
-}
-
-/// Detects a sudden drop in the number of exports. Such a drop may come from an outage instead of a
-/// deliberate withdrawal.
-#[derive(Clone, Default)]
-struct SuddenDrop {
-    /// The number of exports that the rule last accepted. This number is the baseline for detecting
-    /// a drop.
-    good: usize,
-    /// Set when the number of exports has suddenly dropped. The rule leaves its resources unchanged
-    /// until this time. Afterwards, the lower number of exports becomes the new baseline.
-    until: Option<Duration>,
-    /// Whether an operator has run `quorate collect accept` to approve the lower number of exports.
-    accepted: bool,
 }
 
 #[derive(Clone)]
@@ -74,11 +91,34 @@ struct Change {
 }
 
 impl Holds {
+    pub(super) fn resume(saved: SavedGuards) -> Self {
+        Holds { resumed: saved.rules, going_on: saved.going_on, ..Holds::default() }
+    }
+
+    /// What a restarted agent needs to hold back the same changes.
+    pub(super) fn to_save(&self) -> SavedGuards {
+        let mut rules = self.resumed.clone();
+        for (id, hold) in &self.rules {
+            let kept = if hold.is_violated { hold.accepted.clone() } else { Vec::new() };
+            let guard = SavedGuard { drop: hold.drop.clone(), kept };
+            if guard != SavedGuard::default() {
+                rules.insert(Arc::clone(id), guard);
+            }
+        }
+        SavedGuards { rules, going_on: self.going_on.clone() }
+    }
+
     fn of(&mut self, rule: &Arc<FullRule>) -> &mut Hold {
-        self.0.entry(Arc::clone(&rule.id)).or_insert_with(|| Hold {
-            rule: Arc::clone(rule),
-            drop: SuddenDrop::default(),
-            settled: None,
+        self.rules.entry(Arc::clone(&rule.id)).or_insert_with(|| {
+            let SavedGuard { drop, kept } = self.resumed.remove(&rule.id).unwrap_or_default();
+            Hold {
+                rule: Arc::clone(rule),
+                drop,
+                is_violated: !kept.is_empty(),
+                accepted: kept,
+                judgements: Judgements::default(),
+                settled: None,
+            }
         })
     }
 
@@ -89,32 +129,51 @@ impl Holds {
             CollectRule::Full(rule) => before.takes_as(rule),
             CollectRule::Legacy { .. } => false,
         };
-        self.0.retain(|_, hold| rules.iter().any(|rule| is_same(&hold.rule, rule)));
+        self.rules.retain(|_, hold| rules.iter().any(|rule| is_same(&hold.rule, rule)));
     }
 
-    /// Makes all rules with `wait` apply their pending changes in the next step.
-    pub(super) fn end_waits(&mut self) {
-        self.0.values_mut().for_each(|hold| hold.settled = None);
-    }
-
-    /// Lets a collect rule continue after a sudden drop in the number of exports. After such a
-    /// drop, the rule leaves its resources unchanged for a while. This call ends that delay. It
-    /// does nothing if the rule has detected no drop.
-    pub(super) fn accept(&mut self, rule: &str) {
-        if let Some(hold) = self.0.get_mut(rule).filter(|hold| hold.drop.until.is_some()) {
-            hold.drop.accepted = true;
+    /// Call this when the rules or the site settings have changed. All rules with `wait` then apply
+    /// their pending changes in the next step, and the kept exports are judged again.
+    pub(super) fn rules_changed(&mut self) {
+        for hold in self.rules.values_mut() {
+            hold.settled = None;
+            hold.judgements = Judgements::default();
         }
     }
 
-    /// Whether the rule is leaving its resources unchanged because the number of exports has
-    /// suddenly dropped.
+    /// Lets a rule go on after a sudden drop, or without its lost exports. This does nothing for a
+    /// rule that holds nothing back.
+    pub(super) fn accept(&mut self, rule: &Arc<str>) {
+        if let Some(hold) = self.rules.get_mut(rule) {
+            hold.drop.is_accepted = hold.drop.held_until.is_some();
+        }
+        if self.with_lost_export.contains(rule) {
+            self.going_on.insert(Arc::clone(rule));
+        }
+    }
+
+    /// Whether [`Holds::accept`] would change anything for this rule.
     pub(super) fn keeps(&self, rule: &str) -> bool {
-        self.0.get(rule).is_some_and(|hold| hold.drop.until.is_some())
+        let has_dropped = self.rules.get(rule).is_some_and(|hold| hold.drop.held_until.is_some());
+        has_dropped || (self.with_lost_export.contains(rule) && !self.going_on.contains(rule))
+    }
+
+    /// Notes the rules that select a lost export. Returns those that wait for it.
+    pub(super) fn note_lost(
+        &mut self,
+        context: &Context<'_>,
+        rules: BTreeSet<Arc<str>>,
+    ) -> BTreeSet<Arc<str>> {
+        if context.known.now {
+            self.going_on.retain(|rule| rules.contains(rule));
+        }
+        self.with_lost_export = rules;
+        &self.with_lost_export - &self.going_on
     }
 
     /// The earliest time at which the `hold` or `wait` period of any rule ends.
     pub(super) fn next_look(&self, now: Duration) -> Option<Duration> {
-        let until = self.0.values().filter_map(|hold| hold.drop.until);
+        let until = self.rules.values().filter_map(|hold| hold.drop.held_until);
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
     }
 
@@ -124,7 +183,7 @@ impl Holds {
     }
 
     fn end_of_waits(&self, now: Duration) -> impl Iterator<Item = Duration> {
-        let changes = self.0.values().filter_map(|hold| hold.settled.as_ref()?.change.as_ref());
+        let changes = self.rules.values().filter_map(|hold| hold.settled.as_ref()?.change.as_ref());
         changes.map(|change| change.due).filter(move |due| *due > now)
     }
 
@@ -140,9 +199,7 @@ impl Holds {
         for (at, rule) in context.rules.all.iter().enumerate() {
             let Rule::Full(rule) = rule else { continue };
             let Some(wait) = rule.declared.wait else { continue };
-            let is_taken = |verdict: &Verdict| verdict.rule() == Some(at);
-            let its = judged.iter().filter(|(_, verdicts)| verdicts.iter().any(is_taken));
-            let exports: Vec<Judged> = its.cloned().collect();
+            let exports: Vec<Judged> = selected(judged, at).cloned().collect();
             let settled = &mut self.of(&rule.declared).settled;
             if let Some(settled) = settled {
                 if settled.waits(&exports, context.now, wait) {
@@ -158,55 +215,124 @@ impl Holds {
     }
 
     /// Enforces the `expect` setting of each rule, which says how many exports the rule should
-    /// find. The parameter `counts` holds the actual number for each rule. If a rule finds too few
-    /// or too many exports, it keeps its previous resources. Returns whether that happened to any
-    /// rule.
+    /// find. A rule that violates it gets its last accepted exports in `earlier`, if it has any.
+    /// The rules in `blocked` still lack an export, so their numbers mean nothing yet.
     pub(super) fn expect(
         &mut self,
         context: &Context<'_>,
-        counts: &[usize],
-        candidates: &mut Vec<Candidate>,
-        messages: &mut Vec<Message>,
-    ) -> bool {
-        let mut short = false;
-        for (rule, count) in context.rules.all.iter().zip(counts) {
-            let Rule::Full(rule) = rule else { continue };
-            let (declared, expect) = (&rule.declared, rule.declared.expect);
-            let drop = || self.of(declared).drop.violated(expect, *count, context.now);
-            let Some(problem) = violated(expect, *count).or_else(drop) else { continue };
-            short = true;
-            candidates.retain(|one| !one.is_of(declared));
-            let before = candidates.len();
-            candidates.extend(last_set(context, rule));
-            let holding = candidates.len() - before;
-            let label = declared.mention();
-            let kept = match holding {
-                0 => "it applies nothing".to_owned(),
-                1 => "it keeps applying the export that it collected earlier".to_owned(),
-                _ => format!("it keeps applying the {holding} exports that it collected earlier"),
-            };
-            messages.push(Message::new(ReasonCode::Xc08, &format!("{label} {problem}; {kept}")));
+        judged: &[Judged],
+        blocked: &BTreeSet<Arc<str>>,
+        earlier: &mut BTreeMap<usize, Vec<Judged>>,
+    ) -> Vec<Violation> {
+        let now = context.now;
+        if *self.resumed_until.get_or_insert(now.saturating_add(DROP_WINDOW)) <= now {
+            self.resumed.clear();
         }
-        short
+        let mut violations = Vec::new();
+        for (at, rule) in context.rules.all.iter().enumerate() {
+            let Rule::Full(rule) = rule else { continue };
+            let expect = rule.declared.expect;
+            if expect == Expect::default() && !self.rules.contains_key(&rule.declared.id) {
+                continue;
+            }
+            let found = selected(earlier.get(&at).map_or(judged, Vec::as_slice), at);
+            let found: Vec<Arc<Export>> = found.map(|(export, _)| Arc::clone(export)).collect();
+            let hold = self.of(&rule.declared);
+            let rule = Arc::clone(rule);
+
+            if !context.known.once || blocked.contains(&rule.declared.id) {
+                let is_too_low = hold.drop.is_too_low(expect, found.len(), now);
+                if is_too_low || outside_range(expect, found.len()).is_some() {
+                    violations.push(Violation { rule, problem: None, kept: None });
+                }
+                continue;
+            }
+            let problem = hold.check(expect, found, now);
+            if problem.is_none() {
+                continue;
+            }
+            let judge = |export: &Export| context.judge(export, &mut Trace::default());
+            hold.judgements.update(&hold.accepted, judge);
+            let kept: Vec<Judged> = selected(hold.judgements.all(), at).cloned().collect();
+            if kept.len() < expect.min.max(1) {
+                violations.push(Violation { rule, problem, kept: None });
+            } else {
+                violations.push(Violation { rule, problem, kept: Some(kept.len()) });
+                earlier.insert(at, kept);
+            }
+        }
+        violations
     }
 }
 
-impl SuddenDrop {
-    /// Checks whether the number of exports has dropped by more than `max_drop` percent. If so,
-    /// describes the loss for an error message.
-    fn violated(&mut self, expect: Expect, count: usize, now: Duration) -> Option<String> {
-        let percent = usize::from(expect.max_drop?);
-        let hold = expect.hold.map_or(HOLD, Duration::from_secs);
-        let is_small = self.good.saturating_sub(count) * 100 <= self.good * percent;
-        let is_over = self.until.is_some_and(|until| until <= now);
-        if is_small || is_over || self.accepted {
-            *self = SuddenDrop { good: count, ..SuddenDrop::default() };
-            return None;
+impl Hold {
+    /// Accepts the exports, or says how they violate `expect`.
+    fn check(&mut self, expect: Expect, found: Vec<Arc<Export>>, now: Duration) -> Option<Problem> {
+        let mut problem = outside_range(expect, found.len());
+        if problem.is_none() && self.drop.holds(expect, found.len(), now) {
+            problem =
+                Some(Problem::SuddenDrop { found: found.len(), before: self.drop.baseline(now) });
         }
-        self.until.get_or_insert(now.saturating_add(hold));
-        let (found, before) = (counted(count, "export"), self.good);
-        Some(format!("found {found} instead of {before}, and this drop exceeds `max_drop`"))
+        self.is_violated = problem.is_some();
+        if problem.is_none() {
+            self.accepted = found;
+        }
+        problem
     }
+}
+
+impl Violation {
+    pub(super) fn rule(&self) -> &Arc<str> {
+        &self.rule.declared.id
+    }
+
+    pub(super) fn is_reported(&self) -> bool {
+        self.problem.is_some()
+    }
+
+    /// Gives a rule without usable earlier exports its previous resources, and reports the problem.
+    pub(super) fn enforce(
+        &self,
+        context: &Context<'_>,
+        candidates: &mut Vec<Candidate>,
+        messages: &mut Vec<Message>,
+    ) {
+        let count = self.kept.unwrap_or_else(|| {
+            let last = last_set(context, &self.rule);
+            let count = last.len();
+            candidates.retain(|one| !one.is_of(&self.rule.declared));
+            candidates.extend(last);
+            count
+        });
+        let Some(problem) = &self.problem else { return };
+        let kept = match count {
+            0 => "it applies nothing".to_owned(),
+            1 => "it keeps applying the export that it collected earlier".to_owned(),
+            _ => format!("it keeps applying the {count} exports that it collected earlier"),
+        };
+        let label = self.rule.declared.mention();
+        let exports = |count: &usize| counted(*count, "export");
+        let text = match problem {
+            Problem::TooFew { found, min } => {
+                format!("{label} expects at least {}, but finds {found}; {kept}", exports(min))
+            }
+            Problem::TooMany { found, max } => {
+                format!("{label} expects at most {}, but finds {found}; {kept}", exports(max))
+            }
+            Problem::SuddenDrop { found, before } => format!(
+                "{label} found {} instead of {before}, and this drop exceeds `max_drop`; {kept}. To \
+                 accept the drop, run {}",
+                exports(found),
+                accept_command(self.rule()),
+            ),
+        };
+        messages.push(Message::new(ReasonCode::Xc08, &text));
+    }
+}
+
+/// The exports that the rule with this index selects.
+fn selected(judged: &[Judged], rule: usize) -> impl Iterator<Item = &Judged> {
+    judged.iter().filter(move |(_, verdicts)| verdicts.iter().any(|it| it.rule() == Some(rule)))
 }
 
 impl Settled {
@@ -244,13 +370,12 @@ fn same(one: &[Judged], other: &[Judged]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(alike)
 }
 
-fn violated(expect: Expect, count: usize) -> Option<String> {
-    let wanted = match expect.max {
-        _ if count < expect.min => format!("at least {}", counted(expect.min, "export")),
-        Some(max) if count > max => format!("at most {}", counted(max, "export")),
-        _ => return None,
-    };
-    Some(format!("expects {wanted}, but finds {count}"))
+fn outside_range(expect: Expect, found: usize) -> Option<Problem> {
+    match expect.max {
+        _ if found < expect.min => Some(Problem::TooFew { found, min: expect.min }),
+        Some(max) if found > max => Some(Problem::TooMany { found, max }),
+        _ => None,
+    }
 }
 
 /// Returns the resources in the running graph that this rule has collected. The caller can then
@@ -325,47 +450,20 @@ pub(super) fn permits(rule: &CompiledRule, kind: &Kind, one: &Collected) -> bool
 /// - The path is forbidden (XC04).
 /// - The rule lacks an `allow` entry (XC06).
 /// - The export is excluded, for example by the export policy (XC14).
-pub(super) fn freeze(context: &Context<'_>, held: &[HeldExport], candidates: &mut Vec<Candidate>) {
+pub(super) fn freeze(
+    context: &Context<'_>,
+    held: [&[HeldExport]; 2],
+    candidates: &mut Vec<Candidate>,
+) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {
             matches!(held.code, ReasonCode::Xc04 | ReasonCode::Xc06 | ReasonCode::Xc14)
         };
-        held.iter().filter(refusal).any(|held| held.id == one.id)
+        held.into_iter().flatten().filter(refusal).any(|held| held.id == one.id)
     };
     for rule in context.rules.full().filter(|rule| rule.declared.gone == Gone::Freeze) {
         let there: BTreeSet<ResourceId> = candidates.iter().map(|one| one.id.clone()).collect();
         let last = last_set(context, rule).into_iter();
         candidates.extend(last.filter(|one| !there.contains(&one.id) && !is_refused(one)));
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sudden_drop_is_held_until_time_is_over_or_accepted() {
-        let expect = Expect { max_drop: Some(50), hold: Some(60), ..Expect::default() };
-        let mut drop = SuddenDrop::default();
-        for (second, count, is_held) in [
-            (0, 10, false),
-            (1, 5, false),
-            (2, 2, true),
-            (3, 1, true),
-            (4, 3, false),
-            (5, 0, true),
-            (64, 0, true),
-            (65, 0, false),
-            (66, 8, false),
-        ] {
-            let now = Duration::from_secs(second);
-            let found = drop.violated(expect, count, now).is_some();
-            assert_eq!(found, is_held, "{count} in second {second}");
-        }
-        let now = Duration::from_secs(67);
-        assert!(drop.violated(expect, 1, now).is_some() && drop.until.is_some());
-        drop.accepted = true;
-        assert_eq!(drop.violated(expect, 1, now), None);
-        assert_eq!(drop.until, None);
     }
 }

@@ -24,6 +24,8 @@ pub(super) enum Verdict {
     Gathered(usize),
     /// Not applied.
     Held(HeldExport),
+    /// Excluded or unreadable, but no rule would select it anyway. So it is not reported.
+    Unselected(HeldExport),
 }
 
 impl Verdict {
@@ -31,7 +33,7 @@ impl Verdict {
     pub(super) fn rule(&self) -> Option<usize> {
         match self {
             Verdict::Taken(at, _) | Verdict::Gathered(at) => Some(*at),
-            Verdict::Held(_) => None,
+            Verdict::Held(_) | Verdict::Unselected(_) => None,
         }
     }
 }
@@ -88,8 +90,8 @@ pub(super) struct Sorted<'a> {
     /// The exports that are encrypted and addressed only to other hosts. They are not in the list
     /// `held`.
     pub(super) sealed_for_others: Vec<HeldExport>,
-    /// How many exports each rule selected.
-    pub(super) counts: Vec<usize>,
+    /// The exports that no rule would select, even if this host could use them.
+    pub(super) unselected: Vec<HeldExport>,
     /// One list per rule, with the exports that the rule combines into one resource (`gather`).
     pub(super) gathered: Vec<Vec<&'a Export>>,
 }
@@ -98,8 +100,9 @@ impl<'a> Sorted<'a> {
     /// Groups the exports by what the rules decided. Some exports become resources of their own.
     /// Others are combined into one resource (`gather`), and the rest are not applied.
     ///
-    /// A rule with a `wait` setting can delay a change. During the delay, this function uses the
-    /// rule's earlier decisions from `waiting`, and ignores its current decisions in `judged`.
+    /// The settings `wait` and `expect` of a rule can delay a change. During the delay, this
+    /// function uses the rule's earlier decisions from `waiting`, and ignores its current decisions
+    /// in `judged`.
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
@@ -110,7 +113,7 @@ impl<'a> Sorted<'a> {
             candidates: Vec::new(),
             held: Vec::new(),
             sealed_for_others: Vec::new(),
-            counts: vec![0; rules],
+            unselected: Vec::new(),
             gathered: vec![Vec::new(); rules],
         };
         for (export, verdicts) in judged {
@@ -128,14 +131,9 @@ impl<'a> Sorted<'a> {
 
     fn take(&mut self, me: &ThisHost, export: &'a Export, verdict: &Verdict) {
         match verdict {
-            Verdict::Taken(at, candidate) => {
-                self.counts[*at] += 1;
-                self.candidates.push(candidate.clone());
-            }
-            Verdict::Gathered(at) => {
-                self.counts[*at] += 1;
-                self.gathered[*at].push(export);
-            }
+            Verdict::Taken(_, candidate) => self.candidates.push(candidate.clone()),
+            Verdict::Gathered(at) => self.gathered[*at].push(export),
+            Verdict::Unselected(reason) => self.unselected.push(reason.clone()),
             Verdict::Held(reason) => {
                 // The export is not applied. Choose the list that records the reason:
                 // - `sealed_for_others`, if the export is encrypted for other hosts.
@@ -163,6 +161,18 @@ impl Context<'_> {
         let ignored = |code, text: &str| {
             vec![Verdict::Held(held(address.id(), &address.from, code, text, None))]
         };
+        let excluded = |code, text: &str| {
+            if self.selecting(export, true).is_empty() {
+                return vec![Verdict::Unselected(held(
+                    address.id(),
+                    &address.from,
+                    code,
+                    text,
+                    None,
+                ))];
+            }
+            ignored(code, text)
+        };
         let listens = self.rules.all.iter().any(|rule| rule.listens_to(&address.channel));
         let Some(kind) = kind::find(&address.kind).filter(|_| listens) else {
             trace.say("rules", "no rule selects its channel and kind");
@@ -178,7 +188,7 @@ impl Context<'_> {
         let host_labels = self.labels_of(&address.from);
         if self.site.hosts.get(&address.from).is_some_and(|info| info.decommissioned) {
             trace.say("host", "decommissioned");
-            return ignored(ReasonCode::Xc14, "the exporting host is decommissioned");
+            return excluded(ReasonCode::Xc14, "the exporting host is decommissioned");
         }
         if address.name.chars().any(char::is_control) {
             return ignored(ReasonCode::Xc07, "its name has control characters");
@@ -192,7 +202,7 @@ impl Context<'_> {
                     format!("denied by {}", trace::policy_rule(number, &self.site.policy)),
                 );
                 let text = format!("rule {number} of the export policy denies it");
-                return ignored(ReasonCode::Xc14, &text);
+                return excluded(ReasonCode::Xc14, &text);
             }
             Ruling::Allowed(number) => {
                 trace.say(
@@ -209,11 +219,11 @@ impl Context<'_> {
         }
         let opened = match opened {
             Ok(opened) => opened,
-            Err((code, text)) => return ignored(code, &text),
+            Err((code, text)) => return excluded(code, &text),
         };
         if !is_among(&export.to, &me.host, &me.labels) {
             trace.say("to", format!("not for {}", me.host));
-            return ignored(
+            return excluded(
                 ReasonCode::Xc14,
                 &format!("the export's `to` list does not include {}", me.host),
             );
@@ -222,6 +232,37 @@ impl Context<'_> {
         let authenticated = self.is_proved(export);
         let one = OfferedExport { kind, export, host_labels, authenticated, ruling, opened };
         self.ask(&one, trace)
+    }
+
+    /// The rules that may select an export, judging by what every host can read. Unless
+    /// `trusts_fields`, or if the export has no readable fields, each condition on a field may
+    /// hold.
+    pub(super) fn selecting(&self, export: &Export, trusts_fields: bool) -> Vec<&Rule> {
+        let address = &export.address;
+        let is_own = address.from == self.me.host;
+        let is_exact = trusts_fields && export.content.open().is_some();
+        let subject = export::subject_of(export, self.labels_of(&address.from));
+        let mut selecting = Vec::new();
+        for rule in &self.rules.all {
+            if !rule.covers(&address.channel, &address.kind) {
+                continue;
+            }
+            let Rule::Full(full) = rule else {
+                selecting.push(rule);
+                break;
+            };
+            if matches!((full.declared.own, is_own), (Own::Exclude, true) | (Own::Only, false)) {
+                continue;
+            }
+            let matches = full.filter.test(&subject, self.me).is_none();
+            if matches || (!is_exact && full.filter.may_hold(&subject, self.me)) {
+                selecting.push(rule);
+            }
+            if matches && full.declared.last {
+                break;
+            }
+        }
+        selecting
     }
 
     fn ask(&self, one: &OfferedExport<'_>, trace: &mut Trace) -> Vec<Verdict> {

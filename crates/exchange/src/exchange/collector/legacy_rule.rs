@@ -29,6 +29,10 @@ pub(super) struct MergedRule {
 }
 
 impl MergedRule {
+    pub(super) fn kind(&self) -> &str {
+        &self.kind
+    }
+
     pub(super) fn takes(&self, kind: &str) -> bool {
         self.kind == kind && !self.refused
     }

@@ -21,6 +21,8 @@ pub struct Problems {
     /// The resources whose templates failed. The error texts could contain secrets, so the list
     /// omits them.
     pub template_failures: Vec<String>,
+    /// The number of rules that hold back a change until the exports return or an operator acts.
+    pub held_rules: usize,
 }
 
 impl Message {
@@ -33,13 +35,18 @@ impl Message {
         }
     }
 
+    /// Like [`Message::new`], but the message degrades the health whatever its code is.
+    pub(super) fn failure(code: ReasonCode, text: &str) -> Self {
+        Message { degrades: true, ..Message::new(code, text) }
+    }
+
     /// Reports that this host cannot read the export policy. Other messages with this code report
     /// an export that is excluded on purpose, but this one degrades the health.
     pub(super) fn unreadable_policy(why: &str) -> Self {
         let text = format!(
             "this host collects nothing new, because it cannot read the export policy: {why}"
         );
-        Message { degrades: true, ..Message::new(ReasonCode::Xc14, &text) }
+        Message::failure(ReasonCode::Xc14, &text)
     }
 
     /// Reports a template of a rule whose result may not be meant.
@@ -56,6 +63,12 @@ impl Message {
             template_failure: held.template_failure.clone(),
         }
     }
+}
+
+/// The command that ends the hold of a rule, in backticks.
+pub(super) fn accept_command(rule: &str) -> String {
+    // A rule without a name is called `collect[0]`, which a shell would take for a pattern.
+    format!("`quorate collect accept {}`", shlex::try_quote(rule).unwrap_or(rule.into()))
 }
 
 /// Returns the texts of the messages, and the problems that they report.
@@ -105,7 +118,8 @@ collect:
         let me = HostName::parse("lb1").unwrap();
         let found = run(&exports, &program.collect, &me, &program, &[]);
         let template_failures = vec!["file[a] from web1".to_owned()];
-        assert_eq!(found.problems, Problems { count: 2, template_failures }, "{found:?}");
+        let wanted = Problems { count: 2, template_failures, held_rules: 0 };
+        assert_eq!(found.problems, wanted, "{found:?}");
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! In one step, the collector:
 //! - compiles the rules that have changed
 //! - evaluates the rules for the exports that have changed ([`judgements`])
+//! - finds the rules that must wait for an export that is not usable yet ([`awaited`])
 //! - keeps a rule's previous resources if the rule finds too few or too many exports ([`hold`])
 //! - combines many exports into one resource, for rules that ask for this ([`gather`])
 //! - resolves conflicts ([`conflicts`])
@@ -17,7 +18,7 @@
 //! the position of the first legacy rule for that kind. A bad export affects only its own resource.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, LazyLock, OnceLock, Weak};
 use std::time::Duration;
 
@@ -28,6 +29,7 @@ use quorate_base::spec::{CollectRule, FullRule};
 use quorate_resources::graph::{Collected, Program};
 use quorate_template::matching::ThisHost;
 
+mod awaited;
 mod checks;
 mod conflicts;
 mod export;
@@ -41,8 +43,12 @@ mod order;
 pub mod outcome;
 mod removal;
 mod rule;
+mod saved_guards;
+mod sudden_drop;
 pub mod trace;
 
+use self::awaited::Waits;
+pub use self::awaited::{AwaitedExport, EarlierVersion};
 use self::export::Candidate;
 use self::hold::Holds;
 use self::judgements::{Judgements, Sorted};
@@ -53,6 +59,7 @@ use self::occupied::Occupied;
 use self::outcome::{Collection, HeldExport, ReasonCode};
 pub use self::removal::{read_removals, write_removals};
 use self::rule::CompiledRule;
+pub use self::saved_guards::SavedGuards;
 use self::trace::Trace;
 
 /// The input for one call of [`Collector::step`].
@@ -67,6 +74,8 @@ pub struct Input<'a> {
     pub site: &'a Arc<Site>,
     /// All live (not expired) exports, sorted by their field `address`.
     pub exports: &'a [Arc<Export>],
+    /// The versions of exports that this host cannot use yet.
+    pub awaited: &'a [AwaitedExport],
     /// Whether `exports` is complete for all channels and kinds that the rules use.
     pub known: KnownExports,
     /// The collected resources that this host applies now. The list also helps to resolve
@@ -92,7 +101,17 @@ impl<'a> Input<'a> {
         exports: &'a [Arc<Export>],
     ) -> Self {
         let known = KnownExports::default();
-        Input { program, me, site, exports, known, applied: &[], removed: &[], accepted: &[] }
+        Input {
+            program,
+            me,
+            site,
+            exports,
+            awaited: &[],
+            known,
+            applied: &[],
+            removed: &[],
+            accepted: &[],
+        }
     }
 }
 
@@ -145,6 +164,11 @@ impl Collector {
         Collector { pending_removals, ..Collector::default() }
     }
 
+    /// Goes on with the guards of the agent before a restart. Call this before the first step.
+    pub fn resume_guards(&mut self, saved: SavedGuards) {
+        self.holds = Holds::resume(saved);
+    }
+
     /// Processes all changes and returns the resources that this host should manage.
     pub fn step(&mut self, now: Duration, input: Input<'_>) -> Collection {
         self.pending_removals.retain(|one| !input.removed.contains(&one.id));
@@ -161,7 +185,8 @@ impl Collector {
         Collection {
             judged,
             next_look: self.holds.next_look(now),
-            is_waiting: self.holds.is_waiting(now),
+            is_waiting: collection.is_waiting || self.holds.is_waiting(now),
+            guards: self.holds.to_save(),
             pending_removals: removal::pending(
                 rules,
                 &collection.resources,
@@ -172,9 +197,9 @@ impl Collector {
         }
     }
 
-    /// Whether this rule is holding back an update because too many exports disappeared. The rule's
-    /// `max_drop` setting defines the limit. The rule leaves its resources unchanged for now. An
-    /// operator can release the update with `quorate collect accept`.
+    /// Whether this rule is holding back an update, because more exports have disappeared than
+    /// `max_drop` allows, or because an export has no usable version. An operator can release the
+    /// update with `quorate collect accept`.
     pub fn holds(&self, rule: &str) -> bool {
         self.holds.keeps(rule)
     }
@@ -232,7 +257,7 @@ impl Collector {
             self.judgements = Judgements::default();
         }
         self.rules = Arc::new(rules);
-        self.holds.end_waits();
+        self.holds.rules_changed();
     }
 }
 
@@ -315,6 +340,14 @@ impl Rules {
 }
 
 impl Rule {
+    /// The name for `quorate collect accept`. A rule in the short form has the name of its kind.
+    fn name(&self) -> Arc<str> {
+        match self {
+            Rule::Legacy(rule) => rule.kind().into(),
+            Rule::Full(rule) => Arc::clone(&rule.declared.id),
+        }
+    }
+
     fn covers(&self, channel: &str, kind: &str) -> bool {
         match self {
             Rule::Legacy(rule) => channel == DEFAULT_CHANNEL && rule.takes(kind),
@@ -343,6 +376,7 @@ struct Context<'a> {
     program: &'a Program,
     occupied: &'a OnceLock<Occupied>,
     applied: &'a [Collected],
+    awaited: &'a [AwaitedExport],
     known: KnownExports,
     now: Duration,
 }
@@ -357,8 +391,8 @@ impl<'a> Context<'a> {
         rules: &'a Rules,
         occupied: &'a OnceLock<Occupied>,
     ) -> Self {
-        let Input { me, site, applied, known, .. } = *input;
-        Context { me, site, rules, program, occupied, applied, known, now }
+        let Input { me, site, applied, awaited, known, .. } = *input;
+        Context { me, site, rules, program, occupied, applied, awaited, known, now }
     }
 }
 
@@ -387,15 +421,27 @@ impl Context<'_> {
                 ..Collection::default()
             };
         }
-        let waiting = holds.waiting(self, judged);
-        let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &waiting);
-        let Sorted { mut candidates, mut held, sealed_for_others, counts, gathered } = sorted;
-        gather::all(self, gathered, &mut candidates, &mut held);
-        let short = holds.expect(self, &counts, &mut candidates, &mut messages);
-        hold::freeze(self, &held, &mut candidates);
+
+        let waits = Waits::of(self, &holds.going_on, &mut messages);
+        let mut held_rules = holds.note_lost(self, waits.with_lost_export);
+        let mut earlier = holds.waiting(self, judged);
+        let violations = holds.expect(self, judged, &waits.blocked, &mut earlier);
+        let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &earlier);
+        let Sorted { mut candidates, mut held, sealed_for_others, unselected, gathered } = sorted;
+        gather::all(self, gathered, &waits.blocked, &mut candidates, &mut held);
+        let mut guarded = BTreeSet::new();
+        for violation in &violations {
+            violation.enforce(self, &mut candidates, &mut messages);
+            guarded.insert(Arc::clone(violation.rule()));
+            if violation.is_reported() {
+                held_rules.insert(Arc::clone(violation.rule()));
+            }
+        }
+        hold::freeze(self, [&held, &unselected], &mut candidates);
+
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
-        removal::remove(self, &held, pending_removals, &mut resources);
+        removal::remove(self, &held, &guarded, pending_removals, &mut resources);
         // `held` lists the exports that this host does not apply. A resource might belong to such
         // an export if both have the same kind and the same exporting host. In that case,
         // `removal::remove` may skip the resource's removal. An export that is encrypted for other
@@ -403,16 +449,19 @@ impl Context<'_> {
         // call.
         held.extend(sealed_for_others);
         let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
-        held.sort();
         messages.extend(held.iter().map(Message::of));
+        held.extend(unselected);
+        held.sort();
         messages.extend(self.rules.all.iter().filter_map(|rule| match rule {
             Rule::Full(rule) => Message::surprise(rule),
             _ => None,
         }));
         messages.sort();
         messages.dedup();
-        let (messages, problems) = messages::split(messages);
-        let is_withheld = short || open || held.iter().any(HeldExport::may_be_applied);
+        let (messages, mut problems) = messages::split(messages);
+        problems.held_rules = held_rules.len();
+        let holds_back = !(guarded.is_empty() && held_rules.is_empty() && waits.blocked.is_empty());
+        let is_withheld = holds_back || open || held.iter().any(HeldExport::may_be_applied);
         Collection {
             resources,
             edges,
@@ -420,6 +469,7 @@ impl Context<'_> {
             messages,
             problems,
             is_withheld,
+            is_waiting: waits.is_busy,
             ..Collection::default()
         }
     }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::checks::UNKNOWN_KIND;
 use super::messages::Problems;
+use super::saved_guards::SavedGuards;
 use crate::exchange::records::record::shown;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::FullRule;
@@ -191,8 +192,8 @@ pub struct Collection {
     /// Whether some exports are not applied because of a problem, such as a conflict or a failed
     /// template. If so, `purge` must not run, because it could remove the files of these exports.
     pub is_withheld: bool,
-    /// Whether a collect rule is waiting before it applies changed exports. The rule's `wait`
-    /// setting causes this delay.
+    /// Whether a collect rule is waiting before it applies changed exports, because of its `wait`
+    /// setting, a download, or an export of this host.
     pub is_waiting: bool,
     /// The time at which the caller must run the next step, even if the input stays the same. This
     /// time uses the same clock as the `now` argument of [`super::Collector::step`].
@@ -201,6 +202,8 @@ pub struct Collection {
     /// because an export may be withdrawn while the agent is stopped. After a restart, the agent
     /// uses the list to remove the resource that came from that export.
     pub pending_removals: Vec<Collected>,
+    /// What the guards must remember. The agent saves it before it applies `resources`.
+    pub guards: SavedGuards,
     /// How many exports were evaluated in this step. Unchanged exports are skipped.
     pub judged: usize,
 }

@@ -35,10 +35,11 @@ use quorate_resources::kind::{self, Kind};
 ///
 /// The parameter `pending` holds the removals that the agent saved before its last restart. This
 /// function drops obsolete entries from `pending`. For example, a removal is obsolete if the
-/// resource is exported again.
+/// resource is exported again. The rules in `guarded` hold back a change, so they remove nothing.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],
+    guarded: &BTreeSet<Arc<str>>,
     pending: &mut Vec<Collected>,
     resources: &mut Vec<Collected>,
 ) {
@@ -51,7 +52,7 @@ pub(super) fn remove(
             let last = last.filter(|one| !there.contains(&one.id));
             left.extend(last.filter_map(|one| of_this_run(context, rule, one, held)));
         }
-        left.extend(of_earlier_runs(context, held, &there, pending));
+        left.extend(of_earlier_runs(context, held, guarded, &there, pending));
     }
     if left.is_empty() {
         return;
@@ -104,6 +105,7 @@ fn of_this_run(
 fn of_earlier_runs(
     context: &Context<'_>,
     held: &[HeldExport],
+    guarded: &BTreeSet<Arc<str>>,
     there: &BTreeSet<&ResourceId>,
     pending: &mut Vec<Collected>,
 ) -> Vec<Collected> {
@@ -121,7 +123,7 @@ fn of_earlier_runs(
             return stays;
         };
         // Skip a resource that is in the current graph. `of_this_run` handles it.
-        if applied.contains(&one.id) {
+        if applied.contains(&one.id) || guarded.contains(&rule.declared.id) {
             return true;
         }
         let made = Collected { gone: false, ..one.clone() };
@@ -177,6 +179,8 @@ fn removal(
         match held.code {
             // The export cannot be evaluated now, so the resource stays unchanged.
             ReasonCode::Xc05 | ReasonCode::Xc07 | ReasonCode::Xc12 => return Removal::Stays,
+            // Without `as`, the resource has the name of its export. So this is another export.
+            ReasonCode::Xc13 if held.id != one.id && rule.declared.name.is_none() => {}
             // The export still exists, but this host lacks the permission (`allow`) or the
             // decryption key to apply it. Stop managing the resource, and leave its file or other
             // object in place.

@@ -73,7 +73,7 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
                     }
                     Rule::Legacy(_) => None,
                 },
-                Verdict::Held(reason) => {
+                Verdict::Held(reason) | Verdict::Unselected(reason) => {
                     held.get_or_insert(reason.message);
                     None
                 }

@@ -10,7 +10,22 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::record::{GENERATION_MAX, VERSION, json, sha256};
+use super::record::{GENERATION_MAX, Life, VERSION, json, sha256};
+
+/// The lease of a presence record, in seconds. This is enough time to restart or upgrade an agent.
+pub const SESSION_SECONDS: u64 = 60;
+
+/// Whether an export with this lifetime is live in the store. `has_session` says that its host is
+/// online, and `has_lease` whether the store has the host's key for a number of seconds.
+pub fn is_live(life: Life, has_session: bool, has_lease: impl FnOnce(u64) -> bool) -> bool {
+    match life {
+        Life::Permanent => true,
+        Life::Session => has_session,
+        // A dead host still counts as online when such a lifetime is over.
+        Life::For(seconds) if seconds < SESSION_SECONDS => has_lease(seconds),
+        Life::For(seconds) => has_session || has_lease(seconds),
+    }
+}
 
 /// Identifies the agent that publishes a host's exports.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,6 +80,9 @@ pub struct Publisher {
     /// no checksums.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sets: Option<BTreeMap<String, String>>,
+    /// Whether the host has ended its leases on purpose, so that nobody waits for its return.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub left: bool,
 }
 
 /// The presence record. It shows that a host's agent is running.
@@ -92,6 +110,7 @@ impl Publisher {
             digest: String::new(),
             slots: Vec::new(),
             sets: None,
+            left: false,
         }
     }
 

@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use super::{HostRow, Listing};
-use crate::exchange::records::host::{Presence, Publisher};
+use crate::exchange::records::host::{Presence, Publisher, is_live};
 use crate::exchange::records::keys::{self, Key};
-use crate::exchange::records::record::{self, Body, Life, SEALED, json_fields};
+use crate::exchange::records::record::{self, Body, SEALED, json_fields};
 use crate::exchange::sealing::Keys;
 use crate::exchange::site::hosts::{HostRecord, host_of, hosts_prefix};
 use crate::exchange::site::policy::{self, Policy, Ruling};
@@ -246,14 +246,8 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
         let decoded = record::decode(&address.kind, &entry.value);
         let said = hosts.said.get(&address.from).cloned().unwrap_or_default();
         let ruling = judge.ruling(&address, &said.labels);
-        let lives = match decoded.life {
-            Life::Permanent => true,
-            Life::Session => hosts.is_live(&address.from),
-            Life::For(seconds) => {
-                hosts.is_live(&address.from)
-                    || hosts.kept.contains(&(address.from.clone(), seconds))
-            }
-        };
+        let has_lease = |seconds| hosts.kept.contains(&(address.from.clone(), seconds));
+        let lives = is_live(decoded.life, hosts.is_live(&address.from), has_lease);
         let (state, why) = match (&decoded.content, ruling) {
             _ if said.decommissioned => ("decommissioned", None),
             _ if !lives => ("gone", None),
@@ -323,7 +317,7 @@ fn matched(matcher: &Matcher) -> String {
 mod tests {
     use super::*;
     use crate::exchange::records::host::Session;
-    use crate::exchange::records::record::Record;
+    use crate::exchange::records::record::{Life, Record};
     use quorate_base::spec::{Fields, Value};
     use quorate_base::store::Entry;
 

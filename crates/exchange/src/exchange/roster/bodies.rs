@@ -12,12 +12,17 @@ use crate::exchange::{Content, Export};
 /// A function that decides whether this host must fetch the fields of an export. It returns true if
 /// a collect rule might select the export.
 #[derive(Clone)]
-pub struct Wanting(pub(in crate::exchange) Arc<dyn Fn(&Export) -> bool + Send + Sync>);
+pub struct Wanting(Arc<dyn Fn(&Export) -> bool + Send + Sync>);
 
 impl Wanting {
     /// Creates a `Wanting` that calls `wants` to decide about each export.
     pub fn new(wants: impl Fn(&Export) -> bool + Send + Sync + 'static) -> Self {
         Wanting(Arc::new(wants))
+    }
+
+    /// Whether a collect rule might select the export.
+    pub fn wants(&self, export: &Export) -> bool {
+        (self.0)(export)
     }
 }
 
@@ -40,7 +45,7 @@ impl Bodies {
     /// fields and has already fetched them, this function copies the cached fields into the record.
     pub(super) fn read(&self, mut known: StoredRecord) -> StoredRecord {
         let Some(body) = &known.body else { return known };
-        let wanted = self.wanting.as_ref().is_some_and(|wanting| (wanting.0)(&known.export));
+        let wanted = self.wanting.as_ref().is_some_and(|wanting| wanting.wants(&known.export));
         let fetched = self.fetched.get(&body.digest).filter(|_| wanted);
         known.waits = wanted && fetched.is_none();
         let content = match (fetched.cloned(), &known.seal) {

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::Present;
+use super::{Lookup, Present, PublishedExport};
 use crate::exchange::publish::plan::OwnRecord;
-use crate::exchange::records::host::Publisher;
+use crate::exchange::records::host::{Publisher, is_live};
 use crate::exchange::records::record::{Body, Life, Seal};
 use crate::exchange::records::set_sum::Sum;
 use crate::exchange::{Address, Export, ExportTopic, convergence};
@@ -97,6 +97,7 @@ struct Shown {
     session: bool,
     lifetimes: BTreeSet<u64>,
     gone: bool,
+    has_left: bool,
 }
 
 impl Host {
@@ -174,6 +175,7 @@ impl Host {
             session: self.session_is_live(),
             lifetimes: self.lifetimes.keys().copied().collect(),
             gone: self.decommissioned,
+            has_left: self.publisher().is_some_and(|publisher| publisher.left),
         };
         if shown != self.shown {
             self.shown = shown;
@@ -191,9 +193,7 @@ impl Host {
         }
         let closed = self.publisher().map_or(0, |publisher| publisher.generation);
         let newest = self.generations.last_key_value();
-        self.waiting == 0
-            && newest.is_none_or(|(newest, _)| *newest <= closed)
-            && self.sums_up(followed)
+        newest.is_none_or(|(newest, _)| *newest <= closed) && self.sums_up(followed)
     }
 
     fn sums_up(&self, followed: Option<&BTreeSet<ExportTopic>>) -> bool {
@@ -232,7 +232,7 @@ impl Host {
     pub(super) fn said(&self, name: &HostName) -> Option<Sum> {
         let (_, revision) = self.publisher.as_ref()?;
         let live = self.session_is_live() && !self.decommissioned;
-        Some(convergence::sum_of_set(name, *revision, [live, self.whole]))
+        Some(convergence::sum_of_set(name, *revision, [live, self.whole && !self.is_downloading()]))
     }
 
     fn session_is_live(&self) -> bool {
@@ -244,13 +244,35 @@ impl Host {
     }
 
     pub(super) fn live(&self, address: &Address) -> Option<&Arc<Export>> {
-        let known = self.settled.get(address)?;
-        let lives = match known.life {
-            Life::Permanent => true,
-            Life::Session => self.shown.session,
-            Life::For(seconds) => self.shown.session || self.shown.lifetimes.contains(&seconds),
+        match self.look_up(address) {
+            Lookup::Found(published) if published.is_live => Some(published.export),
+            _ => None,
+        }
+    }
+
+    pub(super) fn look_up(&self, address: &Address) -> Lookup<'_> {
+        let shown = &self.shown;
+        if shown.gone {
+            return Lookup::Withdrawn;
+        }
+        let Some(known) = self.settled.get(address) else {
+            return if self.whole { Lookup::Withdrawn } else { Lookup::Undecided };
         };
-        (lives && !self.shown.gone).then_some(&known.export)
+        let is_live = is_live(known.life, shown.session, |it| shown.lifetimes.contains(&it));
+        if shown.has_left && !is_live {
+            return Lookup::Withdrawn;
+        }
+        Lookup::Found(PublishedExport {
+            export: &known.export,
+            life: known.life,
+            is_live,
+            has_body: known.body.is_some(),
+            is_downloading: known.waits,
+        })
+    }
+
+    pub(super) fn is_downloading(&self) -> bool {
+        self.waiting > 0
     }
 
     /// Returns the digest of the [`Body`] of each large export from this host. A body holds the

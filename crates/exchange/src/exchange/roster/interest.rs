@@ -32,6 +32,11 @@ impl Interest {
         Interest { rules: rules.iter().filter(here).cloned().collect(), me }
     }
 
+    /// The host that has the rules.
+    pub fn host(&self) -> &ThisHost {
+        &self.me
+    }
+
     /// The topics (pairs of channel and kind) that the host must watch for its collect rules.
     pub fn slots(&self) -> BTreeSet<ExportTopic> {
         let mut slots = BTreeSet::new();
@@ -145,7 +150,7 @@ mod tests {
         let everybody = HostSelector::everybody;
         let wants = |filter: &str, name: &str, to| {
             let rule = format!("collect: [{{rule: r, kind: file, within: /, where: {filter}}}]");
-            (interest(&rule).wanting().0)(&export(name, to))
+            interest(&rule).wanting().wants(&export(name, to))
         };
         for (filter, wanted) in [
             ("{name: a}", true),

@@ -15,13 +15,12 @@ use std::sync::Arc;
 use super::publish::plan::{OwnRecord, StoredExports};
 use super::records::host::{Presence, Publisher, is_decommissioned};
 use super::records::keys::{self, Key};
-use super::records::record::{self, Body};
+use super::records::record::{self, Body, Life};
 use super::{Address, Content, Export, ExportTopic, Exports, convergence};
 use quorate_base::ident::HostName;
 use quorate_base::store::{Change, Entry, LeaseId, Snapshot};
 
 mod bodies;
-mod changes;
 mod host;
 pub mod interest;
 
@@ -29,7 +28,6 @@ use bodies::Bodies;
 pub use bodies::Wanting;
 use host::{Host, StoredRecord, Summary};
 
-use self::changes::ListChanges;
 use super::records::keys as names;
 
 /// A host's presence record, which shows that the host is online.
@@ -43,6 +41,32 @@ pub struct Present {
     pub lease: Option<LeaseId>,
 }
 
+/// What the store says about one export.
+#[derive(Debug)]
+pub enum Lookup<'a> {
+    /// The export is in the last complete set of its host.
+    Found(PublishedExport<'a>),
+    /// The export does not exist, its host has left, or its host is decommissioned.
+    Withdrawn,
+    /// The export may be among the records of its host that have not arrived yet.
+    Undecided,
+}
+
+/// An export in the store.
+#[derive(Debug)]
+pub struct PublishedExport<'a> {
+    /// The export.
+    pub export: &'a Arc<Export>,
+    /// Its lifetime.
+    pub life: Life,
+    /// False if the lease of its lifetime has ended.
+    pub is_live: bool,
+    /// Whether its fields are stored outside its record.
+    pub has_body: bool,
+    /// Whether this host needs these fields, and has not fetched them yet.
+    pub is_downloading: bool,
+}
+
 /// Holds the export data that was read from the store. From this data, the roster computes the list
 /// of live exports.
 #[derive(Debug, Default)]
@@ -50,8 +74,8 @@ pub struct Roster {
     hosts: BTreeMap<HostName, Host>,
     touched: BTreeSet<HostName>,
     live: BTreeMap<Address, Arc<Export>>,
-    /// The changes that [`Roster::catch_up`] has not yet applied to the caller's list of exports.
-    behind: ListChanges,
+    /// The addresses that [`Roster::take_changes`] has not reported yet.
+    changed: BTreeSet<Address>,
     summary: Summary,
     bodies: Bodies,
     /// The topics that this agent watches; `None` means all.
@@ -105,9 +129,6 @@ impl Roster {
         let before = self.live.len();
         self.live.retain(|address, _| slots.contains(&address.slot()));
         let fewer = self.live.len() != before;
-        if fewer {
-            self.behind = ListChanges::Anywhere;
-        }
         self.followed = Some(slots);
         self.settle() || fewer
     }
@@ -201,10 +222,20 @@ impl Roster {
         Arc::new(self.live.values().cloned().collect())
     }
 
-    /// Updates `exports` to the current live exports. Always pass the same list: only the changes
-    /// since the last call are applied.
-    pub fn catch_up(&mut self, exports: &mut Exports) {
-        self.behind.catch_up(exports, &self.live);
+    /// Returns the addresses for which [`Roster::look_up`] may have changed since the last call.
+    pub fn take_changes(&mut self) -> BTreeSet<Address> {
+        std::mem::take(&mut self.changed)
+    }
+
+    /// Finds an export, even if its lease has ended.
+    pub fn look_up(&self, address: &Address) -> Lookup<'_> {
+        self.hosts.get(&address.from).map_or(Lookup::Withdrawn, |host| host.look_up(address))
+    }
+
+    /// Whether the fields of a large export must still be fetched.
+    pub fn is_downloading(&self) -> bool {
+        let mut hosts = self.summary.apart.iter().filter_map(|name| self.hosts.get(name));
+        hosts.any(Host::is_downloading)
     }
 
     /// Everything that `host` has published in the store, including its export records and its
@@ -357,10 +388,8 @@ impl Roster {
                     }
                     None => self.live.remove(&address).is_some(),
                 };
-                if other {
-                    self.behind.note(address);
-                    differs = true;
-                }
+                differs |= other;
+                self.changed.insert(address);
             }
             self.summary.note(&name, host);
             if host.is_empty() {

@@ -260,7 +260,6 @@ proptest! {
     ) {
         let mut roster = Roster::default();
         let mut next = vec![0; histories.len()];
-        let mut list = Exports::default();
         for at in mix.iter().map(|at| at % histories.len()) {
             let (key, values) = &histories[at];
             let Some(value) = values.get(next[at]) else { continue };
@@ -272,11 +271,11 @@ proptest! {
             };
             let differs = roster.apply(vec![change]);
             prop_assert_eq!(differs, before != roster.exports());
-            // Skip about half of the calls to `catch_up`, so that one call often has to apply
-            // several changes.
-            if at % 2 == 0 {
-                roster.catch_up(&mut list);
-                prop_assert_eq!(&list, &roster.exports());
+            let changed = roster.take_changes();
+            let after = roster.exports();
+            for export in before.iter().chain(after.iter()) {
+                let is_same = before.contains(export) && after.contains(export);
+                prop_assert!(is_same || changed.contains(&export.address));
             }
         }
     }

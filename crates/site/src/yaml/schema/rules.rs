@@ -176,8 +176,8 @@ fn rule_key(key: &str) -> Value {
         "expect" => {
             let one = |key: &str| match key {
                 "max_drop" => json!({"type": "string", "pattern": "^[0-9]+ *%$",
-                    "description": "the largest allowed sudden drop in the number of exports, \
-                        such as `50%`"}),
+                    "description": "the largest allowed drop in the number of exports within \
+                        two minutes, such as `50%`"}),
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
                     "description": "how long to keep the previous exports after their number has \
                          fallen by more than `max_drop`; default: `10m`"}),

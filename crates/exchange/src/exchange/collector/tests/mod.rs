@@ -13,6 +13,7 @@ use quorate_site::yaml;
 
 mod conflicts;
 mod exporting;
+mod guards;
 mod legacy_rules;
 mod model;
 mod order;

@@ -302,8 +302,9 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     };
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
-    let wanted = "XC08 rule `r` found 1 export instead of 5, and this drop exceeds `max_drop`; it \
-        keeps applying the 5 exports that it collected earlier";
+    let wanted = "XC08 rule `r` found 1 export instead of 10, and this drop exceeds `max_drop`; it \
+        keeps applying the 5 exports that it collected earlier. To accept the drop, run `quorate \
+        collect accept r`";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

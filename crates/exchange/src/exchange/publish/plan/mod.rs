@@ -113,6 +113,8 @@ pub struct PublishPlan {
     pub deleted: usize,
     /// One message for each export that cannot be published, such as `XE02 …`.
     pub messages: Vec<String>,
+    /// The addresses of these exports.
+    pub refused: BTreeSet<Address>,
 }
 
 /// The maximum total size of one host's exports, in bytes. The limit keeps a single host from
@@ -132,6 +134,8 @@ pub fn plan(
     let generation = closed.saturating_add(1).min(record::GENERATION_MAX);
     let writer = Writer { own, session, closed, generation };
     let (mut set, mut messages) = (RecordChanges::default(), Vec::new());
+    let ready = wanted.iter().filter(|export| export.awaits.is_none());
+    let mut refused: BTreeSet<Address> = ready.map(|export| export.address(me)).collect();
     let wanted = sorted(me, wanted, &mut messages);
     let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
     let mut gone: BTreeSet<&Address> = own.records.keys().collect();
@@ -174,6 +178,7 @@ pub fn plan(
             }
         };
         gone.remove(address);
+        refused.remove(address);
         exports += 1;
         let digest = export.digest();
         let put = Op::Put { key: keys::record(address), value, lease: None };
@@ -192,11 +197,22 @@ pub fn plan(
     let garbage = writer.garbage(me, &named);
     let bodies = writer.alone(std::mem::take(&mut set.bodies), me);
     if put + deleted == 0 && writer.is_closed(exports) {
-        return PublishPlan { bodies, exports, stays, messages, garbage, ..PublishPlan::default() };
+        let txns = Vec::new();
+        return PublishPlan {
+            bodies,
+            txns,
+            garbage,
+            exports,
+            stays,
+            put,
+            deleted,
+            messages,
+            refused,
+        };
     }
     let publisher = Op::Put { key: keys::publisher(me), value: publisher, lease: None };
     let txns = writer.txns(me, set, publisher);
-    PublishPlan { bodies, txns, garbage, exports, stays, put, deleted, messages }
+    PublishPlan { bodies, txns, garbage, exports, stays, put, deleted, messages, refused }
 }
 
 /// Adds the size of an export to the total of this host. Fails if the total would be too large.
@@ -355,6 +371,7 @@ impl Writer<'_> {
                     && publisher.session == self.session.session
                     && publisher.count == exports
                     && publisher.sets.is_some()
+                    && !publisher.left
                     && self.own.records.values().all(|known| known.generation <= self.closed)
             }
         }

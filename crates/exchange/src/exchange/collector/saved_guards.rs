@@ -1,0 +1,88 @@
+//! What the guards of the rules must remember across a restart, and its format on the disk.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::sudden_drop::{DROP_WINDOW, SuddenDrop};
+use crate::exchange::Export;
+use crate::exchange::working_set::saved::SavedExport;
+
+const VERSION: u64 = 1;
+
+/// The state of the guards of all rules. Its times are on the clock of the collector.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SavedGuards {
+    pub(super) rules: BTreeMap<Arc<str>, SavedGuard>,
+    /// The rules that an operator has told to go on without their lost exports.
+    pub(super) going_on: BTreeSet<Arc<str>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct SavedGuard {
+    pub(super) drop: SuddenDrop,
+    /// The exports that the rule keeps applying. Empty unless `expect` is violated.
+    pub(super) kept: Vec<Arc<Export>>,
+}
+
+#[derive(Serialize, Deserialize)]
+struct GuardsFile {
+    v: u64,
+    rules: BTreeMap<String, GuardEntry>,
+    going_on: Vec<String>,
+}
+
+/// Times are seconds since 1970.
+#[derive(Serialize, Deserialize)]
+struct GuardEntry {
+    applied: usize,
+    peaks: Vec<(usize, u64)>,
+    held_until: Option<u64>,
+    kept: Vec<SavedExport>,
+}
+
+impl SavedGuards {
+    /// Encodes the state. `start` is the Unix time at which the collector's clock was zero.
+    pub fn encode(&self, start: Duration) -> Vec<u8> {
+        let unix = |at: Duration| start.saturating_add(at).as_secs();
+        let mut rules = BTreeMap::new();
+        for (rule, SavedGuard { drop, kept }) in &self.rules {
+            let entry = GuardEntry {
+                applied: drop.applied,
+                peaks: drop.peaks.iter().map(|(count, until)| (*count, unix(*until))).collect(),
+                held_until: drop.held_until.map(unix),
+                kept: kept.iter().map(|export| SavedExport::of(export)).collect(),
+            };
+            rules.insert(rule.to_string(), entry);
+        }
+        let going_on = self.going_on.iter().map(ToString::to_string).collect();
+        serde_json::to_vec(&GuardsFile { v: VERSION, rules, going_on })
+            .expect("texts and numbers are JSON")
+    }
+
+    /// Decodes the state for a collector whose clock was zero at the Unix time `start`. Returns
+    /// `None` if the bytes are damaged or have another version.
+    pub fn decode(bytes: &[u8], start: Duration) -> Option<Self> {
+        let file: GuardsFile = serde_json::from_slice(bytes).ok()?;
+        if file.v != VERSION {
+            return None;
+        }
+        let own = |unix: u64| Duration::from_secs(unix).saturating_sub(start);
+        // A machine that boots with its clock in the past must not get a longer window.
+        let peak = |(count, until): (usize, u64)| (count, own(until).min(DROP_WINDOW));
+        let mut rules = BTreeMap::new();
+        for (rule, entry) in file.rules {
+            let drop = SuddenDrop {
+                applied: entry.applied,
+                peaks: entry.peaks.into_iter().map(peak).collect(),
+                held_until: entry.held_until.map(own),
+                is_accepted: false,
+            };
+            let kept = entry.kept.into_iter().map(SavedExport::read).collect::<Option<_>>()?;
+            rules.insert(rule.into(), SavedGuard { drop, kept });
+        }
+        Some(SavedGuards { rules, going_on: file.going_on.into_iter().map(Arc::from).collect() })
+    }
+}
