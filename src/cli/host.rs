@@ -10,6 +10,7 @@ use super::request::{CommandError, EXIT_CODES, document, finish, read, request_c
 use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
 use crate::stderr::tell;
+use quorate_cluster::leader::eligible::check_vote_label;
 use quorate_exchange::exchange::records::record::shown;
 use quorate_exchange::exchange::requests::{Answer, HostRow, Request};
 use quorate_template::matching::Globs;
@@ -131,6 +132,7 @@ struct Change(String, Option<String>);
 fn parse_label_change(text: &str) -> Result<Change, String> {
     match (text.split_once('='), text.strip_suffix('-')) {
         (Some((key, value)), _) if !key.is_empty() => {
+            check_vote_label(key, value).map_err(|why| why.to_string())?;
             Ok(Change(key.to_owned(), Some(value.to_owned())))
         }
         (None, Some(key)) if !key.is_empty() => Ok(Change(key.to_owned(), None)),
@@ -259,6 +261,8 @@ mod tests {
             ("role=", Some(given("role", ""))),
             ("a=b=c-", Some(given("a", "b=c-"))),
             ("role-", Some(Change("role".into(), None))),
+            ("quorate/vote=false", None),
+            ("quorate/voter-", Some(Change("quorate/voter".into(), None))),
             ("role", None),
             ("=web", None),
             ("-", None),

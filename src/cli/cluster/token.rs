@@ -192,6 +192,8 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
 pub(in crate::cli) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as role=web")?;
     quorate_exchange::exchange::site::hosts::check_label(key, value)?;
+    quorate_cluster::leader::eligible::check_vote_label(key, value)
+        .map_err(|why| why.to_string())?;
     Ok((key.to_owned(), value.to_owned()))
 }
 
