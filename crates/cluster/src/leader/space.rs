@@ -1,8 +1,9 @@
 //! Keeps the store below its quota, and makes room when it is full.
 //!
 //! The controller cleans up a full store by compacting and defragmenting it. If the store soon
-//! fills up again, a second cleanup removes all history. After that, the controller only logs a
-//! warning, since an operator has to find out what fills the store.
+//! fills up again, a second cleanup removes all history. After that, an operator has to find out
+//! what fills the store. The controller then cleans up only if the data has changed, for example
+//! through a deletion, and pauses longer each time.
 
 use std::time::Duration;
 
@@ -24,9 +25,14 @@ const LOOK: Duration = Duration::from_secs(30);
 /// cleanup removes all old revisions. If the store fills up once more, an operator has to find out
 /// what fills the store.
 const CURED: Duration = Duration::from_secs(600);
-/// The pause after a failed cleanup. Each cleanup briefly stops the members from answering, so a
-/// cleanup must not be retried at once.
-const AGAIN: Duration = Duration::from_secs(5);
+/// The first pause after a failed cleanup. Each cleanup briefly stops the members from answering,
+/// so a cleanup must not be retried at once.
+const PAUSE_AFTER_FAILURE: Duration = Duration::from_secs(5);
+/// The longest pause between two cleanups of a full store whose data changes. It bounds the time
+/// from a deletion until the store accepts writes.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The first such pause.
+const FIRST_PAUSE: Duration = Duration::from_secs(5);
 /// How many old revisions a cleanup keeps, so that watches can catch up. A cleanup never keeps more
 /// than half of all revisions.
 const KEPT: i64 = 1_000;
@@ -108,17 +114,46 @@ pub struct SpacePlan {
     pub warning: Option<String>,
 }
 
+/// A cleanup of a full store.
+#[derive(Clone, Copy, Debug)]
+struct Cleanup {
+    at: Duration,
+    /// The store's revision at that time.
+    revision: i64,
+    /// How many cleanups in a row came before it without a lasting success.
+    repeats: u32,
+}
+
+impl Cleanup {
+    /// Whether it has removed the whole history.
+    fn has_drained(self) -> bool {
+        self.repeats > 0
+    }
+
+    /// Whether another cleanup could free space, and the pause before it has ended. A full store
+    /// rejects puts, but each deletion raises its revision.
+    fn is_worth_repeating(self, revision: i64, now: Duration) -> bool {
+        revision > self.revision && now >= self.at + doubled(FIRST_PAUSE, self.repeats)
+    }
+}
+
+/// Doubles a pause so many times, up to [`LONGEST_PAUSE`].
+fn doubled(first: Duration, times: u32) -> Duration {
+    first.saturating_mul(2_u32.saturating_pow(times)).min(LONGEST_PAUSE)
+}
+
 /// What the controller remembers about its earlier disk space checks and cleanups.
 #[derive(Clone, Debug, Default)]
 pub struct SpaceHistory {
     looked: Option<Duration>,
-    cured: Option<Duration>,
-    /// The last cleanup removed all history.
-    drained: bool,
-    /// A copy of `(self.cured, self.drained)` from before the last plan was made. If that plan
-    /// fails, [`SpaceHistory::failed`] restores both fields.
-    before: (Option<Duration>, bool),
+    last: Option<Cleanup>,
+    /// A copy of `last` from before the last plan was made. If that plan fails,
+    /// [`SpaceHistory::failed`] restores it.
+    before: Option<Cleanup>,
+    /// When the last plan has failed.
     failed: Option<Duration>,
+    /// How many cleanups in a row had failed before the last one was planned.
+    failures: u32,
     warned: Option<String>,
 }
 
@@ -138,47 +173,64 @@ impl SpaceHistory {
 
     /// Call this if a step of the last [`SpacePlan`] failed and the remaining steps were skipped.
     ///
-    /// If the store keeps filling up, the controller gives up after two cleanups. This function
-    /// ensures that a failed cleanup does not count towards that limit.
+    /// A failed cleanup is repeated after a growing pause, and does not count as a cleanup.
     pub fn failed(&mut self, now: Duration) {
-        (self.cured, self.drained) = self.before;
+        self.last = self.before;
         self.failed = Some(now);
+    }
+
+    /// Returns the last cleanup, unless it was so long ago that it counts as a success.
+    fn recent(&self, now: Duration) -> Option<Cleanup> {
+        self.last.filter(|last| now.saturating_sub(last.at) < CURED)
     }
 
     /// Cleans up a full store: compacts the history, defragments each member, and clears the
     /// alarms.
     fn cure(&mut self, sight: &SpaceUsage, now: Duration) -> SpacePlan {
-        if self.failed.is_some_and(|failed| now.saturating_sub(failed) < AGAIN) {
+        const FULL: &str =
+            "the store is full and rejects writes; compacting old revisions to free space";
+        const FULL_AGAIN: &str = "the store is full again and rejects writes; find out what fills \
+            it, and delete unneeded data";
+        let pause = doubled(PAUSE_AFTER_FAILURE, self.failures);
+        if self.failed.is_some_and(|failed| now < failed + pause) {
             return SpacePlan { steps: Vec::new(), warning: self.warned.clone() };
         }
-        self.before = (self.cured, self.drained);
-        let again = self.cured.is_some_and(|cured| now.saturating_sub(cured) < CURED);
-        if again && sight.has_room() {
-            // Each member raises its own alarm. An alarm can therefore arrive after the cleanup has
-            // already freed enough space. Clear such alarms without another cleanup.
-            let steps = sight.full.iter().map(|id| Step::Disarm(*id)).collect();
-            return SpacePlan { steps, warning: None };
+
+        self.before = self.last;
+        let recent = self.recent(now);
+        let disarm = sight.full.iter().map(|id| Step::Disarm(*id));
+        if let Some(last) = recent.filter(|last| !last.is_worth_repeating(sight.revision, now)) {
+            if sight.has_room() {
+                // Each member raises its own alarm. An alarm can therefore arrive after the cleanup
+                // has already freed enough space. Clear such alarms without another cleanup.
+                return SpacePlan { steps: disarm.collect(), warning: self.warned.clone() };
+            }
+            if last.has_drained() {
+                return SpacePlan { steps: Vec::new(), warning: Some(FULL_AGAIN.into()) };
+            }
         }
-        if again && self.drained {
-            let warning = "the store is full again and rejects writes; find out what fills it, \
-                and delete unneeded data";
-            return SpacePlan { steps: Vec::new(), warning: Some(warning.into()) };
-        }
+
+        let repeats = recent.map_or(0, |last| last.repeats.saturating_add(1));
+        let cleanup = Cleanup { at: now, revision: sight.revision, repeats };
+        self.last = Some(cleanup);
+        self.failures = self.failed.take().map_or(0, |_| self.failures.saturating_add(1));
         // If the store is full again soon after a cleanup, old revisions may be the cause. So
         // compact all of them.
-        let kept = if again { 0 } else { KEPT.min(sight.revision / 2) };
-        (self.cured, self.drained) = (Some(now), again);
+        let kept = if cleanup.has_drained() { 0 } else { KEPT.min(sight.revision / 2) };
         let mut steps = vec![Step::Compact(sight.revision - kept)];
         steps.extend(leader_last(sight).into_iter().map(|m| Step::Defragment(m.id)));
-        steps.extend(sight.full.iter().map(|id| Step::Disarm(*id)));
-        let warning = "the store is full and rejects writes; compacting old revisions to free \
-             space";
+        steps.extend(disarm);
+        let warning = if recent.is_some_and(Cleanup::has_drained) { FULL_AGAIN } else { FULL };
         SpacePlan { steps, warning: Some(warning.into()) }
     }
 
     fn keep(&mut self, sight: &SpaceUsage, now: Duration) -> SpacePlan {
-        let warning = crowded(sight.quota, &sight.members);
-        self.before = (self.cured, self.drained);
+        // A store that keeps filling up has had its warning.
+        let warning = match self.recent(now) {
+            Some(last) if last.has_drained() => self.warned.clone(),
+            _ => crowded(sight.quota, &sight.members),
+        };
+        self.before = self.last;
         if self.looked.is_some_and(|looked| now.saturating_sub(looked) < LOOK) {
             return SpacePlan { steps: Vec::new(), warning };
         }
@@ -190,12 +242,21 @@ impl SpaceHistory {
 
 /// Returns a note for this host's status if the store is full or nearly full. Every host computes
 /// the note itself, because the controller's warning appears only in the controller's log.
-pub fn notice(quota: u64, members: &[Member]) -> Option<String> {
+/// No agent frees space in an external etcd.
+pub fn notice(quota: u64, members: &[Member], is_external: bool) -> Option<String> {
     let full = members.iter().filter_map(|one| one.status.as_ref()).any(|status| status.full);
-    let usage: Vec<Usage> = members.iter().filter_map(Usage::of).collect();
-    let said = "the store is full and rejects writes until space is free; if this continues, \
-         delete unneeded data";
-    full.then(|| said.to_owned()).or_else(|| crowded(quota, &usage))
+    if !full {
+        let usage: Vec<Usage> = members.iter().filter_map(Usage::of).collect();
+        return crowded(quota, &usage);
+    }
+    let next_step = if is_external {
+        "delete unneeded data, and run `etcdctl compact`, `etcdctl defrag` and `etcdctl alarm \
+         disarm`"
+    } else {
+        "if this continues, delete unneeded data; the agents then free its space within about a \
+         minute"
+    };
+    Some(format!("the store is full and rejects writes until space is free; {next_step}"))
 }
 
 /// Returns a warning if the fullest member is close to the quota.
@@ -298,6 +359,61 @@ mod tests {
         assert_eq!(keeper.look(&full, seconds(601)).steps.len(), 6);
     }
 
+    /// Returns a history after two cleanups that have freed nothing, and the usage that it saw.
+    fn still_full(megabytes: u64) -> (SpaceHistory, SpaceUsage) {
+        let mut keeper = SpaceHistory::default();
+        let full = SpaceUsage { full: vec![1], ..sight(&[usage(1, 2_048, 2_048)]) };
+        keeper.look(&full, seconds(0));
+        keeper.look(&full, seconds(1));
+        (keeper, SpaceUsage { members: vec![usage(1, megabytes, megabytes)], ..full })
+    }
+
+    #[test]
+    fn deletion_in_a_full_store_causes_another_cleanup() {
+        // At 1,980 MiB, the store rejects only large writes.
+        for megabytes in [2_048, 1_980] {
+            let (mut keeper, full) = still_full(megabytes);
+            assert!(!keeper.look(&full, seconds(30)).steps.contains(&Step::Defragment(1)));
+            let deleted = SpaceUsage { revision: 50_001, ..full };
+            assert_eq!(
+                keeper.look(&deleted, seconds(31)).steps,
+                [Step::Compact(50_001), Step::Defragment(1), Step::Disarm(1)]
+            );
+        }
+    }
+
+    #[test]
+    fn store_that_keeps_filling_gets_pauses_and_one_warning() {
+        let (mut keeper, mut full) = still_full(2_048);
+        let mut cleanups = Vec::new();
+        let mut warnings = 0;
+        for second in 2..200 {
+            full.revision += 1;
+            let plan = keeper.look(&full, seconds(second));
+            warnings += usize::from(plan.warning.is_some());
+            if !plan.steps.is_empty() {
+                cleanups.push(second);
+                assert_eq!(keeper.look(&sight(&full.members), seconds(second)).warning, None);
+            }
+        }
+        assert_eq!(cleanups, [11, 31, 71, 131, 191]);
+        assert_eq!(warnings, 1);
+    }
+
+    #[test]
+    fn cleanup_that_keeps_failing_gets_growing_pauses() {
+        let mut keeper = SpaceHistory::default();
+        let full = SpaceUsage { full: vec![1], ..sight(&[usage(1, 2_048, 2_048)]) };
+        let mut attempts = Vec::new();
+        for second in 0..200 {
+            if !keeper.look(&full, seconds(second)).steps.is_empty() {
+                attempts.push(second);
+                keeper.failed(seconds(second));
+            }
+        }
+        assert_eq!(attempts, [0, 5, 15, 35, 75, 135, 195]);
+    }
+
     #[test]
     fn alarm_raised_while_space_is_freed_ends_too() {
         let mut keeper = SpaceHistory::default();
@@ -386,7 +502,8 @@ mod tests {
         let said = |used, full| {
             let db_used_bytes = used * MIB;
             let status = MemberStatus { member: 1, db_used_bytes, full, ..MemberStatus::default() };
-            notice(2_048 * MIB, &[Member { id: 1, status: Some(status), ..Member::default() }])
+            let member = Member { id: 1, status: Some(status), ..Member::default() };
+            notice(2_048 * MIB, &[member], false)
         };
         assert_eq!(said(1_600, false), None);
         assert!(said(1_700, false).is_some_and(|text| text.contains("more than 80 %")));

@@ -12,7 +12,7 @@ use crate::name_claim::{self, Asking};
 use crate::records::keys::{self, HostRecord, PerHost};
 use crate::topology::status::Role;
 use quorate_base::store::retry::Backoff;
-use quorate_base::store::{Store, StoreError};
+use quorate_base::store::{Rejection, Store, StoreError};
 
 /// How long a name stays taken after its agent last refreshed the lease.
 pub(super) const TTL: Duration = Duration::from_secs(10);
@@ -100,6 +100,7 @@ pub(super) async fn run(agent: Arc<Context>) {
     }
     let mut current = *agent.signals.claim.borrow();
     let mut backoff = Backoff::default();
+    let mut has_warned = false;
     loop {
         let claimed = match current.take() {
             Some(held) => Ok(held),
@@ -114,13 +115,19 @@ pub(super) async fn run(agent: Arc<Context>) {
                 continue;
             }
             Err(ClaimError::Store(error)) => {
-                tracing::debug!(%error, "cannot register the host name in the cluster yet");
+                if matches!(error, StoreError::Refused(Rejection::DatabaseFull(_))) && !has_warned {
+                    has_warned = true;
+                    tracing::warn!(%error, "cannot register this host in the cluster, retrying");
+                } else {
+                    tracing::debug!(%error, "cannot register the host name in the cluster yet");
+                }
                 backoff.wait().await;
                 continue;
             }
         };
         agent.signals.claim.send_replace(Some(held));
         backoff = Backoff::default();
+        has_warned = false;
         keep(&agent, held).await;
         tracing::info!("renewing this host's registration in the cluster");
         agent.signals.claim.send_replace(None);

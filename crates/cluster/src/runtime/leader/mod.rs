@@ -23,6 +23,7 @@ use crate::records::keys::{self, ChangeKind, ChangeRecord, ControllerRecord, Per
 use crate::runtime::topology::{self, UNLIMITED};
 use crate::topology::Topology;
 use crate::topology::records::{Records, Versioned};
+use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
 
 mod space;
@@ -170,6 +171,7 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     }
     let mut memory = LeaderMemory::new(agent);
     let mut claim = agent.signals.claim.subscribe();
+    let mut backoff = Backoff::default();
     loop {
         claim.mark_unchanged();
         if agent.tls.holds_key() != acting {
@@ -193,6 +195,10 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
             Ok(LookOutcome::Follower) => {
                 memory = LeaderMemory::new(agent);
                 CALM / 2
+            }
+            Err(error @ StoreError::Refused(_)) => {
+                tracing::debug!(%error, "the store rejects a request of the controller");
+                backoff.pause(Instant::now()).max(CALM / 2)
             }
             Err(error) => {
                 tracing::debug!(%error, "cannot read the state of the cluster");

@@ -257,7 +257,9 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
         view.add_records(&records);
     }
     let stranger = stranger.or_else(|| agent.endpoints.foreign());
-    view.note = note(stranger, &view).or_else(|| space::notice(agent.settings.quota, &members));
+    let is_external = identity.token.is_some_and(|token| token.is_empty());
+    let space = space::notice(agent.settings.quota, &members, is_external);
+    view.note = note(stranger, &view).or(space);
     Some(view)
 }
 
