@@ -92,10 +92,14 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
         _ if lock.try_lock().is_err() || socket::connect(&state_dir).is_ok() => {
             Some("an agent runs there; wait for it, or run `systemctl stop quorate`".to_owned())
         }
-        Some(identity) if identity.hostname != settings.host.as_str() => Some(format!(
-            "its state belongs to the host {0}; pass --hostname {0}",
-            identity.hostname
-        )),
+        Some(identity)
+            if identity.required_name().is_some_and(|it| it != settings.host.as_str()) =>
+        {
+            Some(format!(
+                "its state belongs to the host {0}; pass --hostname {0}",
+                identity.hostname
+            ))
+        }
         _ => None,
     };
     obstacle.map_or(Ok(()), |why| Err(CommandError::refused(why)))?;

@@ -285,7 +285,7 @@ impl Session {
         let mut parts = found.splitn(3, '\n');
         let [own_name, state_dir, identity] = [(); 3].map(|()| parts.next().unwrap_or_default());
         let identity = StateIdentity::parse(identity).ok();
-        let name = identity.as_ref().map_or(own_name, |identity| &identity.hostname);
+        let name = identity.as_ref().and_then(StateIdentity::required_name).unwrap_or(own_name);
         Ok(Server {
             name: HostName::parse(name).ok(),
             state_dir: state_dir.to_owned(),

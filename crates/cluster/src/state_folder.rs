@@ -41,6 +41,10 @@ pub struct StateIdentity {
     pub instance: String,
     /// The host that the directory belongs to.
     pub hostname: String,
+    /// Whether an agent with another host name may take the directory. This holds from
+    /// `quorate state reset --new-identity` until an agent does so, or registers the old name.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub renamable: bool,
     /// A hash of the machine ID, to detect a cloned machine; empty if the machine has no ID.
     pub machine: String,
     /// The UUID of the cluster, once known.
@@ -92,12 +96,19 @@ impl StateIdentity {
         self.phase == Phase::Member && self.peer.iter().any(|url| url.starts_with("http://"))
     }
 
+    /// The host name that an agent must have to use the directory; `None` if any name will do.
+    pub fn required_name(&self) -> Option<&str> {
+        let is_free = self.renamable && self.phase == Phase::None;
+        (!is_free).then_some(&self.hostname)
+    }
+
     /// The identity of a new state directory.
     pub fn new(instance: String, hostname: String, machine: String) -> Self {
         StateIdentity {
             v: VERSION,
             instance,
             hostname,
+            renamable: false,
             machine,
             cluster_uuid: None,
             cluster_id: None,

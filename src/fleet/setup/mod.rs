@@ -83,6 +83,11 @@ fn owner(state_dir: &Path) -> Option<HostName> {
     HostName::parse(&identity(state_dir)?.hostname).ok()
 }
 
+/// Like [`owner`], but `None` for a clone whose identity was reset.
+fn required_name(state_dir: &Path) -> Option<HostName> {
+    HostName::parse(identity(state_dir)?.required_name()?).ok()
+}
+
 fn has_lost_address(saved: &Settings) -> bool {
     settings::address(&saved.variables).is_some_and(|address| !address::is_own(address))
 }
@@ -138,7 +143,7 @@ impl Setup {
     }
 
     async fn enter_first(&self, folder: &Path, name: HostName) -> Result<Entered, CommandError> {
-        let name = self.hostname.clone().or_else(|| owner(folder)).unwrap_or(name);
+        let name = self.hostname.clone().or_else(|| required_name(folder)).unwrap_or(name);
         let prepare = async {
             if let Some(why) = service::own_graph().await?.filter(|_| !self.keep_graph) {
                 let next = "remove that, or pass --keep-graph to do without deploys";

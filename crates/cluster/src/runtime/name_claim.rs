@@ -64,6 +64,9 @@ pub(super) async fn claim(agent: &Context) -> Result<NameClaim, ClaimError> {
         let committed = agent.store.txn(writes::claim(&agent.host, &own, seen, lease)).await?;
         if committed.applied {
             fault::point("claimed");
+            if let Err(error) = agent.folder.update(|identity| identity.renamable = false) {
+                tracing::debug!(%error, "cannot tie the state directory to the host name");
+            }
             return Ok(NameClaim { lease, revision: committed.revision });
         }
         snapshot = agent.store.range(&key).await?;

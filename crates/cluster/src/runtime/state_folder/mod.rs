@@ -475,14 +475,17 @@ fn load(folder: &Path, host: &HostName) -> Result<StateIdentity, StartError> {
         Err(source) => return Err(io_error("cannot read", &file)(source)),
     };
     let identity = StateIdentity::parse(&text).map_err(|why| StartError::Damaged { file, why })?;
-    if identity.hostname != host.as_str() {
+    if identity.hostname == host.as_str() {
+        return Ok(identity);
+    }
+    if identity.required_name().is_some() {
         return Err(StartError::FolderOfOther {
             folder: folder.into(),
             owner: identity.hostname,
             host: host.to_string(),
         });
     }
-    Ok(identity)
+    Ok(StateIdentity { hostname: host.to_string(), renamable: false, ..identity })
 }
 
 /// Searches `root` for a state directory that this machine used under an earlier host name. Skips
@@ -504,7 +507,8 @@ pub fn of_former_name(root: &Path) -> Option<(PathBuf, String)> {
         let text = fs::read_to_string(folder.join("identity.json")).ok()?;
         let identity = StateIdentity::parse(&text).ok()?;
         let same = identity.named == Some(false) && identity.machine == machine;
-        (same && free(&folder)).then_some((folder, identity.hostname))
+        (same && identity.required_name().is_some() && free(&folder))
+            .then_some((folder, identity.hostname))
     };
     let mut found: Vec<_> =
         fs::read_dir(root).ok()?.flatten().filter_map(|entry| former(entry.path())).collect();

@@ -38,8 +38,8 @@ pub struct Reset {
 /// Selects which files a reset leaves in place instead of archiving them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Keep {
-    /// Whether to keep the instance ID, the keys and the passwords. This must be false for a
-    /// directory that was copied from another host.
+    /// Whether to keep the host name, the instance ID, the keys and the passwords. This must be
+    /// false for a directory that was copied from another host.
     pub identity: bool,
     /// Whether to keep this host's certificates and the data (such as exports) that came from other
     /// hosts. A host needs these files to rejoin a cluster that was restored from a snapshot.
@@ -78,7 +78,8 @@ pub fn forget(path: &Path, host: &HostName, why: &str, keep: Keep) -> Result<Res
         true => before.instance.clone(),
         false => uuid::Uuid::new_v4().to_string(),
     };
-    let next = StateIdentity::new(instance, host.to_string(), state_folder::machine());
+    let mut next = StateIdentity::new(instance, host.to_string(), state_folder::machine());
+    next.renamable = before.renamable || !keep.identity;
     let stored = folder.update(|one| *one = next).map_err(failed)?;
     Ok(Reset { archive, cluster: before.cluster_uuid, instance: stored.instance })
 }
@@ -181,6 +182,22 @@ mod tests {
         let (dir, host) = folder();
         let before = state_folder::open(dir.path(), &host).unwrap().identity().instance;
         assert_ne!(run(dir.path(), &host, "reset", true).unwrap().instance, before);
+    }
+
+    #[test]
+    fn new_identity_lets_one_other_host_take_the_directory() {
+        let (dir, host) = folder();
+        let clone = HostName::parse("h2").unwrap();
+        run(dir.path(), &host, "reset", false).unwrap();
+        state_folder::open(dir.path(), &clone).unwrap_err();
+
+        run(dir.path(), &host, "copied", true).unwrap();
+        // A service may start once more with the old name, and a further reset may follow.
+        state_folder::open(dir.path(), &host).unwrap().keep().unwrap();
+        run(dir.path(), &host, "rejoin", false).unwrap();
+        state_folder::open(dir.path(), &clone).unwrap().keep().unwrap();
+        assert_eq!(owner(dir.path()), Ok(clone));
+        state_folder::open(dir.path(), &host).unwrap_err();
     }
 
     #[test]
