@@ -2,7 +2,8 @@
 
 use std::process::Stdio;
 
-use quorate::cluster::Role;
+use quorate::cluster::runtime::ClusterHandle;
+use quorate::cluster::{ClusterStatus, Role};
 
 use support::authority::{Authority, mode};
 use support::etcd::etcd;
@@ -11,12 +12,15 @@ use support::in_process::{etcdctl, put, refused, started, stop_all, until};
 
 /// An external etcd process. Dropping this value kills the process.
 struct Existing {
-    _child: tokio::process::Child,
+    child: tokio::process::Child,
     site: Host,
 }
 
 async fn existing(authority: &Authority, until: i32) -> Existing {
-    let site = Host::secured("theirs");
+    existing_at(Host::secured("theirs"), authority, until).await
+}
+
+async fn existing_at(site: Host, authority: &Authority, until: i32) -> Existing {
     let (cert, key) = authority.issue("server", &["127.0.0.1"], until);
     let (client, peer) = (site.client_url(), format!("http://127.0.0.1:{}", site.client + 1));
     let child = tokio::process::Command::new(etcd())
@@ -32,13 +36,14 @@ async fn existing(authority: &Authority, until: i32) -> Existing {
         .arg(format!("--initial-cluster=default={peer}"))
         .arg(format!("--cert-file={}", cert.display()))
         .arg(format!("--key-file={}", key.display()))
+        .args(["--heartbeat-interval=10", "--election-timeout=100", "--bcrypt-cost=4"])
         .stdin(Stdio::null())
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .kill_on_drop(true)
         .spawn()
         .expect("etcd starts");
-    let found = Existing { _child: child, site };
+    let found = Existing { child, site };
     for _ in 0..100 {
         // Accept any certificate, because this call only waits for etcd to start.
         if control(&found, authority, &["get", "x", "--insecure-skip-tls-verify"]).await.0 {
@@ -54,6 +59,30 @@ async fn control(found: &Existing, authority: &Authority, words: &[&str]) -> (bo
     all.push(format!("--cacert={}", authority.file.display()));
     all.extend(words.iter().map(|word| (*word).to_owned()));
     etcdctl(&all).await
+}
+
+/// Waits until the status has a note with this text.
+async fn until_noted(agent: &ClusterHandle, text: &str) {
+    let has_note = |status: &ClusterStatus| {
+        let note = status.cluster.as_ref().and_then(|cluster| cluster.note.as_deref());
+        note.is_some_and(|note| note.contains(text))
+    };
+    until(agent, text, has_note).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn running_agent_names_a_wrong_certificate() {
+    let authority = Authority::new("ours");
+    let mut found = existing(&authority, 2050).await;
+    let site = Host::secured("h1");
+    let mut config = site.client_config(&[&found.site.client_url()]);
+    config.flags.tls.trusted_ca_file = Some(authority.file.clone());
+    let agent = started(config).await;
+    until(&agent, "client", |s| s.role == Role::Client && s.cluster.is_some()).await;
+
+    found.child.kill().await.unwrap();
+    let _replaced = existing_at(found.site, &Authority::new("other"), 2050).await;
+    until_noted(&agent, "was issued by a different CA than the CAs in --trusted-ca-file").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -110,6 +139,18 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
     until(&second, "client", |s| s.role == Role::Client && s.reason.is_none()).await;
     let uuid = |h: &quorate::cluster::runtime::ClusterHandle| h.state.identity().cluster_uuid;
     assert_eq!(uuid(&first), uuid(&second));
+
+    // A running agent names a password that is no longer valid, until it is valid again.
+    let as_root = async |words: &str| {
+        let words: Vec<&str> = words.split(' ').chain(["--user=root:secret"]).collect();
+        let (done, said) = control(&found, &authority, &words).await;
+        assert!(done, "{words:?}: {said}");
+    };
+    as_root("user delete ann").await;
+    until_noted(&first, "check --user and --password-file, and restart the agent").await;
+    as_root("user add ann:sesame").await;
+    as_root("user grant-role ann agent").await;
+    until(&first, "no note", |s| s.cluster.as_ref().is_some_and(|it| it.note.is_none())).await;
     stop_all([first, second]).await;
 }
 

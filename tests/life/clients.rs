@@ -30,6 +30,25 @@ fn host_without_etcd_is_a_client_and_says_what_to_install() {
     healthy(&[&first, &agent], 1);
 }
 
+#[test]
+fn running_client_names_a_cluster_that_replaced_its_own() {
+    let seed = Host::new("h1");
+    let host = Host::new("h2");
+    let mut first = seed.start(&[]);
+    let client = host.client(&[&seed], &["empty"]);
+    healthy(&[&first, &client], 1);
+
+    support::host::kill(&seed, &mut first);
+    fs::remove_dir_all(seed.state()).unwrap();
+    let _replacement = seed.start(&[]);
+    let next_step = "stop the agent, run `quorate cluster rejoin`, and start it again";
+    client.until(|status| {
+        let note = status.cluster.as_ref().and_then(|cluster| cluster.note.as_deref());
+        note.is_some_and(|note| note.ends_with(next_step))
+    });
+    assert!(client.log().contains(next_step), "{}", client.log());
+}
+
 /// `QUORATE_ETCD` selects the etcd program. That program must exist, print its version, and be new
 /// enough.
 #[test]

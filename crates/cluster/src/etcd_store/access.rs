@@ -12,6 +12,7 @@ use tonic::transport::Endpoint;
 use zeroize::Zeroizing;
 
 use super::channel::{self, Pings};
+use super::login::{ConnectError, LoginHistory};
 use quorate_base::store::retry::{Pace, SHORTEST_LIMIT};
 
 /// Credentials that all channels to etcd use, and what they have seen of its speed.
@@ -35,6 +36,8 @@ struct Inner {
     prepared: HashMap<String, (Endpoint, Instant)>,
     /// The shared channels, by their URL and the interval of their pings.
     channels: HashMap<(String, Duration), tonic::transport::Channel>,
+    /// The recent logins with the password, by URL.
+    logins: HashMap<String, LoginHistory>,
 }
 
 impl Inner {
@@ -162,21 +165,38 @@ impl Access {
         if let Some(interval) = options.ping_interval {
             endpoint = self.pings(interval).apply(endpoint);
         }
-        self.log_in(endpoint.connect_lazy(), options.require_leader, limit).await
+        let login = self.log_in(endpoint.connect_lazy(), options.require_leader);
+        let connected = timeout(limit, login).await;
+        connected.unwrap_or_else(|_| Err(Error::Internal("the request timed out".into())))
     }
 
-    /// Like [`Access::connect`], but all such clients of one member share one connection.
+    /// Like [`Access::connect`], but all such clients of one member share one connection, and
+    /// earlier logins decide the time limit and the pause of this one.
     pub(crate) async fn share(
         &self,
         url: &str,
         ping_interval: Duration,
         require_leader: bool,
-    ) -> Result<Client, Error> {
+    ) -> Result<Client, ConnectError> {
         let (endpoint, pings) = (self.prepared(url)?, self.pings(ping_interval));
         let open = || channel::lasting(url, endpoint, pings);
         let key = (url.to_owned(), pings.interval);
         let channel = self.guard().channels.entry(key).or_insert_with(open).clone();
-        self.log_in(channel, require_leader, self.limit()).await
+        if self.user.is_none() {
+            return Ok(self.log_in(channel, require_leader).await?);
+        }
+
+        let sent = Instant::now().into_std();
+        let limit = self.guard().logins.entry(url.to_owned()).or_default().limit(sent)?;
+        let login = timeout(limit.max(self.limit()), self.log_in(channel, require_leader));
+        let result = match login.await {
+            Ok(answer) => answer.map_err(ConnectError::from),
+            Err(_) => Err(ConnectError::TimedOut),
+        };
+        if let Some(history) = self.guard().logins.get_mut(url) {
+            history.note(result.as_ref().err(), sent, Instant::now().into_std());
+        }
+        result
     }
 
     /// Makes later clients of this member open a new connection.
@@ -200,15 +220,12 @@ impl Access {
         &self,
         channel: tonic::transport::Channel,
         require_leader: bool,
-        limit: Duration,
     ) -> Result<Client, Error> {
         let mut connect = ConnectOptions::new().with_require_leader(require_leader);
         if let Some((name, password)) = &self.user {
             connect = connect.with_user(name.as_str(), password.as_str());
         }
-        let channel = Channel::Tonic(channel);
-        let connected = timeout(limit, Client::from_channel(channel, Some(connect))).await;
-        connected.unwrap_or_else(|_| Err(Error::Internal("the request timed out".into())))
+        Client::from_channel(Channel::Tonic(channel), Some(connect)).await
     }
 
     pub(crate) fn pace(&self) -> MutexGuard<'_, Pace> {

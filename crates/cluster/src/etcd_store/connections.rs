@@ -10,6 +10,7 @@ use std::time::Duration;
 use etcd_client::Client;
 
 use super::Access;
+use super::login::ConnectError;
 
 /// Clients by URL.
 pub(crate) struct Connections {
@@ -25,14 +26,14 @@ impl Connections {
         Connections { access, ping_interval, require_leader, clients: Mutex::default() }
     }
 
-    /// Returns the client for `url`, or `None` if the URL is invalid or the login fails.
-    pub(crate) async fn get(&self, url: &str) -> Option<Client> {
+    /// Returns the client for `url`. A new client logs in first, if there is a user.
+    pub(crate) async fn get(&self, url: &str) -> Result<Client, ConnectError> {
         if let Some(client) = self.guard().get(url) {
-            return Some(client.clone());
+            return Ok(client.clone());
         }
-        let client = self.access.share(url, self.ping_interval, self.require_leader).await.ok()?;
+        let client = self.access.share(url, self.ping_interval, self.require_leader).await?;
         self.guard().insert(url.to_owned(), client.clone());
-        Some(client)
+        Ok(client)
     }
 
     /// Drops the connection to `url`.

@@ -7,10 +7,11 @@
 //! The `etcd-client` library has no failover of its own. If one of several URLs is unreachable, the
 //! library still sends some calls there, and those calls fail.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use etcd_client::{Client, GetOptions, ResponseHeader};
+use etcd_client::{Client, Error as EtcdError, GetOptions, ResponseHeader};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, Semaphore, watch};
@@ -18,7 +19,8 @@ use tokio::time::{Instant, timeout};
 
 use super::Access;
 use super::connections::Connections;
-use super::error::{Cause, is_silence, requires_root};
+use super::error::{Cause, is_silence, requires_root, tls_error};
+use super::login::ConnectError;
 use quorate_base::store::PREFIX;
 use quorate_base::store::retry::{SHORTEST_LIMIT, SLOW_WINDOW, jittered};
 
@@ -94,8 +96,6 @@ struct Inner {
     doubted: Option<Bound>,
     /// How many searches have kept that connection since a call last succeeded.
     slow_calls: u32,
-    /// Why the last search found no member.
-    obstacle: Option<Obstacle>,
     /// If set, the next request to etcd goes to this URL, without a search for a working member.
     preferred: Option<String>,
     /// The start time of the current search for a working member. `None` if no search is going on.
@@ -109,23 +109,51 @@ struct Inner {
 }
 
 /// Why a member cannot be used. The last variant tells the most about a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Obstacle {
     /// The connection or the request was refused at once.
     Refused,
     /// No answer came in time.
     Slow,
+    /// The TLS handshake has failed. The text is that of the TLS library.
+    Tls(String),
+    /// etcd rejects the user or the password. The text is etcd's.
+    LoginRejected(String),
+    /// The member belongs to the cluster with this ID.
+    OtherCluster(u64),
     /// The member is a learner, or knows no leader.
     NoLeader,
 }
 
+/// The obstacle of each member, by its URL.
+pub(crate) type Obstacles = BTreeMap<String, Obstacle>;
+
+impl Obstacle {
+    /// Returns the obstacle behind a request that has failed after `waited`.
+    fn of(error: &EtcdError, waited: Duration) -> Obstacle {
+        if Cause::of(error) == Cause::NoLeader {
+            Obstacle::NoLeader
+        } else if let Some(error) = tls_error(error) {
+            Obstacle::Tls(error.to_string())
+        } else if is_silence(error) || waited >= SHORTEST_LIMIT {
+            // The connection may have waited for much longer than this request.
+            Obstacle::Slow
+        } else {
+            Obstacle::Refused
+        }
+    }
+}
+
 impl std::fmt::Display for Obstacle {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(match self {
-            Obstacle::Refused => "connections are refused",
-            Obstacle::Slow => "the store is slow, or the network drops its answers",
-            Obstacle::NoLeader => "the cluster has no leader",
-        })
+        match self {
+            Obstacle::Refused => f.write_str("connections are refused"),
+            Obstacle::Slow => f.write_str("the store is slow, or the network drops its answers"),
+            Obstacle::Tls(why) => write!(f, "the TLS handshake fails ({why})"),
+            Obstacle::LoginRejected(why) => write!(f, "the login is rejected ({why})"),
+            Obstacle::OtherCluster(_) => f.write_str("another cluster answers there"),
+            Obstacle::NoLeader => f.write_str("the cluster has no leader"),
+        }
     }
 }
 
@@ -136,6 +164,8 @@ pub struct Endpoints {
     changed: Notify,
     /// The result of the last search.
     chosen: watch::Sender<Option<Bound>>,
+    /// Why the last search found no member. Empty if it found one.
+    obstacles: watch::Sender<Obstacles>,
     /// A caller holds this lock while it searches for a working member. Other callers wait for the
     /// result of that search.
     choosing: Arc<tokio::sync::Mutex<()>>,
@@ -171,6 +201,7 @@ impl Endpoints {
             inner: Mutex::new(Inner { initial: urls.clone(), urls, expected, ..Inner::default() }),
             changed: Notify::new(),
             chosen: watch::Sender::new(None),
+            obstacles: watch::Sender::default(),
             choosing: Arc::default(),
             connections: Connections::new(Arc::clone(&access), ping_interval, true),
             renewals: watch::Sender::new(0),
@@ -203,7 +234,7 @@ impl Endpoints {
 
     async fn connect_preferred(&self) -> Option<Bound> {
         let url = self.guard().preferred.take()?;
-        let (cluster, client) = (self.expected()?, self.connections.get(&url).await?);
+        let (cluster, client) = (self.expected()?, self.connections.get(&url).await.ok()?);
         let mut inner = self.guard();
         let bound = Bound { url: url.into(), client, cluster, member: None, serial: inner.serial };
         Some(inner.active.insert(bound).clone())
@@ -291,7 +322,12 @@ impl Endpoints {
 
     /// Why the current search finds no member.
     pub(crate) fn obstacle(&self) -> Option<Obstacle> {
-        self.guard().obstacle
+        self.obstacles.borrow().values().max().cloned()
+    }
+
+    /// Follows the obstacles of the searches. They are empty while a member is in use.
+    pub(crate) fn obstacles(&self) -> watch::Receiver<Obstacles> {
+        self.obstacles.subscribe()
     }
 
     /// Waits until a search has chosen another member than this one.
@@ -380,7 +416,7 @@ impl Endpoints {
         };
         let mut unheard = urls.len();
         let mut asked: FuturesUnordered<_> = urls.into_iter().map(|url| ask(url, false)).collect();
-        let mut obstacle = None;
+        let mut obstacles = Obstacles::new();
         // After an election or a general silence, the old member probably works again too.
         let mut may_have_recovered = !is_first;
         while unheard > 0
@@ -403,18 +439,21 @@ impl Endpoints {
                         return Some(bound);
                     }
                 }
-                ProbeResult::Foreign(cluster, url) => self.guard().foreign = Some((url, cluster)),
                 ProbeResult::Unfit(why) => {
                     may_have_recovered |= why == Obstacle::NoLeader;
-                    obstacle = obstacle.max(Some(why));
-                    // A member that hangs must not delay the return of another one.
-                    if why != Obstacle::Slow {
-                        asked.push(ask(url, true));
+                    match why {
+                        Obstacle::OtherCluster(cluster) => {
+                            self.guard().foreign = Some((url.clone(), cluster));
+                        }
+                        Obstacle::Slow => {}
+                        // A member that hangs must not delay the return of another one.
+                        _ => asked.push(ask(url.clone(), true)),
                     }
+                    obstacles.insert(url, why);
                 }
             }
         }
-        self.guard().obstacle = obstacle;
+        self.obstacles.send_replace(obstacles);
         None
     }
 
@@ -430,10 +469,12 @@ impl Endpoints {
         let is_same = inner.doubted.take().is_some_and(|it| *it.url == url && it.member == member);
         inner.serial += u64::from(!is_same);
         inner.slow_calls = if is_same { inner.slow_calls + 1 } else { 0 };
+        inner.foreign.take_if(|(at, _)| *at == url);
         tracing::debug!(endpoint = url, "store endpoint chosen");
         let bound = Bound { url: url.into(), client, cluster, member, serial: inner.serial };
         (inner.expected, inner.active) = (Some(cluster), Some(bound.clone()));
-        (inner.searching_since, inner.obstacle) = (None, None);
+        inner.searching_since = None;
+        self.obstacles.send_replace(Obstacles::new());
         self.chosen.send_replace(Some(bound.clone()));
         Some(bound)
     }
@@ -465,7 +506,16 @@ impl Endpoints {
             let is_slow = began.elapsed() >= SHORTEST_LIMIT;
             ProbeResult::Unfit(if is_slow { Obstacle::Slow } else { Obstacle::Refused })
         };
-        let Some(mut client) = self.connections.get(url).await else { return unfit() };
+        let mut client = match self.connections.get(url).await {
+            Ok(client) => client,
+            Err(ConnectError::TimedOut) => return ProbeResult::Unfit(Obstacle::Slow),
+            Err(ConnectError::LoginRejected(why)) => {
+                return ProbeResult::Unfit(Obstacle::LoginRejected(why));
+            }
+            Err(ConnectError::Failed(error)) => {
+                return ProbeResult::Unfit(Obstacle::of(&error, began.elapsed()));
+            }
+        };
         let ids = |header: &ResponseHeader| (header.cluster_id(), header.member_id());
         let (ids, fit) = match self.access.timed(limit, Box::pin(client.status())).await {
             Some(Ok(status)) => {
@@ -476,23 +526,18 @@ impl Endpoints {
             Some(Err(error)) if requires_root(&error) => {
                 (header(&mut client, limit).await.as_ref().map(ids), true)
             }
-            Some(Err(error)) if Cause::of(&error) == Cause::NoLeader => {
-                return ProbeResult::Unfit(Obstacle::NoLeader);
-            }
             Some(Err(error)) => {
-                self.connections.forget(url);
-                // The connection may have waited for much longer than this probe.
-                return if is_silence(&error) {
-                    ProbeResult::Unfit(Obstacle::Slow)
-                } else {
-                    unfit()
-                };
+                let obstacle = Obstacle::of(&error, began.elapsed());
+                if obstacle != Obstacle::NoLeader {
+                    self.connections.forget(url);
+                }
+                return ProbeResult::Unfit(obstacle);
             }
             None => return unfit(),
         };
         let Some((cluster, member)) = ids else { return unfit() };
         if expected.is_some_and(|expected| expected != cluster) {
-            return ProbeResult::Foreign(cluster, url.to_owned());
+            return ProbeResult::Unfit(Obstacle::OtherCluster(cluster));
         }
         if !fit {
             return ProbeResult::Unfit(Obstacle::NoLeader);
@@ -529,7 +574,6 @@ struct Found {
 
 enum ProbeResult {
     Fit(Box<Found>),
-    Foreign(u64, String),
     Unfit(Obstacle),
 }
 

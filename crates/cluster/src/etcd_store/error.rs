@@ -6,6 +6,7 @@ use std::io;
 
 use etcd_client::Error as EtcdError;
 use thiserror::Error;
+use tokio_rustls::rustls;
 
 use quorate_base::store::{Rejection, StoreError};
 
@@ -14,6 +15,7 @@ const INVALID_ARGUMENT: i32 = 3;
 const NOT_FOUND: i32 = 5;
 const PERMISSION_DENIED: i32 = 7;
 const RESOURCE_EXHAUSTED: i32 = 8;
+const FAILED_PRECONDITION: i32 = 9;
 const OUT_OF_RANGE: i32 = 11;
 const UNAUTHENTICATED: i32 = 16;
 
@@ -165,6 +167,23 @@ pub(super) fn is_silence(error: &EtcdError) -> bool {
         cause.downcast_ref::<io::Error>().is_some_and(|it| it.kind() == io::ErrorKind::TimedOut)
             || cause.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_timeout)
     })
+}
+
+/// Returns the error of the TLS library, if one has ended the connection.
+pub(super) fn tls_error(error: &EtcdError) -> Option<&rustls::Error> {
+    let EtcdError::GRpcStatus(status) = error else { return None };
+    let mut causes = std::iter::successors(status.source(), |&cause| cause.source());
+    causes.find_map(|cause| cause.downcast_ref::<io::Error>()?.get_ref()?.downcast_ref())
+}
+
+/// Returns etcd's text if a login has failed because of its user or its password.
+pub(crate) fn rejected_login(error: &EtcdError) -> Option<&str> {
+    let EtcdError::GRpcStatus(status) = error else { return None };
+    let is_rejection =
+        matches!(status.code() as i32, INVALID_ARGUMENT | FAILED_PRECONDITION | UNAUTHENTICATED);
+    let is_temporary =
+        matches!(Cause::of(error), Cause::Learner | Cause::NoLeader | Cause::LoginExpired);
+    (is_rejection && !is_temporary).then(|| status.message())
 }
 
 /// Whether this error means that only `root` may make the request.

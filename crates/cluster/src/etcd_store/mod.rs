@@ -26,15 +26,15 @@ mod channel;
 mod connections;
 mod endpoints;
 mod error;
+mod login;
 mod watching;
 
 pub(crate) use access::Exported;
 pub use access::{Access, ChannelOptions};
 pub(crate) use connections::Connections;
-use endpoints::Obstacle;
-pub(crate) use endpoints::read_cluster_key;
 pub use endpoints::{Bound, Endpoints};
-pub(crate) use error::{Cause, RequestError, reports_full_database, requires_root};
+pub(crate) use endpoints::{Obstacle, Obstacles, read_cluster_key};
+pub(crate) use error::{Cause, RequestError, rejected_login, reports_full_database, requires_root};
 use error::{Failure, classify};
 use watching::Manner;
 

@@ -23,6 +23,7 @@ use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
 
+mod diagnosis;
 pub mod etcd;
 pub mod fault;
 mod first_use;
@@ -316,6 +317,8 @@ struct Signals {
     asked: Notify,
     /// Says how soon the members are probed again to update the cluster status.
     sight: watch::Sender<topology::status::NextLook>,
+    /// Why this host cannot use a store that is up; `None` if it can, or if no cause is known.
+    lockout: watch::Sender<Option<diagnosis::Lockout>>,
 }
 
 impl Signals {
@@ -331,6 +334,7 @@ impl Signals {
             reclaim: Notify::new(),
             asked: Notify::new(),
             sight: watch::Sender::new(topology::status::NextLook::None),
+            lockout: watch::Sender::new(None),
         }
     }
 }

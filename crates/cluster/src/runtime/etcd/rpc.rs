@@ -282,7 +282,7 @@ impl Rpc {
     /// Returns a connection to the member at `url`. Other modules use it to send their own
     /// requests.
     pub(crate) async fn client(&self, url: &str) -> Option<Client> {
-        self.clients.get(url).await
+        self.clients.get(url).await.ok()
     }
 
     /// How long a working member may take to report its status.

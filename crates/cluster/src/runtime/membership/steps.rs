@@ -74,7 +74,11 @@ pub(crate) async fn seek(agent: &Context, tell: &Tell) {
             Ok(()) => return,
             Err(error @ StartError::ForeignCluster { .. }) => tell.barred(error.to_string()),
             Err(error) => {
-                let why = unreachable::reasons(&known(agent)).await;
+                let lockout = agent.signals.lockout.borrow().as_ref().map(ToString::to_string);
+                let why = match lockout {
+                    Some(why) => Some(why),
+                    None => unreachable::reasons(&known(agent)).await,
+                };
                 tell.silent(why.unwrap_or_else(|| error.to_string()));
             }
         }

@@ -24,8 +24,8 @@ use super::tasks::Tasks;
 use super::topology::status;
 use super::{
     AgentOrder, ClusterHandle, Config, Context, DEAD_AFTER, GraphSource, IDEAL_SIZE, Listen,
-    LocalEtcd, Operator, Settings, Signals, StopMode, first_use, leader, leave, now_seconds,
-    orders, state_folder, tls,
+    LocalEtcd, Operator, Settings, Signals, StopMode, diagnosis, first_use, leader, leave,
+    now_seconds, orders, state_folder, tls,
 };
 use crate::address::{self, Addresses, Typed, Url};
 use crate::etcd::flags::Version;
@@ -473,6 +473,7 @@ fn begin(agent: &Arc<Context>, (first, delay): FirstStep) -> (Tasks, Tasks, Task
         (Tasks::default(), Tasks::default(), Tasks::default());
     loops.start("cluster-status", status::run(Arc::clone(agent)));
     loops.start("store-access", first_use::run(Arc::clone(agent)));
+    loops.start("diagnosis", diagnosis::run(Arc::clone(agent)));
     loops.start("orders", orders::run(Arc::clone(agent)));
     loops.start("snapshots", snapshots::run(Arc::clone(agent)));
     loops.start("cluster-events", status::news(Arc::clone(agent)));

@@ -293,14 +293,49 @@ impl Credentials {
 
     /// Tries a TLS handshake with each seed, and returns the first configuration error found.
     async fn verdict(&self, addresses: &Addresses) -> Option<TlsError> {
+        let looked = addresses.seeds.iter().map(|seed| self.verdict_of(seed));
+        futures_util::future::join_all(looked).await.into_iter().flatten().next()
+    }
+
+    async fn verdict_of(&self, url: &Url) -> Option<TlsError> {
         let material = self.material();
         let shown = probe::Shown {
             material: material.as_ref(),
             trusted: &self.trusted,
             access: &self.access,
         };
-        let looked = addresses.seeds.iter().map(|seed| probe::verdict(seed, &shown));
-        futures_util::future::join_all(looked).await.into_iter().flatten().next()
+        probe::verdict(url, &shown).await
+    }
+
+    /// Finds the configuration error, if any, that keeps a running agent from using the member at
+    /// `url`. The agent's own certificate may have expired since its start.
+    pub(super) async fn examine_member(&self, url: &Url) -> Option<TlsError> {
+        let error = self.verdict_of(url).await?;
+        match error {
+            TlsError::SeedRefusesOurs { .. } => self.out_of_time().or(Some(error)),
+            _ => Some(error),
+        }
+    }
+
+    /// Returns an error if this host's certificate has expired, or is not valid yet.
+    fn out_of_time(&self) -> Option<TlsError> {
+        let validity = self.material()?.validity()?;
+        let cert = match &self.plan {
+            Plan::Plain => return None,
+            Plan::Files { client, .. } => client.cert.clone(),
+            Plan::ClientFiles(trust) => trust.own.as_ref()?.0.clone(),
+            Plan::Authority => self.folder.join(CERT),
+        };
+        let now = super::now_seconds();
+        if now < validity.from {
+            Some(TlsError::NotYet { cert, at: validity.from })
+        } else if now <= validity.until {
+            None
+        } else if self.by_authority() {
+            Some(TlsError::Ended { cert, at: validity.until })
+        } else {
+            Some(TlsError::Expired { cert, at: validity.until })
+        }
     }
 }
 

@@ -4,7 +4,6 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use etcd_client::Error as EtcdError;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -16,7 +15,7 @@ use super::check::{self, Fault};
 use super::config;
 use super::files::Material;
 use crate::address::Url;
-use crate::etcd_store::{Access, ChannelOptions};
+use crate::etcd_store::{Access, ChannelOptions, rejected_login};
 use crate::time::date_to_minute;
 use crate::tls::TlsError;
 
@@ -188,14 +187,8 @@ async fn speaks_http(seed: &Url) -> bool {
 /// Logs in to the seed with the configured etcd user and password. Returns an error if the seed
 /// rejects them, and `None` in all other cases.
 async fn password(seed: &Url, access: &Access) -> Option<TlsError> {
-    const REFUSED: [i32; 3] = [3, 9, 16];
     let user = access.user()?.to_owned();
-    let answer = access.connect(&seed.text, ChannelOptions::default(), LOGIN).await;
-    match answer {
-        Err(EtcdError::GRpcStatus(status)) if REFUSED.contains(&(status.code() as i32)) => {
-            let why = status.message().to_owned();
-            Some(TlsError::SeedRefusesUser { url: seed.text.clone(), user, why })
-        }
-        _ => None,
-    }
+    let error = access.connect(&seed.text, ChannelOptions::default(), LOGIN).await.err()?;
+    let why = rejected_login(&error)?.to_owned();
+    Some(TlsError::SeedRefusesUser { url: seed.text.clone(), user, why })
 }

@@ -241,14 +241,15 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
         let silent = |one| MemberView { up: false, answers: false, leader: false, ..one };
         let members = known.into_iter().map(silent).collect();
         let why = agent.endpoints.obstacle().map(|why| format!(": {why}")).unwrap_or_default();
-        let note = Some(format!("no member of the cluster answers{why}"));
+        let note = lockout(agent).or(Some(format!("no member of the cluster answers{why}")));
         let desired = earlier.desired;
         let mut view = ClusterView { uuid, desired, note, members, ..ClusterView::default() };
         view.remember(&earlier, now_seconds());
         return Some(view);
     };
     let stranger = ask(agent, (expected, lonely), &mut members).await;
-    let mut view = ClusterView { uuid, desired: earlier.desired, ..ClusterView::of(&members) };
+    let mut view =
+        ClusterView { uuid: uuid.clone(), desired: earlier.desired, ..ClusterView::of(&members) };
     view.remember(&earlier, now_seconds());
     let prefixes = [keys::size(), keys::cluster(), keys::controller()];
     if view.quorum
@@ -256,10 +257,17 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     {
         view.add_records(&records);
     }
-    let stranger = stranger.or_else(|| agent.endpoints.foreign());
+    let other = other_cluster(stranger.or_else(|| agent.endpoints.foreign()), &uuid, &view);
+    // Without a quorum, the diagnosis logs the cause.
+    if let Some(other) = other.as_ref().filter(|_| view.quorum)
+        && !earlier.note.is_some_and(|note| note.starts_with(other))
+    {
+        tracing::warn!("{other}");
+    }
+    let problem = lockout(agent).or(other).or_else(|| view.missing());
     let is_external = identity.token.is_some_and(|token| token.is_empty());
     let space = space::notice(agent.settings.quota, &members, is_external);
-    view.note = note(stranger, &view).or(space);
+    view.note = problem.into_iter().chain(space).reduce(|one, other| format!("{one}; {other}"));
     Some(view)
 }
 
@@ -304,10 +312,25 @@ async fn ask(
     stranger
 }
 
-fn note(stranger: Option<(String, u64)>, view: &ClusterView) -> Option<String> {
+fn lockout(agent: &Context) -> Option<String> {
+    agent.signals.lockout.borrow().as_ref().map(ToString::to_string)
+}
+
+/// Returns a note if another cluster answers at a member's URL, or if the store holds the records
+/// of another cluster than `ours`. The latter happens when an external etcd is set up again.
+fn other_cluster(
+    stranger: Option<(String, u64)>,
+    ours: &str,
+    view: &ClusterView,
+) -> Option<String> {
+    const REJOIN: &str = "if that cluster has replaced this host's, stop the agent, run `quorate \
+        cluster rejoin`, and start it again";
     if let Some((url, stranger)) = stranger {
         let stranger = show_id(stranger);
-        return Some(format!("ignoring {url}: it belongs to another cluster ({stranger})"));
+        return Some(format!(
+            "ignoring {url}: it belongs to another cluster ({stranger}; {REJOIN})"
+        ));
     }
-    view.missing()
+    let theirs = &view.uuid;
+    (theirs != ours).then(|| format!("the store now holds another cluster ({theirs}; {REJOIN})"))
 }
