@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 63] = [
+const GOALS: [(&str, usize, Goal); 65] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -66,12 +66,14 @@ const GOALS: [(&str, usize, Goal); 63] = [
     ("idle memory", 10_000, goal("G9", 45.0, None)),
     ("idle each", 10_000, goal("G9", 2.0, None)),
     ("idle instances", 10_000, goal("G9", 1.0, None)),
-    ("export p50", 3, goal("G13", 4.0, Some(2.0))),
+    ("export p50", 3, goal("G13", 4.0, Some(1.5))),
+    ("export p50", 30, goal("G13", 40.0, Some(2.0))),
     ("export p99", 3, goal("G13", 15.0, None)),
     ("many-exports publish", 10_000, goal("G15", 1000.0, Some(2.3))),
     ("many-exports unchanged", 10_000, goal("G15", 200.0, Some(3.0))),
     ("one-change last p50", 100, goal("G14", 15.0, Some(3.0))),
     ("one-change cold", ANY, goal("cold", 2000.0, None)),
+    ("one-change disk", ANY, goal("disk", 16.0, None)),
     ("one-change reads", ANY, goal("G3", 0.0, None)),
     ("one-change judged", ANY, goal("G3", 1.0, None)),
     ("one-change idle", ANY, goal("G3", 0.0, None)),

@@ -59,6 +59,13 @@ impl Usage {
     }
 }
 
+/// The bytes that a process has written to disks. The kernel counts each page when it gets dirty.
+pub(crate) fn disk_writes(process: u32) -> anyhow::Result<u64> {
+    let path = format!("/proc/{process}/io");
+    let text = fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
+    field(&text, "write_bytes:").with_context(|| format!("{path} has no `write_bytes`"))
+}
+
 /// Reads the number from the line that starts with `name`.
 fn field(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;

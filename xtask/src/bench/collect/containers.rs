@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
+use super::baseline::{Syncs, raw};
 use super::members::Client;
-use super::to_other_hosts::{collects, exports, raw};
+use super::to_other_hosts::{collects, exports};
 use super::{Bench, HostTimes};
 use crate::bench::file_events::Files;
 use crate::processes::agent::replace;
@@ -78,7 +79,13 @@ pub(super) fn from_one_to_another(bench: &mut Bench) -> anyhow::Result<()> {
         times.0.push(files.until_all_hold(&text, began)?);
     }
     let watches = [client(&lab, "h2")?];
-    let limit = raw(&client(&lab, "h1")?, &watches, &bench.folder.join("raw"), bench.rounds)?;
+    let limit = raw(
+        &client(&lab, "h1")?,
+        &watches,
+        &bench.folder.join("raw"),
+        bench.rounds,
+        Syncs::Nothing,
+    )?;
     let also = format!("{NODES} containers; limit: {}", super::percentiles(&limit.each())?);
     bench.add_times(["containers p50", "containers p99", ""], 1, (&times, &limit), also)?;
     lab.down()

@@ -3,13 +3,13 @@
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
-use crate::processes::agent::replace;
+use super::baseline::Output;
 use crate::processes::gateway::{Gateway, decode, encode, range};
 use crate::processes::hosts::{Host, Programs};
 use crate::processes::until;
@@ -109,12 +109,12 @@ impl Client {
         self.0.ask("/v3/kv/txn", &json!({"success": puts}), PATIENCE).map(drop)
     }
 
-    /// Watches a prefix, and sends the time of each change to the returned channel. If `file` is
-    /// given, each change is first written to that file.
+    /// Watches a prefix, and sends the time of each change to the returned channel. If `output` is
+    /// given, each change is first written there.
     pub(super) fn watch(
         &self,
         prefix: &str,
-        file: Option<PathBuf>,
+        mut output: Option<Output>,
     ) -> anyhow::Result<mpsc::Receiver<Instant>> {
         let mut lines = self.0.watch(prefix)?.lines();
         let (to, moments) = mpsc::channel();
@@ -123,7 +123,7 @@ impl Client {
                 if !line.contains("\"events\"") {
                     continue;
                 }
-                let placed = file.as_ref().is_none_or(|file| replace(file, &line).is_ok());
+                let placed = output.as_mut().is_none_or(|output| output.write(&line).is_ok());
                 if !placed || to.send(Instant::now()).is_err() {
                     return;
                 }

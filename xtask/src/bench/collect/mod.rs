@@ -6,6 +6,7 @@
 //! plain processes on loopback, or in containers. The command fails if a file does not arrive, or
 //! if a host makes unnecessary reads from etcd.
 
+mod baseline;
 mod containers;
 mod many_exports;
 mod members;

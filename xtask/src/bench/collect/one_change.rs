@@ -4,17 +4,19 @@
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::ops::Range;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
+use super::baseline::{Syncs, raw};
 use super::members::{Client, Members, cpu, put};
 use super::simulated_hosts::Simulated;
-use super::to_other_hosts::raw;
 use super::{Bench, HostTimes, percentiles, rank};
 use crate::bench::file_events::Files;
 use crate::bench::table::{Row, number};
 use crate::processes::agent::Agent;
+use crate::processes::usage::disk_writes;
 
 /// The number of simulated hosts.
 const HOSTS: usize = 1_000;
@@ -27,6 +29,8 @@ const QUIET: Duration = Duration::from_secs(25);
 /// Pause between two changes. Agents write their progress to the store up to a second after a
 /// change. The pause is slightly longer, so that these writes do not slow down the next change.
 const GAP: Duration = Duration::from_millis(1100);
+/// How long an agent may put off a write to its disk. Released agents wait up to a minute.
+const WRITE_DELAY: Duration = Duration::from_secs(65);
 /// The gRPC methods that an agent calls even when it is idle. They renew the agent's lease and
 /// check that its watches still work.
 const KEEP_ALIVE: [&str; 2] = ["LeaseKeepAlive", "Watch"];
@@ -114,17 +118,17 @@ fn idle(members: &Members, count: usize) -> anyhow::Result<Row> {
     })
 }
 
-/// Changes one export several times. Returns how long each collecting host took to apply each
-/// change.
+/// Changes one export once for each of the `rounds`. Returns how long each collecting host took to
+/// apply each change.
 fn changes(
     members: &Members,
     host: &mut Simulated,
     all: &[Agent],
-    rounds: u32,
+    rounds: Range<u32>,
 ) -> anyhow::Result<HostTimes> {
     let files = taken(all)?;
     let mut times = HostTimes::default();
-    for round in 0..rounds {
+    for round in rounds {
         std::thread::sleep(GAP);
         let generation = u64::from(round) + 2;
         let text = format!("value {round}");
@@ -138,6 +142,25 @@ fn changes(
     Ok(times)
 }
 
+/// Measures what a collecting host writes to its disk for a single change, also later on.
+fn disk(members: &Members, host: &mut Simulated, all: &[Agent]) -> anyhow::Result<Row> {
+    let written = || -> anyhow::Result<Vec<u64>> {
+        all.iter().map(|one| disk_writes(one.process()?.id())).collect()
+    };
+    let before = written()?;
+    changes(members, host, all, 0..1)?;
+    std::thread::sleep(WRITE_DELAY);
+    let most = written()?.iter().zip(before).map(|(after, before)| after - before).max();
+
+    let also = format!(
+        "the most that a host wrote within {} s of one change, in whole pages, with the \
+         collected file and the log",
+        WRITE_DELAY.as_secs()
+    );
+    let ours = most.unwrap_or(0) as f64 / 1024.0;
+    Ok(Row { scenario: "one-change disk", n: all.len(), unit: "KiB", ours, also, ..Row::default() })
+}
+
 pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let count = bench.options.collectors.iter().copied().max().map(usize::from);
     let count = count.context("there are no collectors")?;
@@ -148,13 +171,16 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let also = format!("time until one agent has read {} exports and collected one", HOSTS * EACH);
     bench.add(Row { scenario: "one-change cold", n: 1, unit: "ms", ours, also, ..Row::default() });
     bench.add(idle(&members, count)?);
+    // Let the delayed writes of the start pass.
+    std::thread::sleep(WRITE_DELAY.saturating_sub(QUIET));
+    bench.add(disk(&members, &mut hosts[0], &all)?);
     let busy = || {
         all.iter()
             .map(|one| one.process().map_or(Duration::ZERO, |it| cpu(it.id())))
             .sum::<Duration>()
     };
     let (before, sent, worked) = (members.messages()?, members.sent()?, busy());
-    let times = changes(&members, &mut hosts[0], &all, bench.rounds)?;
+    let times = changes(&members, &mut hosts[0], &all, 1..bench.rounds + 1)?;
     let each = f64::from(bench.rounds) * count as f64;
     let (bytes, worked) = ((members.sent()? - sent) / each, (busy() - worked).as_secs_f64() / each);
     let reads = |counts: &BTreeMap<String, f64>| counts.get(READ).copied();
@@ -163,7 +189,8 @@ pub(super) fn among_many(bench: &mut Bench) -> anyhow::Result<()> {
     let judged = judged.collect::<anyhow::Result<Vec<u64>>>()?.into_iter().max().unwrap_or(0);
     drop(all);
     let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
-    let limit = raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds)?;
+    let limit =
+        raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds, Syncs::Nothing)?;
     let also = format!(
         "per change and host: {bytes:.0} bytes from etcd, {} ms of CPU time; {}",
         number(worked * 1000.0),

@@ -1,20 +1,17 @@
 //! Measures how long an edit on the exporting host takes to reach the files on the collecting
-//! hosts. The baseline uses plain etcd clients instead of agents. These clients watch a key and
-//! save every new value in a file.
+//! hosts. The baseline uses plain etcd clients instead of agents. These clients watch a key, sync
+//! every new value to a journal, and then write it to a file.
 
 use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
-
-use super::members::{Client, put};
-use super::{Bench, HostTimes};
+use super::baseline::{GAP, Syncs, raw};
+use super::members::Client;
+use super::{Bench, HostTimes, rank};
 use crate::bench::file_events::Files;
-use crate::processes::agent::PATIENCE;
+use crate::bench::table::number;
 
-/// Pause before the next value is exported, so that all hosts can process the previous value.
-const GAP: Duration = Duration::from_millis(20);
 /// The benchmark pauses between two edits of the export. The pause is this duration multiplied by
 /// the number of collecting agents. For example, 100 agents give a pause of 1.1 s. The pause is
 /// never shorter than [`GAP`].
@@ -22,31 +19,6 @@ const GAP: Duration = Duration::from_millis(20);
 /// Each edit makes every agent report its progress to all other agents, which can take a second.
 /// The pause lets these reports finish, so that they do not slow down the next edit.
 const GAP_EACH: Duration = Duration::from_millis(11);
-
-/// Measures how fast etcd alone delivers a change, as a baseline for the agents. One etcd client
-/// writes a key. Several other clients watch that key and write each change to a file.
-pub(super) fn raw(
-    from: &Client,
-    to: &[Client],
-    folder: &Path,
-    rounds: u32,
-) -> anyhow::Result<HostTimes> {
-    fs::create_dir_all(folder)?;
-    let watch = |(n, one): (usize, &Client)| one.watch("/raw/", Some(folder.join(n.to_string())));
-    let all: Vec<_> = to.iter().enumerate().map(watch).collect::<anyhow::Result<_>>()?;
-    let mut times = HostTimes::default();
-    for round in 0..rounds {
-        std::thread::sleep(GAP);
-        let began = Instant::now();
-        from.write(&[put("/raw/a", round.to_string().as_bytes())])?;
-        let took = all.iter().map(|moments| {
-            let seen = moments.recv_timeout(PATIENCE).context("a watch missed a change")?;
-            Ok(seen.saturating_duration_since(began))
-        });
-        times.0.push(took.collect::<anyhow::Result<_>>()?);
-    }
-    Ok(times)
-}
 
 /// A graph that exports a file.
 pub(super) fn exports(content: &str) -> String {
@@ -89,9 +61,21 @@ pub(super) fn to_other_hosts(bench: &mut Bench) -> anyhow::Result<()> {
         // Stop the agents before measuring the baseline. Their lease renewals would put extra load
         // on etcd.
         drop((exporter, all));
-        let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
-        let limit = raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds)?;
-        let also = format!("{bytes:.0} bytes from etcd per value and host");
+        let baseline = |syncs: Syncs| {
+            let watches: Vec<Client> = (0..count).map(|n| members.client(n + 1)).collect();
+            raw(&members.client(0), &watches, &folder.join("raw"), bench.rounds, syncs)
+        };
+        let plain = rank(&baseline(Syncs::Nothing)?.each(), 50)?;
+        let limit = baseline(Syncs::Journal)?;
+        let like_agent = rank(&baseline(Syncs::JournalAndFile)?.each(), 50)?;
+        let ours = rank(&times.each(), 50)?;
+        let compared = |other: f64| format!("{} ms, {:.2} x", number(other), ours / other);
+        let also = format!(
+            "baseline without a sync: {}; if it syncs the file too: {}; \
+             {bytes:.0} bytes from etcd per value and host",
+            compared(plain),
+            compared(like_agent),
+        );
         bench.add_times(
             ["export p50", "export p99", "export last p50"],
             count,
