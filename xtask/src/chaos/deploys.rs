@@ -7,7 +7,7 @@ use std::fs;
 
 use tempfile::TempDir;
 
-use super::exported_notes;
+use super::node_graph;
 
 /// A shell command that prints the name and content of each file in a node's `/tmp/deploys`.
 pub(super) const READ: &str = "grep -r '' /tmp/deploys 2>/dev/null || true";
@@ -24,10 +24,10 @@ pub(super) struct Attempt {
 /// Creates a directory to deploy. It contains a graph and two files. Both files contain the
 /// deploy's `number`.
 ///
-/// A host that applies the graph exports a small file with the content `text`. The host also
+/// A host that applies the graph exports a backend whose edition is `number`. The host also
 /// concatenates the two deployed files into `/tmp/deploys/<number>`. The combined file shows
 /// whether the host received the whole deploy.
-pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
+pub(super) fn directory(number: u32) -> anyhow::Result<TempDir> {
     let folder = tempfile::tempdir()?;
     let marker = format!(
         "resources:
@@ -37,7 +37,7 @@ pub(super) fn directory(text: &str, number: u32) -> anyhow::Result<TempDir> {
     fragments: [files/one, files/two]
 "
     );
-    let graph = exported_notes::graph(text).replacen("resources:\n  file:\n", &marker, 1);
+    let graph = node_graph::text(number).replacen("resources:\n  file:\n", &marker, 1);
     fs::create_dir(folder.path().join("files"))?;
     fs::write(folder.path().join("site.yaml"), graph)?;
     for name in ["one", "two"] {
@@ -95,10 +95,13 @@ mod tests {
     }
 
     #[test]
-    fn directory_has_the_notes_and_the_marker() {
-        let made = directory("a note", 7).unwrap();
+    fn directory_has_the_backend_and_the_marker() {
+        let made = directory(7).unwrap();
         let graph = fs::read_to_string(made.path().join("site.yaml")).unwrap();
-        assert!(graph.contains("/tmp/deploys/7") && graph.contains("a note"), "{graph}");
+        assert!(
+            graph.contains("/tmp/deploys/7") && graph.contains("port-{{ me.host }}-7"),
+            "{graph}"
+        );
         assert_eq!(graph.matches("resources:").count(), 1);
     }
 }

@@ -4,13 +4,15 @@
 //!
 //! The faults are injected with `cargo xtask cluster`. A schedule is a timed list of faults,
 //! generated from a random seed. Each schedule runs on its own cluster and adds a line to a history
-//! file.
+//! file. The same seed also generates the faults for the collected files; see [`collected`].
 
 mod clients;
+mod collected;
 mod deploys;
-mod exported_notes;
 mod history;
+mod node_graph;
 mod programs;
+mod recipes;
 mod record;
 mod report;
 mod schedule;
@@ -31,8 +33,10 @@ use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
 use self::clients::Store;
+use self::collected::{FileOutcome, FileResults, Plan, Variant};
 use self::deploys::Attempt;
 use self::history::{Op, Verdict};
+use self::programs::Programs;
 use self::record::Row;
 use self::schedule::{Action, Bad, Event, Frame, Kind, describe};
 use crate::processes::certificates::Certificates;
@@ -91,6 +95,16 @@ pub(crate) struct Args {
     /// Kinds of faults to inject; separate several with commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND")]
     kinds: Vec<Kind>,
+    /// Run only one of the two tests of each seed
+    #[arg(long, value_enum, value_name = "TEST", conflicts_with = "kinds")]
+    only: Option<Subject>,
+    /// In the test of the files, run this quorate binary on every second host. Its files only have
+    /// to be right after each fault
+    #[arg(long, value_name = "PATH")]
+    older_agent: Option<PathBuf>,
+    /// In the test of the files, let stalls outlast the leases of 60 s, instead of revoking them
+    #[arg(long)]
+    whole_leases: bool,
     /// Print the planned faults without injecting them
     #[arg(long)]
     plan: bool,
@@ -107,12 +121,32 @@ pub(crate) struct Args {
     history: Option<PathBuf>,
 }
 
+/// One of the two tests of a seed.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Subject {
+    /// Clients write and read while nodes in containers fail
+    Store,
+    /// Each version of each collected file is checked; the hosts are processes without TLS
+    Files,
+}
+
 impl Args {
     /// The settings that the schedules depend on.
     fn frame(&self) -> Frame {
         let all = self.kinds.is_empty();
-        let kinds = if all { Kind::value_variants() } else { &self.kinds }.to_vec();
+        let mut kinds = if all { Kind::value_variants() } else { &self.kinds }.to_vec();
+        match self.only {
+            Some(subject) => kinds.retain(|it| it.is_for_files() == (subject == Subject::Files)),
+            None if all && self.tls => kinds.retain(|kind| !kind.is_for_files()),
+            None => {}
+        }
         Frame { nodes: self.nodes, over: self.over, tokens: self.tls, kinds }
+    }
+
+    /// The faults for the collected files, unless that test is left out.
+    fn plan_for_files(&self, seed: u64) -> Option<Plan> {
+        let is_mixed = self.older_agent.is_some();
+        Plan::new(seed, &self.frame(), Variant { is_mixed, has_whole_leases: self.whole_leases })
     }
 }
 
@@ -160,21 +194,39 @@ impl Outcome {
     }
 }
 
-/// Runs the schedules. Exits with 1 if the cluster of any schedule lost data or did not recover in
-/// time.
+/// Runs the schedules. Exits with 1 if the cluster of any schedule lost data, did not recover in
+/// time, or had a wrong collected file.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let frame = args.frame();
+    let tests_files = frame.kinds.iter().any(|kind| kind.is_for_files());
+    if !tests_files && (args.older_agent.is_some() || args.whole_leases) {
+        let text = "--older-agent and --whole-leases need the test of the files; pass --only files";
+        return Err(Exit::error(Exit::USAGE, text));
+    }
+    if args.tls && !frame.tests_store() {
+        return Err(Exit::error(Exit::USAGE, "the test of the files has no TLS; leave out --tls"));
+    }
     if args.plan {
-        for seed in args.seeds {
-            println!("seed {seed}: {}", describe(&schedule::plan(seed, &frame)));
+        for seed in args.seeds.clone() {
+            if frame.tests_store() {
+                println!("seed {seed}: {}", describe(&schedule::plan(seed, &frame)));
+            }
+            if let Some(plan) = args.plan_for_files(seed) {
+                println!("seed {seed}, files: {plan}");
+            }
         }
         return Ok(ExitCode::SUCCESS);
     }
     let folder = paths::target().join("chaos");
     fs::create_dir_all(&folder)?;
     let file = args.history.clone().unwrap_or_else(|| folder.join("history.jsonl"));
-    let build = programs::now()?;
-    let asked = |seed| Row::asked(seed, &frame, &schedule::plan(seed, &frame), &build);
+    let build = programs::now(frame.tests_store())?;
+    let programs = tests_files.then(|| Programs::find(args.older_agent.as_deref())).transpose()?;
+    let asked = |seed| {
+        let files = args.plan_for_files(seed).zip(programs.as_ref());
+        let files = files.map(|(plan, programs)| FileResults::asked(&plan, programs));
+        Row { files, ..Row::asked(seed, &frame, &schedule::plan(seed, &frame), &build) }
+    };
     let asked: Vec<Row> = args.seeds.clone().map(asked).collect();
     let played = || match fs::read_to_string(&file) {
         Ok(text) => Ok(record::last(&record::read(&text), &asked)),
@@ -192,12 +244,16 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
             file.display()
         );
     }
-    side_by_side(&args, &Mutex::new(left.into_iter()), &folder, &file)?;
+    side_by_side(&args, programs.as_ref(), &Mutex::new(left.into_iter()), &folder, &file)?;
     let (rows, before) = played()?;
     let failed: Vec<String> =
         rows.iter().filter(|row| !row.fine).map(|row| row.seed.to_string()).collect();
     let fine = rows.len() - failed.len();
-    println!("{fine} of {} schedules recovered without lost writes", rows.len());
+    if tests_files {
+        println!("{}", report::findings_line(&rows));
+    }
+    let passed = if frame.tests_store() { "recovered without lost writes" } else { "passed" };
+    println!("{fine} of {} schedules {passed}", rows.len());
     if let Some(file) = &args.report {
         fs::write(file, report::markdown(&rows, &before))?;
         println!("report  {}", file.display());
@@ -215,6 +271,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
 /// Runs the schedules in `left`, several at once.
 fn side_by_side(
     args: &Args,
+    programs: Option<&Programs>,
     left: &Mutex<std::vec::IntoIter<Row>>,
     folder: &Path,
     file: &Path,
@@ -223,7 +280,7 @@ fn side_by_side(
         loop {
             let next = left.lock().unwrap_or_else(PoisonError::into_inner).next();
             let Some(row) = next else { return Ok(()) };
-            one(row, args, folder, file)?;
+            one(row, args, programs, folder, file)?;
         }
     };
     std::thread::scope(|scope| {
@@ -238,24 +295,46 @@ fn side_by_side(
     })
 }
 
-/// Runs one schedule on its own cluster, and prints and records the results.
+/// Runs the tests of one seed, and prints and records the results.
 ///
 /// # Errors
 /// Fails only on problems that would affect all schedules: no cluster can be created, or the
 /// results cannot be written.
-fn one(row: Row, args: &Args, folder: &Path, file: &Path) -> anyhow::Result<()> {
+fn one(
+    row: Row,
+    args: &Args,
+    programs: Option<&Programs>,
+    folder: &Path,
+    file: &Path,
+) -> anyhow::Result<()> {
+    let day = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
+    let mut row = Row { day: day.chars().take(10).collect(), fine: true, ..row };
+    if args.frame().tests_store() {
+        row = test_store(row, args, folder)?;
+    }
+    if let Some((plan, programs)) = args.plan_for_files(row.seed).zip(programs) {
+        let outcome = collected::run(&plan, programs, folder)?;
+        lab::wait_if_ending();
+        print!("{}", lines_for_files(row.seed, &outcome));
+        row.versions.entry("etcd".to_owned()).or_insert_with(|| programs.etcd_version.clone());
+        row.add_files(outcome);
+    }
+    let mut history = OpenOptions::new().append(true).create(true).open(file)?;
+    Ok(history.write_all(format!("{}\n", serde_json::to_string(&row)?).as_bytes())?)
+}
+
+/// Runs one schedule on its own cluster, prints the results, and adds them to the row.
+fn test_store(row: Row, args: &Args, folder: &Path) -> anyhow::Result<Row> {
     let seed = row.seed;
     let events = schedule::plan(seed, &args.frame());
     let name = format!("chaos-{:04x}-{}", std::process::id() & 0xffff, seed % 1000);
     let lab = Lab::promised(&name, args.nodes, None)?;
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
-    let outcome = runtime.block_on(play(&name, seed, &events, args));
+    let outcome = runtime.block_on(play(&name, &events, args));
     // An interrupted test must not record a result. So after a signal such as SIGINT, this call
     // blocks until the signal handler ends the process.
     lab::wait_if_ending();
-    let day = humantime::format_rfc3339_seconds(SystemTime::now()).to_string();
-    let row = Row { day: day.chars().take(10).collect(), ..row };
     let row = match &outcome {
         Ok(outcome) => row.played(&events, outcome),
         Err(failure) => row.broken_off(format!("{failure:#}").trim()),
@@ -268,17 +347,16 @@ fn one(row: Row, args: &Args, folder: &Path, file: &Path) -> anyhow::Result<()> 
     }
     // Print everything with one call, because other jobs print at the same time.
     print!("{said}");
-    let mut history = OpenOptions::new().append(true).create(true).open(file)?;
-    history.write_all(format!("{}\n", serde_json::to_string(&row)?).as_bytes())?;
-    lab.down()
+    lab.down()?;
+    Ok(row)
 }
 
-async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow::Result<Outcome> {
+async fn play(cluster: &str, events: &[Event], args: &Args) -> anyhow::Result<Outcome> {
     let nodes = args.nodes.to_string();
     let insecure: &[&str] = if args.tls { &[] } else { &["--insecure"] };
     let up = [&["up", "--nodes", &nodes, "--voters", VOTERS], insecure].concat();
     // With TLS, the nodes get their graph from deploys instead of local graph files.
-    let first = directory(&exported_notes::text("before", seed), 0, args)?;
+    let first = directory(0, args)?;
     let site = first.as_ref().map(|(_, site)| site.as_str());
     let start = up
         .iter()
@@ -299,7 +377,7 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     };
     let store = Store::new(endpoints.map(member).collect());
     if first.is_none() {
-        publish(cluster, &exported_notes::text("before", seed)).await?;
+        publish(cluster, 0).await?;
     }
     let work = store.work();
     let start = tokio::time::Instant::now();
@@ -321,9 +399,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     for request in requests.join_all().await {
         request?;
     }
-    let text = exported_notes::text("after", seed);
     let last = attempts.iter().map(|one| one.number).max().unwrap_or_default() + 1;
-    let after = directory(&text, last, args)?;
+    let after = directory(last, args)?;
     let site = after.as_ref().map(|(_, site)| site.as_str());
     attempts.push(Attempt { number: last, on: None });
     // Restore the cluster with `cluster up`. With TLS, `up` also deploys a new graph. Before that
@@ -340,10 +417,10 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
     must(cluster, &["heal"]).await?;
     let healed = Instant::now();
     if after.is_none() {
-        publish(cluster, &text).await?;
+        publish(cluster, last).await?;
     }
     let (converged, spread) =
-        tokio::try_join!(converged(cluster, healed), spread(cluster, healed, &text, args.nodes))?;
+        tokio::try_join!(converged(cluster, healed), spread(cluster, healed, last, args.nodes))?;
     let kept = tokio::task::block_in_place(|| {
         drop(work);
         store.kept()
@@ -360,12 +437,8 @@ async fn play(cluster: &str, seed: u64, events: &[Event], args: &Args) -> anyhow
 /// Creates a temporary directory to deploy. Returns the `TempDir` and its path. Dropping the
 /// `TempDir` deletes the directory. Returns `None` if `--tls` is off, because clusters without TLS
 /// use local graph files instead of deploys.
-fn directory(
-    text: &str,
-    number: u32,
-    args: &Args,
-) -> anyhow::Result<Option<(tempfile::TempDir, String)>> {
-    let made = args.tls.then(|| deploys::directory(text, number)).transpose()?;
+fn directory(number: u32, args: &Args) -> anyhow::Result<Option<(tempfile::TempDir, String)>> {
+    let made = args.tls.then(|| deploys::directory(number)).transpose()?;
     Ok(made.map(|made| {
         let path = made.path().display().to_string();
         (made, path)
@@ -399,7 +472,7 @@ async fn trouble(
         tokio::time::sleep_until(start + *at).await;
         if let Action::Deploy(number, on) = action {
             attempts.push(Attempt { number: *number, on: *on });
-            let site = deploys::directory(&format!("deploy {number}"), *number)?;
+            let site = deploys::directory(*number)?;
             let path = site.path().display().to_string();
             let mut words = ["deploy", &path, "--wait", "0"].map(str::to_owned).to_vec();
             words.extend(on.iter().flat_map(|n| ["--on".to_owned(), format!("h{n}")]));
@@ -457,26 +530,25 @@ async fn versions(cluster: &str) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(asked.chain(machine).map(|(name, version)| (name.to_owned(), version)).collect())
 }
 
-/// Gives each node a graph that exports a small file with the content `text`.
-async fn publish(cluster: &str, text: &str) -> anyhow::Result<()> {
+/// Gives each node a graph that exports this edition of a backend.
+async fn publish(cluster: &str, edition: u32) -> anyhow::Result<()> {
     let file = tempfile::NamedTempFile::new()?;
-    fs::write(file.path(), exported_notes::graph(text))?;
+    fs::write(file.path(), node_graph::text(edition))?;
     let from = file.path().display().to_string();
-    must(cluster, &["cp", &from, &format!("all:{}", exported_notes::GRAPH)]).await.map(drop)
+    must(cluster, &["cp", &from, &format!("all:{}", node_graph::PATH)]).await.map(drop)
 }
 
-/// Waits until the exports have reached all nodes. Each node exports one small file that contains
-/// `text`, and must collect the files of all nodes. Returns the time since `start`, or `None` after
-/// a timeout.
+/// Waits until the exports have reached all nodes. Each node must list this edition of all
+/// backends. Returns the time since `start`, or `None` after a timeout.
 async fn spread(
     cluster: &str,
     start: Instant,
-    text: &str,
+    edition: u32,
     nodes: u8,
 ) -> anyhow::Result<Option<Duration>> {
     while start.elapsed() < GIVEN_UP {
-        let (_, printed) = verb(cluster, &["exec", "--all", "--", exported_notes::READ]).await?;
-        if exported_notes::everywhere(&printed, text, nodes) {
+        let (_, printed) = verb(cluster, &["exec", "--all", "--", node_graph::READ]).await?;
+        if node_graph::has_spread(&printed, edition, nodes) {
             return Ok(Some(start.elapsed()));
         }
         tokio::time::sleep(LOOK_AGAIN).await;
@@ -599,6 +671,26 @@ fn line(row: &Row) -> String {
     );
     for (kind, why) in &row.refused {
         text.push_str(&format!("  no {}: {}\n", kind.name(), why));
+    }
+    text
+}
+
+fn lines_for_files(seed: u64, outcome: &FileOutcome) -> String {
+    let results = &outcome.results;
+    let mut text = format!(
+        "seed {seed:<4} {:>9}  {:5} versions of files  {:5} reloads  unread {}  findings {}\n",
+        counted(outcome.faults.len(), "fault"),
+        results.versions,
+        results.reloads,
+        results.unread,
+        results.findings.values().sum::<usize>(),
+    );
+    text.extend(outcome.wrong.iter().map(|wrong| format!("  {wrong}\n")));
+    if let Some(folder) = &outcome.evidence {
+        text.push_str(&format!(
+            "  all findings, the timeline and the logs: {}\n",
+            folder.display()
+        ));
     }
     text
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::Outcome;
+use super::collected::{FileOutcome, FileResults};
 use super::history::{Act, largest_gap};
 use super::schedule::{Event, Frame, Kind, describe};
 
@@ -89,9 +90,12 @@ pub(super) struct Row {
     /// Time from the repair of the last fault until every node had collected the exports of all
     /// nodes.
     pub(super) exports_ms: Option<u64>,
+    /// The test of the collected files, unless it was left out.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) files: Option<FileResults>,
     /// Whether the schedule passed all checks.
     pub(super) fine: bool,
-    /// Descriptions of the worst problems. The constant [`WRONG`] limits the length of the list.
+    /// Descriptions of the worst problems. At most [`WRONG`] of them are about the store.
     pub(super) wrong: Vec<String>,
 }
 
@@ -115,7 +119,23 @@ impl Row {
     pub(super) fn answers(&self, asked: &Row) -> bool {
         let about = |row: &Row| (row.schema, row.seed, row.nodes, row.tls, row.seconds);
         let same = about(self) == about(asked) && self.schedule == asked.schedule;
-        same && self.build.same(&asked.build)
+        let files = |row: &Row| row.files.clone().map(|files| (files.plan, files.programs));
+        same && files(self) == files(asked) && self.build.same(&asked.build)
+    }
+
+    /// Whether the store was tested, and not only the collected files.
+    pub(super) fn tests_store(&self) -> bool {
+        self.kinds.iter().any(|kind| !kind.is_for_files())
+    }
+
+    /// Adds the results of the test of the collected files.
+    pub(super) fn add_files(&mut self, outcome: FileOutcome) {
+        for kind in outcome.faults {
+            *self.faults.entry(kind).or_default() += 1;
+        }
+        self.files = Some(outcome.results);
+        self.fine &= outcome.wrong.is_empty();
+        self.wrong.extend(outcome.wrong);
     }
 
     /// Fills in the row with the results of running the schedule.
@@ -201,6 +221,7 @@ pub(super) mod tests {
             (row(7, "b2"), &asked, false),
             (Row { seconds: 20, ..row(7, "a1") }, &asked, false),
             (Row { tls: true, ..row(7, "a1") }, &asked, false),
+            (Row { files: Some(FileResults::default()), ..row(7, "a1") }, &asked, false),
             (Row { schema: 1, ..row(7, "a1") }, &asked, false),
             (Row { schedule: "1.0 s kill h3".into(), ..row(7, "a1") }, &asked, false),
             (Row { build: of("c0ffee", true), ..row(7, "a1") }, &exact, true),

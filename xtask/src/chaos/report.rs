@@ -8,6 +8,7 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 use super::CONVERGED;
+use super::collected::{Breach, FileResults};
 use super::record::Row;
 use super::schedule::Kind;
 use lab::ui::counted;
@@ -32,22 +33,22 @@ pub(super) fn markdown(rows: &[Row], before: &[Row]) -> String {
 
 This page shows the results of `cargo xtask chaos` for
 {count}. Each ran for {seconds} seconds on its own cluster of {nodes} nodes {tls} certificates.
-In total, the test injected {faults} while clients wrote and read.
+In total, the test injected {faults} while the cluster was in use.
 
 **{fine} of {total} schedules passed all checks.**
-
-A schedule is a list of faults, generated from a random seed. A new fault follows about every
-two seconds, even if earlier faults are still active. Meanwhile, six clients write, read and
-increment a counter. Each client uses any node that answers. At the end, all faults are
-repaired, and the responses that clients received are compared with the data in the store. The
-checks ignore requests without a response.
 
 ",
         count = counted(rows.len(), "schedule"),
         faults = counted(rows.iter().flat_map(|row| row.faults.values()).sum(), "fault"),
         total = rows.len(),
     );
-    for part in [claims(rows), faults(rows), table(rows), again(before)] {
+    if first.tests_store() {
+        text.push_str(&claims(rows));
+    }
+    if first.files.is_some() {
+        text.push_str(&promises(rows));
+    }
+    for part in [faults(rows), table(rows), again(before)] {
         text.push_str(&part);
     }
     // Writing to a string cannot fail.
@@ -72,6 +73,7 @@ fn flags(row: &Row) -> String {
     if row.tls {
         flags.push_str(" --tls");
     }
+    flags.extend(row.files.iter().flat_map(|files| &files.flags).map(|flag| format!(" {flag}")));
     flags
 }
 
@@ -81,9 +83,18 @@ fn claims(rows: &[Row]) -> String {
     let allowed = CONVERGED.as_secs();
     let healthy = format!("all nodes are healthy within {allowed} s of the last repair");
     let exports = format!("each node has all exports within {allowed} s of the last repair");
-    let mut text = "## Checks\n\n| check | measured | failures |\n\
-                    |---|---|---|\n"
-        .to_owned();
+    let mut text = "## Checks
+
+A schedule is a list of faults, generated from a random seed. A new fault follows about every
+two seconds, even if earlier faults are still active. Meanwhile, six clients write, read and
+increment a counter. Each client uses any node that answers. At the end, all faults are
+repaired, and the responses that clients received are compared with the data in the store. The
+checks ignore requests without a response.
+
+| check | measured | failures |
+|---|---|---|
+"
+    .to_owned();
     for (what, seen, broken) in [
         (
             "confirmed writes are in the store at the end",
@@ -118,6 +129,45 @@ fn claims(rows: &[Row]) -> String {
     let gap = took(Some(Duration::from_millis(gap)));
     let _ok = writeln!(text, "\nThe longest time without a confirmed write was {gap}.\n");
     text
+}
+
+/// A table with a row for each part of the promise for collected files.
+fn promises(rows: &[Row]) -> String {
+    let sum = |pick: fn(&FileResults) -> usize| -> usize {
+        rows.iter().filter_map(|row| row.files.as_ref()).map(pick).sum()
+    };
+    let mut text = format!(
+        "## Collected files
+
+The hosts changed and withdrew exports during the faults. The test checked {} of the files that
+they gathered, and {}. It missed {} that an agent replaced too soon.
+
+| check | finding | failures |
+|---|---|---|
+",
+        counted(sum(|files| files.versions), "version"),
+        counted(sum(|files| files.reloads), "reload"),
+        counted(sum(|files| files.unread), "version"),
+    );
+    for breach in Breach::ALL {
+        let count = count_findings(rows, breach);
+        let _ok = writeln!(text, "| {} | `{}` | {count} |", breach.promise(), breach.name());
+    }
+    text.push('\n');
+    text
+}
+
+fn count_findings(rows: &[Row], breach: Breach) -> usize {
+    rows.iter().filter_map(|row| row.files.as_ref()?.findings.get(&breach)).sum()
+}
+
+/// One line with the number of findings of each kind.
+pub(super) fn findings_line(rows: &[Row]) -> String {
+    let counts = Breach::ALL.into_iter().map(|breach| (breach, count_findings(rows, breach)));
+    let found = counts.filter(|(_, count)| *count > 0);
+    let found: Vec<String> = found.map(|(it, count)| format!("{count} {}", it.name())).collect();
+    let found = if found.is_empty() { "none".to_owned() } else { found.join(", ") };
+    format!("findings in collected files: {found}")
 }
 
 /// Finds the longest duration in `rows`, and returns a phrase such as "the longest took 2.5 s".
@@ -174,6 +224,12 @@ fn happened(kind: Kind) -> &'static str {
         Kind::Size => "the desired number of voters was changed",
         Kind::Deploy => "a directory was deployed",
         Kind::Rollback => "a deploy was rolled back",
+        Kind::StallStore => "the store hung for longer than a lease",
+        Kind::StallLeader => "the leader hung for longer than a lease",
+        Kind::StallCollector => "a collecting host hung for longer than a lease",
+        Kind::RestartInOutage => "a collecting host restarted while the store was down",
+        Kind::FailTogether => "several hosts died together",
+        Kind::LoseState => "a collecting host lost its state directory or its key",
     }
 }
 
@@ -186,11 +242,15 @@ fn table(rows: &[Row]) -> String {
     let ms = |ms: Option<u64>| took(ms.map(Duration::from_millis));
     for row in rows {
         let result = if row.fine { "passed".to_owned() } else { wrong(row) };
+        let faults: usize = row.faults.values().sum();
+        if !row.tests_store() {
+            let _ok = writeln!(text, "| {} | {faults} | | | | | | | {result} |", row.seed);
+            continue;
+        }
         let _ok = writeln!(
             text,
-            "| {} | {} | {} | {} | {} | {} | {} | {} | {result} |",
+            "| {} | {faults} | {} | {} | {} | {} | {} | {} | {result} |",
             row.seed,
-            row.faults.values().sum::<usize>(),
             row.writes,
             row.reads,
             row.elections,
@@ -268,6 +328,22 @@ mod tests {
             exports_ms: Some(4000 + seed),
             ..row(seed, "a1")
         }
+    }
+
+    #[test]
+    fn report_on_files_counts_findings_by_kind() {
+        let findings = BTreeMap::from([(Breach::WentBack, 2), (Breach::KeptDeadHost, 1)]);
+        let files = Some(FileResults { versions: 40, findings, ..FileResults::default() });
+        let rows = [1, 2].map(|seed| Row {
+            kinds: vec![Kind::StallStore],
+            files: files.clone(),
+            ..row(seed, "")
+        });
+        let line = findings_line(&rows);
+        assert_eq!(line, "findings in collected files: 4 went-back, 2 kept-dead-host");
+        let text = markdown(&rows, &[]);
+        assert!(text.contains("checked 80 versions") && text.contains("| `went-back` | 4 |"));
+        assert!(!text.contains("confirmed write"), "{text}");
     }
 
     #[test]

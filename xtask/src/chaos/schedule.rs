@@ -57,9 +57,34 @@ pub(super) enum Kind {
     Deploy,
     /// The newest deploy is rolled back; needs --tls
     Rollback,
+    /// The whole store hangs for longer than a lease
+    StallStore,
+    /// The leader hangs for longer than a lease
+    StallLeader,
+    /// A collecting host hangs for longer than a lease
+    StallCollector,
+    /// A collecting host is stopped or killed, and starts again while the store is down
+    RestartInOutage,
+    /// Several hosts lose power, and stay dead for longer than their exports live
+    FailTogether,
+    /// A collecting host loses its state directory, or its key for sealed exports
+    LoseState,
 }
 
 impl Kind {
+    /// Whether this fault belongs to the test of the collected files, and not to that of the store.
+    pub(super) fn is_for_files(self) -> bool {
+        matches!(
+            self,
+            Kind::StallStore
+                | Kind::StallLeader
+                | Kind::StallCollector
+                | Kind::RestartInOutage
+                | Kind::FailTogether
+                | Kind::LoseState
+        )
+    }
+
     /// The name of this kind in `--kinds`.
     pub(super) fn name(self) -> String {
         self.to_possible_value().map(|value| value.get_name().to_owned()).unwrap_or_default()
@@ -201,6 +226,13 @@ pub(super) struct Frame {
     pub(super) tokens: bool,
     /// The kinds of faults that the schedule can contain.
     pub(super) kinds: Vec<Kind>,
+}
+
+impl Frame {
+    /// Whether any of the kinds belongs to the test of the store.
+    pub(super) fn tests_store(&self) -> bool {
+        self.kinds.iter().any(|kind| !kind.is_for_files())
+    }
 }
 
 /// The state of the nodes after the planned events.
@@ -366,6 +398,10 @@ mod tests {
         Frame { nodes: 5, over: Duration::from_secs(30), tokens, kinds: kinds.to_vec() }
     }
 
+    fn kinds_for_store() -> impl Iterator<Item = Kind> {
+        Kind::value_variants().iter().copied().filter(|kind| !kind.is_for_files())
+    }
+
     #[test]
     fn schedule_follows_from_its_seed() {
         let all = frame(false, Kind::value_variants());
@@ -413,20 +449,20 @@ mod tests {
                 assert!(5 - world.of(Fate::Gone).len() >= LEAST - 1, "{seed}: {action}");
             }
         }
-        assert_eq!(kinds, Kind::value_variants().iter().copied().collect());
+        assert_eq!(kinds, kinds_for_store().collect());
     }
 
     #[test]
     fn schedule_has_only_the_chosen_kinds() {
-        for kind in Kind::value_variants() {
+        for kind in kinds_for_store() {
             for seed in 1..=20 {
                 let needs_tls = matches!(kind, Kind::Deploy | Kind::Rollback);
-                let events = plan(seed, &frame(needs_tls, &[*kind]));
+                let events = plan(seed, &frame(needs_tls, &[kind]));
                 let kinds: BTreeSet<Kind> =
                     events.iter().filter_map(|event| event.action.kind()).collect();
-                assert_eq!(kinds, BTreeSet::from([*kind]), "{seed}");
+                assert_eq!(kinds, BTreeSet::from([kind]), "{seed}");
             }
-            assert_eq!(Kind::from_str(&kind.name(), false), Ok(*kind));
+            assert_eq!(Kind::from_str(&kind.name(), false), Ok(kind));
         }
     }
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, bail};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::Process;
+use super::{Process, send};
 
 /// How long to wait for an agent, for example until it reports the expected status.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
@@ -40,7 +40,7 @@ impl Agent {
         }
     }
 
-    /// Sets the etcd program that the agent runs.
+    /// Sets the etcd program that the agent runs. The path must not contain a symbolic link.
     pub(crate) fn with_etcd(self, etcd: &Path) -> Agent {
         Agent { etcd: Some(etcd.to_owned()), ..self }
     }
@@ -69,6 +69,38 @@ impl Agent {
     /// The running process. Fails if it has not been started or has been stopped.
     pub(crate) fn process(&self) -> anyhow::Result<&Process> {
         self.process.as_ref().context("the agent is not running")
+    }
+
+    /// Whether the agent was started, and not stopped or killed since.
+    pub(crate) fn is_started(&self) -> bool {
+        self.process.is_some()
+    }
+
+    /// Whether the agent has exited by itself since the last call.
+    pub(crate) fn has_just_exited(&mut self) -> bool {
+        self.process.take_if(|process| process.has_exited()).is_some()
+    }
+
+    /// Sends a signal to the agent's etcd, if it runs one.
+    pub(crate) fn signal_etcd(&self, signal: Signal) {
+        let (Some(process), Some(etcd)) = (&self.process, &self.etcd) else { return };
+        for child in process.children().unwrap_or_default() {
+            if fs::read_link(format!("/proc/{child}/exe")).is_ok_and(|program| program == *etcd) {
+                // Ignore errors: an etcd that has just ended needs no signal.
+                drop(send(child, signal));
+            }
+        }
+    }
+
+    /// Kills the agent and its etcd. Neither can react to the end of the other.
+    pub(crate) fn kill(&mut self) {
+        let Some(mut process) = self.process.take() else { return };
+        if !process.has_exited() {
+            // Ignore errors: they mean that a process has ended.
+            drop(process.signal(Signal::SIGSTOP));
+            drop(process.signal_children(Signal::SIGKILL));
+            drop(process.signal(Signal::SIGKILL));
+        }
     }
 
     /// Asks the agent to stop, and waits until it has exited.

@@ -70,6 +70,10 @@ impl Process {
         self.signal(signal)
     }
 
+    fn has_exited(&mut self) -> bool {
+        !matches!(self.child.try_wait(), Ok(None))
+    }
+
     /// Waits until the process exits by itself. Returns its exit status and the time waited.
     pub(crate) fn wait(&mut self, within: Duration) -> anyhow::Result<(ExitStatus, Duration)> {
         let mut status = None;
@@ -90,7 +94,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        if matches!(self.child.try_wait(), Ok(None)) {
+        if !self.has_exited() {
             // Resume the process and its children first. When an agent dies, its etcd gets SIGTERM.
             // A frozen etcd could not handle that signal and would outlive the agent.
             drop(self.signal_all(Signal::SIGCONT));

@@ -20,7 +20,7 @@ pub(super) enum Part {
     Machines,
     /// The portable packages
     Portable,
-    /// Random faults while clients write
+    /// Random faults while clients write and hosts collect exports
     Chaos,
 }
 
@@ -128,8 +128,11 @@ pub(super) const FURTHER: &[(&str, &[&str])] = &[
         &["books::pages::engine_page_starts_and_breaks_a_cluster"],
     ),
     (
-        "engine_cluster::chaos::engine_cluster_recovers_from_a_schedule_of_faults",
-        &["engine_cluster::chaos::engine_requests_without_a_quorum_do_not_delay_the_repair"],
+        "collected_files::collected_files_are_right_at_every_moment",
+        &[
+            "engine_cluster::chaos::engine_cluster_recovers_from_a_schedule_of_faults",
+            "engine_cluster::chaos::engine_requests_without_a_quorum_do_not_delay_the_repair",
+        ],
     ),
     (
         "engine_cluster::engine_cluster_is_created_repaired_and_removed",
@@ -248,7 +251,7 @@ pub(super) fn jobs(tests: &[Job]) -> Vec<(Part, Job)> {
             Part::Speed,
             Job::toolkit("stall", "bench cluster --rows stall --agents 500", Load::Alone),
         ),
-        (Part::Chaos, Job::toolkit("chaos", "chaos --seeds 1..20", Load::Alone)),
+        (Part::Chaos, Job::toolkit("chaos", "chaos --only store --seeds 1..20", Load::Alone)),
         (Part::Books, Job::toolkit("examples", "examples run --no-cache", Load::Alone)),
         (Part::Books, Job::toolkit("browser", "book build --browser --plain", Load::Alone)),
     ];
@@ -257,9 +260,26 @@ pub(super) fn jobs(tests: &[Job]) -> Vec<(Part, Job)> {
         let book = Job::toolkit(&format!("book {suite}"), &arguments, Load::Alone);
         jobs.push((Part::Books, Job { suite: Some(suite), ..book }));
     }
+    jobs.extend(chaos_for_files().into_iter().map(|job| (Part::Chaos, job)));
     for test in tests.iter().filter(|test| test.suite.is_none()) {
         jobs.extend(further_runs(test));
         jobs.extend(with_each_etcd(test).into_iter().map(|job| (Part::Etcd, job)));
+    }
+    jobs
+}
+
+/// Tests the collected files with each etcd: with short leases, and with stalls of over a minute.
+fn chaos_for_files() -> Vec<Job> {
+    let mut jobs = Vec::new();
+    for (suite, seeds) in SUITES.into_iter().zip(["1..12", "13..24", "25..36"]) {
+        for arguments in [
+            format!("chaos --only files --seeds {seeds} --for 45s --jobs 4"),
+            "chaos --kinds stall-store,stall-leader --whole-leases --seeds 1..4 --jobs 4"
+                .to_owned(),
+        ] {
+            let job = Job::toolkit(&format!("chaos {suite}"), &arguments, Load::Alone);
+            jobs.push(Job { suite: Some(suite), needs_engine: false, ..job });
+        }
     }
     jobs
 }

@@ -54,7 +54,8 @@ const ALONE: &[&str] = &[
 /// The variable of a timing test that shares the machine.
 const NO_SPEED_LIMITS: Option<(&str, &str)> = Some(("QUORATE_SPEED_LIMITS", "off"));
 /// Tests that need the etcd of one Debian release.
-const WITH_OWN_ETCD: [(&str, &str); 3] = [
+const WITH_OWN_ETCD: [(&str, &str); 4] = [
+    ("collected_files::collected_files_are_right_at_every_moment", "bookworm"),
     ("deploy::elsewhere::reader_plans_but_changes_nothing_with_auth", "sid"),
     ("deploy::elsewhere::reader_token_is_refused_if_etcd_lets_readers_write", "bookworm"),
     (ETCD_UPGRADE.0, "bookworm"),
@@ -156,7 +157,9 @@ impl Job {
         // These modules start clusters or a browser, although the rest of their groups does not.
         let has_cluster = matches!(
             (subject, &modules[..]),
-            ("toolkit", [_, "local"]) | ("surface", [_, "cluster"]) | ("view", _)
+            ("toolkit", [_, "local"] | ["collected_files"])
+                | ("surface", [_, "cluster"])
+                | ("view", _)
         );
         let (group, variable) = if modules.contains(&"figures") {
             ("figures".to_owned(), NO_SPEED_LIMITS)
@@ -382,6 +385,7 @@ pub(super) fn needs_programs(selection: &Selection) -> Result<bool, UnknownGroup
         groups.extend(["dialects", "leases", "machines", "speed", "variants"].map(Into::into));
         commands.extend(["heal", "stall", "chaos", "browser"].map(Into::into));
         commands.extend(SUITES.map(|suite| format!("book {suite}")));
+        commands.extend(SUITES.map(|suite| format!("chaos {suite}")));
     }
     if groups.iter().any(|group| selection.has_group(&format!("{group} timing"))) {
         return Ok(selection.part.is_none_or(Part::needs_programs));
@@ -415,7 +419,9 @@ mod tests {
         ]);
         for name in listed_tests() {
             let program = match name.split("::").next().unwrap() {
-                "books" | "debian" | "engine_cluster" | "machines" => &mut toolkit,
+                "books" | "collected_files" | "debian" | "engine_cluster" | "machines" => {
+                    &mut toolkit
+                }
                 _ if name.contains("::tests::")
                     || name.contains("::model::")
                     || name.contains("::random::") =>

@@ -13,7 +13,8 @@ fn engine_cluster_recovers_from_a_schedule_of_faults() {
     let file = folder.path().join("history");
     let chaos = |more: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
-        command.args(["chaos", "--seeds", "2", "--for", "15s", "--history"]).arg(&file);
+        command.args(["chaos", "--only", "store", "--seeds", "2", "--for", "15s"]);
+        command.arg("--history").arg(&file);
         let output = command.args(more).env("QUORATE_SPEED_LIMITS", "off").output().unwrap();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         let said = String::from_utf8_lossy(&output.stderr);
