@@ -108,14 +108,20 @@ impl Executor {
         }
     }
 
-    /// Warns if an edit or a collected resource has put a secret into a file that all can read.
+    /// Warns if an edit, a collected resource or `recv` has put a secret into a file that all can
+    /// read.
     fn warn_about_open_secret(&mut self, vertex: &VertexId, resource: &dyn Resource) -> Option<()> {
         let found = self.engine.vertex(vertex)?;
-        let is_collected = found.origin != Origin::Local && found.id.kind() == "file";
-        let path = if is_collected { resource.hints().path? } else { resource.adds_to()?.into() };
+        let is_local = found.origin == Origin::Local;
+        let is_file = found.id.kind() == "file" && (!is_local || !found.receives.is_empty());
+        let path = if is_file { resource.hints().path? } else { resource.adds_to()?.into() };
         let all = [&found.fields].into_iter().chain(self.received.values(vertex));
         let mut texts = all.flat_map(|it| str_field(it, "content").or(str_field(it, "value")));
-        texts.find(|text| secrets::hide(text) != *text)?;
+        // Collected files and copies are full of public keys, which only look like secrets.
+        let counts_suspected = is_local && !is_file;
+        texts.find(|text| {
+            secrets::has_certain_secret(text) || (counts_suspected && secrets::hide(text) != *text)
+        })?;
         path.metadata().ok().filter(|found| found.mode() & 0o004 != 0)?;
         // A `file` resource may be about to correct the mode.
         if self.running.graph.mode_of(&path).is_none_or(kind::lets_all_read) {

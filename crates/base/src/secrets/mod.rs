@@ -3,6 +3,7 @@
 //! Any resource can print a secret of another one. So, like the log, the set is global.
 
 pub mod age;
+mod public;
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +16,7 @@ use base64::engine::general_purpose::STANDARD_NO_PAD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use zeroize::Zeroizing;
 
+pub use self::public::is_public;
 use crate::seal::PrivateKey;
 
 /// What stands in for a secret.
@@ -31,16 +33,29 @@ const VERSIONS: usize = 8;
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 static ALL: RwLock<Secrets> = RwLock::new(Secrets::new());
+/// The part of [`ALL`] that is known to be secret, and does not only look so.
+static CERTAIN: RwLock<Secrets> = RwLock::new(Secrets::new());
 static HAS_ANY: AtomicBool = AtomicBool::new(false);
 
 /// Hides `value` from now on. `owner` names its source, such as a resource.
 pub fn keep(owner: &str, value: &str) {
+    CERTAIN.write().unwrap_or_else(PoisonError::into_inner).keep(owner, value);
+    keep_suspected(owner, value);
+}
+
+/// Like [`keep`], for a value that only looks like a key or a password.
+pub fn keep_suspected(owner: &str, value: &str) {
     ALL.write().unwrap_or_else(PoisonError::into_inner).keep(owner, value);
     HAS_ANY.store(true, Ordering::Release);
 }
 
 pub fn is_empty() -> bool {
     !HAS_ANY.load(Ordering::Acquire)
+}
+
+/// Whether a text contains a secret that is not only suspected.
+pub fn has_certain_secret(text: &str) -> bool {
+    CERTAIN.read().unwrap_or_else(PoisonError::into_inner).hide(text) != text
 }
 
 /// Replaces all secrets in a text.

@@ -92,10 +92,13 @@ impl Output {
     /// To hide each output everywhere would also hide names, addresses and versions.
     fn hide_if_sensitive(&self, id: &ResourceId, text: &str) {
         let is_private = |path: &Path| path.metadata().is_ok_and(|it| it.mode() & 0o004 == 0);
-        if matches!(self, Output::File { path, .. } if is_private(path))
-            || secrets::tokens(text).next().is_some()
-        {
+        if secrets::is_public(text) {
+            return;
+        }
+        if matches!(self, Output::File { path, .. } if is_private(path)) {
             secrets::keep(&id.to_string(), text);
+        } else if secrets::tokens(text).next().is_some() {
+            secrets::keep_suspected(&id.to_string(), text);
         }
     }
 }
@@ -308,5 +311,22 @@ mod tests {
         assert!(output.watches_are_stale());
         assert_eq!(output.watches(), [watch("link"), watch("target")]);
         assert!(!output.watches_are_stale());
+    }
+
+    #[test]
+    fn public_key_is_no_secret_and_a_token_is_only_suspected() {
+        let private = tempfile::NamedTempFile::new().unwrap();
+        let file = Output::File { path: private.path().to_owned(), links: Mutex::default() };
+        let open = Output::Text(String::new());
+        for (output, text, is_hidden, is_certain) in [
+            (&open, "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 root@h1", false, false),
+            (&file, "ssh-rsa AAAAB3NzaC1yc2EAAAADAQAB root@h1", false, false),
+            (&open, "xTIBA5rboUvnH4htodjb6e697QjLERt1NAB4mZqp8Dg=", true, false),
+            (&file, "words of a private file", true, true),
+        ] {
+            output.hide_if_sensitive(&ResourceId::new("output", "sensitive"), text);
+            assert_eq!(secrets::hide(text) != text, is_hidden, "{text}");
+            assert_eq!(secrets::has_certain_secret(text), is_certain, "{text}");
+        }
     }
 }
