@@ -115,7 +115,7 @@ fn is_common(entry: &Entry) -> bool {
     &*entry.key.text == "hosts" || SITE_KEYS.contains(&&*entry.key.text)
 }
 
-fn own(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
+pub(super) fn own(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
     entries.iter().filter(|entry| !is_common(entry))
 }
 
@@ -196,6 +196,7 @@ impl Reader<'_> {
         };
         let declaration = if entries.iter().any(is_special) || has_templates(item) {
             self.check_resource(kind, item.span, entries);
+            self.check_export(kind, item.span, entries);
             self.declaration(what, span, entries, |it| it.resource_form(kind, item.span, entries))
         } else {
             let spec = fill::read_resource(kind, item, &mut self.sink);

@@ -17,6 +17,7 @@
 //! | `classes` | the roles that are classes of Puppet |
 //! | `mcl` | the roles that are programs in mcl |
 //! | `undo_keys` | the keys `gone`, `rollback` and `forget` |
+//! | `exports` | finds the mistakes in exports that no host may get |
 //! | `exposure`, `lint`, `differences` | warn about the ways of secrets, and surprising values |
 //! | `explain` | says where a value or a resource comes from |
 
@@ -27,6 +28,7 @@ mod differences;
 mod ends;
 mod evaluate;
 mod explain;
+mod exports;
 mod exposure;
 mod fill;
 mod form;
@@ -101,6 +103,7 @@ pub struct Source {
     dialect: Dialect,
     /// The warnings of the lint, which no host repeats.
     warnings: Vec<Diagnostic>,
+    export_mistakes: Vec<Diagnostic>,
     sources: Arc<Sources>,
     files: Arc<dyn Files>,
     /// The files that were read, without the input files of resources.

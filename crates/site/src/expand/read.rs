@@ -76,6 +76,8 @@ pub(super) struct Reader<'a> {
     pub(super) dialect: Dialect,
     pub(super) sources: Sources,
     pub(super) sink: Findings,
+    /// See [`Source::export_mistakes`].
+    pub(super) export_mistakes: Findings,
     pub(super) frame: Frame,
     /// The place of the template that is being compiled.
     pub(super) template: Span,
@@ -115,6 +117,7 @@ impl<'a> Reader<'a> {
             dialect: Dialect::Site2,
             sources: Sources::default(),
             sink: Findings::expanded(),
+            export_mistakes: Findings::expanded(),
             frame: Frame::default(),
             template: Span::default(),
             variables: BTreeSet::new(),
@@ -138,7 +141,7 @@ impl<'a> Reader<'a> {
         site: Option<(String, Variables, Vec<Override>)>,
         files: Arc<dyn Files>,
     ) -> Reading {
-        let Reader { uses_labels, needs_defaults, .. } = self;
+        let Reader { uses_labels, needs_defaults, export_mistakes, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
@@ -148,6 +151,7 @@ impl<'a> Reader<'a> {
                 name,
                 dialect,
                 warnings: Vec::new(),
+                export_mistakes: export_mistakes.found.clone(),
                 sources,
                 files,
                 paths,
@@ -168,6 +172,14 @@ impl<'a> Reader<'a> {
             source.check_read_mistakes(&mut sink);
             source.check_ends(&mut sink);
             source.exposures().into_iter().for_each(|found| sink.add(found));
+        }
+        if sink.errors > 0 {
+            // The site is rejected anyway, so show all its mistakes at once.
+            let errors = sink.found.iter().filter(|found| found.is_error());
+            let reported: BTreeSet<Span> = errors.map(|found| found.span).collect();
+            let others =
+                export_mistakes.found.into_iter().filter(|it| !reported.contains(&it.span));
+            others.for_each(|found| sink.add(found));
         }
         diag::sort(&mut sink.found);
         Reading { source: source.filter(|_| sink.errors == 0), findings: sink.found, sources }

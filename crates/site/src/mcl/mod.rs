@@ -36,7 +36,7 @@ pub(crate) use self::imports::{Loader, Metadata, inside};
 pub(crate) use self::keys::field_name;
 use self::scope::Scopes;
 use self::syntax::{BlockId, NameId, Statement, Tree};
-pub(crate) use self::syntax::{Key, Type, Written};
+pub(crate) use self::syntax::{Key, Type, Written, WrittenExport};
 pub use self::value::Value;
 pub(crate) use self::value::{Data, Origin, Origins};
 pub use self::world::{Answer, Query};
@@ -93,6 +93,14 @@ impl Program {
     pub(crate) fn inputs(&self) -> impl Iterator<Item = (&Input, Span, bool)> {
         let names = self.tree.names.iter().enumerate();
         names.filter_map(|(id, name)| Some((self.scopes.input(id)?, name.span, name.has_default)))
+    }
+
+    /// What the text says about each export, in all branches.
+    pub(crate) fn exports(&self) -> impl Iterator<Item = WrittenExport<'_>> {
+        self.statements().filter_map(|statement| match statement {
+            Statement::Resource(resource) => resource.written_export(),
+            _ => None,
+        })
     }
 
     fn statements(&self) -> impl Iterator<Item = &Statement> {

@@ -138,6 +138,44 @@ pub(super) struct Resource {
     pub(super) entries: Vec<Entry>,
 }
 
+/// The literal items in `Meta:export` and `Meta:seal` of a resource, each with its place.
+pub(crate) struct WrittenExport<'t> {
+    pub(crate) kind: &'t str,
+    pub(crate) span: Span,
+    pub(crate) to: Vec<(&'t str, Span)>,
+    pub(crate) seal: Vec<(&'t str, Span)>,
+}
+
+impl Resource {
+    /// `None` if the resource has no `Meta:export`.
+    pub(super) fn written_export(&self) -> Option<WrittenExport<'_>> {
+        let (to_entry, to) = self.meta_list("export").filter(|_| !self.collects)?;
+        let mut export =
+            WrittenExport { kind: &self.end.kind, span: to_entry.span, to, seal: Vec::new() };
+        if let Some((seal_entry, seal)) = self.meta_list("seal") {
+            export.seal = seal;
+            // The conditions may keep the two entries apart.
+            if to_entry.condition.is_some() || seal_entry.condition.is_some() {
+                export.to.clear();
+            }
+        }
+        Some(export)
+    }
+
+    /// The last entry for a meta parameter, and the literal texts in its list.
+    fn meta_list(&self, name: &str) -> Option<(&Entry, Vec<(&str, Span)>)> {
+        self.entries.iter().rev().find_map(|entry| match &entry.setting {
+            Setting::Value(Key::Meta(key), value) if **key == *name => {
+                let items =
+                    if let Node::List(items) = &value.node { items.as_slice() } else { &[] };
+                let texts = items.iter().filter_map(|it| Some((it.literal_text()?, it.span)));
+                Some((entry, texts.collect()))
+            }
+            _ => None,
+        })
+    }
+}
+
 /// A kind in lower case, and one name or a list of them.
 pub(super) struct End {
     pub(super) kind: String,

@@ -129,6 +129,7 @@ impl Reader<'_> {
         let program =
             mcl::Program::compile((&role.folder, path), !role.name.is_empty(), self, &mut sink)?;
         sink.found.into_iter().for_each(|found| self.sink.add(found));
+        self.check_mcl_exports(&program);
         for (input, span, has_default) in program.inputs() {
             let checked = match input {
                 Input::Labels => {

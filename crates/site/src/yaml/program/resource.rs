@@ -55,7 +55,7 @@ impl ReadSoFar {
 }
 
 /// The name prefix of a resource that is exported but not applied on this host.
-const MARK: &str = "@@";
+pub(crate) const MARK: &str = "@@";
 
 /// The keys that every resource can have, in addition to its kind's fields.
 pub(crate) const COMMON_KEYS: [&str; 6] = ["name", "meta", "recv", "hidden", "export", "hosts"];
