@@ -174,6 +174,9 @@ fn check_site<'h>(
     let reading = read_site(path, text, roles, AskedPaths::default());
     findings.add(None, &reading.sources, &reading.findings);
     let (Some(source), memo) = (reading.source, &mut Memo::default()) else { return };
+    if !source.export_mistakes().is_empty() {
+        return findings.add(None, &reading.sources, source.export_mistakes());
+    }
     let mut hosts = hosts.peekable();
     if hosts.peek().is_none() && is_alone {
         warn_for_named_hosts(&source, findings);
