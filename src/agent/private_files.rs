@@ -4,10 +4,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::CollectRule;
 use quorate_resources::graph::{Graph, Origin, Program, Vertex};
 use quorate_resources::kind::str_field;
+use quorate_resources::kind::value::{ANY, SECRET};
 use quorate_site::expand::SecretHolders;
 use quorate_template::Bindings;
 
@@ -29,10 +31,23 @@ pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> B
         let text = str_field(&vertex.fields, "content").or(str_field(&vertex.fields, "value"));
         holders.resources.contains(&vertex.id)
             || (vertex.origin != Origin::Local && kinds.contains(vertex.id.kind()))
-            || vertex.receives.values().any(|receive| receive.from.kind() == "password")
+            || vertex.receives.values().any(|receive| sends_secret(graph, &receive.from))
             || text.is_some_and(|text| secrets::hide(text) != text)
     };
     let edits = graph.vertices.values().filter(|it| matches!(it.id.kind(), "line" | "setting"));
     let path = |edit: &Vertex| str_field(&edit.fields, "file").unwrap_or(edit.id.name()).into();
     edits.filter(|edit| has_secret(edit)).map(|edit| path(edit)).collect()
+}
+
+/// Whether a resource sends a password or a secret `value`, also one that it has only received.
+fn sends_secret<'g>(graph: &'g Graph, mut sender: &'g ResourceId) -> bool {
+    // A graph has no cycles, so the chain of senders ends.
+    while let Some(vertex) = graph.vertices.get(sender) {
+        if vertex.fields.contains_key(SECRET) {
+            return true;
+        }
+        let Some(receive) = vertex.receives.get(ANY) else { break };
+        sender = &receive.from;
+    }
+    sender.kind() == "password"
 }

@@ -134,6 +134,22 @@ fn site_is_not_stored_for_an_older_agent() {
 }
 
 #[test]
+fn deploy_names_the_hosts_too_old_for_a_sealed_value() {
+    let mut cluster = Cluster::new();
+    cluster.kill("h3");
+    store_facts(&cluster, "h3", &FactsRecord { language: 3, ..FactsRecord::default() });
+    let deploy = |from: &str, to: &str| {
+        let value = format!("name: pw, hosts: [{from}], any: a, export: {{to: {to}, seal: [any]}}");
+        site(&cluster, &format!("resources: {{value: [{{{value}}}]}}"));
+        cluster.deploy(&["--wait", "0"])
+    };
+    let recipient = "value[pw]: the agent on h3 is too old for a sealed `value`";
+    deploy("h1", "[h2, h3]").exits(1).says(recipient);
+    deploy("h3", "[h2]").exits(1).says("the agent on h3 does not know a `value` that is sealed");
+    deploy("h1", "[h2]").says("deploy 1  stored");
+}
+
+#[test]
 fn agent_of_language_2_gets_only_sites_of_that_language() {
     let mut cluster = Cluster::new();
     cluster.kill("h3");

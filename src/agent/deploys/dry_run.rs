@@ -290,7 +290,13 @@ async fn run_one(
     let values = vertex.receives.iter().filter_map(|(field, receive)| {
         Some((field.clone(), sent.get(&receive.from)?.get(&receive.key)?.clone()))
     });
-    let resource = match ReceivedValues::default().resource(&id, vertex, values.collect()).result {
+    let mut received = ReceivedValues::default();
+    for receive in vertex.receives.values() {
+        if let Some(values) = sent.get(&receive.from) {
+            received.record_sent(&receive.from, values, kind::Withheld::new());
+        }
+    }
+    let resource = match received.resource(&id, vertex, values.collect()).result {
         Ok(resource) => resource,
         Err(why) => return (Ok(Outcome::NotYet(why)), Vec::new()),
     };

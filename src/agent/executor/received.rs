@@ -1,14 +1,15 @@
 //! Rebuilds resources when the values that they receive from other resources change.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use quorate_base::diag::without_details;
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::secrets;
-use quorate_base::spec::{Fields, Value};
+use quorate_base::spec::{Fields, Receive, Value};
 use quorate_resources::engine::VertexId;
 use quorate_resources::graph::Vertex;
+use quorate_resources::kind::value::{SECRET, mark_secret};
 use quorate_resources::kind::{self, FieldError, Kind, Resource, Withheld};
 
 /// A resource whose fields were filled in through `recv`.
@@ -24,6 +25,8 @@ pub(crate) struct ReceivedValues {
     built: HashMap<VertexId, Built>,
     /// Records which values each resource could not send, and why.
     withheld: HashMap<ResourceId, Withheld>,
+    /// The resources whose last values were secret.
+    secret_senders: HashSet<ResourceId>,
 }
 
 /// A resource that is ready to run, with the values from `recv` filled in.
@@ -41,10 +44,13 @@ impl ReceivedValues {
         &mut self,
         id: &VertexId,
         vertex: &Vertex,
-        received: Fields,
+        mut received: Fields,
     ) -> ResourceForRun {
         if let Some(waiting) = self.waiting(vertex, &received) {
             return ResourceForRun { result: Ok(waiting), rearm: false };
+        }
+        if let Err(why) = self.follow_secrets(vertex, &mut received) {
+            return ResourceForRun { result: Err(why), rearm: false };
         }
         let before = self.built.get(id);
         if received.is_empty() && before.is_none() {
@@ -76,6 +82,11 @@ impl ReceivedValues {
         sent: &Fields,
         withheld: Withheld,
     ) -> bool {
+        if sent.contains_key(SECRET) {
+            self.secret_senders.insert(from.clone());
+        } else if !sent.is_empty() {
+            self.secret_senders.remove(from);
+        }
         if withheld.is_empty() && self.withheld.is_empty() {
             return false;
         }
@@ -98,6 +109,25 @@ impl ReceivedValues {
     pub(crate) fn forget(&mut self, id: &VertexId) {
         self.built.remove(id);
         self.withheld.remove(&id.resource);
+    }
+
+    /// Rejects a secret in a field that could show or publish it. A `value` that receives a secret
+    /// becomes secret itself.
+    fn follow_secrets(&self, vertex: &Vertex, received: &mut Fields) -> Result<(), String> {
+        for (field, Receive { from, .. }) in &vertex.receives {
+            if self.secret_senders.contains(from)
+                && let Some(kind) = kind::find(vertex.id.kind())
+            {
+                if !kind.sealable().contains(&field.as_str()) {
+                    return Err(format!(
+                        "`{field}` cannot receive the secret {from}; write the secret to a file, \
+                         and read it there"
+                    ));
+                }
+                mark_secret(kind, received);
+            }
+        }
+        Ok(())
     }
 
     /// Checks whether a field is still waiting for its value from `recv`. If so, returns a stand-in
@@ -174,7 +204,6 @@ fn texts(received: &Fields) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use quorate_base::spec::Receive;
     use quorate_resources::graph::Origin;
 
     fn vertex(interval: i64) -> (VertexId, Vertex) {
@@ -313,5 +342,35 @@ mod tests {
         assert!(!refused.rearm);
         let mended = receivers.resource(&id, &vertex, interval(30));
         assert!(mended.result.is_ok() && mended.rearm, "the watches must be set again");
+    }
+
+    #[test]
+    fn secret_is_received_only_by_fields_that_hide_it() {
+        let from = ResourceId::new("value", "pw");
+        let secret = Value::Str("hunter2".to_owned());
+        let mut receivers = ReceivedValues::default();
+        let sent = Fields::from([("any", secret.clone()), (SECRET, Value::Bool(true))]);
+        receivers.record_sent(&from, &sent, Withheld::new());
+        // A failed run sends nothing, and the engine keeps the earlier values.
+        receivers.record_sent(&from, &Fields::new(), Withheld::new());
+        for (kind, field, is_allowed) in [
+            ("file", "content", true),
+            ("value", "any", true),
+            ("kv", "value", false),
+            ("output", "value", false),
+            ("exec", "cmd", false),
+            ("print", "msg", false),
+        ] {
+            let (mut id, mut vertex) = vertex(30);
+            vertex.id = ResourceId::new(kind, "/x");
+            id.resource = vertex.id.clone();
+            vertex.fields.clear();
+            let sender = Receive { from: from.clone(), key: "any".to_owned() };
+            vertex.receives = [(field.to_owned(), sender)].into();
+            let found = receivers.resource(&id, &vertex, Fields::from([(field, secret.clone())]));
+            assert_eq!(found.result.is_ok(), is_allowed, "{kind}: {:?}", found.result);
+            let is_marked = receivers.values(&id).is_some_and(|it| it.contains_key(SECRET));
+            assert_eq!(is_marked, kind == "value");
+        }
     }
 }

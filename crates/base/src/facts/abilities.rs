@@ -23,17 +23,21 @@ pub enum Ability {
     Removal,
     /// Loading defaults as they are, and the other additions to sites of that version.
     Defaults,
+    /// Keeping the text of a `value` secret, on both ends of a sealed export.
+    #[serde(rename = "secret-values")]
+    SecretValues,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 6] = [
+    pub const OWN: [Ability; 7] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
         Ability::Mcl,
         Ability::Removal,
         Ability::Defaults,
+        Ability::SecretValues,
     ];
 
     fn features(self) -> &'static str {
@@ -43,6 +47,7 @@ impl Ability {
             Ability::Mcl => "mcl",
             Ability::Puppet => "`puppet`",
             Ability::Removal => "`host remove` and `--etcd`",
+            Ability::SecretValues => "a `value` that is sealed or has a secret",
             Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
         }
     }

@@ -69,7 +69,7 @@ pub(crate) mod test_run;
 mod timer;
 mod unfilled;
 pub mod validate;
-mod value;
+pub mod value;
 
 pub use unfilled::{WAITS, stand_in};
 pub use unfilled::{unfilled, withheld};

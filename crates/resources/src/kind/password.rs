@@ -53,7 +53,7 @@ pub(super) static KIND: Kind = Kind {
     sends: SENDS,
     export_warning: Some((
         "an export does not contain the password, so each collecting host makes its own",
-        "to share one secret, export a `file` with `seal` from a host that runs its own graph file",
+        "to share one secret, export a `value` with `seal`",
     )),
     undo: Some(&ledger::Stays("a password stays")),
     ..Kind::new("password", FIELDS, build)

@@ -3,7 +3,11 @@
 //!
 //! The resource watches nothing. When another resource refreshes it, the `value` resource reports a
 //! change. That change in turn refreshes the resources that the `value` resource notifies.
+//!
+//! A sealed value, or one that is made from a secret, has the mark [`SECRET`]. It sends the mark
+//! with its text, so that each reader knows where the text may go.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -11,10 +15,19 @@ use async_trait::async_trait;
 use super::fields::Reader;
 use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
 use quorate_base::ident::ResourceId;
+use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
 
+/// The name of this kind.
+pub const VALUE: &str = "value";
+/// The field that holds the text.
+pub const ANY: &str = "any";
+/// Marks the fields of a `value` whose text is secret, and the values that it sends. No file and no
+/// export can set it.
+pub const SECRET: &str = "(secret)";
+
 const FIELDS: &[FieldDef] = &[FieldDef {
-    name: "any",
+    name: ANY,
     ty: FieldType::Str,
     doc: "the value, as text; without this field, nothing is sent",
 }];
@@ -25,17 +38,27 @@ const SENDS: &[FieldDef] = &[
 ];
 
 /// The kind `value`.
-pub(super) static KIND: Kind = Kind { sends: SENDS, ..Kind::new("value", FIELDS, build) };
+pub(super) static KIND: Kind =
+    Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, FIELDS, build) };
+
+/// Marks the fields of a `value` as secret. Other kinds pass on no field, and so need no mark.
+pub fn mark_secret(kind: &Kind, fields: &mut Fields) {
+    if kind.name() == VALUE {
+        fields.insert(SECRET, Value::Bool(true));
+    }
+}
 
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let reader = Reader::new(fields);
-    let any = reader.raw("any");
-    reader.done(Arc::new(Handed { any }) as Arc<dyn Resource>)
+    let any = reader.raw(ANY);
+    let is_secret = fields.contains_key(SECRET);
+    reader.done(Arc::new(Handed { any, is_secret }) as Arc<dyn Resource>)
 }
 
 #[derive(Debug)]
 struct Handed {
     any: Option<String>,
+    is_secret: bool,
 }
 
 #[async_trait]
@@ -44,8 +67,20 @@ impl Resource for Handed {
         Vec::new()
     }
 
+    fn recall_secrets(&self, id: &ResourceId, _: &Path) {
+        if let Some(any) = &self.any
+            && self.is_secret
+        {
+            secrets::keep(&id.to_string(), any);
+        }
+    }
+
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         if let Some(any) = &self.any {
+            if self.is_secret {
+                secrets::keep(&cx.in_graph.id().to_string(), any);
+                cx.outbox.put(SECRET, Value::Bool(true));
+            }
             for sent in SENDS {
                 cx.outbox.put(sent.name, Value::Str(any.clone()));
             }
@@ -80,5 +115,16 @@ mod tests {
         let refreshed = Context { refresh: true, ..context() };
         changed(value.run(&refreshed).await);
         would_change(value.run(&Context { apply: false, ..refreshed }).await);
+    }
+
+    #[tokio::test]
+    async fn secret_value_is_hidden_and_sent_with_its_mark() {
+        let mut fields = Fields::from([(ANY, Value::Str("marked-sesame".to_owned()))]);
+        mark_secret(&KIND, &mut fields);
+        let cx = context();
+        let value = KIND.build(&ResourceId::new(VALUE, "v"), &fields).unwrap();
+        value.run(&cx).await.unwrap();
+        assert!(cx.outbox.take().contains_key(SECRET));
+        assert_eq!(secrets::hide("is marked-sesame"), "is ***");
     }
 }

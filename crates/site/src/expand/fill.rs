@@ -557,6 +557,9 @@ impl<'a> Filler<'a> {
         let (mut spec, is_damaged) = spec?;
         let Context { source, role, is_preview, .. } = self.context;
         let is_damaged = is_damaged || has_failed;
+        if !self.taint.secrets.is_empty() {
+            kind::value::mark_secret(kind, &mut spec.fields);
+        }
         let found = build(kind, &mut spec, is_damaged, (&*source.files, &role.folder));
         self.add_about_fields(found.filter(|_| !has_failed), open);
         self.check_export(&spec);

@@ -10,6 +10,7 @@ use super::read::Reader;
 use crate::yaml::tree::node::{Data, Entry, Key, Node, Weight};
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts;
+use quorate_resources::kind::value::VALUE;
 use quorate_resources::kind::{FieldDef, FieldType, Kind};
 use quorate_template::{
     AtLine, CompileError, Declared, Dialect, Dict, Origin, RAW, Read, Scope, SiteTemplate, Texts,
@@ -113,13 +114,19 @@ impl Purpose {
             (Usage::Items, _) if !taint.outputs.is_empty() => {
                 Err(self.cannot_read(place(), &taint.names()))
             }
-            (Usage::Field(kind, field), Some(secret)) if !kind.sealable().contains(&field.name) => {
+            (Usage::Field(kind, field), Some(secret)) if !self.takes_secret(kind, field.name) => {
                 let message = format!("`{}` cannot contain the secret {secret}", field.name);
                 let help = "write the secret to a file, and read it there";
                 Err(Diagnostic::error(place(), message).with_help(help))
             }
             _ => Ok(()),
         }
+    }
+
+    fn takes_secret(&self, kind: &Kind, field: &str) -> bool {
+        // A rule cannot mark its `value` as secret, so that value would pass the secret on openly.
+        let is_unmarked = matches!(self.consumer, Consumer::Rule(_)) && kind.name() == VALUE;
+        kind.sealable().contains(&field) && !is_unmarked
     }
 
     /// The error for a secret or an output in a place that decides the structure.

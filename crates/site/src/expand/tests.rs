@@ -2,6 +2,7 @@
 
 mod changes;
 mod defaults;
+mod exports;
 mod exposure;
 mod language3;
 mod mcl;

@@ -61,6 +61,8 @@ pub enum Query {
 #[derive(Clone, PartialEq)]
 pub enum Answer {
     Value(Value),
+    /// The text of a secret `value`. [`World::ask`] turns it into a value with a private origin.
+    Secret(String),
     Zone(TimeZone),
     Missing,
     /// The text quotes no argument and no content.

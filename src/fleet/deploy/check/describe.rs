@@ -11,6 +11,7 @@ use crate::fleet::deploy::source::shown_path;
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
 use quorate_base::spec::Value;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
+use quorate_resources::kind::value::SECRET;
 use quorate_site::expand::without_stamps;
 
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
@@ -55,6 +56,8 @@ impl Checked {
             Difference::Changed(fields) => {
                 let fields = fields.iter().map(|(name, old, new)| match (name.as_str(), new) {
                     ("purge", Some(Value::Bool(true))) => format!("purge: {PURGES}"),
+                    (SECRET, Some(_)) => "becomes secret".to_owned(),
+                    (SECRET, None) => "is no longer secret".to_owned(),
                     _ => format!("{name}: {}", self.difference(old.as_ref(), new.as_ref())),
                 });
                 ("~", fields.collect::<Vec<_>>().join("; "))
@@ -68,7 +71,8 @@ impl Checked {
     pub(crate) fn diff(&self, host: &HostName, change: &ResourceChange) -> Vec<String> {
         let sides: Vec<[Option<&Value>; 2]> = match &change.what {
             Difference::Changed(fields) => {
-                fields.iter().map(|(_, old, new)| [old.as_ref(), new.as_ref()]).collect()
+                let written = fields.iter().filter(|(name, ..)| name != SECRET);
+                written.map(|(_, old, new)| [old.as_ref(), new.as_ref()]).collect()
             }
             Difference::Added { .. } => {
                 let added = self.added.get(host).map_or(&[][..], Vec::as_slice);

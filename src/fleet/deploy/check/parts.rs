@@ -6,18 +6,20 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use super::parallel;
 use crate::agent::graph_file::read;
+use crate::fleet::deploy::names;
 use crate::fleet::deploy::source::shown_path;
 use crate::fleet::findings::{diagnostics, template_of};
 use crate::fleet::known::Known;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::{Ability, Needs};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, UndoPolicy, Value};
+use quorate_base::spec::{CollectRule, HostSelector, UndoPolicy, Value};
 use quorate_exchange::deploy::preview::Inputs;
 use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_resources::kind::UNDO_FIELDS;
 use quorate_resources::kind::file::template;
+use quorate_resources::kind::value::{SECRET, VALUE};
 use quorate_site::expand::mcl::Mode;
 use quorate_site::expand::{Expansion, Files, Memo, Roles, Source, is_site};
 use quorate_site::yaml;
@@ -98,6 +100,31 @@ fn too_old(needs: &Needs, host: &HostName, known: &Known) -> Option<Diagnostic> 
     Some(found.with_help("upgrade it and the voters, or select other hosts with --on"))
 }
 
+/// The error for a sealed `value` whose recipients would reject it.
+fn too_old_recipients(resource: &ResourceSpec, known: &Known) -> Option<Diagnostic> {
+    let terms = &resource.export.as_ref()?.terms;
+    let HostSelector::Names(recipients) = &terms.to else { return None };
+    if resource.id.kind() != VALUE || terms.seal.is_empty() {
+        return None;
+    }
+    let needs = Needs { abilities: [Ability::SecretValues].into(), ..Needs::default() };
+    let is_too_old = |host: &HostName| {
+        let facts = known.facts.get(host);
+        let has_reported =
+            facts.is_some() || known.hosts.get(host).is_some_and(|it| it.record.is_some());
+        has_reported && needs.lack(facts).is_some()
+    };
+    let hosts = recipients.iter().filter_map(|name| HostName::parse(name).ok());
+    let too_old: Vec<HostName> = hosts.filter(is_too_old).collect();
+    if too_old.is_empty() {
+        return None;
+    }
+    let hosts = names(&too_old);
+    let message = format!("{}: the agent on {hosts} is too old for a sealed `value`", resource.id);
+    let help = "upgrade each recipient first, or seal the `content` of a `file`";
+    Some(Diagnostic::error(resource.span, message).with_help(help))
+}
+
 /// What an agent needs for the fields of a program.
 fn needs_of(program: &Program) -> Needs {
     let is_set = |name: &str| {
@@ -111,7 +138,8 @@ fn needs_of(program: &Program) -> Needs {
     let has =
         |name| is_set(name) || program.resources.iter().any(|it| it.fields.contains_key(name));
     let undo = UNDO_FIELDS.into_iter().any(has).then_some(Ability::Undo);
-    Needs { abilities: undo.into_iter().collect(), ..Needs::default() }
+    let secret_values = has(SECRET).then_some(Ability::SecretValues);
+    Needs { abilities: undo.into_iter().chain(secret_values).collect(), ..Needs::default() }
 }
 
 /// Expands a site for a host. Without facts, the result would be a guess.
@@ -234,6 +262,7 @@ impl Parts {
         let mut found = Vec::from_iter(too_old(&needs, &me.host, known));
         for resource in resources.filter(|one| one.exists_on(me)) {
             found.extend(self.wrong_type(resource));
+            found.extend(too_old_recipients(resource, known));
             let warning =
                 |text| Diagnostic::warning(resource.span, format!("{}: {text}", resource.id));
             found.extend(resource.export_surprises(me).into_iter().map(warning));

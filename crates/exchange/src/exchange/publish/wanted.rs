@@ -153,6 +153,9 @@ pub fn wanted(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedEx
                     resource.fields.clone(),
                 )
             };
+            if resource.id.kind() == kind::value::VALUE {
+                published.fields.remove(kind::value::SECRET);
+            }
             if resource.is_stand_in() {
                 // No resource has this ID, so the store keeps the earlier version of the export.
                 published.awaits = Some(ResourceId::new(kind::WAITS, resource.id.to_string()));

@@ -7,13 +7,13 @@ use crate::expand::declaration::{Relation, purpose_in};
 use crate::expand::ends::Target;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::Link;
-use crate::expand::form::{Usage, entry, node, scalar};
+use crate::expand::form::{Consumer, Usage, entry, node, scalar};
 use crate::mcl::{Data, Entry, Key, Origins, Resource, Value, field_name};
 use crate::yaml::program::meta;
 use crate::yaml::tree::node::{self as tree, Node};
 use quorate_base::diag::{Diagnostic, Span, without_details};
 use quorate_resources::kind::{Kind, Power};
-use quorate_template::Template;
+use quorate_template::{Scope, Template};
 
 /// Each field with its name in YAML.
 pub(super) fn fields(resource: &Resource) -> impl Iterator<Item = (&str, &Entry)> {
@@ -193,7 +193,10 @@ impl Maker<'_, '_> {
         for (name, Entry { value, span, .. }) in
             fields(resource).filter(|it| !it.1.value.origins.is_empty())
         {
-            let purpose = purpose_in(Some(end.kind), name);
+            let mut purpose = purpose_in(Some(end.kind), name);
+            if resource.collects {
+                purpose = purpose.of(Consumer::Rule(Scope::Export));
+            }
             let is_place = matches!(purpose.usage, Usage::Structure);
             self.check_foreign(
                 end.kind,

@@ -15,6 +15,7 @@ use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{ReceiveSpec, Value};
 use quorate_resources::graph::ResourceSpec;
 use quorate_resources::kind::FieldType;
+use quorate_resources::kind::value::mark_secret;
 
 /// The keys `export` and `hidden`.
 fn export(resource: &Resource) -> Vec<(&'static str, Node)> {
@@ -130,6 +131,9 @@ impl Maker<'_, '_> {
         }
         let mut sink = Findings::expanded();
         let (mut spec, is_damaged) = fill::read_resource(kind, &map(span, keys), &mut sink)?;
+        if !taint.secrets.is_empty() {
+            mark_secret(kind, &mut spec.fields);
+        }
 
         // Any text is right for a sealable field, so the other fields can be checked beside it.
         let mut can_judge = true;

@@ -10,6 +10,8 @@ use crate::expand::fill::Context;
 use crate::expand::{Files, classes};
 use crate::mcl::{Answer, Fault, Input, Origin, Origins, Query, Type, Value, World};
 use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::ident::ResourceId;
+use quorate_resources::kind::value::VALUE;
 use quorate_template::Read;
 
 /// How many queries a host can follow, and how many of them can be commands.
@@ -94,6 +96,22 @@ impl HostWorld<'_> {
         words.filter_map(|(input, _)| self.script.mention_of(input)).map(warning).collect()
     }
 
+    /// Puts the text of a secret `value` under the rules for secrets. `ready` stays public, so that
+    /// an `if` can wait for it.
+    fn with_origin(&mut self, query: &Query, answer: Option<Answer>) -> Option<Answer> {
+        let (Query::Sent(name), Some(Answer::Secret(text))) = (query, &answer) else {
+            return answer;
+        };
+        let secrets = [ResourceId::new(VALUE, name.as_str()).to_string()].into();
+        let taint = Taint { secrets, ..Taint::default() };
+        let number = self.taints.iter().position(|known| *known == taint).unwrap_or_else(|| {
+            self.taints.push(taint);
+            self.taints.len() - 1
+        });
+        let text = Value::from(text.as_str()).with(&Origins::of(Origin::Private(number)));
+        Some(Answer::Value(Value::structure([("value", text), ("ready", true.into())])))
+    }
+
     fn convert(&mut self, read: Read, ty: &Type) -> Result<Value, Fault> {
         let state = self.context.scope.input(&read);
         let name = read.path();
@@ -142,7 +160,8 @@ impl World for HostWorld<'_> {
         span: Span,
     ) -> Result<Option<Answer>, Fault> {
         if let Some((_, answer)) = self.seen.queries.get(&query) {
-            return Ok(answer.clone());
+            let answer = answer.clone();
+            return Ok(self.with_origin(&query, answer));
         }
         if !self.queries.contains_key(&query) {
             let is_command = |query: &&Query| matches!(query, Query::Command(_));
@@ -160,8 +179,8 @@ impl World for HostWorld<'_> {
         let name = format!("{call} at {}", self.context.scope.sources.place(span));
         let answer = self.answers.get(&query).cloned();
         self.queries.insert(query.clone(), name.clone());
-        self.seen.queries.insert(query, (name, answer.clone()));
-        Ok(answer)
+        self.seen.queries.insert(query.clone(), (name, answer.clone()));
+        Ok(self.with_origin(&query, answer))
     }
 
     fn file(&mut self, path: &str) -> FileText {

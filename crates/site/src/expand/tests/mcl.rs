@@ -462,3 +462,38 @@ fn change_of_a_live_value_skips_the_fixed_statements() {
     // Those are the first loop, the token, `plain`, both of the first include, and one branch.
     assert_eq!(host.memo.mcl.kept_statements(), 6);
 }
+
+#[test]
+fn secret_value_follows_the_rules_of_secrets() {
+    let expand = |statement: &str| {
+        let mut host = Running::new(&format!(
+            "import \"value\"\nimport \"strings\"\n$sent = value.get_str(\"pw\")\n\
+             $text = strings.to_upper($sent->value)\nif $sent->ready {{ {statement} }}"
+        ));
+        let answer = (Query::Sent("pw".to_owned()), Answer::Secret("sesame".to_owned()));
+        let expansion = host.with([answer]);
+        let report = lines_of(&expansion.findings, host.source.sources());
+        (expansion, report)
+    };
+
+    let (good, report) = expand(
+        r#"file "/f" { content => $text, mode => "0600" }
+        value "v" { any => $text }"#,
+    );
+    assert_eq!(report, "");
+    assert!(good.secret_holders.resources.contains(&ResourceId::new("file", "/f")));
+    let program = good.program.unwrap();
+    assert_eq!(field(&program, "file[/f]", "content").unwrap(), "SESAME");
+    assert!(field(&program, "value[v]", quorate_resources::kind::value::SECRET).is_some());
+
+    for (statement, wanted) in [
+        ("noop $text {}", "a name cannot read the secret value[pw]"),
+        (r#"print "p" { msg => $text }"#, "`msg` cannot contain the secret value[pw]"),
+        (r#"kv "k" { value => $text }"#, "`value` cannot contain the secret value[pw]"),
+        (r#"value "v" { any => $text, Meta:export => ["h2"] }"#, "the export has the secret"),
+        (r#"collect value "v" { any => $text }"#, "`any` cannot contain the secret"),
+    ] {
+        let (_, report) = expand(statement);
+        assert!(report.contains(wanted) && !report.contains("SESAME"), "{report}");
+    }
+}

@@ -163,9 +163,7 @@ fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
             );
             let found = Diagnostic::error(item.span, message);
             sink.add(found.with_help(match kind.sealable() {
-                [] => {
-                    "no field of this kind can be sealed; use a `file` resource instead".to_owned()
-                }
+                [] => "no field of this kind can be sealed; export a `value` instead".to_owned(),
                 fields => format!("fields that can be sealed: {}", fields.join(", ")),
             }));
         }

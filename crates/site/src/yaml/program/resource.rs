@@ -13,6 +13,7 @@ use quorate_base::diag::{Diagnostic, Span, nearest, suggest};
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId};
 use quorate_base::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Terms};
 use quorate_resources::graph::{Built, ResourceSpec};
+use quorate_resources::kind::value::{ANY, mark_secret};
 use quorate_resources::kind::{Kind, VALIDATE};
 
 /// Data about the resources that were read so far.
@@ -104,6 +105,9 @@ pub(crate) fn read(
     draft.check_receives(&id, export.as_ref(), sink);
     if let Some(export) = &export {
         draft.check_validate(&id, export, span, sink);
+        if export.terms.seal.contains(ANY) {
+            mark_secret(kind, &mut draft.fields);
+        }
     }
     check_name(id.name(), export.is_some(), span, sink);
     if damaged {
