@@ -147,9 +147,7 @@ impl Agent {
             }
         }
         for run in ended.iter().filter(|run| run.vertex.resource.kind() == VALUE) {
-            if let Some(Value::Str(value)) = run.sent.get("value") {
-                self.live.note_sent(run.vertex.resource.name(), value);
-            }
+            self.live.note_sent(run.vertex.resource.name(), &run.sent);
         }
         if is_any_new && self.expand_again().await {
             self.apply_desired().await;

@@ -19,8 +19,10 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::exchange::ExportsView;
 use super::watch::FileWatcherHandle;
 use quorate_base::ident::HostName;
+use quorate_base::spec::{self, Fields};
 use quorate_base::store::Store;
 use quorate_exchange::exchange::Site;
+use quorate_resources::kind::value::{ANY, SECRET};
 use quorate_site::expand::mcl::{Answers, Queries};
 use quorate_site::mcl::{Answer, Query, Value};
 
@@ -50,7 +52,7 @@ pub(super) struct Live {
     followed: BTreeMap<Query, DropGuard>,
     tasks: JoinSet<()>,
     /// What each `value` resource has sent last.
-    sent: BTreeMap<String, String>,
+    sent: BTreeMap<String, Answer>,
     rests_until: Instant,
 }
 
@@ -165,7 +167,7 @@ impl Live {
             let slot = self.slot(query.clone());
             self.followed.insert(query.clone(), slot.ended.clone().drop_guard());
             if let Query::Sent(name) = query {
-                slot.put(optional(self.sent.get(name), "ready"));
+                slot.put(self.sent.get(name).cloned().unwrap_or_else(|| optional(None, "ready")));
             } else {
                 let task = slot.follow(self.sources.clone());
                 self.tasks.spawn(async { _ = task.await });
@@ -204,11 +206,16 @@ impl Live {
     }
 
     /// Notes what a `value` resource has sent.
-    pub(super) fn note_sent(&mut self, name: &str, value: &str) {
-        self.sent.insert(name.to_owned(), value.to_owned());
+    pub(super) fn note_sent(&mut self, name: &str, sent: &Fields) {
+        let Some(spec::Value::Str(text)) = sent.get(ANY) else { return };
+        let answer = match optional(Some(text), "ready") {
+            Answer::Value(_) if sent.contains_key(SECRET) => Answer::Secret(text.clone()),
+            answer => answer,
+        };
+        self.sent.insert(name.to_owned(), answer.clone());
         let query = Query::Sent(name.to_owned());
         if self.followed.contains_key(&query) {
-            self.slot(query).put(optional(self.sent.get(name), "ready"));
+            self.slot(query).put(answer);
         }
     }
 
