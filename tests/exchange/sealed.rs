@@ -211,3 +211,71 @@ fn newly_sealed_field_is_never_published_in_the_open() {
     let found = runtime.block_on(async { timeout(support::DEADLINE, sealed).await });
     assert!(found.is_ok(), "{}", web1[0].log());
 }
+
+/// Runs on the recipient of `value[pw]`. Only the files `db-*` may get the text.
+const READERS: &str = r#"language: 3
+graph: g
+roles: [reader]
+resources:
+  value:
+  - {name: copy, recv: {any: {kind: value, name: pw, key: any}}}
+  file:
+  - {name: DIR/db-received, mode: "0600", recv: {content: {kind: value, name: copy, key: any}}}
+  kv:
+  - {name: copied, recv: {value: {kind: value, name: copy, key: any}}}
+  - {name: joined, recv: {value: {kind: value, name: joined, key: any}}}
+  - {name: hosts, recv: {value: {kind: value, name: hosts, key: any}}}
+collect:
+- {kind: value, gather: {kind: value, name: joined, any: "{{ exports[0].fields.any | upper }}"}}
+- {kind: value, gather: {kind: value, name: hosts, any: "{{ exports[0].host }}"}}
+- kind: value
+  gather:
+    {kind: file, name: all, path: DIR/db-gathered, mode: "0600",
+     content: "{% for e in exports %}{{ e.fields.any }}{% endfor %}"}
+- {kind: value}
+"#;
+
+const MCL_READER: &str = r#"import "value"
+$sent = value.get_str("pw")
+if $sent->ready { file "DIR/db-mcl" { content => $sent->value, mode => "0600" } }
+"#;
+
+#[test]
+fn sealed_value_stays_secret_in_recv_and_mcl() {
+    let (etcd, temporary) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
+    let folder = temporary.path();
+    let role = folder.join("roles/reader");
+    std::fs::create_dir_all(&role).expect("a folder");
+    let reader = MCL_READER.replace("DIR", &folder.display().to_string());
+    std::fs::write(role.join("role.mcl"), reader).expect("a role");
+    let value = format!("{{name: pw, any: {SECRET}, export: {{to: [db], seal: [any]}}}}");
+    let exporting = format!("graph: g\nresources: {{value: [{value}]}}");
+    let agents = [agent(folder, &etcd, "db", READERS), agent(folder, &etcd, "app", &exporting)];
+
+    let targets = ["db-received", "db-gathered", "db-mcl"].map(|name| folder.join(name));
+    let has_secret = |path: &PathBuf| std::fs::read(path).is_ok_and(|bytes| holds(&bytes));
+    wait_for("each reader has it", &agents, || targets.iter().all(has_secret));
+    for sender in ["copy", "joined"] {
+        let refusal = format!("`value` cannot receive the secret value[{sender}]");
+        wait_for(&refusal, &agents, || agents[0].log().contains(&refusal));
+    }
+    let has_hosts = || stored(&etcd).iter().any(|entry| entry.key.ends_with("/hosts"));
+    wait_for("a value without sealed text stays open", &agents, has_hosts);
+
+    assert!(!stored(&etcd).iter().any(|entry| holds(&entry.value.to_ascii_lowercase())));
+    let mut leaks = files(folder);
+    leaks.retain(|path| has_secret(path) && !targets.contains(path));
+    assert_eq!(leaks, [folder.join("app.yaml")]);
+    for host in ["app", "db"] {
+        for words in [
+            &["exports", "get", "value[pw]", "--json"][..],
+            &["collect", "explain", "value[pw]"],
+            &["status", "--json"],
+            &["graph", "--json"],
+            &["events"],
+        ] {
+            let said = ask(folder, host, words);
+            assert!(!holds(said.to_lowercase().as_bytes()), "{host} {words:?}: {said}");
+        }
+    }
+}

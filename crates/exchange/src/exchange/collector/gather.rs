@@ -17,6 +17,7 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Consent;
 use quorate_resources::graph::Built;
+use quorate_resources::kind::value::{VALUE, mark_secret};
 use quorate_resources::kind::{self, Kind, Power};
 use quorate_template::matching::{Subject, Vars};
 
@@ -156,8 +157,25 @@ fn make(
     check_fields(kind, &fields)?;
     consent_to_fields(&rule.declared, kind, &given, &fields)?;
     rule.contains(kind, id, (&Fields::new(), &fields))?;
+    if has_sealed_text(kind, settings, &seen, &fields) {
+        mark_secret(kind, &mut fields);
+    }
     let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     Ok((fields, built, target))
+}
+
+/// Whether a gathered `value` has a text that the open parts of its exports do not give.
+fn has_sealed_text(
+    kind: &Kind,
+    settings: &[(String, FieldTemplate)],
+    seen: &TemplateValues<'_>,
+    fields: &Fields,
+) -> bool {
+    kind.name() == VALUE
+        && seen.opened.is_some()
+        && settings.iter().any(|(field, setting)| {
+            setting.value(kind, field, &seen.open).ok().as_ref() != fields.get(field)
+        })
 }
 
 /// Finds the first export that makes a template fail with `error`. The closure `render` tries the

@@ -17,6 +17,7 @@ use quorate_base::spec::rule::Consent;
 use quorate_base::spec::{CollectRule, Value};
 use quorate_resources::kind::Power;
 use quorate_resources::kind::file::result_path;
+use quorate_resources::kind::value::mark_secret;
 
 /// The result of merging all legacy rules that collect the same resource kind.
 #[derive(PartialEq)]
@@ -130,6 +131,9 @@ fn make(rule: &MergedRule, one: &OfferedExport<'_>) -> Result<Candidate, (Reason
             return Err((ReasonCode::Xc04, text));
         }
         rights(&path, pattern, &fields)?;
+    }
+    if one.opened.is_some() {
+        mark_secret(kind, &mut fields);
     }
     let (built, target) = build(kind, &id, &fields)?;
     Ok(Candidate {

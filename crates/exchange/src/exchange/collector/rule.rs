@@ -19,6 +19,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::{Conflict, Take};
 use quorate_base::spec::{Fields, FullRule, Value};
 use quorate_resources::kind::file::result_path;
+use quorate_resources::kind::value::mark_secret;
 use quorate_resources::kind::{FieldType, Kind};
 use quorate_template::Bindings;
 use quorate_template::matching::{
@@ -243,7 +244,12 @@ impl FieldTemplate {
     }
 
     /// Renders the template as the value of `field`. The resource kind determines the field's type.
-    fn value(&self, kind: &Kind, field: &str, vars: &Vars<'_>) -> Result<Value, TemplateError> {
+    pub(super) fn value(
+        &self,
+        kind: &Kind,
+        field: &str,
+        vars: &Vars<'_>,
+    ) -> Result<Value, TemplateError> {
         let ty = kind.fields().iter().find(|one| one.name == field).map(|one| one.ty);
         match (self, ty) {
             (FieldTemplate::Text(template), _) if kind.places().contains(&field) => {
@@ -382,6 +388,9 @@ fn make(
     check_fields(kind, &fields)?;
     consent_to_fields(said, kind, &given, &fields)?;
     rule.contains(kind, id, (&given, &fields))?;
+    if one.opened.is_some() {
+        mark_secret(kind, &mut fields);
+    }
     let (built, target) = build(kind, id, &fields).map_err(|why| rule.hide(why))?;
     if let Some(within) = &rule.within
         && target.is_some()
