@@ -13,6 +13,8 @@ roles:
 - {role: web, hosts: {groups: web}}
 - {role: tls, hosts: {groups: web}}
 - {role: db-client, hosts: {groups: web}}
+- {role: db-user, hosts: {groups: web}}
+- {role: db-grants, hosts: [h1]}
 vars:
   vpn: {h1: 10.8.0.1, h2: 10.8.0.2, h3: 10.8.0.3}
   sites: [shop, blog]

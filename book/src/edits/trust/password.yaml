@@ -1,10 +1,7 @@
 language: 3
 graph: password
 resources:
-  file:
+  value:
   - name: db-password
-    path: /etc/app/db-password
-    content: "correct horse battery staple\n"
-    mode: "0600"
-    hidden: true
-    export: {to: [h3], seal: [content]}
+    any: correct horse battery staple
+    export: {to: [h3], seal: [any]}

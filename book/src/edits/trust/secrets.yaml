@@ -5,6 +5,11 @@ resources:
   - {name: /srv/, state: exists}
 collect:
 - rule: secrets
-  kind: file
+  kind: value
   where: {host: h2, name: db-password}
-  set: {path: "/srv/{{ name }}"}
+  gather:
+    kind: file
+    name: db-password
+    path: /srv/db-password
+    mode: "0600"
+    content: "{% for e in exports %}{{ e.fields.any }}\n{% endfor %}"
