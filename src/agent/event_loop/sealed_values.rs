@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::Agent;
 use quorate_base::secrets;
 use quorate_base::spec::Value;
-use quorate_exchange::exchange::{Content, sealing};
+use quorate_exchange::exchange::{Content, Export, sealing};
 
 fn keep(owner: &impl std::fmt::Debug, field: &str, value: Option<&Value>) {
     if let Some(Value::Str(text)) = value {
@@ -24,13 +24,25 @@ impl Agent {
         }
         let before = std::mem::take(&mut self.executor.opened_exports);
         for export in self.exchange.tasks.exports.borrow().exports.iter() {
-            let Content::Sealed(sealed) = &export.content else { continue };
-            if before.get(&export.address) != Some(export)
-                && let Ok(fields) = sealing::open(export, sealed, &self.exchange.me)
-            {
-                sealed.seal.fields.iter().for_each(|it| keep(&export.address, it, fields.get(it)));
+            if !matches!(export.content, Content::Sealed(_)) {
+                continue;
+            }
+            if before.get(&export.address) != Some(export) {
+                self.keep_opened(&export.address, export);
             }
             self.executor.opened_exports.insert(export.address.clone(), Arc::clone(export));
+        }
+        // After a restart, only a guard may still have these versions.
+        for export in self.desired.planner.kept_exports() {
+            self.keep_opened(&("kept", &export.address), export);
+        }
+    }
+
+    fn keep_opened(&self, owner: &impl std::fmt::Debug, export: &Export) {
+        if let Content::Sealed(sealed) = &export.content
+            && let Ok(fields) = sealing::open(export, sealed, &self.exchange.me)
+        {
+            sealed.seal.fields.iter().for_each(|it| keep(owner, it, fields.get(it)));
         }
     }
 }

@@ -320,6 +320,11 @@ impl Planner {
         &self.collected
     }
 
+    /// The earlier exports that the rules keep applying because of `expect`.
+    pub fn kept_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
+        self.collector.kept_exports()
+    }
+
     /// The time at which [`Planner::step`] must be called again, even if the input is unchanged.
     /// The time is on the same clock as the parameter `now` of `step`.
     pub fn next_look(&self) -> Option<Duration> {

@@ -30,7 +30,7 @@ const ARCHIVES_KEPT: usize = 3;
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The entries that a state directory may contain: the agent's own files, and `lost+found`.
-const KNOWN: [&str; 31] = [
+const KNOWN: [&str; 32] = [
     "agent.sock",
     "archive",
     "collected.json",
@@ -43,6 +43,7 @@ const KNOWN: [&str; 31] = [
     "etcd.log.1",
     "events.jsonl",
     "exchange.json",
+    "guards.json",
     "heard",
     "identity.json",
     "jobs",

@@ -17,8 +17,16 @@ const MOVED: [&str; 6] =
 /// The files that hold data from or about other hosts, such as their exports. The list includes
 /// `tls`, which holds this host's certificate and the trusted CA certificates. If a reset left
 /// these files in place, this host would still trust all hosts of the old cluster.
-const OTHERS: [&str; 7] =
-    ["collected.json", "deploy", "exchange.json", "heard", "removes.json", "site.json", "tls"];
+const OTHERS: [&str; 8] = [
+    "collected.json",
+    "deploy",
+    "exchange.json",
+    "guards.json",
+    "heard",
+    "removes.json",
+    "site.json",
+    "tls",
+];
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.
 const OWN: [&str; 2] = [SEAL_KEY, "kinds"];
 const SEAL_KEY: &str = "seal.key";

@@ -108,6 +108,11 @@ impl Holds {
         SavedGuards { rules, going_on: self.going_on.clone() }
     }
 
+    /// The earlier exports that the rules keep applying because of `expect`.
+    pub(super) fn kept(&self) -> impl Iterator<Item = &Arc<Export>> {
+        self.rules.values().filter(|hold| hold.is_violated).flat_map(|hold| &hold.accepted)
+    }
+
     fn of(&mut self, rule: &Arc<FullRule>) -> &mut Hold {
         self.rules.entry(Arc::clone(&rule.id)).or_insert_with(|| {
             let SavedGuard { drop, kept } = self.resumed.remove(&rule.id).unwrap_or_default();
@@ -320,8 +325,8 @@ impl Violation {
                 format!("{label} expects at most {}, but finds {found}; {kept}", exports(max))
             }
             Problem::SuddenDrop { found, before } => format!(
-                "{label} found {} instead of {before}, and this drop exceeds `max_drop`; {kept}. To \
-                 accept the drop, run {}",
+                "{label} found {} instead of {before}, and this drop exceeds `max_drop`; {kept}. \
+                 To accept the drop, run {}",
                 exports(found),
                 accept_command(self.rule()),
             ),

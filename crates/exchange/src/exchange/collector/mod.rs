@@ -204,6 +204,11 @@ impl Collector {
         self.holds.keeps(rule)
     }
 
+    /// The earlier exports that the rules keep applying because of `expect`.
+    pub fn kept_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
+        self.holds.kept()
+    }
+
     /// The part of the graph file that applies on this host. Resources and rules that are
     /// restricted to other hosts are omitted.
     pub(crate) fn program_here(&self, program: &Arc<Program>) -> Arc<Program> {
