@@ -4,6 +4,7 @@
 //! The tests fail if the etcd program is missing. They look for it in `QUORATE_ETCD`, then on PATH,
 //! then in the target directory.
 
+use std::process::Command;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -13,6 +14,7 @@ use quorate::cluster::{ClusterStatus, Role, StartError};
 use quorate::store::Store;
 use support::host::{Host, etcds};
 use support::in_process::{healthy, put, started, stop, stop_all, until};
+use support::process::Process;
 use support::{DEADLINE, wait_for};
 
 use crate::store::store_contract;
@@ -102,6 +104,47 @@ async fn all_writes_succeed_with_one_dead_endpoint() {
     }
     assert_eq!(good, 100);
     stop_all([second, third]).await;
+}
+
+/// Such a leader still renews leases. That must not count as a sign of health.
+#[tokio::test(flavor = "multi_thread")]
+async fn client_leaves_a_leader_whose_disk_hangs() {
+    if Command::new("strace").arg("-V").output().is_err() {
+        return support::skip("some tests need strace");
+    }
+    let (mut sites, handles) = three().await;
+    let leader = handles[0].status.borrow().cluster.clone().unwrap().leader.unwrap();
+    sites.sort_by_key(|site| site.name != leader);
+    let endpoints = Endpoints::new(vec![sites[0].client_url()], None, true);
+    let client: Arc<dyn Store> = Arc::new(EtcdStore::new(endpoints));
+    let lease = client.grant(Duration::from_secs(600)).await.unwrap();
+    let renewing = tokio::spawn({
+        let client = client.clone();
+        async move {
+            loop {
+                drop(client.refresh(lease).await);
+                tokio::time::sleep(Duration::from_millis(50)).await;
+            }
+        }
+    });
+
+    let mut strace = Command::new("strace");
+    strace.args(["-f", "-q", "-o", "/dev/null", "-e", "trace=fdatasync"]);
+    strace.args(["-e", "inject=fdatasync:delay_enter=600s", "-p"]);
+    let hang = Process::start(strace.arg(sites[0].etcds()[0].to_string()));
+    let other = handles.iter().position(|handle| {
+        handle.status.borrow().instance != sites[0].identity("instance").as_str().unwrap()
+    });
+    let has_new_leader = || {
+        let view = handles[other.unwrap()].status.borrow().cluster.clone();
+        view.and_then(|view| view.leader).is_some_and(|now| now != leader)
+    };
+    let writes =
+        async { while !put(&client, "/quorate/1/kv/a", "1").await || !has_new_leader() {} };
+    assert!(tokio::time::timeout(DEADLINE, writes).await.is_ok(), "no write reaches a new leader");
+    renewing.abort();
+    drop(hang);
+    stop_all(handles).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

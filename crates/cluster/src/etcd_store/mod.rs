@@ -301,7 +301,10 @@ impl EtcdStore {
             let failure = match result {
                 Ok(Ok((header, value))) if bound.owns(header.as_ref()) => {
                     access.pace().answered(sent.into_std(), Instant::now().into_std());
-                    self.endpoints.trust();
+                    // A leader whose disk hangs still renews leases, but serves nothing else.
+                    if !is_renewal {
+                        self.endpoints.trust();
+                    }
                     return Ok(value);
                 }
                 Ok(Ok(_)) => {
