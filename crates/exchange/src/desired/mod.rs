@@ -320,7 +320,7 @@ impl Planner {
         &self.collected
     }
 
-    /// The earlier exports that the rules keep applying because of `expect`.
+    /// The earlier exports that the rules keep applying instead of the present ones.
     pub fn kept_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
         self.collector.kept_exports()
     }

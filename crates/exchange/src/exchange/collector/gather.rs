@@ -9,6 +9,8 @@ use super::checks::{
     UNKNOWN_KIND, build, check_fields, consent_to_fields, needs_power, not_authenticated,
 };
 use super::export::{TemplateValues, opened, subject_of};
+use super::faulty::without_faults;
+use super::hold::Holds;
 use super::outcome::subject;
 use super::rule::{CompiledRule, FieldTemplate, RenderError};
 use super::{Candidate, Context, Rule, hold};
@@ -26,8 +28,9 @@ use quorate_template::matching::{Subject, Vars};
 /// `blocked` still lack an export.
 pub(super) fn all(
     context: &Context<'_>,
-    exports: Vec<Vec<&Export>>,
+    exports: Vec<Vec<Arc<Export>>>,
     blocked: &BTreeSet<Arc<str>>,
+    holds: &mut Holds,
     candidates: &mut Vec<Candidate>,
     held: &mut Vec<HeldExport>,
 ) {
@@ -40,17 +43,49 @@ pub(super) fn all(
             candidates.extend(hold::last_set(context, rule));
             continue;
         }
-        match one(context, rule, fields, exports) {
-            Ok(candidate) => candidates.push(candidate),
-            Err(reason) => {
-                // Keep the previous resource after a template error or an invalid field. Drop the
-                // resource after any other error, such as a forbidden path.
-                if matches!(reason.code, ReasonCode::Xc05 | ReasonCode::Xc07) {
-                    candidates.extend(hold::last_set(context, rule));
-                }
-                held.push(reason);
+        let make = |exports: &[Arc<Export>]| one(context, rule, fields, exports);
+        let last = holds.gathered(&rule.declared);
+        let reason = match make(&exports) {
+            Ok(candidate) => {
+                *last = Gathered { exports: Some(exports), hides_faults: false };
+                candidates.push(candidate);
+                continue;
             }
+            Err(reason) => reason,
+        };
+
+        last.hides_faults = true;
+        let works = |exports: &[Arc<Export>]| make(exports).is_ok();
+        let usable = last.exports.as_ref().and_then(|last| without_faults(&exports, last, works));
+        match usable {
+            Some(usable) if usable.len() >= rule.declared.expect.min => {
+                candidates.extend(make(&usable).ok());
+                last.exports = Some(usable);
+            }
+            // Keep the previous resource after a template error or an invalid field. Drop the
+            // resource after any other error, such as a forbidden path.
+            _ if matches!(reason.code, ReasonCode::Xc05 | ReasonCode::Xc07) => {
+                candidates.extend(hold::last_set(context, rule));
+            }
+            _ => {}
         }
+        held.push(reason);
+    }
+}
+
+/// What a rule with `gather` has made its resource from.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Gathered {
+    /// `None` until the rule has made a resource.
+    pub(super) exports: Option<Vec<Arc<Export>>>,
+    /// Whether the rule fails with the present exports. Only then are `exports` saved.
+    pub(super) hides_faults: bool,
+}
+
+impl Gathered {
+    /// The exports that the rule has instead of the present ones.
+    pub(super) fn kept(&self) -> Option<&Vec<Arc<Export>>> {
+        if self.hides_faults { self.exports.as_ref() } else { None }
     }
 }
 
@@ -59,8 +94,9 @@ fn one(
     context: &Context<'_>,
     rule: &Arc<CompiledRule>,
     fields: &[(String, FieldTemplate)],
-    mut exports: Vec<&Export>,
+    exports: &[Arc<Export>],
 ) -> Result<Candidate, HeldExport> {
+    let mut exports: Vec<&Export> = exports.iter().map(Arc::as_ref).collect();
     exports.sort_by(|a, b| {
         let (a, b) = (&a.address, &b.address);
         (&a.from, &a.name, a).cmp(&(&b.from, &b.name, b))

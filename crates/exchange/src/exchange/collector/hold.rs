@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::checks::build;
+use super::gather::Gathered;
 use super::judgements::{Judged, Judgements};
 use super::messages::accept_command;
 use super::saved_guards::{SavedGuard, SavedGuards};
@@ -64,6 +65,7 @@ struct Hold {
     /// What the rules make of `accepted` now. The policy and expulsions also apply during a hold.
     judgements: Judgements,
     is_violated: bool,
+    gathered: Gathered,
     /// The exports that a rule with `wait` is currently using. If the exports in the store change,
     /// the rule keeps using these old exports until the wait is over.
     ///
@@ -100,7 +102,8 @@ impl Holds {
         let mut rules = self.resumed.clone();
         for (id, hold) in &self.rules {
             let kept = if hold.is_violated { hold.accepted.clone() } else { Vec::new() };
-            let guard = SavedGuard { drop: hold.drop.clone(), kept };
+            let gathered = hold.gathered.kept().cloned();
+            let guard = SavedGuard { drop: hold.drop.clone(), kept, gathered };
             if guard != SavedGuard::default() {
                 rules.insert(Arc::clone(id), guard);
             }
@@ -108,19 +111,27 @@ impl Holds {
         SavedGuards { rules, going_on: self.going_on.clone() }
     }
 
-    /// The earlier exports that the rules keep applying because of `expect`.
+    /// The earlier exports that the rules keep applying instead of the present ones.
     pub(super) fn kept(&self) -> impl Iterator<Item = &Arc<Export>> {
-        self.rules.values().filter(|hold| hold.is_violated).flat_map(|hold| &hold.accepted)
+        let violated = self.rules.values().filter(|hold| hold.is_violated);
+        let gathered = self.rules.values().filter_map(|hold| hold.gathered.kept());
+        violated.map(|hold| &hold.accepted).chain(gathered).flatten()
+    }
+
+    pub(super) fn gathered(&mut self, rule: &Arc<FullRule>) -> &mut Gathered {
+        &mut self.of(rule).gathered
     }
 
     fn of(&mut self, rule: &Arc<FullRule>) -> &mut Hold {
         self.rules.entry(Arc::clone(&rule.id)).or_insert_with(|| {
-            let SavedGuard { drop, kept } = self.resumed.remove(&rule.id).unwrap_or_default();
+            let SavedGuard { drop, kept, gathered } =
+                self.resumed.remove(&rule.id).unwrap_or_default();
             Hold {
                 rule: Arc::clone(rule),
                 drop,
                 is_violated: !kept.is_empty(),
                 accepted: kept,
+                gathered: Gathered { hides_faults: gathered.is_some(), exports: gathered },
                 judgements: Judgements::default(),
                 settled: None,
             }
@@ -237,12 +248,12 @@ impl Holds {
         for (at, rule) in context.rules.all.iter().enumerate() {
             let Rule::Full(rule) = rule else { continue };
             let expect = rule.declared.expect;
-            if expect == Expect::default() && !self.rules.contains_key(&rule.declared.id) {
+            let hold = self.of(&rule.declared);
+            if expect == Expect::default() && !hold.is_violated && hold.drop.applied == 0 {
                 continue;
             }
             let found = selected(earlier.get(&at).map_or(judged, Vec::as_slice), at);
             let found: Vec<Arc<Export>> = found.map(|(export, _)| Arc::clone(export)).collect();
-            let hold = self.of(&rule.declared);
             let rule = Arc::clone(rule);
 
             if !context.known.once || blocked.contains(&rule.declared.id) {

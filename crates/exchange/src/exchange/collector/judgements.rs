@@ -84,7 +84,7 @@ impl Judgements {
 }
 
 /// The exports, grouped by what the collect rules decided about them.
-pub(super) struct Sorted<'a> {
+pub(super) struct Sorted {
     pub(super) candidates: Vec<Candidate>,
     pub(super) held: Vec<HeldExport>,
     /// The exports that are encrypted and addressed only to other hosts. They are not in the list
@@ -93,10 +93,10 @@ pub(super) struct Sorted<'a> {
     /// The exports that no rule would select, even if this host could use them.
     pub(super) unselected: Vec<HeldExport>,
     /// One list per rule, with the exports that the rule combines into one resource (`gather`).
-    pub(super) gathered: Vec<Vec<&'a Export>>,
+    pub(super) gathered: Vec<Vec<Arc<Export>>>,
 }
 
-impl<'a> Sorted<'a> {
+impl Sorted {
     /// Groups the exports by what the rules decided. Some exports become resources of their own.
     /// Others are combined into one resource (`gather`), and the rest are not applied.
     ///
@@ -106,8 +106,8 @@ impl<'a> Sorted<'a> {
     pub(super) fn of(
         rules: usize,
         me: &ThisHost,
-        judged: &'a [Judged],
-        waiting: &'a BTreeMap<usize, Vec<Judged>>,
+        judged: &[Judged],
+        waiting: &BTreeMap<usize, Vec<Judged>>,
     ) -> Self {
         let mut sorted = Sorted {
             candidates: Vec::new(),
@@ -129,10 +129,10 @@ impl<'a> Sorted<'a> {
         sorted
     }
 
-    fn take(&mut self, me: &ThisHost, export: &'a Export, verdict: &Verdict) {
+    fn take(&mut self, me: &ThisHost, export: &Arc<Export>, verdict: &Verdict) {
         match verdict {
             Verdict::Taken(_, candidate) => self.candidates.push(candidate.clone()),
-            Verdict::Gathered(at) => self.gathered[*at].push(export),
+            Verdict::Gathered(at) => self.gathered[*at].push(Arc::clone(export)),
             Verdict::Unselected(reason) => self.unselected.push(reason.clone()),
             Verdict::Held(reason) => {
                 // The export is not applied. Choose the list that records the reason:

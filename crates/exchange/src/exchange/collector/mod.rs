@@ -33,6 +33,7 @@ mod awaited;
 mod checks;
 mod conflicts;
 mod export;
+mod faulty;
 mod gather;
 mod hold;
 mod judgements;
@@ -204,7 +205,7 @@ impl Collector {
         self.holds.keeps(rule)
     }
 
-    /// The earlier exports that the rules keep applying because of `expect`.
+    /// The earlier exports that the rules keep applying instead of the present ones.
     pub fn kept_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
         self.holds.kept()
     }
@@ -433,7 +434,7 @@ impl Context<'_> {
         let violations = holds.expect(self, judged, &waits.blocked, &mut earlier);
         let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &earlier);
         let Sorted { mut candidates, mut held, sealed_for_others, unselected, gathered } = sorted;
-        gather::all(self, gathered, &waits.blocked, &mut candidates, &mut held);
+        gather::all(self, gathered, &waits.blocked, holds, &mut candidates, &mut held);
         let mut guarded = BTreeSet::new();
         for violation in &violations {
             violation.enforce(self, &mut candidates, &mut messages);

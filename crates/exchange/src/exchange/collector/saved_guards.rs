@@ -25,6 +25,8 @@ pub(super) struct SavedGuard {
     pub(super) drop: SuddenDrop,
     /// The exports that the rule keeps applying. Empty unless `expect` is violated.
     pub(super) kept: Vec<Arc<Export>>,
+    /// The exports of the rule's gathered resource, while its template fails with the present ones.
+    pub(super) gathered: Option<Vec<Arc<Export>>>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -41,6 +43,8 @@ struct GuardEntry {
     peaks: Vec<(usize, u64)>,
     held_until: Option<u64>,
     kept: Vec<SavedExport>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    gathered: Option<Vec<SavedExport>>,
 }
 
 impl SavedGuards {
@@ -48,12 +52,13 @@ impl SavedGuards {
     pub fn encode(&self, start: Duration) -> Vec<u8> {
         let unix = |at: Duration| start.saturating_add(at).as_secs();
         let mut rules = BTreeMap::new();
-        for (rule, SavedGuard { drop, kept }) in &self.rules {
+        for (rule, SavedGuard { drop, kept, gathered }) in &self.rules {
             let entry = GuardEntry {
                 applied: drop.applied,
                 peaks: drop.peaks.iter().map(|(count, until)| (*count, unix(*until))).collect(),
                 held_until: drop.held_until.map(unix),
-                kept: kept.iter().map(|export| SavedExport::of(export)).collect(),
+                kept: encode_all(kept),
+                gathered: gathered.as_deref().map(encode_all),
             };
             rules.insert(rule.to_string(), entry);
         }
@@ -80,9 +85,21 @@ impl SavedGuards {
                 held_until: entry.held_until.map(own),
                 is_accepted: false,
             };
-            let kept = entry.kept.into_iter().map(SavedExport::read).collect::<Option<_>>()?;
-            rules.insert(rule.into(), SavedGuard { drop, kept });
+            let kept = decode_all(entry.kept)?;
+            let gathered = match entry.gathered {
+                Some(exports) => Some(decode_all(exports)?),
+                None => None,
+            };
+            rules.insert(rule.into(), SavedGuard { drop, kept, gathered });
         }
         Some(SavedGuards { rules, going_on: file.going_on.into_iter().map(Arc::from).collect() })
     }
+}
+
+fn encode_all(exports: &[Arc<Export>]) -> Vec<SavedExport> {
+    exports.iter().map(|export| SavedExport::of(export)).collect()
+}
+
+fn decode_all(exports: Vec<SavedExport>) -> Option<Vec<Arc<Export>>> {
+    exports.into_iter().map(SavedExport::read).collect()
 }

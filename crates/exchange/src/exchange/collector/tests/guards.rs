@@ -30,9 +30,16 @@ impl Host {
         }
     }
 
-    /// Runs a step in which each of these hosts exports one file.
+    /// Runs a step in which each of these hosts exports one file. `HOST=PORT` adds a label.
     fn sees(&mut self, second: u64, hosts: &[&str]) -> &Collection {
-        let exported = |host: &&str| Arc::new(file(host, host, &format!("/srv/{host}")));
+        let exported = |word: &&str| {
+            let (host, port) = word.split_once('=').unwrap_or((word, ""));
+            let mut export = file(host, host, &format!("/srv/{host}"));
+            if !port.is_empty() {
+                export.labels.insert("port".to_owned(), port.to_owned());
+            }
+            Arc::new(export)
+        };
         let exports: Vec<Arc<Export>> = hosts.iter().map(exported).collect();
         let site = self.site.site();
         let accepted = std::mem::take(&mut self.accepted);
@@ -115,6 +122,29 @@ fn rule_that_holds_removes_nothing_after_a_restart() {
         host.restart(1);
         assert!(host.sees(0, &["a"]).resources.iter().all(|one| !one.gone), "{expect}");
     }
+}
+
+#[test]
+fn export_that_breaks_the_template_holds_back_only_itself() {
+    let mut host = Host::new(&format!("rule: r, {}", GATHER.replace("e.host", "e.labels.port")));
+    assert_eq!(host.list(0, &["a=1", "b=2", "c=3"]), Some("1 2 3 "));
+    assert_eq!(host.list(1, &["a=1", "b", "c=3", "d"]), Some("1 2 3 "));
+    assert_eq!(host.list(2, &["b", "c=4", "d", "e=5"]), Some("2 4 5 "));
+    assert!(host.last.messages[0].ends_with("for file[b], which b exports"));
+
+    host.restart(3);
+    assert_eq!(host.list(0, &["b", "c=4", "d"]), Some("2 4 "));
+    assert_eq!(host.list(1, &["b=6", "c=4"]), Some("6 4 "));
+    assert_eq!(host.last.guards, SavedGuards::default());
+}
+
+#[test]
+fn template_that_fails_for_all_exports_drops_none() {
+    let mut host = Host::new(&format!("rule: r, {GATHER}"));
+    host.sees(0, &["a", "b"]);
+    let edited = format!("rule: r, {}", GATHER.replace("e.host", "e.labels.port"));
+    host.site.program = Host::new(&edited).site.program;
+    assert_eq!(host.list(1, &["a", "b", "c=3"]), Some("a b "));
 }
 
 #[test]
