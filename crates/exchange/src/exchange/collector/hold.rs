@@ -249,7 +249,10 @@ impl Holds {
             let Rule::Full(rule) = rule else { continue };
             let expect = rule.declared.expect;
             let hold = self.of(&rule.declared);
-            if expect == Expect::default() && !hold.is_violated && hold.drop.applied == 0 {
+            if expect == Expect::default() {
+                // A guard that is added later must not bring back these exports.
+                hold.accept(Vec::new());
+                hold.drop = SuddenDrop::default();
                 continue;
             }
             let found = selected(earlier.get(&at).map_or(judged, Vec::as_slice), at);
@@ -260,6 +263,8 @@ impl Holds {
                 let is_too_low = hold.drop.is_too_low(expect, found.len(), now);
                 if is_too_low || outside_range(expect, found.len()).is_some() {
                     violations.push(Violation { rule, problem: None, kept: None });
+                } else if rule.gather.is_none() {
+                    hold.accept(found);
                 }
                 continue;
             }
@@ -270,7 +275,8 @@ impl Holds {
             let judge = |export: &Export| context.judge(export, &mut Trace::default());
             hold.judgements.update(&hold.accepted, judge);
             let kept: Vec<Judged> = selected(hold.judgements.all(), at).cloned().collect();
-            if kept.len() < expect.min.max(1) {
+            // A policy with a mistake must not empty the list that the guard protects.
+            if kept.is_empty() {
                 violations.push(Violation { rule, problem, kept: None });
             } else {
                 violations.push(Violation { rule, problem, kept: Some(kept.len()) });
@@ -289,11 +295,16 @@ impl Hold {
             problem =
                 Some(Problem::SuddenDrop { found: found.len(), before: self.drop.baseline(now) });
         }
-        self.is_violated = problem.is_some();
-        if problem.is_none() {
-            self.accepted = found;
+        match problem {
+            Some(_) => self.is_violated = true,
+            None => self.accept(found),
         }
         problem
+    }
+
+    fn accept(&mut self, exports: Vec<Arc<Export>>) {
+        self.accepted = exports;
+        self.is_violated = false;
     }
 }
 
@@ -323,6 +334,9 @@ impl Violation {
         let Some(problem) = &self.problem else { return };
         let kept = match count {
             0 => "it applies nothing".to_owned(),
+            _ if self.kept.is_none() && self.rule.gather.is_some() => {
+                "it keeps the resource that it gathered earlier".to_owned()
+            }
             1 => "it keeps applying the export that it collected earlier".to_owned(),
             _ => format!("it keeps applying the {count} exports that it collected earlier"),
         };

@@ -114,6 +114,30 @@ fn decommissioned_host_leaves_a_held_list() {
 }
 
 #[test]
+fn decommissioned_host_leaves_a_list_below_its_minimum() {
+    let mut lb = Host::new(&format!("rule: r, expect: {{min: 2}}, {GATHER}"));
+    lb.sees(0, &["a", "b"]);
+    let decommissioned = HostInfo { decommissioned: true, ..HostInfo::default() };
+    lb.site.hosts.insert(host("a"), decommissioned.clone());
+    assert_eq!(lb.list(1, &["b"]), Some("b "));
+    lb.restart(2);
+    assert_eq!(lb.list(0, &["b"]), Some("b "));
+    lb.site.hosts.insert(host("b"), decommissioned);
+    assert_eq!(lb.list(1, &[]), None, "the file is not emptied");
+}
+
+#[test]
+fn guard_that_returns_brings_back_no_older_exports() {
+    let rule = |expect: &str| Host::new(&format!("rule: r, {expect}{GATHER}"));
+    let mut host = rule("expect: {min: 2}, ");
+    host.sees(0, &["a", "b"]);
+    host.site.program = rule("").site.program;
+    host.sees(1, &["c"]);
+    host.site.program = rule("expect: {min: 2}, ").site.program;
+    assert_eq!(host.list(2, &["c"]), Some("c "));
+}
+
+#[test]
 fn rule_that_holds_removes_nothing_after_a_restart() {
     for expect in ["max_drop: 50%", "min: 2"] {
         let rule = format!("rule: r, gone: remove, allow: [remove], expect: {{{expect}}}");
