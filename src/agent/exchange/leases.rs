@@ -101,7 +101,7 @@ fn next_refresh(seconds: u64) -> Instant {
     Instant::now() + (Duration::from_secs(seconds) / 3).min(REFRESH_MAX)
 }
 
-/// Refreshes a lease of this host, and makes sure that a working member of the store has done so.
+/// Refreshes a lease that exports depend on, and makes sure that a working member has done so.
 ///
 /// A leader whose disk hangs goes on confirming refreshes, while the new leader lets the lease
 /// expire (etcd-io/etcd#15247). It cannot answer a read, and that makes the host switch members.

@@ -523,7 +523,12 @@ impl Publisher {
         if let Some((lease, at)) = state.lease.zip(state.refresh)
             && at <= Instant::now()
         {
-            match renew(&*self.store, &self.host, lease).await {
+            let renewed = if state.report.exports > 0 {
+                renew(&*self.store, &self.host, lease).await
+            } else {
+                with_timeout(self.store.refresh(lease)).await
+            };
+            match renewed {
                 Ok(()) => state.refresh = self.next_refresh(),
                 Err(StoreError::LeaseGone) => (state.lease, state.refresh) = (None, None),
                 Err(error) => return Err(error),
