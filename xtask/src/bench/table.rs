@@ -73,7 +73,8 @@ const GOALS: [(&str, usize, Goal); 65] = [
     ("many-exports unchanged", 10_000, goal("G15", 200.0, Some(3.0))),
     ("one-change last p50", 100, goal("G14", 15.0, Some(3.0))),
     ("one-change cold", ANY, goal("cold", 2000.0, None)),
-    ("one-change disk", ANY, goal("disk", 16.0, None)),
+    // ext4 without a journal counts 32 KiB for one synced line and one small file.
+    ("one-change disk", ANY, goal("disk", 64.0, None)),
     ("one-change reads", ANY, goal("G3", 0.0, None)),
     ("one-change judged", ANY, goal("G3", 1.0, None)),
     ("one-change idle", ANY, goal("G3", 0.0, None)),
