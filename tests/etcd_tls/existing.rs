@@ -81,7 +81,9 @@ async fn running_agent_names_a_wrong_certificate() {
     until(&agent, "client", |s| s.role == Role::Client && s.cluster.is_some()).await;
 
     found.child.kill().await.unwrap();
-    let _replaced = existing_at(found.site, &Authority::new("other"), 2050).await;
+    // etcd reads its certificate again at each handshake, so the files must outlive the wait.
+    let other = Authority::new("other");
+    let _replaced = existing_at(found.site, &other, 2050).await;
     until_noted(&agent, "was issued by a different CA than the CAs in --trusted-ca-file").await;
 }
 
