@@ -5,6 +5,10 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+/// Containers and virtual machines of this host hang on bridges whose names start like this.
+const GUEST_BRIDGES: [&str; 8] =
+    ["br-", "cni", "docker", "incusbr", "lxcbr", "lxdbr", "podman", "virbr"];
+
 /// A network interface, as the kernel reports it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Interface {
@@ -110,6 +114,18 @@ impl Family {
         let found = self.uplink.as_ref().and_then(|name| self.primary.get(name));
         self.ip = found.map(|address| address.ip).or(self.ip);
     }
+
+    /// Takes the address of the only interface that can lead to other hosts, if there is just one.
+    fn choose_only_address(&mut self) {
+        let leads_outside =
+            |name: &str| name != "lo" && !GUEST_BRIDGES.iter().any(|start| name.starts_with(start));
+        let mut candidates = self.primary.iter().filter(|(name, _)| leads_outside(name));
+        if let Some((_, address)) = candidates.next()
+            && candidates.next().is_none()
+        {
+            self.ip = Some(address.ip);
+        }
+    }
 }
 
 /// The addresses that are facts.
@@ -126,12 +142,18 @@ impl Network {
     pub fn update(&mut self, interfaces: &[Interface]) {
         self.v4.update(false, interfaces);
         self.v6.update(true, interfaces);
+        if self.v4.uplink.is_none() && self.v6.uplink.is_none() {
+            self.v4.choose_only_address();
+            self.v6.choose_only_address();
+        }
+
         self.names = interfaces.iter().map(|one| one.name.clone()).collect();
         let uplinks = [self.v4.uplink.as_ref(), self.v6.uplink.as_ref()];
         self.names.sort_by_key(|name| !uplinks.contains(&Some(name)));
     }
 
-    /// The primary IPv4 address on the interface of the default route for IPv4.
+    /// The primary IPv4 address on the interface of the default route for IPv4. A host without
+    /// any default route uses its only interface.
     pub fn ip(&self) -> Option<IpAddr> {
         self.v4.ip
     }
@@ -220,7 +242,23 @@ mod tests {
             assert_eq!(after(&[USUAL, lost, new]), "10.0.0.8 2001:db8::8", "{lost}");
         }
         assert_eq!(after(&["eth0 10.0.0.7/32 10.0.0.1", "eth0 10.0.0.8/32 10.0.0.1"]), "10.0.0.8");
-        assert_eq!(after(&["eth0 10.0.0.7/24"]), "", "there never was a default route");
+    }
+
+    #[test]
+    fn host_without_a_default_route_uses_its_only_interface() {
+        let one = "eth0 10.0.0.7/24";
+        let two = "eth0 10.0.0.7/24, eth1 10.1.0.7/24";
+        for (states, expected) in [
+            (&["eth0 10.0.0.7/24 fd00::7/64"][..], "10.0.0.7 fd00::7"),
+            (&["lo 192.0.2.1/32, docker0 172.17.0.1/16, eth0 10.0.0.7/24"], "10.0.0.7"),
+            (&["docker0 172.17.0.1/16"], ""),
+            (&[two], ""),
+            (&[one, two], "10.0.0.7"),
+            (&[one, "eth0 10.0.0.7/24, eth1 10.1.0.7/24 10.1.0.1"], "10.1.0.7"),
+            (&["eth0 10.0.0.7/24 10.0.0.1, wg0 fd00::7/64"], "10.0.0.7"),
+        ] {
+            assert_eq!(after(states), expected, "{states:?}");
+        }
     }
 
     #[test]
