@@ -17,6 +17,9 @@ const SOURCES: &str = "/etc/yum.repos.d";
 const QUERY_FORMAT: &str = "%{NAME}\\t%{ARCH}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\
                             [\\t%{PROVIDENAME}=%{PROVIDEVERSION}]\\n";
 
+/// From `debuglevel=3` on, dnf 4 starts each decision of its solver with this text.
+const DECISION: &str = "---> Package ";
+
 const NO_HOLDS: &str = "`hold` works only with apt; remove it, and put a version in `state`";
 
 static CACHE: Cache = Cache::new();
@@ -105,7 +108,42 @@ fn parse_database(output: &str) -> Database {
     database
 }
 
-/// Adds the table that dnf shows before it asks for confirmation.
+/// Adds the transaction that dnf shows before it asks for confirmation.
+fn parse_transaction(output: &str, native: &str, simulation: &mut Simulation) {
+    if output.lines().any(|line| line.starts_with(DECISION)) {
+        parse_decisions(output, native, simulation);
+    } else {
+        parse_table(output, native, simulation);
+    }
+    // An upgrade replaces the old version, and a new kernel displaces the oldest one.
+    simulation.removals.retain(|name| !simulation.installs.contains_key(name));
+}
+
+/// Reads the log of dnf 4's solver, which has one line for each package. The table of dnf 4 is of
+/// no use, because it wraps some rows.
+fn parse_decisions(output: &str, native: &str, simulation: &mut Simulation) {
+    for line in output.lines().filter_map(|line| line.strip_prefix(DECISION)) {
+        let words: Vec<&str> = line.splitn(3, ' ').collect();
+        let [package, version, decision] = words[..] else { continue };
+        let Some((name, architecture)) = package.rsplit_once('.') else { continue };
+        let name = key(name, architecture, native);
+        let version = spellings(version).swap_remove(0);
+
+        match decision {
+            "will be installed" | "will be an upgrade" => {
+                simulation.installs.insert(name, version);
+            }
+            "will be a downgrade" => {
+                simulation.downgrades.push(name.clone());
+                simulation.installs.insert(name, version);
+            }
+            "will be erased" | "will be obsoleted" => simulation.removals.push(name),
+            _ => {}
+        }
+    }
+}
+
+/// Reads the table of dnf 5, which has no such log. Without a terminal, its rows are never wrapped.
 fn parse_table(output: &str, native: &str, simulation: &mut Simulation) {
     let mut section = "";
     for line in output.lines().take_while(|line| !line.starts_with("Transaction Summary")) {
@@ -114,18 +152,8 @@ fn parse_table(output: &str, native: &str, simulation: &mut Simulation) {
             continue;
         }
         match (section, &line.split_whitespace().collect::<Vec<_>>()[..]) {
-            (_, ["replacing", package, next, ..]) => {
-                // dnf 5 has a column for the architecture, and also lists upgraded packages.
-                let (name, architecture) = match package.rsplit_once('.') {
-                    Some(parts) if next.starts_with(|c: char| c.is_ascii_digit()) => parts,
-                    _ => (*package, *next),
-                };
-                let name = key(name, architecture, native);
-                if !simulation.installs.contains_key(&name) {
-                    simulation.removals.push(name);
-                }
-            }
-            ("Removing", [name, architecture, _, ..]) => {
+            (_, ["replacing", name, architecture, ..])
+            | ("Removing", [name, architecture, _, ..]) => {
                 simulation.removals.push(key(name, architecture, native));
             }
             ("Installing" | "Upgrading" | "Downgrading", [name, architecture, version, ..]) => {
@@ -136,8 +164,6 @@ fn parse_table(output: &str, native: &str, simulation: &mut Simulation) {
             _ => {}
         }
     }
-    // A new kernel displaces the oldest one.
-    simulation.removals.retain(|name| !simulation.installs.contains_key(name));
 }
 
 /// Selects the lines that explain a failure to the user.
@@ -220,7 +246,7 @@ impl Manager for Dnf {
         let mut simulation = Simulation::default();
         for command in self.commands(goals)? {
             let mut args: Vec<&str> = command.iter().map(String::as_str).collect();
-            args.extend(["--assumeno", "--setopt=color=never"]);
+            args.extend(["--assumeno", "--setopt=color=never", "--setopt=debuglevel=3"]);
             args.extend(dry_run.then_some("--cacheonly"));
             args.extend(goals.iter().any(|goal| goal.allow_untrusted).then_some("--nogpgcheck"));
             args.extend((command[1] != "remove").then_some("--allowerasing"));
@@ -229,7 +255,7 @@ impl Manager for Dnf {
             if !finished.success && !finished.output.contains("\nTransaction Summary") {
                 return Err(complaint(&finished.output));
             }
-            parse_table(&finished.output, &self.look()?.architecture, &mut simulation);
+            parse_transaction(&finished.output, &self.look()?.architecture, &mut simulation);
         }
         Ok(simulation)
     }
@@ -293,14 +319,43 @@ mod tests {
     #[test]
     fn replaced_package_counts_as_removed_unless_upgraded() {
         let table = "Upgrading:\n a x86_64 0:2-1 repo 5 k\n   replacing a x86_64 1-1 repo 5 k\n\
-                     Installing:\n b noarch 1:2-1 repo 5 k\n     replacing  old.b.i686 1-1\n\
+                     Installing:\n b noarch 1:2-1 repo 5 k\n   replacing old.b i686 1-1\n\
                      Removing dependent packages:\n c noarch 1-1 @repo 0\n\n\
                      Transaction Summary:\n Removing: 1 package\n";
         let mut simulation = Simulation::default();
-        parse_table(table, "x86_64", &mut simulation);
+        parse_transaction(table, "x86_64", &mut simulation);
         let installs = [("a".into(), "2-1".into()), ("b".into(), "1:2-1".into())].into();
         let removals = vec!["old.b:i686".into(), "c".into()];
         assert_eq!(simulation, Simulation { installs, removals, downgrades: Vec::new() });
+    }
+
+    #[test]
+    fn wrapped_row_hides_no_change() {
+        let output = "\
+---> Package nginx-filesystem.noarch 2:1.20.1-21.el9_6 will be upgraded
+---> Package nginx-filesystem.noarch 2:1.20.1-22.el9_6 will be an upgrade
+---> Package python3.11.i686 3.11.7-1 will be a downgrade
+---> Package kernel.x86_64 5.14-3 will be installed
+---> Package kernel.x86_64 5.14-1 will be erased
+---> Package old.x86_64 1-1 will be obsoleted
+Upgrading:
+ nginx-filesystem
+        noarch 2:1.20.1-22.el9_6 rhel-9-for-x86_64-appstream-rpms 6.0 k
+";
+        let mut simulation = Simulation::default();
+        parse_transaction(output, "x86_64", &mut simulation);
+
+        let installs = [
+            ("kernel", "5.14-3"),
+            ("nginx-filesystem", "2:1.20.1-22.el9_6"),
+            ("python3.11:i686", "3.11.7-1"),
+        ];
+        let expected = Simulation {
+            installs: installs.map(|(name, version)| (name.into(), version.into())).into(),
+            removals: vec!["old".into()],
+            downgrades: vec!["python3.11:i686".into()],
+        };
+        assert_eq!(simulation, expected);
     }
 
     proptest! {
@@ -312,7 +367,9 @@ mod tests {
             version in "[0-9][0-9a.~]{0,5}",
             noise in "([ -~]{0,20}\n){0,4}",
         ) {
-            parse_table(&noise, "x86_64", &mut Simulation::default());
+            for output in [&noise, &format!("{DECISION}{noise}")] {
+                parse_transaction(output, "x86_64", &mut Simulation::default());
+            }
             let database = parse_database(&format!("{noise}a\tnoarch\t{epoch}:{version}-7\tb=\n"));
             for spelling in [format!("{epoch}:{version}-7"), format!("{version}-7"), version] {
                 prop_assert!(database.packages["a"].has_version(&spelling));
