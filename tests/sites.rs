@@ -157,6 +157,24 @@ fn reader_never_runs_with_an_old_or_missing_output() {
 }
 
 #[test]
+fn output_follows_each_new_target_of_a_link() {
+    let site = site(
+        "resources:\n  output: [{name: text, file: DIR/link}]\n  \
+         file: [{name: DIR/seen, content: '{{ outputs.text }}'}]\n",
+    );
+    let agent = start(&site);
+    for target in ["first", "second"] {
+        site.write(target, target);
+        std::os::unix::fs::symlink(site.path(target), site.path("new")).unwrap();
+        std::fs::rename(site.path("new"), site.path("link")).unwrap();
+        gets(&site, &agent, "seen", target);
+
+        site.write(target, "edited");
+        gets(&site, &agent, "seen", "edited");
+    }
+}
+
+#[test]
 fn dry_run_uses_the_real_output() {
     let site = site(OUTPUT);
     site.write("in", "1\n");

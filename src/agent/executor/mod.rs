@@ -539,15 +539,22 @@ impl Executor {
         self.watches.reserve(vertices.len());
         let mut events = Vec::with_capacity(vertices.len());
         for some in vertices.chunks(BATCH) {
+            let mut varying = Vec::new();
             let wanted = some.iter().filter_map(|vertex| {
                 let found = self.engine.vertex(vertex)?;
                 let polled = found.meta.poll.is_some();
                 found.resource.recall_secrets(&found.id, &self.surroundings.state_dir);
                 let watches = if polled { Vec::new() } else { found.resource.watches() };
+                if found.resource.watches_vary() {
+                    varying.push((vertex, watches.clone()));
+                }
                 Some((vertex.clone(), watches))
             });
             let wanted = wanted.collect();
             events.extend(self.arm(wanted).await);
+            for (vertex, watches) in varying {
+                self.watches.remember(vertex, watches);
+            }
         }
         events
     }
@@ -653,7 +660,9 @@ impl Executor {
         // A dry run of the compiler would bring a new catalog too.
         let is_skipped = only_checks && catalog::is_compiler(&vertex.resource);
         let guarded = if is_skipped { Some(catalog::outdated()) } else { guarded };
-        let is_stale = !polled && (rearm || resource.watches_are_stale());
+        let has_moved =
+            || resource.watches_vary() && !self.watches.has_exactly(&vertex, &resource.watches());
+        let is_stale = !polled && (rearm || has_moved());
         let armed = if is_stale { self.rearm(&vertex, &*resource).await } else { None };
         let around = &self.surroundings;
         let managed = self.running.paths.clone();
@@ -694,7 +703,11 @@ impl Executor {
     ) -> Option<Event> {
         let lost = self.watches.error_of(vertex).is_some();
         self.watches.remove(vertex).await;
-        let event = self.arm(vec![(vertex.clone(), resource.watches())]).await.pop();
+        let watches = resource.watches();
+        let event = self.arm(vec![(vertex.clone(), watches.clone())]).await.pop();
+        if resource.watches_vary() {
+            self.watches.remember(vertex, watches);
+        }
         // Notify the engine only if the old or the new watch has an error. A file may change
         // while the watch is being replaced. Such a change needs no event, because the resource
         // is about to run and will see it.

@@ -45,6 +45,8 @@ struct OtherWatches {
     keys: Vec<String>,
     /// How many interval timers the vertex has now.
     ticks: usize,
+    /// The watches that were requested, if they vary with the host.
+    requested: Vec<Watch>,
 }
 
 impl VertexWatches {
@@ -282,6 +284,19 @@ impl Watches {
         let result = |vertex: &VertexId| self.error_of(vertex).map_or(Ok(()), Err);
         let answers = answers.into_iter().filter(|(_, is_known)| *is_known);
         answers.map(|(vertex, _)| (vertex.clone(), result(&vertex))).collect()
+    }
+
+    /// Remembers the watches that were just added for a vertex, for [`Self::has_exactly`].
+    pub(crate) fn remember(&mut self, vertex: &VertexId, requested: Vec<Watch>) {
+        if let Some(vertex_watches) = self.vertex_watches.get_mut(vertex) {
+            vertex_watches.more().requested = requested;
+        }
+    }
+
+    /// Whether the remembered watches of a vertex are these.
+    pub(crate) fn has_exactly(&self, vertex: &VertexId, wanted: &[Watch]) -> bool {
+        let more = self.vertex_watches.get(vertex).and_then(|watches| watches.more.as_ref());
+        more.is_some_and(|more| more.requested == wanted)
     }
 
     /// Returns why the vertex is not fully watched. If several watches have errors, only one error

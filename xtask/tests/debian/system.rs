@@ -81,6 +81,10 @@ fn changes_are_reverted(nodes: &Nodes) {
     nodes.until(converged);
     nodes.sh("rm /srv/m/f");
     nodes.until(converged);
+    nodes.sh("mkdir /srv/moved; usermod --home /srv/moved late");
+    for _ in 0..3 {
+        nodes.until("rm /srv/moved/.ssh/authorized_keys");
+    }
     nodes.serve(&site("device: tmpfs, type: tmpfs, options: {size: 2M}"));
     nodes.until("findmnt /srv/m | grep size=2048k | grep -v noexec; grep size=2M /etc/fstab");
     nodes.serve(&site("state: absent"));

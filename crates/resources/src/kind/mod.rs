@@ -687,9 +687,9 @@ pub trait Resource: Send + Sync + Debug {
     /// The events to watch. Called when the resource starts, and again when it receives a new value
     /// from another resource.
     fn watches(&self) -> Vec<Watch>;
-    /// Whether [`Resource::watches`] would now give another result, for example because a home
-    /// directory has moved. The agent asks before each run, and then replaces the watches.
-    fn watches_are_stale(&self) -> bool {
+    /// Whether [`Resource::watches`] depends on the host, for example on a home directory. The
+    /// agent then compares the watches before each run, and replaces outdated ones.
+    fn watches_vary(&self) -> bool {
         false
     }
     /// The path that a resource manages. The graph uses it to order resources automatically, for

@@ -6,7 +6,7 @@ use std::fs::{File, Metadata};
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 use nix::fcntl::OFlag;
@@ -53,7 +53,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     let mut reader = Reader::new(fields);
     reader.no_nul(&["cmd", "shell", "user"]);
     reader.need(&["shell", "user", "timeout", "watchfiles"], "cmd");
-    let file = reader.absolute("file").map(|path| Output::File { path, links: Mutex::default() });
+    let file = reader.absolute("file").map(|path| Output::File { path });
     let command = reader.text("cmd").map(|_| Output::Command {
         line: Box::new(Line { user: reader.owned("user"), ..exec::main_line(id, &mut reader) }),
         limits: exec::limits(&mut reader),
@@ -75,16 +75,8 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
 
 #[derive(Debug)]
 enum Output {
-    File {
-        path: PathBuf,
-        /// The watched targets of the symbolic link at `path`.
-        links: Mutex<Vec<PathBuf>>,
-    },
-    Command {
-        line: Box<Line>,
-        limits: Limits,
-        watch_files: Vec<PathBuf>,
-    },
+    File { path: PathBuf },
+    Command { line: Box<Line>, limits: Limits, watch_files: Vec<PathBuf> },
     Text(String),
 }
 
@@ -95,7 +87,7 @@ impl Output {
         if secrets::is_public(text) {
             return;
         }
-        if matches!(self, Output::File { path, .. } if is_private(path)) {
+        if matches!(self, Output::File { path } if is_private(path)) {
             secrets::keep(&id.to_string(), text);
         } else if secrets::tokens(text).next().is_some() {
             secrets::keep_suspected(&id.to_string(), text);
@@ -106,7 +98,7 @@ impl Output {
 #[async_trait]
 impl Resource for Output {
     fn recall_secrets(&self, id: &ResourceId, _: &Path) {
-        if let Output::File { path, .. } = self
+        if let Output::File { path } = self
             && let Ok(Ok(text)) = read_start(path).as_deref().map(text_of)
         {
             self.hide_if_sensitive(id, &text);
@@ -117,10 +109,9 @@ impl Resource for Output {
         let watch =
             |path: &PathBuf, children| Watch::Path { path: path.as_path().into(), children };
         match self {
-            Output::File { path, links } => {
-                let mut links = lock(links);
-                *links = targets(path);
-                [path].into_iter().chain(&*links).map(|one| watch(one, false)).collect()
+            Output::File { path } => {
+                let links = targets(path);
+                [path].into_iter().chain(&links).map(|one| watch(one, false)).collect()
             }
             Output::Command { watch_files, .. } => {
                 watch_files.iter().map(|one| watch(one, true)).collect()
@@ -129,13 +120,13 @@ impl Resource for Output {
         }
     }
 
-    fn watches_are_stale(&self) -> bool {
-        matches!(self, Output::File { path, links } if *lock(links) != targets(path))
+    fn watches_vary(&self) -> bool {
+        matches!(self, Output::File { .. })
     }
 
     fn relations(&self) -> Option<Relations> {
         match self {
-            Output::File { path, .. } => {
+            Output::File { path } => {
                 Some(Relations { after: vec![path.clone()], ..Relations::default() })
             }
             Output::Command { line, .. } => Relations::of_accounts(line.user.as_deref(), None),
@@ -147,7 +138,7 @@ impl Resource for Output {
         // In a real run, another resource may create the file or install the program.
         let not_yet = |why| if cx.apply { Err(why) } else { Ok(Outcome::NotYet(why)) };
         let text = match self {
-            Output::File { path, .. } => {
+            Output::File { path } => {
                 let (shown, path) = (path.display(), path.clone());
                 match blocking(move || Ok(read_start(&path))).await? {
                     Ok(bytes) => text_of(&bytes).map_err(|why| format!("{shown} {why}"))?,
@@ -174,10 +165,6 @@ impl Resource for Output {
         cx.outbox.put("value", Value::Str(text));
         Ok(Outcome::Unchanged)
     }
-}
-
-fn lock(links: &Mutex<Vec<PathBuf>>) -> MutexGuard<'_, Vec<PathBuf>> {
-    links.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn targets(path: &Path) -> Vec<PathBuf> {
@@ -308,15 +295,14 @@ mod tests {
         let output = build_values("output", "o", &[("file", text(at("link")))]).unwrap();
         assert_eq!(output.watches(), [watch("link")]);
         std::os::unix::fs::symlink(at("target"), at("link")).unwrap();
-        assert!(output.watches_are_stale());
+        assert!(output.watches_vary());
         assert_eq!(output.watches(), [watch("link"), watch("target")]);
-        assert!(!output.watches_are_stale());
     }
 
     #[test]
     fn public_key_is_no_secret_and_a_token_is_only_suspected() {
         let private = tempfile::NamedTempFile::new().unwrap();
-        let file = Output::File { path: private.path().to_owned(), links: Mutex::default() };
+        let file = Output::File { path: private.path().to_owned() };
         let open = Output::Text(String::new());
         for (output, text, is_hidden, is_certain) in [
             (&open, "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5 root@h1", false, false),

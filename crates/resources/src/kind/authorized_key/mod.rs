@@ -9,7 +9,7 @@ mod options;
 mod undo;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 pub use entry::KeyEntry;
@@ -99,7 +99,7 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
         },
         mkdir: reader.flag_or("mkdir", true),
     };
-    reader.done(Arc::new(AuthorizedKey { wanted, watched: Mutex::default() }) as Arc<dyn Resource>)
+    reader.done(Arc::new(AuthorizedKey { wanted }) as Arc<dyn Resource>)
 }
 
 /// Returns the key in base64 and its whole line, or records a mistake.
@@ -231,29 +231,20 @@ impl Wanted {
 #[derive(Debug)]
 struct AuthorizedKey {
     wanted: Wanted,
-    /// The file that [`Resource::watches`] has named last.
-    watched: Mutex<PathBuf>,
-}
-
-impl AuthorizedKey {
-    fn watched(&self) -> MutexGuard<'_, PathBuf> {
-        self.watched.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 #[async_trait]
 impl Resource for AuthorizedKey {
     fn watches(&self) -> Vec<Watch> {
         let path = self.wanted.likely_path();
-        self.watched().clone_from(&path);
         let is_revoked = self.wanted.line.is_none() && self.wanted.entry.file.is_none();
         let old = is_revoked.then(|| path.with_file_name("authorized_keys2"));
         let paths = [path, USERS.into()].into_iter().chain(old);
         paths.map(|path| Watch::Path { path: path.into(), children: false }).collect()
     }
 
-    fn watches_are_stale(&self) -> bool {
-        *self.watched() != self.wanted.likely_path()
+    fn watches_vary(&self) -> bool {
+        self.wanted.entry.file.is_none()
     }
 
     fn hints(&self) -> Hints {

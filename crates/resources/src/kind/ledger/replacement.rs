@@ -252,6 +252,10 @@ impl Resource for Replacement {
         self.resource.watches()
     }
 
+    fn watches_vary(&self) -> bool {
+        self.resource.watches_vary()
+    }
+
     fn hints(&self) -> Hints {
         self.resource.hints()
     }

@@ -11,7 +11,7 @@ mod undo;
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 
@@ -191,14 +191,12 @@ pub(super) struct Setting {
     value: Option<String>,
     /// The dialect that `format` names.
     dialect: Option<&'static Dialect>,
-    /// The result of [`Setting::neighbours`] at the last call of [`Resource::watches`].
-    watched: Arc<Mutex<Vec<PathBuf>>>,
 }
 
 impl Setting {
     /// A setting that must be absent.
     fn at(path: &Path, address: Address, dialect: Option<&'static Dialect>) -> Setting {
-        Setting { path: path.to_owned(), address, dialect, value: None, watched: Arc::default() }
+        Setting { path: path.to_owned(), address, dialect, value: None }
     }
 
     /// The setting that [`ini::plan_plain`] edits.
@@ -285,9 +283,8 @@ fn indentation(text: &str, offset: usize) -> &str {
 #[async_trait]
 impl Resource for Setting {
     fn watches(&self) -> Vec<Watch> {
-        let mut watched = self.watched.lock().unwrap_or_else(PoisonError::into_inner);
-        *watched = self.neighbours();
-        let others = watched.iter().map(|pattern| {
+        let neighbours = self.neighbours();
+        let others = neighbours.iter().map(|pattern| {
             let directory = disk::split_pattern(pattern).map(|(directory, _)| directory);
             let path = PathBuf::from(clean(&directory.unwrap_or(pattern).to_string_lossy()));
             Watch::Path { path: path.into(), children: directory.is_some() }
@@ -296,8 +293,8 @@ impl Resource for Setting {
         [own].into_iter().chain(others).collect()
     }
 
-    fn watches_are_stale(&self) -> bool {
-        *self.watched.lock().unwrap_or_else(PoisonError::into_inner) != self.neighbours()
+    fn watches_vary(&self) -> bool {
+        true
     }
 
     fn adds_to(&self) -> Option<&Path> {

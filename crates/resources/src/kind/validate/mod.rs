@@ -234,6 +234,10 @@ impl Resource for Validated {
         self.resource.watches()
     }
 
+    fn watches_vary(&self) -> bool {
+        self.resource.watches_vary()
+    }
+
     fn hints(&self) -> Hints {
         self.resource.hints()
     }
