@@ -20,7 +20,7 @@ use super::attributes::carry;
 use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, reading, umask};
 use super::obstacle::remedy;
-use super::{Context, Outcome};
+use super::{Context, Outcome, selinux};
 use quorate_base::disk::{CHANGES, Temporary};
 use quorate_base::ident::ResourceId;
 use quorate_base::state_file;
@@ -110,6 +110,9 @@ pub(super) fn replace_in(
         }
         None => {}
     }
+    if old.is_none() {
+        selinux::label_file(directory.dir(), directory.name(), &file);
+    }
     fill(&mut file)?;
     match (old, owner) {
         (Some(old), _) => keep(&old.metadata()?, &file)?,
@@ -121,10 +124,9 @@ pub(super) fn replace_in(
     temporary.put(directory.name())
 }
 
-/// Returns a note for the user if the replaced file had other hard links. The parameter `names` is
-/// the file's link count.
-pub(super) fn unlinked(names: u64) -> &'static str {
-    if names > 1 { " (other hard links to the file keep the old content)" } else { "" }
+/// Returns a note for the user if the replaced file had other hard links.
+pub(super) fn unlinked(has_other_names: bool) -> &'static str {
+    if has_other_names { " (other hard links to the file keep the old content)" } else { "" }
 }
 
 /// Gives a new file the owner and mode of the old one. The owner is set first, because changing it
@@ -214,7 +216,7 @@ pub(super) fn converge(
             let compared = fill(&mut to).and_then(|()| to.to.finish());
             match compared {
                 Ok(true) => return Ok(Outcome::Unchanged),
-                Ok(false) => format!("written{}", unlinked(names)),
+                Ok(false) => format!("written{}", unlinked(names > 1)),
                 Err(error) => {
                     return Err(format!("cannot check {}: {}", at.path.display(), reason(&error)));
                 }

@@ -27,22 +27,22 @@ const LABEL: &[u8] = b"security.selinux";
 const NOTES: &[u8] = b"user.";
 
 /// Copies the extended attributes from the file `name` in `dir` to the open file `new`. If `name`
-/// is not a regular file, nothing is copied. Only the owner can access `new` until the caller sets
-/// the final mode.
+/// is not a regular file, `new` is labelled like any new file. Only the owner can access `new`
+/// until the caller sets the final mode.
 pub(super) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<()> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-    match openat(dir, name, flags, Mode::empty()) {
-        Ok(old) => carry(&File::from(old), new),
-        Err(Errno::ENOENT) => Ok(()),
+    match openat(dir, name, flags, Mode::empty()).map(File::from) {
+        Ok(old) if old.metadata()?.is_file() => carry(&old, new),
+        Ok(_) | Err(Errno::ENOENT) => {
+            super::selinux::label_file(dir, name, new);
+            Ok(())
+        }
         Err(error) => Err(error.into()),
     }
 }
 
-/// Like [`carry_from`], but copies from an open file. `old` may be an `O_PATH` handle.
+/// Like [`carry_from`], but copies from an open regular file, which may be an `O_PATH` handle.
 pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
-    if !old.metadata()?.is_file() {
-        return Ok(());
-    }
     // Calls such as `fgetxattr` fail on an `O_PATH` handle. So use the handle's path in `/proc`,
     // which refers to exactly the opened inode.
     let [old, inode] = [old, new].map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
@@ -96,7 +96,7 @@ fn names(path: &str) -> io::Result<Vec<Vec<u8>>> {
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
-fn value(path: &str, name: &OsStr) -> rustix::io::Result<Vec<u8>> {
+pub(super) fn value(path: &str, name: &OsStr) -> rustix::io::Result<Vec<u8>> {
     let mut value = vec![0; sys::getxattr_query(path, name)?];
     let length = match value.is_empty() {
         true => 0,

@@ -189,7 +189,8 @@ fn change(
         let planned = planned.map_err(|why| format!("cannot edit {}: {why}", path.display()))?;
         save(old.as_ref().map(|old| &*old.bytes), planned.as_ref().map(|edit| &*edit.content))?;
         let Some(Edit { content, step }) = planned else { return Ok(Outcome::Unchanged) };
-        let words = step.to_owned() + unlinked(old.as_ref().map_or(1, |old| old.found.nlink()));
+        let words =
+            step.to_owned() + unlinked(old.as_ref().is_some_and(|old| old.found.nlink() > 1));
         if !apply {
             return Ok(Outcome::WouldChange(words));
         }

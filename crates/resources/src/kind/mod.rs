@@ -57,6 +57,7 @@ pub mod puppet;
 mod refreshes;
 mod relations;
 mod replaced;
+mod selinux;
 mod setting;
 mod source;
 mod svc;

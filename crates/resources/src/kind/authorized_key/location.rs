@@ -19,6 +19,7 @@ use crate::kind::confine::ConfinedPath;
 use crate::kind::directory::{OpenDirectory, reading};
 use crate::kind::edit::Location;
 use crate::kind::file::entry::{DirEntry, EntryKind};
+use crate::kind::selinux;
 
 /// The file with the keys of `user`.
 pub(super) struct KeyFile<'a> {
@@ -38,6 +39,7 @@ impl KeyFile<'_> {
         // The user may have put something else in its place. Hand over only an empty directory.
         let made = File::from(openat(parent, name, reading() | OFlag::O_DIRECTORY, Mode::empty())?);
         if DirEntry::within(made.as_fd(), Path::new(".")).is_empty()? {
+            selinux::label_file(parent.as_fd(), name, &made);
             fchown(&made, Some(self.user.uid.as_raw()), Some(self.user.gid.as_raw()))?;
             made.set_permissions(Permissions::from_mode(0o700))?;
         }

@@ -126,7 +126,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     }
     let rewrites = actions.iter().any(|action| matches!(action, Action::Write { new: false, .. }));
     let seen = way.as_ref().filter(|_| rewrites).and_then(|way| DirEntry::of(way).look().ok()?);
-    let unlinked = unlinked(seen.map_or(1, |seen| seen.links));
+    let unlinked = unlinked(seen.is_some_and(|seen| seen.has_other_names));
     let has_records = job.apply && !actions.is_empty() && job.announce_change();
     if let ([Action::Write { rights, new }], Some(way)) = (&actions[..], &way)
         && job.apply

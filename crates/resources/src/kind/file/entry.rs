@@ -24,6 +24,7 @@ use super::plan::{Attributes, Ids, MODE_MASK, Rights};
 use super::root::go_on;
 use crate::kind::attributes::carry_from;
 use crate::kind::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
+use crate::kind::selinux;
 use quorate_base::disk::{Survives, Temporary, unnamed};
 
 /// The number of bytes compared at a time.
@@ -62,8 +63,8 @@ pub(in crate::kind) struct EntryInfo {
     pub(in crate::kind) bytes: u64,
     /// The device and inode numbers.
     pub(in crate::kind) identity: (u64, u64),
-    /// The number of hard links.
-    pub(in crate::kind) links: u64,
+    /// Whether there are other hard links to it.
+    pub(in crate::kind) has_other_names: bool,
 }
 
 /// The new content of a file.
@@ -131,8 +132,14 @@ impl<'a> DirEntry<'a> {
         let attributes =
             Attributes { uid: found.st_uid, gid: found.st_gid, mode: found.st_mode & MODE_MASK };
         let bytes = found.st_size.try_into().unwrap_or_default();
-        let (identity, links) = ((found.st_dev, found.st_ino), found.st_nlink);
-        Ok(Some(EntryInfo { sort, attributes, bytes, identity, links }))
+        let identity = (found.st_dev, found.st_ino);
+        Ok(Some(EntryInfo {
+            sort,
+            attributes,
+            bytes,
+            identity,
+            has_other_names: found.st_nlink > 1,
+        }))
     }
 
     /// Opens this entry for reading. Does not block even if another program has just replaced the
@@ -260,7 +267,9 @@ impl<'a> DirEntry<'a> {
                 (Some(temporary), file)
             }
         };
-        if !new {
+        if new {
+            selinux::label_file(self.dir, self.name, &file);
+        } else {
             carry_from(self.dir, self.name, &file)?;
         }
         match filling {
@@ -282,6 +291,7 @@ impl<'a> DirEntry<'a> {
         room: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let temporary = Temporary::link(self.dir, target)?;
+        selinux::label_entry(self.dir, self.name, &temporary.name)?;
         DirEntry { dir: self.dir, name: &temporary.name }.chown(ids)?;
         room()?;
         temporary.put(self.name)
@@ -293,6 +303,7 @@ impl<'a> DirEntry<'a> {
         let first = first_mode(rights, true);
         let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
         let file = File::from(openat(self.dir, self.name, flags, first)?);
+        selinux::label_file(self.dir, self.name, &file);
         finish(&file, rights, first)
     }
 
@@ -300,6 +311,7 @@ impl<'a> DirEntry<'a> {
     pub(in crate::kind) fn make_directory(&self, ids: Ids, mode: Option<u32>) -> io::Result<()> {
         let first = Mode::from_bits_truncate(if mode.is_some() { 0o700 } else { 0o777 });
         mkdirat(self.dir, self.name, first)?;
+        selinux::label_entry(self.dir, self.name, self.name)?;
         self.chown(ids)?;
         let found = || Ok(fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW)?.st_mode);
         let mode = mode.map_or_else(|| usual(first, found), |mode| Ok(Some(mode)))?;
