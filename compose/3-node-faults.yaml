@@ -1,16 +1,11 @@
-# Written by `cargo xtask cluster compose`, spec 07c3dfcdde15. Do not edit.
+# Written by `cargo xtask cluster compose`, spec 215bde67b5fe. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
-# docker-compose -f 3-node-faults.yaml up -d
+# docker compose -f 3-node-faults.yaml up -d
 # Nodes are allowed to change their network settings. To drop packets from h3 to h1 until h3 stops:
-# docker-compose -f 3-node-faults.yaml exec h3 ip route add 10.91.252.11/32 dev lo
-version: '2.4'
-
+# docker compose -f 3-node-faults.yaml exec h3 ip route add 10.91.252.11/32 dev lo
 x-node: &node
   image: '${QUORATE_IMAGE}'
   init: true
-  mem_limit: 268435456
-  cpus: 1.0
-  pids_limit: 200
   cap_drop: ['ALL']
   cap_add: ['NET_ADMIN']
   security_opt: ['no-new-privileges']

@@ -1,14 +1,9 @@
-# Written by `cargo xtask cluster compose`, spec a45ee0ed8ee0. Do not edit.
+# Written by `cargo xtask cluster compose`, spec 4c78b1493ddd. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
-# docker-compose -f 3-node.yaml up -d
-version: '2.4'
-
+# docker compose -f 3-node.yaml up -d
 x-node: &node
   image: '${QUORATE_IMAGE}'
   init: true
-  mem_limit: 268435456
-  cpus: 1.0
-  pids_limit: 200
   cap_drop: ['ALL']
   security_opt: ['no-new-privileges']
   logging:

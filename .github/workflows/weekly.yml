@@ -14,11 +14,11 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [release, variants, speed, etcd, books, machines, portable, chaos]
+        part: [release, variants, speed, etcd, books, machines, portable, chaos, docker, podman, arm64]
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare

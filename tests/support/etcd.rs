@@ -7,18 +7,19 @@ use std::sync::{Mutex, PoisonError};
 
 use crate::program::profile_directory;
 
-/// The etcd program that the tests run. Tries `QUORATE_ETCD`, then PATH, and then the copy that
-/// `cargo xtask test` downloads into the target directory.
+/// The etcd program that the tests run. Tries `QUORATE_ETCD`, then the copies that the toolkit
+/// downloads into the target directory, and then PATH.
 pub fn etcd() -> PathBuf {
-    let target = profile_directory().with_file_name("tools/node/usr/bin/etcd");
+    let tools = profile_directory().with_file_name("tools");
+    let downloads = ["bookworm", "node"].map(|folder| tools.join(folder).join("usr/bin/etcd"));
     let on_path = || {
         let path = std::env::var_os("PATH")?;
         std::env::split_paths(&path).map(|dir| dir.join("etcd")).find(|f| f.is_file())
     };
     std::env::var_os("QUORATE_ETCD")
         .map(PathBuf::from)
+        .or_else(|| downloads.into_iter().find(|path| path.is_file()))
         .or_else(on_path)
-        .or_else(|| target.is_file().then_some(target))
         .expect("no etcd program: set QUORATE_ETCD, or run `cargo xtask test`, which fetches one")
 }
 

@@ -27,6 +27,10 @@ use lab::paths::{self, Exit};
 use lab::ui::Ui;
 use lab::{image, interrupt};
 
+/// The Debian release whose etcd and busybox the tests use. It has the oldest etcd that quorate
+/// supports, and that etcd wrote the stored samples.
+const USUAL_RELEASE: &str = "bookworm";
+
 /// The arguments of `cargo xtask test`.
 #[derive(clap::Args)]
 #[command(after_help = "Examples:
@@ -36,6 +40,8 @@ use lab::{image, interrupt};
   cargo xtask test --filter life        all tests in tests/life, with the debug agent
   cargo xtask test joining              all tests with `joining` in their name
   cargo xtask test --failed             the tests that have failed and not passed since
+  .ci/engine podman cargo xtask test --containers
+                                        the tests in containers, on a current Podman
   cargo xtask book verify --chapter trust
                                         one chapter of the book
 
@@ -64,6 +70,13 @@ pub(crate) struct Args {
     /// etcd, containers, view, timing, examples and book. Uses the debug agent without --full
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
+    /// Leave out the group with this name
+    #[arg(long, value_name = "GROUP")]
+    except: Option<String>,
+    /// Run all tests that need a container engine, without the book. Uses the debug agent without
+    /// --full
+    #[arg(long)]
+    containers: bool,
 }
 
 impl Args {
@@ -84,7 +97,7 @@ impl Args {
     }
 
     fn is_narrowed(&self) -> bool {
-        self.failed || self.filter.is_some() || self.name.is_some()
+        self.failed || self.containers || self.filter.is_some() || self.name.is_some()
     }
 }
 
@@ -97,6 +110,8 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         part: args.part,
         filter: args.filter.clone(),
         name: args.name.clone(),
+        except: args.except.clone(),
+        only_containers: args.containers,
     };
     let mut failures = Failures::load();
     if args.failed && failures.is_empty() {
@@ -154,6 +169,7 @@ fn introduction(args: &Args) -> String {
     match (args.name.as_ref().or(args.filter.as_ref()), args.tier()) {
         _ if args.failed => "Building and running the tests that have failed.".into(),
         (Some(text), _) => format!("Building and running the tests that match `{text}`."),
+        _ if args.containers => "Building and running the tests in containers.".into(),
         _ if args.part.is_some() => {
             "Building and running one part of the long tests. This takes up to an hour.".into()
         }
@@ -167,6 +183,19 @@ fn introduction(args: &Args) -> String {
     }
 }
 
+/// Fetches [`USUAL_RELEASE`]. `None` if the user has chosen other programs, or if that fails.
+async fn usual_release() -> Option<&'static str> {
+    let is_set = |name| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+    if is_set("QUORATE_ETCD") || is_set(image::RELEASE_VARIABLE) {
+        return None;
+    }
+    if let Err(why) = image::etcd_of_release(USUAL_RELEASE).await {
+        println!("{why:#}\nThe tests use this machine's etcd instead.");
+        return None;
+    }
+    Some(USUAL_RELEASE)
+}
+
 /// Fetches and builds the programs that the jobs need. A missing program fails or skips only the
 /// jobs that need it.
 async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironment> {
@@ -177,8 +206,9 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
         suites.insert(job.suite);
         suites.extend(job.next_suite().map(Some));
     }
+    let release = if suites.is_empty() { None } else { usual_release().await };
     for suite in suites {
-        let etcd = match suite {
+        let etcd = match suite.or(release) {
             Some(suite) => image::etcd_of_release(suite).await,
             None => image::etcd(&Ui::new(false, true)).await,
         };
@@ -203,6 +233,7 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
         // Cargo has built the debug agent together with the tests.
         agent: (!built.is_empty()).then(|| paths::target().join("debug/quorate")),
         etcds,
+        release,
         engine,
         requires_engine: std::env::var_os("CI").is_some()
             || std::env::var_os("QUORATE_REQUIRE_ENGINE").is_some_and(|value| value == "1"),

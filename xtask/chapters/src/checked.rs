@@ -5,7 +5,7 @@
 
 use std::fs;
 use std::path::PathBuf;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,9 +15,6 @@ use crate::chapter::{digest, sum};
 use crate::library::Library;
 use crate::runner::stage::Stage;
 use lab::project::{AGENT, VERSION};
-
-/// How long a node may take to name the versions of its software.
-const ASK: Duration = Duration::from_secs(10);
 
 /// What a check has noted about a chapter.
 #[derive(Serialize, Deserialize)]
@@ -52,7 +49,7 @@ pub(crate) fn nodes(header: &Header) -> String {
 /// node for the versions.
 pub(crate) fn software(header: &Header, stage: Option<&dyn Stage>) -> String {
     let ask = |command: &str| {
-        let output = stage?.exec(header.names.first()?, command, ASK).ok()?;
+        let output = stage?.exec(header.names.first()?, command, lab::STEP_LIMIT).ok()?;
         output.lines.into_iter().next().filter(|line| output.exit == 0 && !line.is_empty())
     };
     let debian = "Debian 13".to_owned();

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::fs;
 use std::process::Command;
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
@@ -19,8 +19,6 @@ use lab::project::{FIND_AGENT, VERSION};
 /// The name of the file that holds the [`Stamp`]. The file is written to the folder for generated
 /// files, and copied next to the built pages.
 pub(crate) const FILE: &str = "provenance.json";
-/// How long a node may take to report the version and the checksum of one of its programs.
-const ASK: Duration = Duration::from_secs(10);
 
 /// The provenance stamp: when, where and with which programs the whole book was verified.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -80,7 +78,7 @@ impl Stamp {
                 continue;
             }
             let script = format!("{version}; sha256sum {program}");
-            let Ok(output) = stage.exec(&node, &script, ASK) else { continue };
+            let Ok(output) = stage.exec(&node, &script, lab::STEP_LIMIT) else { continue };
             let found = version_in(&output.lines).map(|word| (name.to_owned(), word));
             self.versions.extend(found);
             let sum = output.lines.last().and_then(|line| line.split_whitespace().next());

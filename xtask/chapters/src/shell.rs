@@ -87,7 +87,7 @@ pub fn run(library: &Library, args: &Args) -> anyhow::Result<ExitCode> {
         }
     }
     let exists = |user: &&str| {
-        let found = stage.exec(node, &format!("id {}", lab::quoted(user)), runner::ASK);
+        let found = stage.exec(node, &format!("id {}", lab::quoted(user)), lab::STEP_LIMIT);
         found.is_ok_and(|output| output.exit == 0)
     };
     let user = user.as_deref().filter(exists);

@@ -1,7 +1,9 @@
 //! `cargo xtask doctor`: checks whether this machine can run clusters, examples and the book.
 //!
-//! The command installs nothing. It starts a temporary container to test whether the kernel can
-//! inject network faults. That container has only a loopback device.
+//! The command installs nothing. It starts temporary nodes, and a container that tests whether
+//! the kernel can inject network faults.
+
+mod nodes;
 
 use std::process::ExitCode;
 
@@ -9,8 +11,9 @@ use serde_json::json;
 
 use crate::engine::{About, Engine, HelperSpec};
 use crate::image::Purpose;
+use crate::interrupt::Stop;
 use crate::paths::Exit;
-use crate::ui::table;
+use crate::ui::{Ui, table};
 
 /// The arguments of `cargo xtask doctor`.
 #[derive(clap::Args)]
@@ -34,8 +37,8 @@ struct Finding {
 
 /// Runs the command.
 pub fn run(args: Args) -> anyhow::Result<ExitCode> {
-    crate::interrupt::block_on(async move |_| {
-        let mut findings = engine().await;
+    crate::interrupt::block_on(async move |stop| {
+        let mut findings = engine(&stop, &Ui::new(args.json, false)).await;
         let has_engine = findings.1.is_some();
         let arch = findings.1.take().unwrap_or_else(|| "amd64".to_owned());
         let mut findings = findings.0;
@@ -46,13 +49,16 @@ pub fn run(args: Args) -> anyhow::Result<ExitCode> {
                 .map(|(what, fine, text)| Finding { what, fine, needed: what != "etcdctl", text }),
         );
         findings.push(age(crate::paths::is_installed("age")));
+        if stop.requested() {
+            return Err(stop.error());
+        }
         Ok(conclude(&findings, args.json))
     })
 }
 
-/// Like [`run`], for a machine that runs books without the agent. Starts no container.
+/// Like [`run`], for a machine that runs books without the agent.
 pub fn for_books(args: Args) -> anyhow::Result<ExitCode> {
-    crate::interrupt::block_on(async move |_| {
+    crate::interrupt::block_on(async move |stop| {
         let finding = |what, needed, result: Result<String, String>| Finding {
             what,
             fine: result.is_ok(),
@@ -65,11 +71,14 @@ pub fn for_books(args: Args) -> anyhow::Result<ExitCode> {
         let packages = Ok(format!("nodes with Debian 13 are built {}", Purpose::System.way()));
         findings.push(finding("packages", true, packages));
         if let Ok(engine) = engine {
-            let machine = engine.machine().await?;
-            let systemd = debian(&machine.cgroup, machine.rootless);
+            let [nodes, systemd] = tried_nodes(&engine, &stop, &Ui::new(args.json, false)).await;
+            findings.extend([nodes, limits(&engine).await]);
             let text =
                 if systemd.fine { "works with --allow-systemd".into() } else { systemd.text };
             findings.push(Finding { what: "systemd", text, ..systemd });
+        }
+        if stop.requested() {
+            return Err(stop.error());
         }
         Ok(conclude(&findings, args.json))
     })
@@ -100,7 +109,42 @@ fn age(is_installed: bool) -> Finding {
     Finding { what: "age", fine: is_installed, needed: false, text: text.to_owned() }
 }
 
-/// Checks whether nodes can run Debian with systemd.
+/// Starts nodes. Returns the finding for plain nodes, and that for nodes with systemd.
+async fn tried_nodes(engine: &Engine, stop: &Stop, ui: &Ui) -> [Finding; 2] {
+    let tried = nodes::try_nodes(engine, stop, ui).await.unwrap_or_else(|why| nodes::Tried {
+        plain: Err(why),
+        systemd: Err(anyhow::anyhow!("no node starts")),
+    });
+    let text = match &tried.plain {
+        Ok(()) => "two test nodes started and reached each other".to_owned(),
+        Err(why) => format!("{why:#}"),
+    };
+    let plain = Finding { what: "nodes", fine: tried.plain.is_ok(), needed: true, text };
+
+    let mut systemd = match engine.machine().await {
+        Ok(machine) => debian(&machine.cgroup, machine.rootless),
+        Err(why) => Finding { what: "debian", fine: false, needed: false, text: why.to_string() },
+    };
+    if systemd.fine
+        && let Err(why) = tried.systemd
+    {
+        systemd.fine = false;
+        systemd.text = format!("systemd cannot start in a node: {why:#}");
+    }
+    [plain, systemd]
+}
+
+async fn limits(engine: &Engine) -> Finding {
+    let problem = match engine.limits().await {
+        Ok(limits) => limits.shortfall(),
+        Err(why) => Some(why.to_string()),
+    };
+    let fine = problem.is_none();
+    let text = problem.unwrap_or_else(|| "on memory, CPU time and processes".to_owned());
+    Finding { what: "limits", fine, needed: false, text }
+}
+
+/// Checks whether the cgroups of an engine suit nodes with systemd.
 fn debian(cgroup: &str, rootless: bool) -> Finding {
     let (fine, text) = match (cgroup, rootless) {
         ("2", _) | ("1", false) => {
@@ -239,7 +283,7 @@ fn tried((what, _, way): &(&'static str, &str, &str), lines: &[String]) -> Findi
     Finding { what, fine, needed: false, text }
 }
 
-async fn engine() -> (Vec<Finding>, Option<String>) {
+async fn engine(stop: &Stop, ui: &Ui) -> (Vec<Finding>, Option<String>) {
     let finding = |what, fine, needed, text: String| Finding { what, fine, needed, text };
     let engine = match Engine::connect().await {
         Ok(engine) => engine,
@@ -253,15 +297,12 @@ async fn engine() -> (Vec<Finding>, Option<String>) {
     let About { version, api, arch, kernel } = &about;
     let text = format!("{version}, API {api}, {arch}, kernel {kernel}{context}");
     let mut findings = vec![finding("engine", true, true, text)];
+    findings.extend(tried_nodes(&engine, stop, ui).await);
+    findings.push(limits(&engine).await);
     let (faults, trial) = faults(&engine).await;
     match engine.machine().await {
         Ok(machine) => {
             findings.push(init(&machine.init, &trial));
-            let [memory, cpu, pids] = machine.limits;
-            let text =
-                format!("memory {memory}, cpu {cpu}, processes {pids}, cgroup {}", machine.cgroup);
-            findings.push(finding("limits", memory && cpu && pids, false, text));
-            findings.push(debian(&machine.cgroup, machine.rootless));
             findings.push(finding("storage", true, false, machine.storage));
             let megabytes = machine.memory / 1_000_000;
             let text = format!(

@@ -42,6 +42,8 @@ pub(crate) const BUILD_IMAGE: &str = "localhost/quorate-build";
 /// The name of the image with the network tools. Helper containers use these tools to inject faults
 /// such as packet loss.
 pub(crate) const TOOLS_IMAGE: &str = "localhost/quorate-tools";
+/// The name of the image that exists while `doctor` tries nodes.
+pub(crate) const TRIAL_IMAGE: &str = "localhost/quorate-trial";
 /// The image name for nodes that run as plain processes. These nodes have no container image. They
 /// use a folder with copies of their programs, and the toolkit treats that folder as an image with
 /// this name.

@@ -64,7 +64,7 @@ pub(super) fn advice(jobs: &[Job], outcomes: &[Outcome], long: bool) -> String {
     let failed = jobs.iter().zip(outcomes).filter(|(_, outcome)| outcome.counts.failed > 0);
     let command = |(job, _): (&Job, _)| match job.runner {
         Runner::Tests { .. } => format!("  {repeat} {}\n", job.name),
-        Runner::Toolkit => format!("  {repeat} --filter '{}'\n", job.group),
+        Runner::Toolkit | Runner::OnEngine(_) => format!("  {repeat} --filter '{}'\n", job.group),
     };
     let commands: String = failed.map(command).collect();
     if commands.is_empty() {

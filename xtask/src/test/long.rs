@@ -1,6 +1,6 @@
 //! What `--long` adds to the required tests, and the parts into which that is divided.
 
-use super::plan::{CHAPTERS_AT_ONCE, Job, Load};
+use super::plan::{CHAPTERS_AT_ONCE, Job, Load, Runner};
 use lab::image::SUITES;
 
 /// A part of `--long`. Each takes less than an hour on 2 processors, with its builds.
@@ -22,12 +22,18 @@ pub(super) enum Part {
     Portable,
     /// Random faults while clients write and hosts collect exports
     Chaos,
+    /// The tests in containers and the book, on the newest Docker
+    Docker,
+    /// The tests in containers and an example, on Podman
+    Podman,
+    /// A build for arm64, and a cluster of it under QEMU
+    Arm64,
 }
 
 impl Part {
     /// Whether the part has tests, besides commands of the toolkit.
     pub(super) fn needs_programs(self) -> bool {
-        !matches!(self, Part::Books | Part::Chaos)
+        !matches!(self, Part::Books | Part::Chaos | Part::Docker | Part::Podman)
     }
 }
 
@@ -238,6 +244,9 @@ pub(super) const MORE_CASES: &[(&str, &str, &str)] = &[
 /// The one test of [`Part::Portable`]. It compiles for most of an hour.
 pub(super) const PORTABLE: &str = "machines::long::engine_portable_package_runs_on_debian_12";
 
+/// The one test of [`Part::Arm64`].
+pub(super) const ARM64: &str = "machines::long::agents_for_arm64_form_a_cluster";
+
 /// Whether only `--long` runs this test.
 pub(super) fn is_long(test: &Job) -> bool {
     test.group == "machines" || FURTHER.iter().any(|(_, further)| further.contains(&&*test.name))
@@ -254,6 +263,16 @@ pub(super) fn jobs(tests: &[Job]) -> Vec<(Part, Job)> {
         (Part::Chaos, Job::toolkit("chaos", "chaos --only store --seeds 1..20", Load::Alone)),
         (Part::Books, Job::toolkit("examples", "examples run --no-cache", Load::Alone)),
         (Part::Books, Job::toolkit("browser", "book build --browser --plain", Load::Alone)),
+        (Part::Docker, on_engine("docker", "test --containers")),
+        (Part::Docker, on_engine("docker", "book verify --again --no-cache --jobs 2")),
+        (Part::Podman, on_engine("podman", "test --containers")),
+        (
+            Part::Podman,
+            Job {
+                group: "podman".into(),
+                ..on_engine("rootless", "examples run etcd1 --no-cache")
+            },
+        ),
     ];
     for suite in SUITES {
         let arguments = format!("book verify --again --no-cache --jobs {CHAPTERS_AT_ONCE}");
@@ -266,6 +285,12 @@ pub(super) fn jobs(tests: &[Job]) -> Vec<(Part, Job)> {
         jobs.extend(with_each_etcd(test).into_iter().map(|job| (Part::Etcd, job)));
     }
     jobs
+}
+
+/// A command of the toolkit on an engine of `.ci/engine`. The machine needs no engine for it.
+fn on_engine(kind: &'static str, arguments: &str) -> Job {
+    let job = Job::toolkit(kind, arguments, Load::Alone);
+    Job { runner: Runner::OnEngine(kind), needs_engine: false, ..job }
 }
 
 /// Tests the collected files with each etcd: with short leases, and with stalls of over a minute.
@@ -300,6 +325,8 @@ fn further_runs(test: &Job) -> Vec<(Part, Job)> {
         jobs.push((Part::Speed, Job { group: "speed".into(), ..alone(test) }));
     } else if test.name == PORTABLE {
         jobs.push((Part::Portable, alone(test)));
+    } else if test.name == ARM64 {
+        jobs.push((Part::Arm64, alone(test)));
     } else if test.group == "machines" {
         jobs.push((Part::Machines, alone(test)));
     } else if is_long(test) {

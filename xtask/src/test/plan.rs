@@ -51,6 +51,12 @@ const ALONE: &[&str] = &[
     "engine_cluster::figures::engine_image_is_small_and_reproducible",
     "life::stopping::timing::second_signal_skips_waits_and_third_ends_everything",
 ];
+/// The group `smoke`: tests that depend most on the engine. `.ci/run` gives them the newest Docker.
+const SMOKE: &[&str] = &[
+    "debian::nodes::engine_site_of_the_readme_passes_its_test",
+    "debian::system::engine_system_kinds_apply_or_fail_cleanly",
+    "engine_cluster::doctor::engine_doctor_tries_nodes_and_leaves_nothing",
+];
 /// The variable of a timing test that shares the machine.
 const NO_SPEED_LIMITS: Option<(&str, &str)> = Some(("QUORATE_SPEED_LIMITS", "off"));
 /// Tests that need the etcd of one Debian release.
@@ -91,11 +97,21 @@ pub(super) struct Selection {
     pub(super) filter: Option<String>,
     /// Selects the jobs whose names contain this text.
     pub(super) name: Option<String>,
+    /// Leaves out the group with this name.
+    pub(super) except: Option<String>,
+    /// Selects the tests that need a container engine.
+    pub(super) only_containers: bool,
 }
 
 impl Selection {
-    /// Whether the job fits the filter and the name.
+    /// Whether the job fits all that narrows the selection.
     pub(super) fn has(&self, job: &Job) -> bool {
+        if self.except.as_ref() == Some(&job.group) {
+            return false;
+        }
+        if self.only_containers && !(job.needs_engine && job.is_test()) {
+            return false;
+        }
         self.has_group(&job.group) && self.name.as_ref().is_none_or(|text| job.name.contains(text))
     }
 
@@ -127,6 +143,8 @@ pub(super) enum Runner {
     Tests { executable: PathBuf, directory: PathBuf },
     /// The toolkit.
     Toolkit,
+    /// The toolkit, with this engine of `.ci/engine`.
+    OnEngine(&'static str),
 }
 
 /// How much of the machine a [`Job`] needs.
@@ -149,6 +167,7 @@ impl Job {
         let subject = match (program.kind.as_str(), &modules[..]) {
             ("test", ["engine_cluster", "view", ..]) => "view",
             ("test", ["ansible", "live"] | [.., "long"]) => "machines",
+            _ if SMOKE.contains(&name) => "smoke",
             _ if needs_engine => "containers",
             _ if !program.is_of_agent() => "toolkit",
             ("test", [group, ..]) => group,
@@ -193,6 +212,11 @@ impl Job {
         }
     }
 
+    /// Whether the job is one test, and not a command of the toolkit.
+    pub(super) fn is_test(&self) -> bool {
+        matches!(self.runner, Runner::Tests { .. })
+    }
+
     fn is_quick(&self) -> bool {
         let is_cheap = self.load == Load::Light && !self.is_timing() && !self.computes_long();
         is_cheap || QUICK.contains(&&*self.name)
@@ -225,7 +249,7 @@ impl Job {
 
     /// Whether the job may build `netshim` or `quorate-book`, if they are missing.
     pub(super) fn builds_tools(&self) -> bool {
-        self.needs_engine && self.runner != Runner::Toolkit
+        self.needs_engine && self.is_test()
     }
 }
 
@@ -286,7 +310,8 @@ pub(super) fn required(built: &[Built]) -> Vec<Job> {
 
 /// The names of all tests that the lists of the plan mention.
 fn listed_tests() -> Vec<&'static str> {
-    let mut names = [QUICK, SLOW, ALONE, long::SCALED, &[long::PORTABLE]].concat();
+    let mut names =
+        [QUICK, SLOW, ALONE, SMOKE, long::SCALED, &[long::PORTABLE, long::ARM64]].concat();
     names.extend(WITH_OWN_ETCD.map(|(name, _)| name));
     names.extend(long::MORE_CASES.iter().map(|(name, ..)| name));
     for (required, further) in long::FURTHER {
@@ -304,6 +329,8 @@ pub(super) fn all_jobs(built: &[Built]) -> anyhow::Result<Vec<Job>> {
         part: None,
         filter: filter.map(Into::into),
         name: None,
+        except: None,
+        only_containers: false,
     };
     let mut jobs = plan(built, &selection(Tier::Full, None))?.jobs;
     for tier in [Tier::Quick, Tier::Rest, Tier::Full] {
@@ -377,13 +404,15 @@ pub(super) fn needs_programs(selection: &Selection) -> Result<bool, UnknownGroup
     let modules =
         AGENT_TESTS.lines().filter_map(|line| line.strip_prefix("mod ")?.strip_suffix(';'));
     let mut groups: Vec<String> = modules.map(Into::into).collect();
-    groups.extend(["unit", "toolkit", "containers", "figures", "timing", "view"].map(Into::into));
+    groups.extend(
+        ["unit", "toolkit", "containers", "figures", "smoke", "timing", "view"].map(Into::into),
+    );
     let mut commands = vec!["examples".to_owned(), "book".to_owned()];
     if selection.long {
         let subjects = ["store", "store timing", "recovery"];
         groups.extend(SUITES.iter().flat_map(|suite| subjects.map(|it| format!("{it} {suite}"))));
         groups.extend(["dialects", "leases", "machines", "speed", "variants"].map(Into::into));
-        commands.extend(["heal", "stall", "chaos", "browser"].map(Into::into));
+        commands.extend(["heal", "stall", "chaos", "browser", "docker", "podman"].map(Into::into));
         commands.extend(SUITES.map(|suite| format!("book {suite}")));
         commands.extend(SUITES.map(|suite| format!("chaos {suite}")));
     }
@@ -451,7 +480,15 @@ mod tests {
     }
 
     fn selection(tier: Tier, long: bool, filter: Option<&str>) -> Selection {
-        Selection { tier, long, part: None, filter: filter.map(Into::into), name: None }
+        Selection {
+            tier,
+            long,
+            part: None,
+            filter: filter.map(Into::into),
+            name: None,
+            except: None,
+            only_containers: false,
+        }
     }
 
     fn jobs(tier: Tier, long: bool, filter: Option<&str>) -> Vec<Job> {
@@ -483,7 +520,7 @@ mod tests {
     fn quick_tier_and_rest_run_each_test_once() {
         let tests = |tiers: &[Tier]| {
             let jobs = tiers.iter().flat_map(|tier| jobs(*tier, false, None));
-            let tests = jobs.filter(|job| job.runner != Runner::Toolkit);
+            let tests = jobs.filter(|job| job.is_test());
             let mut names: Vec<String> = tests.map(|job| job.name).collect();
             names.sort();
             names
@@ -503,8 +540,17 @@ mod tests {
         assert_eq!(plan.left_out.last().unwrap(), last);
         let count = |line: &String| line.split(' ').next()?.parse::<usize>().ok();
         let counts = plan.left_out.iter().filter_map(count);
-        let run = plan.jobs.iter().filter(|job| job.runner != Runner::Toolkit).count();
+        let run = plan.jobs.iter().filter(|job| job.is_test()).count();
         assert_eq!(counts.sum::<usize>() + run, required(&built()).len());
+    }
+
+    #[test]
+    fn smoke_tests_can_run_apart_from_the_rest() {
+        let others =
+            Selection { except: Some("smoke".into()), ..selection(Tier::Rest, false, None) };
+        let others = plan(&built(), &others).unwrap().jobs;
+        assert_eq!(jobs(Tier::Full, false, Some("smoke")).len(), SMOKE.len());
+        assert_eq!(others.len() + SMOKE.len(), jobs(Tier::Rest, false, None).len());
     }
 
     #[test]
@@ -536,7 +582,7 @@ mod tests {
         for part in Part::value_variants() {
             let selection = Selection { part: Some(*part), ..selection(Tier::Full, true, None) };
             let jobs = plan(&built(), &selection).unwrap().jobs;
-            let has_tests = jobs.iter().any(|job| job.runner != Runner::Toolkit);
+            let has_tests = jobs.iter().any(|job| job.is_test());
             assert_eq!(needs_programs(&selection).unwrap(), has_tests, "{part:?}");
             in_parts.extend(jobs);
         }
@@ -567,7 +613,7 @@ mod tests {
         let examples = jobs(Tier::Full, false, Some("examples"));
         for job in jobs(Tier::Full, true, None).into_iter().chain(examples) {
             let selection = selection(Tier::Full, true, Some(&job.group));
-            let is_test = job.runner != Runner::Toolkit;
+            let is_test = job.is_test();
             assert!(needs_programs(&selection).unwrap() || !is_test, "{job:?}");
             assert!(jobs(Tier::Full, true, Some(&job.group)).contains(&job), "{job:?}");
         }

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use super::outcome::{Counts, Outcome};
 use super::plan::{Job, Load, Runner};
 use super::watchdog::{self, Limit, OnStop};
+use lab::image::RELEASE_VARIABLE;
 use lab::interrupt::Stop;
 use lab::paths;
 
@@ -44,6 +45,8 @@ pub(super) struct TestEnvironment {
     /// The etcd program of each Debian release, or the reason why it is missing. The key `None`
     /// stands for the default etcd.
     pub(super) etcds: BTreeMap<Option<&'static str>, Result<PathBuf, String>>,
+    /// The Debian release with the programs of the nodes. With `None`, the toolkit finds them.
+    pub(super) release: Option<&'static str>,
     /// The address of the container engine, if one listens.
     pub(super) engine: Option<String>,
     /// Whether a missing engine fails a job, instead of skipping it.
@@ -79,8 +82,7 @@ pub(super) async fn run(
     if second_tries && failures <= SECOND_TRIES_MAX {
         for (job, outcome) in jobs.iter().zip(&mut outcomes) {
             // The toolkit repeats failed chapters by itself.
-            let is_repeated =
-                (job.starts_cluster() || job.is_timing()) && job.runner != Runner::Toolkit;
+            let is_repeated = (job.starts_cluster() || job.is_timing()) && job.is_test();
             if is_repeated && outcome.counts.failed > 0 && !stop.requested() {
                 println!("second try of {}", job.name);
                 outcome.add_second_try(&job.name, &run_job(job, environment, stop).await?);
@@ -139,6 +141,7 @@ async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyho
         Runner::Tests { .. } if job.needs_engine => (test_limit, OnStop::Finish),
         Runner::Tests { .. } => (test_limit, OnStop::Kill),
         Runner::Toolkit => (COMMAND_LIMIT, OnStop::Interrupt),
+        Runner::OnEngine(_) => (COMMAND_LIMIT, OnStop::InterruptCommands),
     };
     let started = Instant::now();
     let ended = watchdog::run(command, Limit { time, stop, on_stop }).await?;
@@ -165,6 +168,10 @@ fn cannot_run(job: &Job, environment: &TestEnvironment) -> Option<Outcome> {
         let counts = if environment.requires_engine { Counts::FAILED } else { Counts::SKIPPED };
         return outcome(counts, "no container engine answers; see `cargo xtask doctor`".into());
     }
+    if matches!(job.runner, Runner::OnEngine(_)) && !nix::unistd::geteuid().is_root() {
+        let counts = if environment.is_ci { Counts::FAILED } else { Counts::SKIPPED };
+        return outcome(counts, "only root can start another container engine".into());
+    }
     match (job.suite, environment.etcds.get(&job.suite)) {
         (Some(_), Some(Err(why))) => {
             let counts = if environment.is_ci { Counts::FAILED } else { Counts::SKIPPED };
@@ -185,7 +192,13 @@ fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> 
             command = Command::new(paths::program()?);
             command.args(job.name.split(' ')).current_dir(paths::root());
         }
+        Runner::OnEngine(kind) => {
+            command = Command::new(paths::root().join(".ci/engine"));
+            command.arg(kind).arg(paths::program()?);
+            command.args(job.name.split(' ')).current_dir(paths::root());
+        }
     }
+    command.envs(environment.release.map(|release| (RELEASE_VARIABLE, release)));
     command.envs(environment.agent.iter().map(|agent| ("QUORATE_AGENT", agent)));
     if job.needs_engine {
         command.envs(environment.engine.iter().map(|address| ("DOCKER_HOST", address)));
@@ -247,6 +260,7 @@ mod tests {
             let environment = TestEnvironment {
                 agent: None,
                 etcds: BTreeMap::new(),
+                release: None,
                 engine: None,
                 requires_engine,
                 is_ci: false,

@@ -2,7 +2,6 @@
 //! them.
 
 use std::fs;
-use std::process::Command;
 
 use crate::debian::puppet;
 use crate::debian::servers::Servers;
@@ -186,10 +185,6 @@ fn engine_join_keeps_applied_files_and_hides_its_token() {
 
 #[test]
 fn engine_site_test_finds_a_command_without_a_guard() {
-    let toolkit = std::path::Path::new(env!("CARGO_BIN_EXE_xtask"));
-    // This command builds `quorate-book`.
-    let built = Command::new(toolkit).args(["book", "preprocess", "supports", "html"]).status();
-    assert!(built.unwrap().success());
     let site = tempfile::tempdir().unwrap();
     fs::create_dir(site.path().join("tests")).unwrap();
     fs::write(site.path().join("tests/db1.sh"), "test -e /srv/db").unwrap();
@@ -199,12 +194,7 @@ fn engine_site_test_finds_a_command_without_a_guard() {
              exec: [{{name: db, cmd: touch /srv/db, {guard}hosts: {{labels: {{role: db}}}}}}]\n"
         );
         fs::write(site.path().join("site.yaml"), graph).unwrap();
-        let mut command = Command::new(lab::agent_program().unwrap());
-        command.args(["test", "--allow-systemd", "--host", "web1", "--host", "db1,role=db"]);
-        command.env("PATH", format!("{}:/usr/sbin:/usr/bin", toolkit.parent().unwrap().display()));
-        command.env("XDG_CACHE_HOME", lab::paths::target().join("authors"));
-        let done = command.arg(site.path()).output().unwrap();
-        (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+        super::nodes::test_site(site.path(), ["web1", "db1,role=db"])
     };
     let (code, output) = test("creates: /srv/db, ");
     assert!(code == Some(0) && output.contains("verify    ok      tests/db1.sh"), "{output}");

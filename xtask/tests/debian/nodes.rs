@@ -1,6 +1,41 @@
 //! Tests the nodes themselves: systemd, the repository, and the `cluster` commands.
 
+use std::path::Path;
+use std::process::Command;
+
 use crate::debian::support::Nodes;
+
+/// Runs `quorate test`, and returns its exit code and its output.
+pub(super) fn test_site(site: &Path, hosts: [&str; 2]) -> (Option<i32>, String) {
+    let toolkit = Path::new(env!("CARGO_BIN_EXE_xtask"));
+    // This command builds `quorate-book`.
+    let built = Command::new(toolkit).args(["book", "preprocess", "supports", "html"]).status();
+    assert!(built.unwrap().success());
+    // With the toolkit's cache, Debian is downloaded only once.
+    let cache = tempfile::tempdir().unwrap();
+    let target = lab::paths::root().join(lab::paths::target());
+    std::os::unix::fs::symlink(target, cache.path().join("quorate-book")).unwrap();
+
+    let mut command = Command::new(lab::agent_program().unwrap());
+    command.args(["test", "--allow-systemd", "--host", hosts[0], "--host", hosts[1]]).arg(site);
+    command.env("PATH", format!("{}:/usr/sbin:/usr/bin", toolkit.parent().unwrap().display()));
+    let done = command.env("XDG_CACHE_HOME", cache.path()).output().unwrap();
+    (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
+}
+
+#[test]
+fn engine_site_of_the_readme_passes_its_test() {
+    let readme = std::fs::read_to_string(lab::paths::root().join("README.md")).unwrap();
+    let graph = readme.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
+    let site = tempfile::tempdir().unwrap();
+    std::fs::write(site.path().join("site.yaml"), graph).unwrap();
+    std::fs::create_dir(site.path().join("tests")).unwrap();
+    let check = "grep -x $(hostname -i) /tmp/hosts/h2";
+    std::fs::write(site.path().join("tests/h2.sh"), check).unwrap();
+
+    let (code, output) = test_site(site.path(), ["h1", "h2"]);
+    assert!(code == Some(0) && output.contains("verify    ok      tests/h2.sh"), "{output}");
+}
 
 #[test]
 fn engine_node_installs_packages_from_its_repository() {

@@ -1,11 +1,12 @@
 //! Tests that Docker Compose accepts the generated Compose files and can start their clusters.
 
-use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{need_engine, skip};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap().join("compose")
@@ -32,17 +33,18 @@ fn all_healthy(start: Instant) -> bool {
     let filter = "%7B%22health%22%3A%5B%22healthy%22%5D%2C%22label%22%3A%5B%22com.docker.compose.\
         project%3Dquorate-test%22%5D%7D";
     let path = format!("/containers/json?filters={filter}");
-    let mut events = super::send("GET", "/events", &serde_json::Value::Null).unwrap();
-    while let Some(left) = super::DEADLINE.checked_sub(start.elapsed()) {
+    while start.elapsed() < super::DEADLINE {
+        // Podman leaves the checks to timers of systemd, which may be missing. Docker has no such
+        // request.
+        for node in ["h1", "h2", "h3"] {
+            let check = format!("/v4.0.0/libpod/containers/quorate-test-{node}-1/healthcheck");
+            super::ask("GET", &check, &serde_json::Value::Null).unwrap();
+        }
         let (_, seen) = super::ask("GET", &path, &serde_json::Value::Null).unwrap();
         if seen.as_array().is_some_and(|all| all.len() == 3) {
             return true;
         }
-        // Wait for the engine's next event, such as a change of health.
-        events.set_read_timeout(Some(left)).unwrap();
-        if !events.read(&mut [0; 4096]).is_ok_and(|bytes| bytes > 0) {
-            break;
-        }
+        std::thread::sleep(POLL_INTERVAL);
     }
     false
 }
@@ -62,7 +64,11 @@ mod timing {
         assert!(files.len() >= 2, "{files:?}");
         for file in &files {
             let checked = run(&form, "quorate-test", file, &["config", "-q"]);
-            assert!(checked.status.success(), "{file}: {checked:?}");
+            assert!(
+                checked.status.success()
+                    && !String::from_utf8_lossy(&checked.stderr).contains("obsolete"),
+                "{file}: {checked:?}"
+            );
         }
         // The Compose files must get the image from the last `image build`. That must hold even if
         // the engine already has this image, and has loaded another image since.

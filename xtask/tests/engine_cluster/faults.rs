@@ -78,7 +78,13 @@ fn engine_unplugged_node_returns_at_its_old_address() {
     demo.expect(0, &["partition", "h3", "--from", "h1"]);
     let text = demo.expect(0, &["isolate", "h3", "--mode", "unplug"]);
     assert!(text.contains("cut       h3 from h1, h2, unplugged\nchecked   4 of 4 "), "{text}");
-    TcpStream::connect(&client).unwrap_err();
+    // Podman keeps the published port open, but nothing may answer behind it.
+    if let Ok(mut connection) = TcpStream::connect(&client) {
+        connection.set_read_timeout(Some(std::time::Duration::from_secs(2))).unwrap();
+        let sent = lab::http::send(&mut connection, "GET /version", &[], "");
+        let response = sent.and_then(|()| lab::http::Response::read(connection));
+        assert_eq!(response.ok().and_then(|response| response.status()), None);
+    }
     demo.until(&["exec", "h1", "--", &format!("{PUT} a 1")]);
     assert!(demo.expect(1, &["status"]).contains("  unplugged\n"));
     assert_eq!(status()["nodes"][2]["unreached"], serde_json::json!(["h1", "h2"]));
@@ -184,7 +190,10 @@ fn run_beside(id: &str, image: &str, script: &str) -> Option<(i64, String)> {
         "Image": image,
         "Tty": true,
         "Cmd": ["sh", "-c", script],
-        "HostConfig": {"NetworkMode": format!("container:{id}"), "CapAdd": ["NET_ADMIN"]},
+        "HostConfig": {
+            "NetworkMode": format!("container:{id}"),
+            "CapAdd": ["NET_ADMIN", "NET_RAW"],
+        },
     });
     let (status, made) = ask("POST", "/containers/create", &body).unwrap();
     if status == 404 {

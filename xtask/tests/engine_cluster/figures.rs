@@ -60,17 +60,20 @@ fn build(agent: &std::path::Path) -> String {
     text.split_whitespace().nth(1).unwrap().to_owned()
 }
 
-/// An image's id and size.
-fn image(tag: &str) -> (String, u64) {
+/// An image's id and its layers, the lowest first.
+fn image(tag: &str) -> (String, Vec<Value>) {
     let (status, seen) = ask("GET", &format!("/images/{tag}/json"), &Value::Null).unwrap();
     assert_eq!(status, 200, "{tag}");
-    (seen["Id"].as_str().unwrap().to_owned(), seen["Size"].as_u64().unwrap())
+    (seen["Id"].as_str().unwrap().to_owned(), seen["RootFS"]["Layers"].as_array().unwrap().clone())
 }
 
-/// The total size of all layers of all images.
-fn disk() -> u64 {
-    let (_, seen) = ask("GET", "/system/df", &Value::Null).unwrap();
-    seen["LayersSize"].as_u64().unwrap()
+/// The size of an image's archive. The sizes that an engine reports depend on its image store,
+/// which may keep each layer both packed and unpacked.
+fn exported_bytes(id: &str) -> u64 {
+    let connection = super::send("GET", &format!("/images/{id}/get"), &Value::Null).unwrap();
+    let mut response = lab::http::Response::read(connection).unwrap();
+    assert_eq!(response.status(), Some(200));
+    std::io::copy(&mut response.body, &mut std::io::sink()).unwrap()
 }
 
 /// Removes an image with all of its tags.
@@ -93,7 +96,8 @@ fn engine_image_is_small_and_reproducible() {
     let back = folder.path().to_str().unwrap();
     demo.expect(0, &["cp", "h1:/usr/bin/quorate", back]);
     demo.expect(0, &["down"]);
-    let (first, size) = image(seen["Image"].as_str().unwrap());
+    let (first, first_layers) = image(seen["Image"].as_str().unwrap());
+    let size = exported_bytes(&first);
     eprintln!("image {:.1} MB", size as f64 / 1e6);
     let mut bytes = std::fs::read(&agent).unwrap();
     let rest = size - bytes.len() as u64;
@@ -102,27 +106,24 @@ fn engine_image_is_small_and_reproducible() {
     // Bytes 12 to 15 of an ELF file are padding, so changing them is harmless.
     bytes[12..16].copy_from_slice(&std::process::id().to_le_bytes());
     std::fs::write(&agent, &bytes).unwrap();
-    let before = disk();
     let tag = bounded("image build, cold", 2.0, || build(&agent));
-    let grown = disk().saturating_sub(before);
-    eprintln!("a changed agent of {} bytes cost {grown} bytes of disk", bytes.len());
-    assert!(grown < bytes.len() as u64 + 2_000_000, "{grown}");
-    let (changed, _) = image(&tag);
+    let (changed, layers) = image(&tag);
+    assert_eq!(layers.len(), 2);
+    assert_eq!(layers[0], first_layers[0], "a changed agent costs only its own layer");
     assert_ne!(changed, first);
     assert_eq!(bounded("image build, present", 0.3, || build(&agent)), tag);
     forget(&changed);
     assert_eq!(build(&agent), tag);
     assert_eq!(image(&tag).0, changed, "the same inputs give the same image");
 
-    // The toolkit keeps only the two newest unused images, and this test has already created two.
-    // From now on, each new image replaces an older image. So disk usage must stop growing.
-    let mut another = || {
-        bytes[11] += 1;
+    // The toolkit keeps only the two newest unused images.
+    let newer = [1, 2].map(|padding| {
+        bytes[11] = padding;
         std::fs::write(&agent, &bytes).unwrap();
-        (build(&agent), disk())
-    };
-    let ((_, before), (tag, after)) = (another(), another());
-    eprintln!("the next one cost {} bytes", after.saturating_sub(before));
-    assert!(after < before + 10_000_000, "{before} {after}");
-    forget(&image(&tag).0);
+        build(&agent)
+    });
+    assert_eq!(ask("GET", &format!("/images/{changed}/json"), &Value::Null).unwrap().0, 404);
+    for tag in newer {
+        forget(&image(&tag).0);
+    }
 }

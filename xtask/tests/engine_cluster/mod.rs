@@ -24,6 +24,7 @@ mod by_hand;
 mod chaos;
 mod composed;
 mod deployed;
+mod doctor;
 mod faults;
 mod figures;
 mod kept;
@@ -35,6 +36,7 @@ mod nodes;
 mod power;
 mod refused;
 mod screen;
+mod slow;
 mod snapshots;
 mod stuck;
 mod view;
@@ -68,6 +70,10 @@ fn send(method: &str, path: &str, body: &Value) -> std::io::Result<UnixStream> {
 fn need_engine() {
     let answers = matches!(ask("GET", "/version", &Value::Null), Ok((200, _)));
     assert!(answers, "this test needs a container engine; `cargo xtask test` skips it without one");
+}
+
+fn is_podman() -> bool {
+    ask("GET", "/version", &Value::Null).unwrap().1["Components"][0]["Name"] == "Podman Engine"
 }
 
 /// How long a test waits for an event. The deadline only ends a test that would otherwise hang.
@@ -200,8 +206,17 @@ fn copies(demo: &Named) {
     let copied = demo.expect(0, &["exec", "h2", "--", "stat -c %a /srv/token; cat /srv/token"]);
     assert_eq!(copied, "600\nsecret\n");
     demo.expect(0, &["exec", "h1", "--", "ln -s x /srv/new/link"]);
-    let text = demo.expect(1, &["cp", "h1:/srv/new/link", back.to_str().unwrap()]);
-    assert!(text.contains("is neither a file nor a directory"), "{text}");
+    let linked = folder.path().join("linked");
+    let copy = ["cp", "h1:/srv/new/link", linked.to_str().unwrap()];
+    if is_podman() {
+        // Podman follows the link inside the node.
+        demo.expect(0, &copy);
+        assert_eq!(std::fs::read(&linked).unwrap(), b"content\n");
+    } else {
+        let text = demo.expect(1, &copy);
+        assert!(text.contains("is neither a file nor a directory"), "{text}");
+    }
+    assert!(!linked.is_symlink());
 }
 
 #[test]
@@ -216,9 +231,6 @@ fn engine_commands_files_and_logs_reach_the_nodes() {
     assert!(demo.expect(0, &up).starts_with("unchanged"), "the second time");
     let text = demo.expect(5, &["up", "--nodes", "2", "--voters", "1"]);
     assert!(text.contains("h1, h2: made with other options"), "{text}");
-    let cgroup = "cat /sys/fs/cgroup/memory.max || cat /sys/fs/cgroup/memory/memory.limit_in_bytes";
-    let memory = demo.expect(0, &["exec", "h2", "--", cgroup]);
-    assert!(memory.contains("134217728"), "{memory}");
     shells(&demo);
     assert_eq!(demo.expect(0, &["exec", "h2", "--", "hostname"]), "h2\n");
     assert_eq!(demo.expect(0, &["exec", "h1", "--", "echo", "a b", "$HOME"]), "a b $HOME\n");

@@ -63,8 +63,19 @@ fn engine_added_node_replaces_a_leaving_voter() {
 fn engine_status_reports_nodes_out_of_memory() {
     need_engine();
     let demo = Named::new("memory");
-    demo.expect(0, &["up", "--nodes", "1", "--wait", "60s"]);
-    // Exhaust the node's 256 MB of memory by sorting a 300 MB line.
+    let up = demo.run(&["up", "--nodes", "1", "--memory", "250m", "--wait", "60s"]);
+    assert!(up.status.success(), "{up:?}");
+    let read = "cd /sys/fs/cgroup; cat memory.max memory/memory.limit_in_bytes 2>/dev/null; true";
+    let limit = demo.expect(0, &["exec", "h1", "--", read]);
+    if limit.is_empty() {
+        let note = String::from_utf8_lossy(&up.stderr);
+        assert!(note.contains("note: nodes have no limit on memory"), "{note}");
+        drop(demo);
+        return lab::skip::always("one test needs an engine that can limit memory");
+    }
+    assert_eq!(limit, format!("{}\n", 250 << 20));
+
+    // Exhaust the node's 250 MB of memory by sorting a 300 MB line.
     let much = "head -c 300000000 /dev/zero | tr '\\0' x | sort";
     let text = demo.expect(137, &["exec", "h1", "--timeout", "120s", "--", much]);
     assert!(!text.contains("xxx"), "it was not killed");

@@ -72,7 +72,9 @@ fn engine_missing_programs_are_named_with_a_solution() {
     let proxy = super::wire::Proxy::new();
     let build = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
-        for name in ["QUORATE_ETCD", "QUORATE_ETCDCTL", "QUORATE_BUSYBOX"] {
+        for name in
+            ["QUORATE_ETCD", "QUORATE_ETCDCTL", "QUORATE_BUSYBOX", lab::image::RELEASE_VARIABLE]
+        {
             command.env_remove(name);
         }
         command.env("DOCKER_HOST", proxy.host());

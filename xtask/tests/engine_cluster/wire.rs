@@ -91,6 +91,11 @@ pub(super) struct Proxy {
 
 impl Proxy {
     pub(super) fn new() -> Proxy {
+        Proxy::refusing(PULL)
+    }
+
+    /// A proxy that also rejects the requests with this start.
+    pub(super) fn refusing(refused: &'static [u8]) -> Proxy {
         let folder = tempfile::tempdir().unwrap();
         let listener = UnixListener::bind(folder.path().join("s")).unwrap();
         let asked = Arc::new(Mutex::new(Vec::new()));
@@ -100,7 +105,7 @@ impl Proxy {
         std::thread::spawn(move || {
             for client in listener.incoming().flatten() {
                 let kept = kept.clone();
-                std::thread::spawn(move || pass(&client, &kept));
+                std::thread::spawn(move || pass(&client, &kept, refused));
             }
         });
         Proxy { folder, asked }
@@ -118,7 +123,7 @@ impl Proxy {
     }
 }
 
-fn pass(client: &UnixStream, kept: &Mutex<Vec<u8>>) {
+fn pass(client: &UnixStream, kept: &Mutex<Vec<u8>>, refused: &[u8]) {
     let socket = std::env::var("DOCKER_HOST").unwrap_or_default();
     let socket = socket.strip_prefix("unix://").unwrap_or("/var/run/docker.sock").to_owned();
     let Ok(engine) = UnixStream::connect(socket) else { return };
@@ -132,7 +137,7 @@ fn pass(client: &UnixStream, kept: &Mutex<Vec<u8>>) {
     let mut piece = [0; 16 * 1024];
     while let Ok(count @ 1..) = client.read(&mut piece) {
         kept.lock().unwrap_or_else(PoisonError::into_inner).extend_from_slice(&piece[..count]);
-        if piece[..count].starts_with(PULL) {
+        if piece[..count].starts_with(PULL) || piece[..count].starts_with(refused) {
             drop(client.write_all(REFUSAL.as_bytes()));
             break;
         }

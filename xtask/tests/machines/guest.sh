@@ -1,6 +1,6 @@
 # shellcheck shell=sh disable=SC2016
-# Boots Debian with its own kernel under QEMU, and cuts its power during a deploy. The guest reaches no network.
-# Needs root, an empty directory, and the variables AGENT, ETCD and PORT.
+# Boots Debian with its own kernel and a permissive SELinux under QEMU, and cuts its power during a deploy. The guest reaches no network.
+# Needs root, an empty directory, and the variables CLONE, AGENT, ETCD and PORT.
 set -eu
 PATH=$PATH:/usr/sbin:/sbin
 
@@ -20,7 +20,7 @@ await() {
 
 boot() {
     qemu-system-x86_64 -accel tcg -smp 1 -m 1024 -nodefaults -display none -serial file:console.log \
-        -kernel root/boot/vmlinuz-* -initrd root/boot/initrd.img-* -append 'root=/dev/vda rw console=ttyS0 mitigations=off' \
+        -kernel root/boot/vmlinuz-* -initrd root/boot/initrd.img-* -append 'root=/dev/vda rw console=ttyS0 mitigations=off security=selinux' \
         -drive file=root.img,format=raw,if=virtio -drive file=data.img,format=raw,if=virtio -device virtio-rng-pci \
         -nic "user,model=virtio-net-pci,restrict=on,hostfwd=tcp:127.0.0.1:$PORT-:22" &
     qemu=$!
@@ -47,6 +47,8 @@ resources:
   file:
   - {name: "/data/f{{ item }}", for_each: "{{ names }}", content: "v$1\\n"}
   - {name: /etc/aliases, content: "v$1\\n", notify: "exec[compile]"}
+  - {name: /etc/ssh/ssh_host_new_key, content: x, mode: "0600"}
+  - {name: /var/www/cgi-bin/run, content: x, parents: true}
   exec:
   - {name: slow, shell: /bin/sh, cmd: "echo v$1; while test -e /run/busy; do sleep 1; done", before: "exec[compile]"}
   - {name: compile, cmd: cp /etc/aliases /etc/aliases.db, refreshonly: true}
@@ -60,9 +62,10 @@ check() {
         [ \$(grep -lx v$1 /data/f* | wc -l) = 200 ]; [ -z \"\$(find /etc /data /var/lib/quorate -name '.quorate-*')\" ]"
 }
 
-unshare -m mmdebstrap --quiet --variant=apt --dpkgopt=force-unsafe-io \
+# Debian 13 has a C library that is new enough for an agent from Debian or Ubuntu 24.04.
+"$CLONE/.ci/debian-tree" trixie root --variant=apt \
     --include=linux-image-cloud-amd64,systemd-sysv,udev,dbus,openssh-server,xfsprogs,iproute2,procps \
-    "$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)" root "${DEBIAN_MIRROR:-http://deb.debian.org/debian}"
+    --include=selinux-policy-default,policycoreutils
 ssh-keygen -q -t ed25519 -N '' -f key
 install -D -m 600 key.pub root/root/keys
 echo 'AuthorizedKeysFile keys' >root/etc/ssh/sshd_config.d/keys.conf
@@ -75,6 +78,7 @@ echo '/dev/vda / auto defaults 0 0' >root/etc/fstab
 printf '[Match]\nName=e*\n[Network]\nAddress=10.0.2.15/24\nGateway=10.0.2.2\nLinkLocalAddressing=no\n' >root/etc/systemd/network/lan.network
 chroot root systemctl -q enable systemd-networkd
 chroot root systemctl -q mask apt-daily.timer apt-daily-upgrade.timer
+chroot root setfiles -m /etc/selinux/default/contexts/files/file_contexts /
 mkfs.ext4 -q -d root root.img 2G
 truncate -s 400M data.img
 
@@ -85,6 +89,8 @@ site 1 key
 guest 'quorate deploy site/ --wait 600'
 check 1
 echo "the site is applied"
+guest 'selinuxenabled && ! restorecon -Rnv /etc/ssh/ssh_host_new_key /etc/aliases /etc/admins /var/www | grep .'
+echo "new files have the labels of the policy"
 
 first=$(guest cat /proc/sys/kernel/random/boot_id)
 guest 'quorate host reboot --on g1 --allow-gap' || true

@@ -61,9 +61,9 @@ fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
     let output = Machine::new("readme").sh(r#"
         socket=${DOCKER_HOST:-/var/run/docker.sock}; socket=${socket#unix://}
         authorities=/etc/ssl/certs/ca-certificates.crt
-        mmdebstrap --quiet --variant=minbase --include=gcc,libc6-dev,git,ca-certificates \
-            --customize-hook='chroot "$1" useradd --create-home ann' \
-            trixie root.tar "${DEBIAN_MIRROR:-http://deb.debian.org/debian}"
+        "$CLONE/.ci/debian-tree" trixie root.tar --variant=minbase \
+            --include=gcc,libc6-dev,git,ca-certificates \
+            --customize-hook='chroot "$1" useradd --create-home ann'
         image=$(docker import root.tar); trap 'docker rmi "$image"' EXIT
         (cd "$CLONE" && git ls-files -z | tar --create --null --files-from -) |
         docker run --rm --interactive --init --network host --env QUORATE_CLUSTER \
@@ -108,4 +108,43 @@ fn guest_with_its_own_kernel_survives_a_power_loss() {
         lab::agent_program().unwrap()
     ));
     assert!(output.ends_with("the deploy is finished after a power loss\n"), "{output}");
+}
+
+#[test]
+fn agents_for_arm64_form_a_cluster() {
+    if is_unwanted() {
+        return;
+    }
+    if !is_installed("mmdebstrap")
+        || !nix::unistd::Uid::effective().is_root()
+        || !cfg!(target_arch = "x86_64")
+    {
+        return lab::skip::always("one test needs root, x86-64 and mmdebstrap");
+    }
+    let output = Machine::new("arm64").sh(r#"sh "$CLONE/xtask/tests/machines/arm64.sh""#);
+    assert!(output.ends_with("three agents for arm64 exchange and repair files\n"), "{output}");
+}
+
+/// The stand-in for the image is a Debian 13 with the same user.
+#[test]
+fn engine_setup_of_the_dev_container_provides_all_tools() {
+    if is_unwanted() {
+        return;
+    }
+    let output = Machine::new("dev").sh(r#"
+        socket=${DOCKER_HOST:-/var/run/docker.sock}; socket=${socket#unix://}
+        "$CLONE/.ci/debian-tree" trixie root.tar --variant=minbase --include=sudo \
+            --customize-hook='chroot "$1" useradd --create-home vscode' \
+            --customize-hook='echo "vscode ALL=NOPASSWD:ALL" >"$1/etc/sudoers.d/vscode"'
+        image=$(docker import root.tar); trap 'docker rmi "$image" >&2' EXIT
+        docker run --rm --init --network host --workdir "$CLONE" \
+            --user vscode --group-add "$(stat -c %g "$socket")" \
+            --volume "$socket:/var/run/docker.sock" --volume "$XTASK:/usr/bin/xtask:ro" \
+            --volume "$CLONE/.devcontainer:$CLONE/.devcontainer:ro" --volume "$CLONE/target" \
+            "$image" sh -ec '.devcontainer/setup >&2; xtask doctor'"#);
+    for finding in ["nodes", "debian", "loss", "rate", "etcd", "age"] {
+        let is_fine = |line: &str| line.split_whitespace().take(2).eq([finding, "ok"]);
+        assert!(output.lines().any(is_fine), "{finding}\n{output}");
+    }
+    assert!(output.contains("built with mmdebstrap"), "{output}");
 }

@@ -43,7 +43,9 @@ impl Machine {
     #[track_caller]
     pub(crate) fn without_tools(&self, script: &str) -> String {
         let mut command = self.command(script);
-        for name in ["QUORATE_ETCD", "QUORATE_ETCDCTL", "QUORATE_BUSYBOX"] {
+        for name in
+            ["QUORATE_ETCD", "QUORATE_ETCDCTL", "QUORATE_BUSYBOX", lab::image::RELEASE_VARIABLE]
+        {
             command.env_remove(name);
         }
         for name in ["PATH", "CARGO_TARGET_DIR", "XDG_CACHE_HOME"] {

@@ -10,7 +10,7 @@ use super::lines::essential;
 use super::session::{Ended, Progress, Script, Session};
 use super::shells::{self, Lifetime};
 use super::survival::Background;
-use super::{ASK, HOME, Player, in_time, locked};
+use super::{HOME, Player, in_time, locked};
 use crate::chapter::block::{Block, Console, Step};
 use crate::chapter::pattern::Match;
 use crate::records::compare::{self, Seen};
@@ -150,7 +150,7 @@ impl Player<'_> {
                 session.type_in("\u{3}");
             } else {
                 let group = session.pid.with_context(|| format!("`{name}` has not started"))?;
-                self.stage.exec(&node, &format!("kill -{signal} -{group}"), ASK)?;
+                self.stage.exec(&node, &format!("kill -{signal} -{group}"), lab::STEP_LIMIT)?;
             }
             drop(session);
             stopped.push(command);
@@ -178,7 +178,8 @@ impl Player<'_> {
         name: &str,
     ) -> anyhow::Result<Vec<String>> {
         let node = self.nodes(block).first().cloned().unwrap_or_default();
-        let (base, limit) = (format!("{KEEP}/{name}"), Duration::from_secs(10));
+        let base = format!("{KEEP}/{name}");
+        let limit = lab::STEP_LIMIT;
         let line = self.command(step, &node)?;
         let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
         self.stage.upload(&node, &format!("{base}.sh"), script.as_bytes())?;

@@ -3,7 +3,7 @@
 use anyhow::{Context as _, anyhow, ensure};
 use regex::Regex;
 
-use super::{ASK, Player};
+use super::Player;
 use crate::chapter::block::{Block, Saving, Shown};
 use crate::chapter::sum;
 use crate::records;
@@ -82,7 +82,10 @@ impl Player<'_> {
     /// Copies a file to a node, and compares its checksum there.
     fn upload(&self, node: &str, to: &str, shown: &Shown, bytes: &[u8]) -> anyhow::Result<()> {
         self.stage.upload(node, to, bytes)?;
-        let lines = self.stage.exec(node, &format!("sha256sum {}", lab::quoted(to)), ASK)?.lines;
+        let lines = self
+            .stage
+            .exec(node, &format!("sha256sum {}", lab::quoted(to)), lab::STEP_LIMIT)?
+            .lines;
         let is_there = lines.first().is_some_and(|line| line.starts_with(&sum(bytes)));
         ensure!(is_there, "{to} in {node} differs from {}: {}", shown.path, lines.join(" "));
         Ok(())
@@ -90,7 +93,7 @@ impl Player<'_> {
 
     /// Runs a command that must succeed, and returns its lines.
     fn ask(&self, node: &str, command: &str) -> anyhow::Result<Vec<String>> {
-        let output = self.stage.exec(node, command, ASK)?;
+        let output = self.stage.exec(node, command, lab::STEP_LIMIT)?;
         ensure!(output.exit == 0, "{}", output.lines.join(" "));
         Ok(output.lines)
     }

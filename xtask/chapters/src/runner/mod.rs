@@ -43,8 +43,8 @@ use lab::view::now_ms;
 
 /// The working directory of commands in a node.
 const HOME: &str = "/root";
-/// Time limit for a command of the runner itself.
-pub(crate) const ASK: Duration = Duration::from_secs(10);
+/// Time limit for an answer of a shell that is open already.
+const ASK: Duration = Duration::from_secs(10);
 /// A topology picture is a diagram of the cluster's nodes and their status. The runner records the
 /// status only after it has stayed unchanged for this time. The time must be longer than the
 /// interval of the members' health checks (one second).
@@ -360,7 +360,7 @@ impl Player<'_> {
     /// node is not running, and JSON null if the node is running without an agent.
     fn statuses(&self, block: &Block) -> Vec<(String, Option<serde_json::Value>)> {
         let ask = |node: String| {
-            let output = self.stage.exec(&node, STATUS, Duration::from_secs(10));
+            let output = self.stage.exec(&node, STATUS, lab::STEP_LIMIT);
             let said = |output: Output| serde_json::from_str(&output.lines.join("\n"));
             let value = output.ok().map(|output| said(output).unwrap_or_default());
             (node, value)
@@ -444,7 +444,7 @@ impl Player<'_> {
     fn made(&self, block: &Block, made: &Made, seen: &mut Seen) -> anyhow::Result<()> {
         let node = self.nodes(block).first().cloned().unwrap_or_default();
         let run = |command: &str| {
-            let limit = Duration::from_secs(10);
+            let limit = lab::STEP_LIMIT;
             let output = self.stage.exec(&node, &format!("cd {HOME} && {command}"), limit)?;
             in_time(&output, limit)?;
             let lines = output.lines.iter().map(|line| self.stage.generalise(line)).collect();

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, anyhow, bail};
 
 use super::session::{Ended, Progress, Script, Session};
-use super::{ASK, HOME, Player, Seat, locked};
+use super::{HOME, Player, Seat, locked};
 use crate::chapter::attributes;
 use crate::chapter::block::{Block, Console, Place, Role, SECOND, Stderr, Step};
 use crate::chapter::header::Language;
@@ -144,7 +144,8 @@ impl Player<'_> {
         let seat = (node.to_owned(), console.user().map(str::to_owned));
         let is_optional = console.page.as_ref().is_some_and(|page| page.is_user_optional);
         let is_missing = |user: &str| {
-            let found = self.stage.exec(node, &format!("id {}", lab::quoted(user)), ASK);
+            let found =
+                self.stage.exec(node, &format!("id {}", lab::quoted(user)), lab::STEP_LIMIT);
             found.is_ok_and(|output| output.exit != 0)
         };
         if is_optional

@@ -169,7 +169,7 @@ impl Real {
     }
 
     fn of(lab: Lab, root: PathBuf, packages: tempfile::TempDir) -> anyhow::Result<Real> {
-        let hosts = lab.exec(&lab.nodes()[0], "cat /etc/hosts", Duration::from_secs(10))?;
+        let hosts = lab.exec(&lab.nodes()[0], "cat /etc/hosts", lab::STEP_LIMIT)?;
         let subnet = Mutex::new(subnet_of(&hosts.lines));
         Ok(Real {
             recorder: OnceLock::new(),
@@ -370,6 +370,7 @@ pub(crate) fn run_self(
         .current_dir(folder)
         .env("QUORATE_CLUSTER", cluster)
         .envs(variables.iter().cloned())
+        .env(lab::cluster::RECORDED, "1")
         .env("NO_COLOR", "1")
         .env("COLUMNS", "80")
         .stdin(Stdio::null())

@@ -166,7 +166,11 @@ impl Left {
         }
         for job in self.jobs.extract_if(.., |it| it.block >= first) {
             // The job may have ended, or its node may be off.
-            drop(stage.exec(&job.seat.0, &format!("pkill -9 -P {0}; kill -9 {0}", job.pid), ASK));
+            drop(stage.exec(
+                &job.seat.0,
+                &format!("pkill -9 -P {0}; kill -9 {0}", job.pid),
+                lab::STEP_LIMIT,
+            ));
         }
     }
 }
@@ -296,7 +300,11 @@ impl Player<'_> {
             }
             std::thread::sleep(TRIAL.saturating_sub(job.started.elapsed()));
             let look = format!("grep -q '^State:.[^ZX]' /proc/{}/status", job.pid);
-            if !self.stage.exec(&job.seat.0, &look, ASK).is_ok_and(|it| matches!(it.exit, 1 | 2)) {
+            if !self
+                .stage
+                .exec(&job.seat.0, &look, lab::STEP_LIMIT)
+                .is_ok_and(|it| matches!(it.exit, 1 | 2))
+            {
                 continue;
             }
             self.left.jobs[at].is_watched = false;

@@ -549,7 +549,7 @@ fn play(
         }
         Purpose::AcceptAgain if chapter.header.making == Making::Fresh => {
             for node in stage.nodes() {
-                stage.exec(&node, SKIP_PROCESSES, Duration::from_secs(60))?;
+                stage.exec(&node, SKIP_PROCESSES, lab::STEP_LIMIT)?;
             }
         }
         Purpose::Check(_) | Purpose::Accept | Purpose::AcceptAgain => {}

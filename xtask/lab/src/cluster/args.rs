@@ -256,7 +256,7 @@ pub(crate) struct Up {
     /// If the cluster exists with other settings, delete it and its data, and create it again
     #[arg(long)]
     pub(crate) recreate: bool,
-    /// How long to wait for the cluster to become ready [default: until it stalls for 30sec]
+    /// How long to wait for the cluster to become ready [default: while it makes progress]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready
@@ -505,6 +505,17 @@ impl CutVerb {
     }
 }
 
+impl Verb {
+    /// The value of `--wait`.
+    pub(crate) fn wait(&self) -> Option<Duration> {
+        match self {
+            Verb::Up(up) => up.wait,
+            Verb::Node(NodeVerb::Add { manner, .. } | NodeVerb::Rm { manner, .. }) => manner.wait,
+            _ => None,
+        }
+    }
+}
+
 #[derive(Subcommand)]
 pub(crate) enum NodeVerb {
     /// Add nodes, and wait until they are ready; they become voters if the cluster has too few
@@ -557,7 +568,7 @@ pub(crate) struct ResizeArgs {
     /// Print the steps without running them
     #[arg(long)]
     pub plan: bool,
-    /// How long to wait for the cluster to become ready [default: until it stalls for 30sec]
+    /// How long to wait for the cluster to become ready [default: while it makes progress]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready

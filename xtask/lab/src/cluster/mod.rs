@@ -47,6 +47,8 @@ use self::plan::objects::Wanted;
 
 /// `cluster view` sets this variable for its commands. `up` then does not suggest the page.
 pub const VIEWED: &str = "QUORATE_VIEWED";
+/// A book sets this variable for its commands. They then print no notes about this machine.
+pub const RECORDED: &str = "QUORATE_RECORDED";
 
 /// What `cluster view` has been asked to show.
 pub struct ViewRequest<'a> {
@@ -119,7 +121,10 @@ pub fn run(
             verb => {
                 let makes =
                     matches!(&verb, Verb::Up(_) | Verb::Snapshot(SnapshotVerb::Restore { .. }));
-                let engine = choose::one(global.engine, &global.name, makes).await?;
+                let mut engine = choose::one(global.engine, &global.name, makes).await?;
+                if let Some(wait) = verb.wait() {
+                    engine.allow_each_step(wait);
+                }
                 let screen = std::io::stdout().is_terminal() && std::io::stdin().is_terminal();
                 match verb {
                     Verb::Status(how) if how.watch && !global.json && screen => {
@@ -336,7 +341,9 @@ async fn bring_up(
         let text = "--internal needs containers; plain processes use the network of this machine";
         return Err(Exit::error(Exit::NO_EFFECT, text));
     }
-    if let Some(context) = engine.context() {
+    if let Some(context) = engine.context()
+        && std::env::var_os(RECORDED).is_none()
+    {
         ui.line("engine", &format!("docker context {context}"));
     }
     if up.plan {

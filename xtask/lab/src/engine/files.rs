@@ -3,7 +3,7 @@
 use bollard::query_parameters as query;
 use futures_util::StreamExt;
 
-use super::{Answer, Backend, Engine, EngineError};
+use super::{Answer, Backend, Engine, EngineError, without_time_limit};
 
 /// A file or directory to put into a container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl Engine {
     /// container.
     pub async fn upload(&self, id: &str, folder: &str, entries: &[FileEntry]) -> Answer<()> {
         let docker = match &self.backend {
-            Backend::Docker(docker) => docker,
+            Backend::Docker(docker) => without_time_limit(docker),
             Backend::Local(local) => return local.upload(id, folder, entries),
         };
         let archive = archive(entries)
@@ -37,7 +37,7 @@ impl Engine {
     /// with the last part of `path`.
     pub(crate) async fn download(&self, id: &str, path: &str) -> Answer<Vec<u8>> {
         let docker = match &self.backend {
-            Backend::Docker(docker) => docker,
+            Backend::Docker(docker) => without_time_limit(docker),
             Backend::Local(local) => return local.download(id, path),
         };
         let options = query::DownloadFromContainerOptionsBuilder::new().path(path).build();

@@ -4,7 +4,7 @@
 use bollard::{models, query_parameters as query};
 use futures_util::StreamExt;
 
-use super::{Answer, Backend, Engine, EngineError, Labels, Power};
+use super::{Answer, Backend, Engine, EngineError, Labels, Limits, Power, without_time_limit};
 
 /// The capability to change routes.
 const RIGHT: &str = "NET_ADMIN";
@@ -71,7 +71,8 @@ impl Engine {
             }
         };
         let options = query::CreateContainerOptionsBuilder::new().build();
-        Ok(docker.create_container(Some(options), body(spec, passing)).await?.id)
+        let body = body(spec, passing, self.limits().await?);
+        Ok(docker.create_container(Some(options), body).await?.id)
     }
 
     /// Starts a container and waits until it ends. Returns its exit code and its output.
@@ -80,6 +81,7 @@ impl Engine {
         // Wait until the container has ended. Ignore the result, because `wait_container` reports a
         // non-zero exit code as an error. The call to `ended` below reads the exit code.
         if let Backend::Docker(docker) = &self.backend {
+            let docker = without_time_limit(docker);
             let _ended =
                 docker.wait_container(id, None::<query::WaitContainerOptions>).next().await;
         }
@@ -95,14 +97,14 @@ impl Engine {
     }
 }
 
-fn body(spec: &HelperSpec, passing: bool) -> models::ContainerCreateBody {
+fn body(spec: &HelperSpec, passing: bool, limits: Limits) -> models::ContainerCreateBody {
     models::ContainerCreateBody {
         image: Some(spec.image.clone()),
         // A foreign image can have a start command and a user of its own.
         entrypoint: Some(vec!["/bin/sh".to_owned(), "-c".to_owned(), spec.script.clone()]),
         user: Some("0".to_owned()),
         labels: Some(spec.labels.clone().into_iter().collect()),
-        host_config: Some(models::HostConfig {
+        host_config: Some(limits.fit(models::HostConfig {
             memory: Some(MEMORY),
             // The init process forwards signals, so that a stop signal ends a sleeping helper
             // immediately.
@@ -120,7 +122,7 @@ fn body(spec: &HelperSpec, passing: bool) -> models::ContainerCreateBody {
             }),
             security_opt: Some(vec!["no-new-privileges".to_owned()]),
             ..Default::default()
-        }),
+        })),
         ..Default::default()
     }
 }

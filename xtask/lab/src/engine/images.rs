@@ -7,7 +7,7 @@ use bollard::query_parameters as query;
 use futures_util::StreamExt;
 
 use super::objects::{gone, labels};
-use super::{Answer, Backend, Engine, EngineError, Image, Labels, Trouble};
+use super::{Answer, Backend, Engine, EngineError, Image, Labels, Trouble, without_time_limit};
 
 impl Engine {
     /// Creates an image for nodes that run as plain processes. Such an image is a folder with
@@ -30,7 +30,7 @@ impl Engine {
     /// new image takes over that tag.
     pub(crate) async fn load_image(&self, archive: Vec<u8>) -> Answer<()> {
         let docker = match &self.backend {
-            Backend::Docker(docker) => docker,
+            Backend::Docker(docker) => without_time_limit(docker),
             Backend::Local(_) => return Err(unpacked()),
         };
         let options = query::ImportImageOptionsBuilder::new().quiet(true).build();
@@ -45,6 +45,7 @@ impl Engine {
     /// Downloads an image from its registry, without a login.
     pub(crate) async fn pull(&self, name: &str) -> Answer<()> {
         let Backend::Docker(docker) = &self.backend else { return Err(unpacked()) };
+        let docker = without_time_limit(docker);
         // Without a tag or a digest, the engine would pull every tag.
         let is_exact = name.rsplit('/').next().is_some_and(|last| last.contains(':'));
         let name = if is_exact { name.to_owned() } else { format!("{name}:latest") };
@@ -115,10 +116,10 @@ impl Engine {
             image: Some(image.to_owned()),
             cmd: Some(["/bin/sh", "-c", script].map(str::to_owned).to_vec()),
             labels: Some(labels.clone().into_iter().collect()),
-            host_config: Some(bollard::models::HostConfig {
+            host_config: Some(self.limits().await?.fit(bollard::models::HostConfig {
                 network_mode: Some("none".to_owned()),
                 ..Default::default()
-            }),
+            })),
             ..Default::default()
         };
         Ok(docker.create_container(None::<query::CreateContainerOptions>, body).await?.id)
@@ -133,6 +134,7 @@ impl Engine {
         labels: &Labels,
     ) -> Answer<()> {
         let Backend::Docker(docker) = &self.backend else { return Err(unpacked()) };
+        let docker = without_time_limit(docker);
         let options = query::CommitContainerOptionsBuilder::new().container(id);
         let config = bollard::models::ContainerConfig {
             cmd: Some(vec!["/bin/sh".to_owned()]),

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use bollard::query_parameters as query;
 use futures_util::{Stream, StreamExt, stream};
 
-use super::{Answer, Backend, Engine, EngineError};
+use super::{Answer, Backend, Engine, OUTPUT_LIMIT};
 
 /// A line of a container's log.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,12 +39,31 @@ impl Engine {
             .build();
         let id = id.to_owned();
         let pieces = stream::once(async move { docker.logs(&id, Some(options)).boxed() });
-        Box::pin(
-            pieces.flatten().map(|piece| {
-                piece.map(|bytes| line(&bytes.into_bytes())).map_err(EngineError::from)
-            }),
-        )
+        let pieces = pieces.flatten().map(|piece| Ok(piece?.into_bytes().to_vec()));
+        Box::pin(whole_lines(pieces.boxed()))
     }
+}
+
+/// Joins the pieces of each line. Podman sends each write of a program by itself, and Docker splits
+/// long lines. Every piece has a time stamp.
+fn whole_lines(
+    pieces: impl Stream<Item = Answer<Vec<u8>>> + Unpin,
+) -> impl Stream<Item = Answer<LogLine>> {
+    stream::unfold(pieces.fuse(), |mut pieces| async move {
+        let mut bytes = Vec::new();
+        while !bytes.ends_with(b"\n") && bytes.len() < OUTPUT_LIMIT {
+            match pieces.next().await {
+                Some(Ok(piece)) if bytes.is_empty() => bytes = piece,
+                Some(Ok(piece)) => {
+                    bytes.extend(piece.splitn(2, |byte| *byte == b' ').nth(1).unwrap_or_default());
+                }
+                Some(Err(failure)) => return Some((Err(failure), pieces)),
+                None if bytes.is_empty() => return None,
+                None => break,
+            }
+        }
+        Some((Ok(line(&bytes)), pieces))
+    })
 }
 
 pub(super) fn line(bytes: &[u8]) -> LogLine {
@@ -58,7 +77,18 @@ pub(super) fn line(bytes: &[u8]) -> LogLine {
 
 #[cfg(test)]
 mod tests {
-    use super::line;
+    use super::*;
+
+    #[tokio::test]
+    async fn pieces_of_a_line_are_joined() {
+        let pieces = ["T1 nft: ", "T2 no such file", "T3 \n", "T4 whole\n", "T5 unfinished"];
+        let lines = whole_lines(stream::iter(pieces.map(|piece| Ok(piece.into()))));
+        let lines: Vec<LogLine> = lines.map(Result::unwrap).collect().await;
+        assert_eq!(
+            lines,
+            [line(b"T1 nft: no such file"), line(b"T4 whole"), line(b"T5 unfinished")]
+        );
+    }
 
     #[test]
     fn a_log_line_is_split_from_its_time_stamp() {

@@ -11,10 +11,14 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
 
 use bollard::Docker;
 use bollard::errors::Error as Bollard;
 use local::Local;
+use tokio::sync::OnceCell;
 
 use crate::paths::{Exit, is_installed};
 use crate::surroundings::Hint;
@@ -25,6 +29,7 @@ mod exec;
 mod files;
 mod helper;
 mod images;
+mod limits;
 pub mod local;
 mod logs;
 mod objects;
@@ -38,6 +43,7 @@ pub use endpoint::Endpoint;
 pub(crate) use exec::{ExecRequest, OUTPUT_LIMIT, Terminal};
 pub use files::FileEntry;
 pub use helper::HelperSpec;
+pub use limits::Limits;
 pub use logs::LogLine;
 pub use objects::Power;
 pub use shells::quoted;
@@ -45,6 +51,12 @@ pub(crate) use workshop::{Access, Workshop};
 
 /// The oldest engine API that this tool is tested with.
 const OLDEST_API: (u32, u32) = (1, 41);
+
+/// The time limit for a short step whose progress cannot be seen, such as a request to the engine
+/// or a small command in a node. It only ends a hang, so it suits even an emulated machine.
+pub const STEP_LIMIT: Duration = Duration::from_mins(2);
+/// Stands for no time limit, where a call needs one.
+pub(crate) const NO_LIMIT: Duration = Duration::from_hours(365 * 24);
 
 /// Labels, sorted.
 pub type Labels = BTreeMap<String, String>;
@@ -56,6 +68,10 @@ pub struct Engine {
     about: About,
     context: Option<String>,
     shells: shells::Shells,
+    step_limit: Duration,
+    /// The socket of the engine, if that is Podman.
+    podman: Option<PathBuf>,
+    limits: Arc<OnceCell<Limits>>,
 }
 
 /// The implementation behind an [`Engine`]: a container engine, or plain local processes.
@@ -93,8 +109,6 @@ pub struct Machine {
     pub(crate) storage: String,
     /// The init program in containers. Empty if there is none.
     pub init: String,
-    /// Whether the engine can limit memory, CPU and the number of processes, in that order.
-    pub limits: [bool; 3],
 }
 
 /// The kinds of failure that callers need to distinguish.
@@ -148,6 +162,9 @@ impl From<Bollard> for EngineError {
                 EngineError { trouble, message }
             }
             Bollard::DockerStreamError { error } => EngineError::other(error),
+            Bollard::RequestTimeoutError => EngineError::other(
+                "the container engine did not answer in time; check whether `docker ps` works",
+            ),
             other => EngineError::other(other.to_string()),
         }
     }
@@ -289,8 +306,10 @@ impl Engine {
         let endpoint = Endpoint::current().map_err(|why| Exit::error(Exit::MISSING, why))?;
         let unreachable = |why: &str| Exit::error(Exit::MISSING, silent(&endpoint, why));
         let docker = Docker::connect_with_host(endpoint.address());
-        let docker = docker.map_err(|e| unreachable(&reason(&e)))?;
+        let docker = docker.map_err(|e| unreachable(&reason(&e)))?.with_timeout(STEP_LIMIT);
         let version = docker.version().await.map_err(|e| unreachable(&reason(&e)))?;
+        let is_podman = version.components.iter().flatten().any(|it| it.name == podman::COMPONENT);
+        let podman = if is_podman { endpoint.socket().map(Path::to_owned) } else { None };
         let about = About {
             version: version.version.unwrap_or_default(),
             api: version.api_version.unwrap_or_default(),
@@ -312,6 +331,9 @@ impl Engine {
             backend: Backend::Docker(docker),
             about,
             context: endpoint.context,
+            step_limit: STEP_LIMIT,
+            podman,
+            limits: Arc::default(),
             shells: Default::default(),
         })
     }
@@ -327,8 +349,24 @@ impl Engine {
             backend: Backend::Local(local),
             about,
             context: None,
+            step_limit: STEP_LIMIT,
+            podman: None,
+            limits: Arc::default(),
             shells: Default::default(),
         })
+    }
+
+    /// Makes sure that no step gets less time than the user's `--wait`.
+    pub(crate) fn allow_each_step(&mut self, wait: Duration) {
+        self.step_limit = wait.clamp(STEP_LIMIT, NO_LIMIT);
+        if let Backend::Docker(docker) = &mut self.backend {
+            docker.set_timeout(self.step_limit);
+        }
+    }
+
+    /// [`STEP_LIMIT`], or the user's `--wait` if that is longer.
+    pub(crate) fn step_limit(&self) -> Duration {
+        self.step_limit
     }
 
     /// Whether nodes are plain processes of this machine.
@@ -361,13 +399,14 @@ impl Engine {
             rootless: info.security_options.iter().flatten().any(|name| name == "name=rootless"),
             storage: info.driver.unwrap_or_default(),
             init: info.init_binary.unwrap_or_default(),
-            limits: [
-                info.memory_limit.unwrap_or_default(),
-                info.cpu_cfs_quota.unwrap_or_default(),
-                info.pids_limit.unwrap_or_default(),
-            ],
         })
     }
+}
+
+/// The client for a request whose time depends on the amount of work, such as loading an image.
+/// The engine may stay silent until it has finished, so only Ctrl-C ends the wait.
+fn without_time_limit(docker: &Docker) -> Docker {
+    docker.clone().with_timeout(NO_LIMIT)
 }
 
 /// The error message to show if no engine answers.

@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 
 use super::podman::with_docker_states;
 use super::{
-    Answer, Backend, Container, ContainerSpec, Engine, EngineError, Labels, Network, NetworkSpec,
-    State, Trouble, Volume,
+    Answer, Backend, Container, ContainerSpec, Engine, EngineError, Labels, Limits, Network,
+    NetworkSpec, State, Trouble, Volume,
 };
 
 /// Maximum number of processes in a node. It is enough for etcd, the agent and a shell.
@@ -17,6 +17,13 @@ const PIDS: i64 = 200;
 const SYSTEMD_PIDS: i64 = 4096;
 /// Like [`PIDS`], for a node that runs other software than the agent.
 const MACHINE_PIDS: i64 = 2000;
+/// Docker gives root these capabilities by default, and Podman does not. `sudo`, sshd and `ping`
+/// use them.
+const USUAL_CAPABILITIES: [&str; 2] = ["AUDIT_WRITE", "NET_RAW"];
+/// systemd mounts file systems. Without `SYS_PTRACE`, `usermod` overlooks running processes.
+const SYSTEMD_CAPABILITIES: [&str; 2] = ["SYS_ADMIN", "SYS_PTRACE"];
+/// The time between the request to stop and the kill. The defaults of the engines differ.
+const STOP_SECONDS: i32 = 10;
 /// Limits the size and number of each node's log files, so that they cannot fill the disk.
 const LOG_OPTIONS: [(&str, &str); 2] = [("max-size", "5m"), ("max-file", "2")];
 
@@ -122,7 +129,7 @@ impl Engine {
             Backend::Local(local) => return local.create_container(spec),
         };
         let options = query::CreateContainerOptionsBuilder::new().name(&spec.name).build();
-        Ok(docker.create_container(Some(options), body(spec)).await?.id)
+        Ok(docker.create_container(Some(options), body(spec, self.limits().await?)).await?.id)
     }
 
     /// Starts, stops, kills or freezes a container.
@@ -131,19 +138,22 @@ impl Engine {
             Backend::Docker(docker) => docker,
             Backend::Local(local) => return local.power(id, power).await,
         };
-        let done = match power {
-            Power::Kill => kill(docker, id).await,
-            Power::Stop => docker.stop_container(id, None::<query::StopContainerOptions>).await,
-            Power::Start => docker.start_container(id, None::<query::StartContainerOptions>).await,
-            Power::Restart => {
-                docker.restart_container(id, None::<query::RestartContainerOptions>).await
-            }
-            Power::Pause => docker.pause_container(id).await,
-            Power::Unpause => docker.unpause_container(id).await,
+        let grace = query::StopContainerOptionsBuilder::new().t(STOP_SECONDS).build();
+        let stop = async || unless_already(docker.stop_container(id, Some(grace)).await);
+        let start = async || {
+            unless_already(docker.start_container(id, None::<query::StartContainerOptions>).await)
         };
-        match done.map_err(EngineError::from) {
-            Err(failure) if failure.trouble == Trouble::Already => Ok(()),
-            other => other,
+        match power {
+            Power::Kill => unless_already(kill(docker, id).await),
+            Power::Stop => stop().await,
+            Power::Start => start().await,
+            // Podman's own restart would keep `/dev/shm`, which a reboot empties.
+            Power::Restart => {
+                stop().await?;
+                start().await
+            }
+            Power::Pause => unless_already(docker.pause_container(id).await),
+            Power::Unpause => unless_already(docker.unpause_container(id).await),
         }
     }
 
@@ -162,7 +172,7 @@ impl Engine {
     }
 
     /// Whether a container runs, and is not paused.
-    pub(super) async fn is_awake(&self, id: &str) -> Answer<bool> {
+    pub(crate) async fn is_awake(&self, id: &str) -> Answer<bool> {
         let Backend::Docker(docker) = &self.backend else { return Ok(false) };
         let state = inspect(docker, id).await?.state.unwrap_or_default();
         Ok(state.running == Some(true) && state.paused != Some(true))
@@ -335,6 +345,14 @@ async fn kill(docker: &Docker, id: &str) -> Result<(), bollard::errors::Error> {
     Ok(())
 }
 
+/// Counts it as success if the container is in the requested state already.
+fn unless_already(done: Result<(), bollard::errors::Error>) -> Answer<()> {
+    match done.map_err(EngineError::from) {
+        Err(failure) if failure.trouble == Trouble::Already => Ok(()),
+        other => other,
+    }
+}
+
 /// Turns a "not found" error into success, because the object to remove is already gone.
 pub(super) fn gone(done: Result<(), bollard::errors::Error>) -> Answer<()> {
     match done.map_err(EngineError::from) {
@@ -389,7 +407,7 @@ fn endpoint(address: String, host: String) -> models::EndpointSettings {
     }
 }
 
-fn body(spec: &ContainerSpec) -> models::ContainerCreateBody {
+fn body(spec: &ContainerSpec, limits: Limits) -> models::ContainerCreateBody {
     let endpoint = endpoint(spec.address.clone(), spec.host.clone());
     let body = models::ContainerCreateBody {
         hostname: Some(spec.host.clone()),
@@ -397,7 +415,7 @@ fn body(spec: &ContainerSpec) -> models::ContainerCreateBody {
         cmd: Some(spec.command.clone()),
         labels: Some(spec.labels.clone().into_iter().collect()),
         exposed_ports: spec.publish.map(|(inside, _)| vec![format!("{inside}/tcp")]),
-        host_config: Some(host_config(spec)),
+        host_config: Some(limits.fit(host_config(spec))),
         networking_config: Some(models::NetworkingConfig {
             endpoints_config: Some(HashMap::from([(spec.network.clone(), endpoint)])),
         }),
@@ -452,6 +470,7 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
             extra_hosts: Some(machine.hosts.clone()),
             dns_options: machine.is_offline.then(|| vec!["timeout:1".into(), "attempts:1".into()]),
             cap_drop: None,
+            cap_add: Some(USUAL_CAPABILITIES.map(str::to_owned).into()),
             // `sudo` gains privileges.
             security_opt: None,
             ..plain
@@ -462,6 +481,7 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
 
 /// Changes the settings of a container, so that systemd can be its first process.
 fn with_systemd(plain: models::HostConfig) -> models::HostConfig {
+    let capabilities = [USUAL_CAPABILITIES, SYSTEMD_CAPABILITIES].concat();
     let tmpfs = [("/run", "exec,mode=755"), ("/run/lock", "mode=1777")];
     models::HostConfig {
         init: Some(false),
@@ -470,10 +490,9 @@ fn with_systemd(plain: models::HostConfig) -> models::HostConfig {
         cgroupns_mode: Some(models::HostConfigCgroupnsModeEnum::PRIVATE),
         tmpfs: Some(tmpfs.map(|(path, options)| (path.to_owned(), options.to_owned())).into()),
         cap_drop: None,
-        // systemd mounts file systems. Without `SYS_PTRACE`, `usermod` overlooks running processes.
-        cap_add: Some(vec!["SYS_ADMIN".to_owned(), "SYS_PTRACE".to_owned()]),
-        // The engine's AppArmor profile forbids all mounts.
-        security_opt: Some(vec!["apparmor=unconfined".to_owned()]),
+        cap_add: Some(capabilities.into_iter().map(str::to_owned).collect()),
+        // The engine's AppArmor profile forbids all mounts, and its SELinux type those of cgroups.
+        security_opt: Some(vec!["apparmor=unconfined".to_owned(), "label=disable".to_owned()]),
         ..plain
     }
 }

@@ -1,8 +1,39 @@
 //! Translates the answers in which Podman differs from Docker's API.
 
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::time::Duration;
+
 use bollard::errors::Error;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+
+use super::{Answer, EngineError};
+use crate::http::{self, Response};
+
+/// Podman has this name among the components of its version.
+pub(super) const COMPONENT: &str = "Podman Engine";
+
+/// The cgroup controllers that Podman can use. Only its own API tells them: in Docker's API, it
+/// claims limits that it cannot set.
+pub(super) async fn controllers(socket: &Path, limit: Duration) -> Answer<Vec<String>> {
+    let socket = socket.to_owned();
+    let ask = move || {
+        let mut connection = UnixStream::connect(socket)?;
+        connection.set_read_timeout(Some(limit))?;
+        http::send(&mut connection, "GET /v4.0.0/libpod/info", &["Host: podman"], "")?;
+
+        let response = Response::read(connection)?;
+        let status = response.status();
+        let info: Value = serde_json::from_reader(response.body)?;
+        anyhow::ensure!(status == Some(200), "{}", info["message"]);
+
+        let names = info["host"]["cgroupControllers"].as_array().into_iter().flatten();
+        Ok(names.filter_map(Value::as_str).map(str::to_owned).collect())
+    };
+    let answer = tokio::task::spawn_blocking(ask).await.unwrap_or_else(|why| Err(why.into()));
+    answer.map_err(|why| EngineError::other(format!("cannot ask Podman for its cgroups: {why}")))
+}
 
 /// Reads a list of containers, or the details of one, although it has a state that only Podman
 /// knows. For example, a killed container is `stopped` until Podman has cleaned up after it.

@@ -57,7 +57,7 @@ impl Workshop {
             // A volume is faster than the layers of a container.
             volumes: Some(vec![Self::FOLDER.to_owned()]),
             working_dir: Some(Self::FOLDER.to_owned()),
-            host_config: Some(host_config),
+            host_config: Some(engine.limits().await?.fit(host_config)),
             ..Default::default()
         };
         let now = std::time::UNIX_EPOCH.elapsed().unwrap_or_default().as_nanos();

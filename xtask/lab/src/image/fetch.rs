@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use super::apt::{self, Apt, Purpose};
 use super::libraries::OWN;
-use super::sources::fetched;
+use super::sources::{chosen_release, fetched};
 use crate::ui::Ui;
 
 /// The packages that contain etcd, etcdctl and busybox. These names are valid in Debian 11 to 13,
@@ -25,9 +25,14 @@ for package in *.deb; do dpkg-deb --extract "$package" root; done"#;
 /// # Errors
 /// Fails if apt works neither here nor in a container. The error says what to install.
 pub(crate) async fn programs(ui: &Ui) -> anyhow::Result<()> {
+    if let Some(release) = chosen_release()? {
+        ui.line("programs", &format!("fetching etcd and busybox of Debian {release}"));
+        return etcd_of_release(release).await.map(drop);
+    }
+
     let way = Purpose::Programs.way();
     ui.line("programs", &format!("fetching etcd and busybox {way} into the target folder"));
-    let home = fetched();
+    let home = fetched(None);
     apt::with(Purpose::Programs, &home.with_file_name(""), ui, async |apt| {
         unpack(apt, apt.is_in_container().then_some(apt::SUITE), &home).await
     })
@@ -40,7 +45,7 @@ pub(crate) async fn programs(ui: &Ui) -> anyhow::Result<()> {
 /// # Errors
 /// The same as for [`programs`].
 pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
-    let home = fetched().with_file_name(suite);
+    let home = fetched(Some(suite));
     let etcd = home.join("usr/bin/etcd");
     if !etcd.is_file() {
         let work = async |apt: &Apt| unpack(apt, Some(suite), &home).await;

@@ -32,6 +32,7 @@ pub mod portable;
 mod sources;
 mod stamp;
 mod tools;
+pub(crate) mod trial;
 
 pub use agent::{optimised as optimised_agent, shim};
 pub use apt::DebianImage;
@@ -40,7 +41,7 @@ pub(crate) use archive::{IMAGE_KEY, LABELS};
 pub use debian::{Debian, package_name, system as debian_system};
 pub use elf::{c_library, cut};
 pub use fetch::{SUITES, arch, etcd_archive, etcd_of_release};
-pub use sources::Given;
+pub use sources::{Given, RELEASE_VARIABLE};
 pub use tools::tools;
 
 /// The arguments of `cargo xtask image`.

@@ -5,11 +5,17 @@
 use std::collections::BTreeMap;
 
 use super::archive::IMAGE_KEY;
+use super::stamp;
 use crate::engine::{Answer, Container, Engine, Image};
 use crate::project::{DEBIAN_IMAGE, LOCAL_IMAGE, NODE_IMAGE, TOOLS_IMAGE};
 
 /// How many of the newest unused images are kept.
 const KEPT: usize = 2;
+/// The file with the tags that were loaded, the newest last. Podman does not report when an image
+/// was tagged.
+const LOADED: &str = "loaded.json";
+/// The number of tags in that file. Far fewer images exist at any time.
+const LOADED_MAX: usize = 200;
 /// The names, without tags, of the images that this toolkit builds.
 const NAMES: [&str; 4] = [NODE_IMAGE, DEBIAN_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 
@@ -19,13 +25,15 @@ const NAMES: [&str; 4] = [NODE_IMAGE, DEBIAN_IMAGE, TOOLS_IMAGE, LOCAL_IMAGE];
 /// # Errors
 /// Fails if the engine cannot list its images or containers.
 pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
+    let loaded: Vec<String> = stamp::read(LOADED).unwrap_or_default();
     let mut dated = Vec::new();
     for image in engine.images().await?.into_iter().filter(ours) {
         let tagged = engine.image_tagged(&image.id).await?;
-        // Some engines, such as Podman, do not report when an image was tagged. An image without
-        // that time might be new, so skip it.
-        if !tagged.is_empty() && !tagged.starts_with("0001") {
-            dated.push((tagged, image));
+        let place = loaded.iter().rposition(|tag| image.tags.contains(tag));
+        let is_dated = !tagged.is_empty() && !tagged.starts_with("0001");
+        // An image of unknown age might be new, so skip it.
+        if is_dated || place.is_some() {
+            dated.push(((tagged, place), image));
         }
     }
     dated.sort_by(|(one, _), (other, _)| other.cmp(one));
@@ -36,6 +44,11 @@ pub(crate) async fn tags(engine: &Engine) -> Answer<Vec<String>> {
 /// Removes old images, except the image with the tag `new`. Ignores errors, because `cluster gc`
 /// tries again and reports them.
 pub(super) async fn remove(engine: &Engine, new: &str) {
+    let mut loaded: Vec<String> = stamp::read(LOADED).unwrap_or_default();
+    loaded.push(new.to_owned());
+    loaded.drain(..loaded.len().saturating_sub(LOADED_MAX));
+    stamp::write(LOADED, &loaded);
+
     for tag in tags(engine).await.unwrap_or_default().iter().filter(|tag| *tag != new) {
         drop(engine.remove_image(tag).await);
     }

@@ -3,8 +3,12 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{DebianImage, busybox, elf, stamp};
-use crate::paths::{self, Exit};
+use super::{DebianImage, SUITES, busybox, elf, stamp};
+use crate::paths::Exit;
+
+/// This variable names the Debian release that provides etcd and busybox. The programs and package
+/// sources of this machine then play no part.
+pub const RELEASE_VARIABLE: &str = "QUORATE_PROGRAMS_FROM";
 
 /// Paths of programs that the user specified. The other programs are found automatically.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq)]
@@ -82,9 +86,23 @@ pub(crate) fn missing_program(program: &str, arch: &str, why: &str) -> anyhow::E
     Exit::error(Exit::MISSING, format!("no Linux {program} found for {arch} ({why}); {INSTALL}"))
 }
 
-/// The folder for downloaded programs.
-pub(crate) fn fetched() -> PathBuf {
-    paths::target().join("tools/node")
+/// The release that [`RELEASE_VARIABLE`] names.
+///
+/// # Errors
+/// Fails for a release that the toolkit does not know.
+pub(super) fn chosen_release() -> anyhow::Result<Option<&'static str>> {
+    let name = std::env::var(RELEASE_VARIABLE).unwrap_or_default();
+    let release = SUITES.into_iter().find(|suite| *suite == name);
+    if release.is_none() && !name.is_empty() {
+        let text = format!("{RELEASE_VARIABLE} is {name:?}; choose one of {}", SUITES.join(", "));
+        return Err(Exit::error(Exit::USAGE, text));
+    }
+    Ok(release)
+}
+
+/// The folder for the downloads from a Debian release, or else from this machine's own sources.
+pub(crate) fn fetched(release: Option<&str>) -> PathBuf {
+    crate::surroundings::get().cache.join("tools").join(release.unwrap_or("node"))
 }
 
 /// Looks for etcd, etcdctl and busybox: first in `given`, then in `PATH`, then among earlier
@@ -93,16 +111,20 @@ pub(crate) fn fetched() -> PathBuf {
 /// # Errors
 /// Fails if `given` names a program that nodes cannot run.
 pub(crate) fn find(given: &Given, arch: &str) -> anyhow::Result<Found> {
+    let release = chosen_release()?;
+    let mut folders = Vec::new();
+    if release.is_none() {
+        folders.extend(std::env::split_paths(&std::env::var_os("PATH").unwrap_or_default()));
+    }
+    folders.extend(["usr/bin", "bin"].map(|folder| fetched(release).join(folder)));
+
     let look = |named: &Option<PathBuf>, program: &str| -> anyhow::Result<Option<PathBuf>> {
         if let Some(path) = named {
             let usable = usable(path, program, arch);
             return usable.map(|()| Some(path.clone())).map_err(|e| Exit::error(Exit::MISSING, e));
         }
-        let path = std::env::var_os("PATH").unwrap_or_default();
-        let folders = std::env::split_paths(&path)
-            .chain([fetched().join("usr/bin"), fetched().join("bin")])
-            .map(|folder| folder.join(program));
-        Ok(folders.into_iter().find(|p| p.is_file() && usable(p, program, arch).is_ok()))
+        let mut candidates = folders.iter().map(|folder| folder.join(program));
+        Ok(candidates.find(|p| p.is_file() && usable(p, program, arch).is_ok()))
     };
     Ok(Found {
         etcd: look(&given.etcd, "etcd")?,

@@ -9,7 +9,6 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::{Deserialize, Serialize};
 
 use super::sources::Given;
-use crate::paths;
 
 /// The record of the last image. Its number grows when the same inputs give another image.
 const IMAGE: &str = "image-2.json";
@@ -93,7 +92,7 @@ fn programs(given: &Given) -> Vec<Option<PathBuf>> {
 }
 
 fn folder() -> PathBuf {
-    paths::target().join("lab")
+    crate::surroundings::get().cache.join("lab")
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use futures_util::future::join_all;
 
 use super::{
-    Agent, ENDING, Event, EventKind, Lab, LabSpec, Lease, Machines, Packages, Power, READY,
+    Agent, ENDING, Event, EventKind, Lab, LabSpec, Lease, Machines, Packages, Power, STEP_LIMIT,
     remember, runtime, undisturbed, watch_signals,
 };
 use crate::cluster::inside::shell;
@@ -217,7 +217,7 @@ impl Lab {
         let has_systemd =
             self.machines.as_ref().map_or(self.spec.debian.is_some(), |it| it.systemd);
         for node in nodes.iter().filter(|_| has_systemd) {
-            if self.exec(node, BOOTED, READY)?.exit != 0 {
+            if self.exec(node, BOOTED, STEP_LIMIT)?.exit != 0 {
                 let text = format!("systemd does not become ready in {node}; run {}", Hint::Doctor);
                 return Err(Exit::error(Exit::TIMED_OUT, text));
             }

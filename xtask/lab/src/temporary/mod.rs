@@ -39,7 +39,7 @@ use crate::cluster::plan::objects::Wanted;
 use crate::cluster::plan::{Conflict, limits, names};
 use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
-pub use crate::engine::{Attachment, Power, quoted};
+pub use crate::engine::{Attachment, Power, STEP_LIMIT, quoted};
 use crate::engine::{Container, Engine, ExecRequest};
 pub use crate::image::debian::installed::Packages;
 use crate::image::{self, Given};
@@ -48,9 +48,6 @@ use crate::interrupt::{Hangup, Stop};
 use crate::paths::Exit;
 use crate::surroundings::Hint;
 use crate::ui::Ui;
-
-/// How long to wait for the agents of a new cluster to reach a quorum.
-const READY: Duration = Duration::from_secs(120);
 
 /// A file to put into a node before its agent starts.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -96,7 +93,7 @@ pub struct Lab {
 }
 
 impl Lab {
-    /// Builds the image if needed, creates the cluster and waits up to 30 s for a quorum. With
+    /// Builds the image if needed, creates the cluster and waits for a quorum. With
     /// [`Agent::Manual`], no agents run yet, so the function waits only for the containers. If an
     /// abandoned cluster has the same name, that cluster is removed first.
     ///
@@ -336,7 +333,7 @@ async fn make(
         files.entry(file.node.clone()).or_default().extend(entries);
     }
     let manner = UpOptions {
-        wait: Some(Wait::AtMost(READY)),
+        wait: Some(Wait::WhileProgress(STEP_LIMIT)),
         keep_on_failure: false,
         goal: Goal::All,
         parallel: limits::PARALLEL,

@@ -2,15 +2,12 @@
 
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Component, Path, PathBuf};
-use std::time::Duration;
 
 use super::command;
 use crate::cluster::find;
 use crate::engine::{Container, Engine, FileEntry, State, Trouble, quoted};
 use crate::paths::Exit;
 
-/// Time limit for creating a folder or moving a file in a node.
-const MOVE: Duration = Duration::from_secs(10);
 /// Folders that already exist in the image. A copy must not change their modes.
 const THERE: [&str; 10] =
     ["bin", "etc", "etc/quorate", "root", "run", "tmp", "usr", "usr/bin", "var", "var/lib"];
@@ -115,7 +112,9 @@ async fn into_folder(
     if !from.is_file() || to.ends_with('/') || node.state != State::Running {
         return Ok(to.to_owned());
     }
-    let folder = command::shell(engine, &node.id, &format!("[ -d {} ]", quoted(to)), MOVE).await?;
+    let folder =
+        command::shell(engine, &node.id, &format!("[ -d {} ]", quoted(to)), engine.step_limit())
+            .await?;
     let own = from.file_name().unwrap_or_default().to_string_lossy();
     Ok(if folder.exit == 0 { format!("{to}/{own}") } else { to.to_owned() })
 }
@@ -204,7 +203,7 @@ pub(crate) async fn put(
 }
 
 async fn in_node(engine: &Engine, id: &str, command: &str) -> anyhow::Result<()> {
-    let output = command::in_open_shell(engine, id, command, MOVE).await?;
+    let output = command::in_open_shell(engine, id, command, engine.step_limit()).await?;
     match output.exit {
         0 => Ok(()),
         _ => Err(Exit::error(Exit::FAILED, output.lines.join("; "))),

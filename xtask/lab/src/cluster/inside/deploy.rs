@@ -4,7 +4,6 @@
 
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::Duration;
 
 use super::command;
 use super::command::Output;
@@ -12,17 +11,12 @@ use crate::cluster::args::Global;
 use crate::cluster::plan::cuts::{self, Cut};
 use crate::cluster::plan::names;
 use crate::cluster::{find, lock};
-use crate::engine::{Engine, FileEntry, State};
+use crate::engine::{Engine, FileEntry, NO_LIMIT, State};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::project::CONFIGURATION;
 use crate::ui::Ui;
 
-/// Time limit for `quorate deploy`. It only guards against a hang. Normally, the command's own
-/// `--wait` timeout expires first.
-const LIMIT: Duration = Duration::from_secs(3600);
-/// Time limit for creating or removing a deploy's temporary directory in a node.
-const MOVE: Duration = Duration::from_secs(10);
 /// Git's metadata directory, which `quorate deploy` ignores.
 const GIT: &str = ".git";
 /// Maximum size of a directory that is copied to a node. `quorate deploy` itself accepts only
@@ -123,7 +117,7 @@ pub(crate) async fn deploy(
         drop(command::end(engine, &node.id).await);
     }
     let remove = ["rm", "-rf", &folder].map(str::to_owned);
-    let removed = command::program(engine, &node.id, &remove, MOVE).await;
+    let removed = command::program(engine, &node.id, &remove, engine.step_limit()).await;
     drop(phase);
     stop.release();
     let output = done?;
@@ -137,17 +131,15 @@ pub(crate) async fn deploy(
     }
     output.lines.iter().for_each(|line| println!("{line}"));
     removed?;
-    if output.timed_out {
-        let text = format!("quorate deploy did not end within {} s", LIMIT.as_secs());
-        return Err(Exit::error(Exit::TIMED_OUT, text));
-    }
     Ok(ExitCode::from(u8::try_from(output.exit).unwrap_or(Exit::FAILED)))
 }
 
 /// Whether no host of the cluster follows deploys.
 async fn has_only_own_files(engine: &Engine, id: &str) -> bool {
     let words = ["quorate", "deploy", "status", "--json"].map(str::to_owned);
-    let Ok(output) = command::program(engine, id, &words, MOVE).await else { return false };
+    let Ok(output) = command::program(engine, id, &words, engine.step_limit()).await else {
+        return false;
+    };
     let status: serde_json::Value =
         serde_json::from_str(&output.lines.join("\n")).unwrap_or_default();
     let hosts = status["hosts"].as_array().filter(|hosts| !hosts.is_empty());
@@ -159,7 +151,7 @@ async fn create(engine: &Engine, id: &str) -> anyhow::Result<String> {
     // Do not use `/tmp`, because nodes that run as plain processes all share one `/tmp`. Each node
     // has its own configuration directory, so create the new directory there.
     let words = ["mktemp", "-d", &format!("{CONFIGURATION}/deploy.XXXXXX")].map(str::to_owned);
-    let output = command::program(engine, id, &words, MOVE).await?;
+    let output = command::program(engine, id, &words, engine.step_limit()).await?;
     match (output.exit, output.lines.as_slice()) {
         (0, [folder]) => Ok(folder.clone()),
         _ => Err(Exit::error(Exit::FAILED, output.lines.join("; "))),
@@ -175,7 +167,8 @@ async fn run(
     engine.upload(id, folder, &sent.files).await?;
     let script = ["sh", "-c", "cd \"$0\" && exec quorate deploy \"$@\"", folder];
     let words: Vec<String> = script.into_iter().map(str::to_owned).chain(arguments).collect();
-    Ok(command::program(engine, id, &words, LIMIT).await?)
+    // The command has its own `--wait`.
+    Ok(command::program(engine, id, &words, NO_LIMIT).await?)
 }
 
 /// The arguments of `quorate deploy`. The path starts with `./`, so that a directory named

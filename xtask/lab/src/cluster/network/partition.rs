@@ -26,9 +26,6 @@ use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::ui::{Ui, table};
 
-/// Time limit for a node to list its routes or to probe other nodes. A probe gives up after 1 s.
-const ANSWER: Duration = Duration::from_secs(5);
-
 /// The options of a command that cuts the network.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct CutOptions {
@@ -226,7 +223,7 @@ impl<'a> Scene<'a> {
     ) -> anyhow::Result<(u8, usize, Vec<String>)> {
         let id = self.node(node).map(|c| c.id.as_str()).unwrap_or_default();
         let script = cuts::probe(&peers, PEER_PORT, &self.place);
-        let output = command::shell(self.engine, id, &script, ANSWER).await?;
+        let output = command::shell(self.engine, id, &script, self.engine.step_limit()).await?;
         let mut reached = cuts::reached(&output.lines);
         if output.lines.len() != peers.len() {
             reached.push(format!("unexpected output of the probe: {}", output.lines.join("; ")));
@@ -585,7 +582,7 @@ impl Scene<'_> {
 
     async fn routes(&self, node: u8) -> anyhow::Result<(u8, BTreeSet<(u8, Mode)>)> {
         let id = self.node(node).map(|c| c.id.as_str()).unwrap_or_default();
-        let output = command::shell(self.engine, id, "ip route", ANSWER).await?;
+        let output = command::shell(self.engine, id, "ip route", self.engine.step_limit()).await?;
         Ok((node, cuts::routed(&output.lines, &self.place)))
     }
 }

@@ -25,8 +25,6 @@ use crate::paths::Exit;
 use crate::project::STATE;
 use crate::ui::{Ui, counted};
 
-/// Time limit for an agent to leave its cluster.
-const LEAVE: Duration = Duration::from_secs(20);
 /// The agents allow no more voters than this.
 const MOST_VOTERS: usize = 7;
 
@@ -199,11 +197,12 @@ async fn resize(
 ) -> anyhow::Result<()> {
     let (timeout, waits) = match wait {
         Some(wait) => (wait, format!("--timeout {}", wait.as_secs().max(1))),
-        None => (LEAVE, "--no-wait".to_owned()),
+        None => (engine.step_limit(), "--no-wait".to_owned()),
     };
     let command = format!("quorate cluster size {size} --prefix {STATE} {waits}");
     for (_, container) in find::nodes(engine, cluster, &[host.to_owned()]).await? {
-        let said = command::shell(engine, &container.id, &command, timeout + LEAVE).await?;
+        let said =
+            command::shell(engine, &container.id, &command, timeout + engine.step_limit()).await?;
         if said.exit != 0 {
             let code = if said.exit == 4 { Exit::TIMED_OUT } else { Exit::FAILED };
             let why = said.lines.last().map_or("no reason was given", String::as_str);
@@ -287,13 +286,13 @@ async fn leave(
         );
         return Err(Exit::error(Exit::CONFLICT, text));
     }
-    match tokio::time::timeout(LEAVE, interrupt_agent(engine, container)).await {
+    match tokio::time::timeout(engine.step_limit(), interrupt_agent(engine, container)).await {
         Ok(done) => done,
         Err(_) => {
             let text = format!(
                 "{host} did not leave the cluster within {} s. See its log: cargo xtask cluster{} \
                  logs --node {host}. Add --force to remove it anyway.",
-                LEAVE.as_secs(),
+                engine.step_limit().as_secs(),
                 names::flag(cluster)
             );
             Err(Exit::error(Exit::TIMED_OUT, text))
@@ -308,7 +307,7 @@ async fn interrupt_agent(engine: &Engine, container: &Container) -> anyhow::Resu
     }
     let script = "systemctl kill --signal INT --kill-whom main quorate || exit; \
                   pidwait --parent 1 --exact quorate; true";
-    let output = command::shell(engine, &container.id, script, 2 * LEAVE).await?;
+    let output = command::shell(engine, &container.id, script, engine.step_limit() * 2).await?;
     let why = output.lines.join("; ");
     anyhow::ensure!(output.exit == 0, "the agent cannot leave: {why}; start it, or add --force");
     Ok(())

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::{Value, json};
 
@@ -16,16 +16,12 @@ use crate::cluster::plan::names::no_cluster;
 use crate::cluster::plan::objects::Wanted;
 use crate::cluster::plan::{Conflict, Listed, limits, names};
 use crate::cluster::status::Goal;
-use crate::engine::{Container, Engine, FileEntry, State};
+use crate::engine::{Container, Engine, FileEntry, NO_LIMIT, State};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::project::{AGENT_PATH, STATE};
 use crate::ui::Ui;
 
-/// Time limit for a node to save or restore the store.
-const SAVE: Duration = Duration::from_secs(60);
-/// How long to wait for the restored cluster to become ready.
-const READY: Duration = Duration::from_secs(60);
 /// The path in node h1 to which `restore` copies the snapshot file. That node restores the data
 /// before the other nodes join.
 const GIVEN: &str = "/var/lib/quorate-restore.db";
@@ -49,7 +45,7 @@ pub(crate) async fn save(
         }
         let argv = [AGENT_PATH, "cluster", "snapshot", "save", "--prefix", STATE, "--json"];
         let output =
-            command::program(engine, &container.id, &argv.map(str::to_owned), SAVE).await?;
+            command::program(engine, &container.id, &argv.map(str::to_owned), NO_LIMIT).await?;
         let Some((path, bytes)) = saved(&output.lines).filter(|_| output.exit == 0) else {
             last = format!("{node}: {}", output.lines.join("; "));
             continue;
@@ -113,7 +109,7 @@ pub(crate) async fn restore(
     let given = FileEntry { path: GIVEN.trim_start_matches('/').to_owned(), bytes, mode: 0o600 };
     let files = BTreeMap::from([(names::node(1), vec![given])]);
     let manner = UpOptions {
-        wait: Some(Wait::AtMost(READY)),
+        wait: Some(Wait::WhileProgress(engine.step_limit())),
         keep_on_failure: false,
         goal: Goal::All,
         parallel: limits::PARALLEL,
@@ -143,13 +139,14 @@ async fn begin(
     let (host, first) = only(&ours).ok_or_else(|| no_cluster(&wanted.cluster))?;
     let words = [AGENT_PATH, "cluster", "snapshot", "restore", GIVEN, "--prefix", STATE];
     let argv = words.map(str::to_owned);
-    let output = stop.race(async { Ok(command::program(engine, &first.id, &argv, SAVE).await?) });
+    let output =
+        stop.race(async { Ok(command::program(engine, &first.id, &argv, NO_LIMIT).await?) });
     let output = output.await?;
     if output.exit != 0 {
         let text = format!("{} was not restored: {}", file.display(), output.lines.join("; "));
         return Err(Exit::error(Exit::FAILED, text));
     }
-    command::shell(engine, &first.id, &format!("rm -f {GIVEN}"), SAVE).await?;
+    command::shell(engine, &first.id, &format!("rm -f {GIVEN}"), engine.step_limit()).await?;
     ui.line("restored", &format!("{host} from {}", file.display()));
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;

@@ -1,10 +1,12 @@
 //! Gets a join token from a running node. A command uses the same token for all nodes that it
 //! creates.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use crate::cluster::inside::logs;
 use crate::cluster::plan::addresses::Place;
 use crate::cluster::plan::names;
 use crate::cluster::plan::objects::Wanted;
@@ -12,8 +14,6 @@ use crate::engine::{Engine, ExecRequest};
 use crate::paths::Exit;
 use crate::project::{AGENT_PATH, STATE};
 
-/// How long to wait until the first member can create tokens. The member usually needs one second.
-const FOUNDING: Duration = Duration::from_secs(30);
 /// The shortest pause between two attempts to get a join token. Polling is necessary, because the
 /// toolkit is not notified when a node is ready.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -30,6 +30,7 @@ pub(crate) async fn from(
     wanted: &Wanted,
     place: &Place,
     seeds: &[String],
+    is_given_up: &AtomicBool,
 ) -> anyhow::Result<String> {
     let numbers = (1..=u8::MAX).filter(|number| seeds.contains(&place.address(*number)));
     let nodes: Vec<String> =
@@ -39,7 +40,7 @@ pub(crate) async fn from(
     let argv: Vec<String> = words.map(str::to_owned).to_vec();
     let begun = Instant::now();
     let mut last = String::from("no node is running");
-    while begun.elapsed() < FOUNDING {
+    while begun.elapsed() < engine.step_limit() && !is_given_up.load(Ordering::Relaxed) {
         let round = Instant::now();
         for node in &nodes {
             let request = ExecRequest { argv: argv.clone(), env: Vec::new() };
@@ -50,8 +51,25 @@ pub(crate) async fn from(
                 Err(failure) => last = failure.to_string(),
             }
         }
+        if let Some(last_words) = all_have_failed(engine, &nodes).await {
+            last = last_words;
+            break;
+        }
         sleep(ASK_EVERY.max(round.elapsed())).await;
     }
     let text = format!("no node can create a join token for the new nodes: {last}");
     Err(Exit::error(Exit::TIMED_OUT, text))
+}
+
+/// If each of these containers has exited with an error, says how the last one did.
+async fn all_have_failed(engine: &Engine, containers: &[String]) -> Option<String> {
+    let mut report = None;
+    for container in containers {
+        // A container that has not started yet has the code 0.
+        let ended = engine.ended(container).await.ok()?.filter(|ended| ended.code > 0)?;
+        let log = logs::all(engine, container).await.unwrap_or_default();
+        let last_line = log.last().map_or("it printed nothing", |line| &line.text);
+        report = Some(format!("{container} exited with code {}: {last_line}", ended.code));
+    }
+    report
 }

@@ -4,7 +4,8 @@
 use std::collections::BTreeMap;
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
-use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 
 use futures_util::{FutureExt, StreamExt};
@@ -19,7 +20,7 @@ use crate::cluster::plan::labels::Owner;
 use crate::cluster::plan::objects::Wanted;
 use crate::cluster::plan::{Conflict, Listed, Step, addresses, labels, leftovers, names};
 use crate::cluster::status::{Goal, Node, View, look};
-use crate::cluster::{find, lock, plan};
+use crate::cluster::{RECORDED, find, lock, plan};
 use crate::engine::{Engine, FileEntry, Power, Trouble};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
@@ -91,6 +92,8 @@ struct Run<'a> {
     owner: Owner,
     made: Mutex<Vec<Object>>,
     token: OnceCell<String>,
+    /// Whether a node has failed to start. The others then stop waiting for a token.
+    has_failed: AtomicBool,
 }
 
 /// Creates the missing parts of the wanted cluster. The caller holds the cluster's lock.
@@ -155,6 +158,7 @@ async fn make(
     listed: &Listed,
     (stop, ui): (&Stop, &Ui),
 ) -> anyhow::Result<Made> {
+    mention_missing_limits(engine).await?;
     stop.hold();
     let run = Run::new(engine, wanted, manner, stop);
     match run.all(steps, listed, ui).await {
@@ -184,6 +188,18 @@ async fn make(
     }
 }
 
+/// Says once which limits the nodes of this engine lack.
+async fn mention_missing_limits(engine: &Engine) -> anyhow::Result<()> {
+    static MENTION: Once = Once::new();
+    if engine.is_local() || std::env::var_os(RECORDED).is_some() {
+        return Ok(());
+    }
+    if let Some(shortfall) = engine.limits().await?.shortfall() {
+        MENTION.call_once(|| eprintln!("note: {shortfall}"));
+    }
+    Ok(())
+}
+
 /// Removes this cluster's containers, networks and volumes if a killed command left them behind.
 /// Returns everything that the container engine still lists.
 pub(crate) async fn sweep(engine: &Engine, cluster: &str) -> anyhow::Result<Listed> {
@@ -199,7 +215,7 @@ pub(crate) async fn sweep(engine: &Engine, cluster: &str) -> anyhow::Result<List
 impl<'a> Run<'a> {
     fn new(engine: &'a Engine, wanted: &'a Wanted, manner: &'a UpOptions, stop: &'a Stop) -> Self {
         let (owner, made, token) = (lock::me(), Mutex::default(), OnceCell::new());
-        Run { engine, wanted, manner, stop, owner, made, token }
+        Run { engine, wanted, manner, stop, owner, made, token, has_failed: AtomicBool::new(false) }
     }
 
     async fn all(&self, steps: &[Step], listed: &Listed, ui: &Ui) -> anyhow::Result<Made> {
@@ -267,6 +283,7 @@ impl<'a> Run<'a> {
             if result.is_ok() {
                 result = done;
             }
+            self.has_failed.store(result.is_err(), Ordering::Relaxed);
         }
         result
     }
@@ -390,7 +407,7 @@ impl<'a> Run<'a> {
             self.engine.upload(&id, "/", files).await?;
         }
         if self.wanted.agent.has_tls() && !seeds.is_empty() {
-            let made = || token::from(self.engine, self.wanted, place, seeds);
+            let made = || token::from(self.engine, self.wanted, place, seeds, &self.has_failed);
             let token = self.stop.race(self.token.get_or_try_init(made)).await?;
             let file = copy::entries(TOKEN, token.as_bytes(), 0o600);
             self.engine.upload(&id, "/", &file).await?;
@@ -453,7 +470,7 @@ impl<'a> Run<'a> {
             phase.say(&missing);
             let died = |node: &Node| node.ended.is_some() && goal.needs(&node.node);
             let died = view.nodes.iter().any(died);
-            left = deadline.left(start.elapsed(), view.progress());
+            left = deadline.left(start.elapsed(), round.elapsed(), view.progress());
             if died || left.is_zero() {
                 drop(phase);
                 return Err(self.not_ready(&view, &missing, start.elapsed()).await);

@@ -73,21 +73,18 @@ pub(super) fn uses_subnet(subnet: [u8; 3]) -> bool {
 /// A Compose file. It uses only keys that Compose 1.29 supports.
 #[derive(Serialize)]
 struct File {
-    version: SpaceAfter<&'static str>,
     #[serde(rename = "x-node")]
     common: SpaceAfter<RcAnchor<Common>>,
     services: SpaceAfter<BTreeMap<String, Service>>,
     networks: Value,
 }
 
-/// The settings that all nodes share.
+/// The settings that all nodes share. They have no limits, because a file cannot ask the engine
+/// which ones it would reject.
 #[derive(Serialize)]
 struct Common {
     image: String,
     init: bool,
-    mem_limit: i64,
-    cpus: f64,
-    pids_limit: u32,
     cap_drop: FlowSeq<[&'static str; 1]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cap_add: Option<FlowSeq<[&'static str; 1]>>,
@@ -196,9 +193,6 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     let common = Rc::new(Common {
         image: wanted.image.clone(),
         init: true,
-        mem_limit: wanted.memory,
-        cpus: wanted.nano_cpus as f64 / 1e9,
-        pids_limit: 200,
         cap_drop: FlowSeq(["ALL"]),
         cap_add: preset.faults.then_some(FlowSeq(["NET_ADMIN"])),
         security_opt: FlowSeq(["no-new-privileges"]),
@@ -224,7 +218,6 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
         (node.host, service)
     };
     let file = File {
-        version: SpaceAfter("2.4"),
         common: SpaceAfter(RcAnchor(common.clone())),
         services: SpaceAfter((1..=wanted.nodes).map(service).collect()),
         networks: json!({"cluster": {
@@ -242,7 +235,7 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     let more = match preset.faults {
         true => format!(
             "# Nodes are allowed to change their network settings. To drop packets from h3 to h1 \
-             until h3 stops:\n# docker-compose -f {} exec h3 ip route add {}/32 dev lo\n",
+             until h3 stops:\n# docker compose -f {} exec h3 ip route add {}/32 dev lo\n",
             preset.file(),
             place.address(1)
         ),
@@ -251,7 +244,7 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
     Ok(format!(
         "# Written by `cargo xtask cluster compose`, spec {digest}. Do not edit.\n\
          # Needs the image: cargo xtask image build. Then, in this folder:\n\
-         # docker-compose -f {} up -d\n{more}{text}",
+         # docker compose -f {} up -d\n{more}{text}",
         preset.file()
     ))
 }

@@ -13,8 +13,6 @@ use crate::cluster::plan::Listed;
 use crate::engine::{Engine, State};
 use crate::project::{STATE, STATUS};
 
-/// Time limit for the answer of an agent.
-const ANSWER: Duration = Duration::from_secs(3);
 /// How many nodes are asked at the same time. A question starts several processes, and makes a
 /// spare probe all voters. Many at once would delay the heartbeats of the cluster.
 const AT_ONCE: usize = 3;
@@ -86,11 +84,24 @@ async fn ask(engine: &Engine, id: &str) -> (Value, bool) {
         false => KILLED,
     };
     let command = format!("{STATUS} --prefix {STATE} 2>/dev/null; {killed}");
-    let Ok(output) = command::in_open_shell(engine, id, &command, ANSWER).await else {
-        return (Value::Null, false);
+    // `quorate status` gives up on a hung agent by itself. The long limit is for its own start.
+    let answer = tokio::select! {
+        answer = command::in_open_shell(engine, id, &command, engine.step_limit()) => answer.ok(),
+        () = until_paused(engine, id), if !engine.is_local() => None,
     };
+    let Some(output) = answer else { return (Value::Null, false) };
     let (counts, answer): (Vec<String>, Vec<String>) =
         output.lines.into_iter().partition(|line| line.starts_with("oom_kill "));
     let starved = counts.iter().any(|line| line != "oom_kill 0");
     (serde_json::from_str(&answer.join("\n")).unwrap_or_default(), starved)
+}
+
+/// Returns once a container is paused or has stopped, and so cannot finish a command.
+async fn until_paused(engine: &Engine, id: &str) {
+    loop {
+        tokio::time::sleep(TURN).await;
+        if !engine.is_awake(id).await.unwrap_or(false) {
+            return;
+        }
+    }
 }

@@ -132,7 +132,6 @@ impl Local {
             rootless: false,
             storage: self.root.display().to_string(),
             init: "cargo xtask".to_owned(),
-            limits: [false; 3],
         }
     }
 
