@@ -80,8 +80,8 @@ const KNOWN: [&str; 55] = [
 ];
 /// Fields that hold a map, such as the labels. The toolkit chooses the keys of these maps, so the
 /// keys are not checked against [`KNOWN`].
-const NAMES_OF_OURS: [&str; 5] =
-    ["Labels", "EndpointsConfig", "PortBindings", "ExposedPorts", "Config"];
+const NAMES_OF_OURS: [&str; 6] =
+    ["Labels", "Options", "EndpointsConfig", "PortBindings", "ExposedPorts", "Config"];
 
 /// A socket that forwards requests to the engine and records them.
 pub(super) struct Proxy {

@@ -96,7 +96,11 @@ impl Engine {
             Backend::Local(local) => return local.create_network(spec),
         };
         let pool = models::IpamConfig { subnet: Some(spec.subnet.clone()), ..Default::default() };
+        // Podman would copy the MTU of the default route, which is 64 KiB without root. A limit on
+        // the rate drops such packets.
+        let usual_mtu = HashMap::from([("mtu".to_owned(), "1500".to_owned())]);
         let request = models::NetworkCreateRequest {
+            options: if self.podman.is_some() { Some(usual_mtu) } else { None },
             name: spec.name.clone(),
             driver: Some("bridge".to_owned()),
             internal: Some(spec.internal),
