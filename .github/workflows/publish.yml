@@ -16,20 +16,23 @@ permissions:
 
 jobs:
   check:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
     env:
+      # The tests check the book with this etcd and busybox too. Ubuntu has other builds.
+      QUORATE_PROGRAMS_FROM: bookworm
+      CARGO_INCREMENTAL: "0"
       UPDATE: ${{ github.event_name == 'schedule' && '--update' || '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
       - name: Install
-        run: |
-          sudo apt-get update
-          sudo apt-get install --yes mmdebstrap uidmap debian-archive-keyring age nftables iproute2
-          # Ubuntu forbids the user namespaces in which mmdebstrap builds Debian.
-          sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+        run: sudo apt-get install --yes age nftables iproute2
       - name: Check
         run: cargo xtask book check --keep-going --junit "$RUNNER_TEMP/book.xml" ${UPDATE:+"$UPDATE"}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: results
@@ -42,7 +45,7 @@ jobs:
       - name: Build the manual for authors
         if: github.ref == 'refs/heads/main'
         run: cargo xtask book --book book/authors build --require-provenance --out "$RUNNER_TEMP/site/authors"
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         if: github.ref == 'refs/heads/main'
         with:
           path: ${{ runner.temp }}/site
@@ -50,7 +53,7 @@ jobs:
   publish:
     needs: check
     if: github.ref == 'refs/heads/main'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     concurrency: pages
     permissions:
       pages: write
@@ -60,4 +63,4 @@ jobs:
       url: ${{ steps.pages.outputs.page_url }}
     steps:
       - id: pages
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5

@@ -16,12 +16,12 @@ permissions:
 
 jobs:
   check:
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     env:
       BOOK: "BOOK_DIRECTORY"
       UPDATE: ${{ github.event_name == 'schedule' && '--update' || '' }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       - name: Install
         run: |
           sudo apt-get update
@@ -32,7 +32,7 @@ jobs:
       # If a chapter has `systemd = true`, add --allow-systemd.
       - name: Check
         run: quorate-book --book "$BOOK" check --keep-going --junit "$RUNNER_TEMP/book.xml" ${UPDATE:+"$UPDATE"}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: results
@@ -40,7 +40,7 @@ jobs:
       - name: Build
         if: github.ref == 'refs/heads/main'
         run: quorate-book --book "$BOOK" build --require-provenance --out "$RUNNER_TEMP/site"
-      - uses: actions/upload-pages-artifact@v3
+      - uses: actions/upload-pages-artifact@v5
         if: github.ref == 'refs/heads/main'
         with:
           path: ${{ runner.temp }}/site
@@ -48,7 +48,7 @@ jobs:
   publish:
     needs: check
     if: github.ref == 'refs/heads/main'
-    runs-on: ubuntu-latest
+    runs-on: ubuntu-24.04
     concurrency: pages
     permissions:
       pages: write
@@ -58,4 +58,4 @@ jobs:
       url: ${{ steps.pages.outputs.page_url }}
     steps:
       - id: pages
-        uses: actions/deploy-pages@v4
+        uses: actions/deploy-pages@v5
