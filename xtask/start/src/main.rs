@@ -27,9 +27,16 @@ const AGENT: &str = "quorate";
 /// The toolkit's exit code for a machine that lacks something.
 const MISSING: u8 = 3;
 
+const DEV_CONTAINER: &str =
+    "Then open this folder in its dev container, and run this command there:
+  in VS Code:     choose \"Dev Containers: Reopen in Container\"
+  in a terminal:  npx @devcontainers/cli up --workspace-folder .
+                  npx @devcontainers/cli exec --workspace-folder . bash
+To install nothing, create a codespace from the repository's page on GitHub.";
+
 fn main() -> ExitCode {
     if let Some(advice) = how_to_get_linux(std::env::consts::OS) {
-        eprintln!("error: quorate needs Linux; {advice}, and run this command there");
+        eprintln!("error: quorate needs Linux. {advice}\n{DEV_CONTAINER}");
         return ExitCode::from(MISSING);
     }
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
@@ -80,9 +87,9 @@ fn is_building(folder: &Path) -> bool {
 fn how_to_get_linux(system: &str) -> Option<&'static str> {
     match system {
         "linux" => None,
-        "windows" => Some("install it with `wsl --install`"),
-        "macos" => Some("start a virtual machine with `brew install lima && limactl start`"),
-        _ => Some("start a virtual machine with it"),
+        "windows" => Some("Run `wsl --install`, and install and start Docker Desktop."),
+        "macos" => Some("Install and start Docker Desktop."),
+        _ => Some("Install Docker in a virtual machine with Linux."),
     }
 }
 
