@@ -94,10 +94,10 @@ async fn reach_each_other(engine: &Engine, cluster: &str) -> anyhow::Result<()> 
     let place = find::cluster(engine, cluster).await?.place().context("the network is missing")?;
     let address = place.address(1);
 
-    run("h1", "nc -l -p 2380 -e echo hello </dev/null >/dev/null 2>&1 &").await?;
-    // The first attempt may come before h1 listens.
+    run("h1", "while nc -l -p 2380 -e true; do :; done </dev/null >/dev/null 2>&1 &").await?;
+    // The first attempt may come before h1 listens, and a slow machine needs the later ones.
     let connect = format!(
-        "for _ in 1 2 3 4 5; do nc -w 2 {address} 2380 </dev/null && exit; sleep 1; done; false"
+        "for s in 1 2 4 8; do nc -w $s {address} 2380 </dev/null && exit; sleep $s; done; false"
     );
     ensure!(
         run("h2", &connect).await?.exit == 0,
