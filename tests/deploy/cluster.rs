@@ -103,6 +103,13 @@ impl Cluster {
         self.agents.remove(name).expect("a running agent").kill();
     }
 
+    /// Stops an agent, and waits until the cluster has noticed that.
+    pub(crate) fn stop(&mut self, name: &str) {
+        let mut agent = self.agents.remove(name).expect("a running agent");
+        agent.stop(nix::sys::signal::Signal::SIGTERM);
+        self.until("the host is offline", |all| all.get(name).is_some_and(|it| it == "offline"));
+    }
+
     /// Waits until `deploy status` shows every host as converged.
     pub(crate) fn all_converge(&self) {
         // Ask the sockets first, because that is cheap.

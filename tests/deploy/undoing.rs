@@ -20,7 +20,7 @@ pub(crate) fn on_h1(cluster: &Cluster, words: &[&str]) -> Said {
     quorate(&[words, &["--prefix", cluster.host("h1").state().to_str().expect("text")]].concat())
 }
 
-fn deploy(cluster: &Cluster, key: &str, resources: &str, flags: &[&str]) -> Said {
+pub(crate) fn deploy(cluster: &Cluster, key: &str, resources: &str, flags: &[&str]) -> Said {
     site(cluster, &format!("{key}\nresources: {{{resources}}}\n"));
     cluster.deploy(flags)
 }
@@ -84,6 +84,31 @@ fn many_undos_need_a_permission() {
     assert_eq!(count(&cluster, "h2"), 11);
     cluster.deploy(&["--allow-undo", "11"]).exits(0);
     assert_eq!(count(&cluster, "h2"), 0);
+}
+
+#[test]
+fn revoked_key_does_not_wait_for_many_undos() {
+    let mut cluster = pair();
+    let files = |count: usize| {
+        let items = Vec::from_iter(0..count);
+        format!("file: [{{name: 'HOME/{{{{ item }}}}', content: x, for_each: {items:?}}}]")
+    };
+    let user = nix::unistd::User::from_uid(nix::unistd::geteuid()).unwrap().unwrap().name;
+    let user = if user == "root" { "nobody" } else { &user };
+    let key = format!(
+        "'ssh:authorized_key': [{{name: leaver, user: {user}, file: 'HOME/keys', content: \
+         'ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g'}}]"
+    );
+    deploy(&cluster, "gone: remove", &format!("{}, {key}", files(13)), &[]).exits(0);
+    cluster.stop("h2");
+    for count in [7, 1] {
+        deploy(&cluster, "gone: remove", &files(count), &[]).exits(0);
+    }
+
+    cluster.start(&["h2"]);
+    cluster.agent("h2").until(|it| it.converged && it.deploy_id() == Some(3));
+    assert_eq!(cluster.file("h2", "keys").unwrap_or_default(), "");
+    assert_eq!(cluster.file("h2", "12").as_deref(), Some("x"));
 }
 
 #[test]

@@ -188,6 +188,7 @@ pub fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
     for mut entry in gone {
         let renamed = (entry.owner.graph != graph.name).then_some(Hold::OtherGraph);
         let emptied = now.owners.policy.is_emptied(&entry.owner.roles).then_some(Hold::EmptyRole);
+        let too_many = too_many.filter(|_| !ledger::profile(&entry).concerns_access);
         if let Some(hold) = now.doubt.or(renamed).or(emptied).or(too_many) {
             entry.fate = Fate::Held(hold);
             plan.held.push(entry.n);
