@@ -160,6 +160,38 @@ fn host_that_is_cut_off_runs_undocmd() {
     wait_for("the undo", || cluster.file("h2", "wall").is_none().then_some(()));
 }
 
+/// Gives h2 its first deploy, and kills the only voter during the trial.
+fn cut_off_by_first_deploy(return_after: &str) -> Cluster {
+    let mut cluster = pair();
+    let resources = "file: [{name: 'HOME/wall', content: x}], exec: [{name: slow, shell: /bin/sh, \
+                     cmd: 'while test -d HOME -a ! -e HOME/go; do sleep 0.05; done'}]";
+    let flags = ["--on", "h2", "--return-after", return_after, "--wait", "0"];
+    deploy(&cluster, "rollback: undo", resources, &flags);
+    cluster.gets("h2", "wall", "x");
+    cluster.kill("h1");
+    cluster.agent("h2").until(|status| status.lacks_quorum());
+    fs::write(cluster.path("h2", "go"), "").expect("a file");
+    cluster
+}
+
+#[test]
+fn first_deploy_that_cuts_a_host_off_is_undone() {
+    let mut cluster = cut_off_by_first_deploy("2");
+    wait_for("the undo", || cluster.file("h2", "wall").is_none().then_some(()));
+    cluster.start(&["h1"]);
+    cluster.until("h2 rejects", |states| states.get("h2").is_some_and(|it| it == "rejected"));
+}
+
+#[test]
+fn restart_without_the_store_undoes_an_untried_first_deploy() {
+    let mut cluster = cut_off_by_first_deploy("600");
+    let note = cluster.host("h2").state().join("deploy/running.json");
+    wait_for("the note of the trial", || note.exists().then_some(()));
+    cluster.kill("h2");
+    cluster.start(&["h2"]);
+    wait_for("the undo", || cluster.file("h2", "wall").is_none().then_some(()));
+}
+
 #[test]
 fn new_keys_are_not_stored_for_an_older_agent() {
     let mut cluster = pair();

@@ -3,7 +3,7 @@
 //!
 //! A new deploy starts with a trial: after applying it, the host must still reach its cluster. The
 //! new deploy replaces the previous one in the state directory only after it passes the trial. If
-//! the trial fails, the host returns to the previous deploy.
+//! the trial fails, the host returns to the previous deploy, or to none.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -67,6 +67,8 @@ struct FollowerState {
     /// The deploys that this host must not apply again, because it lost contact with its cluster
     /// after applying them.
     abandoned: Vec<RunningDeploy>,
+    /// The host's first deploy, if the last agent has stopped during its trial.
+    first_on_trial: Option<RunningDeploy>,
     /// The deploys that were rolled back before the store was replaced. A backup may still have
     /// them as active.
     undone: Vec<(u64, DeployRecord)>,
@@ -106,8 +108,16 @@ impl FollowerState {
     fn rolled_back_deploys(&self) -> BTreeSet<Deploy> {
         let stored =
             self.known.iter().flat_map(Deploys::iter).filter(|(_, it)| it.rolled_back.is_some());
-        let abandoned = self.abandoned.iter().map(|it| Deploy::new(it.id, &it.sha256));
-        stored.map(|(id, record)| Deploy::new(id, &record.sha256)).chain(abandoned).collect()
+        stored
+            .map(|(id, record)| Deploy::new(id, &record.sha256))
+            .chain(self.cut_off_by())
+            .collect()
+    }
+
+    /// The deploys after which this host could not reach the store.
+    fn cut_off_by(&self) -> impl Iterator<Item = Deploy> {
+        let first = self.first_on_trial.as_ref().filter(|_| self.known.is_none());
+        self.abandoned.iter().chain(first).map(|it| Deploy::new(it.id, &it.sha256))
     }
 
     /// Whether the store would give the host a deploy whose rollback it has forgotten.
@@ -124,6 +134,7 @@ impl Follower {
         let mut state = FollowerState {
             running: self.saved.borrow().clone(),
             abandoned: self.reader.storage.abandoned(),
+            first_on_trial: self.reader.storage.first_on_trial(),
             fallback: Some(Instant::now() + PATIENCE),
             ..FollowerState::default()
         };
@@ -267,7 +278,7 @@ impl Follower {
         // deploy 4. If deploy 4 then failed a trial, the host would return to deploy 5, against the
         // operator's wish.
         let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
-        let newer = deploy.filter(|new| saved.is_some_and(|saved| new.id > saved));
+        let newer = deploy.filter(|new| Some(new.id) > saved);
         state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
             let limit = state.known.as_ref()?.get(deploy.id)?.return_limit()?;
             let (store, activity) = (self.reader.store.clone(), self.activity.clone());
@@ -275,6 +286,8 @@ impl Follower {
         });
         if state.trial.is_none() {
             self.save(state).await;
+        } else if let Some(first) = state.running.clone().filter(|_| saved.is_none()) {
+            self.reader.save(move |disk| disk.start_first_trial(first)).await;
         }
     }
 
@@ -293,7 +306,11 @@ impl Follower {
     async fn abandon(&self, state: &mut FollowerState) {
         let Some(deploy) = state.running.clone() else { return };
         let (id, saved) = (deploy.id, self.saved.borrow().clone());
-        let Some(previous) = self.reader.stored(saved).await else {
+        let previous = match saved {
+            Some(_) => self.reader.stored(saved).await,
+            None => self.reader.load(None, None).await.ok(),
+        };
+        let Some(previous) = previous else {
             tracing::error!(
                 id,
                 "deploy {id} may have cut this host off from the cluster. The host cannot roll \

@@ -49,7 +49,7 @@ struct Stored {
     inputs: BTreeSet<String>,
 }
 
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 struct Running {
     v: u32,
     running: Option<Stored>,
@@ -58,6 +58,10 @@ struct Running {
     /// after applying each of them. The newest comes first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     abandoned: Vec<RunningDeploy>,
+    /// The host's first deploy, until it has passed its trial. An empty `running` cannot tell that,
+    /// because a lost file looks the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    first_on_trial: Option<RunningDeploy>,
 }
 
 impl Storage {
@@ -84,6 +88,16 @@ impl Storage {
         self.write(&running)
     }
 
+    /// The host's first deploy, if the agent has stopped during its trial.
+    pub(super) fn first_on_trial(&self) -> Option<RunningDeploy> {
+        self.read().first_on_trial
+    }
+
+    /// Records that the host tries a deploy, and has no earlier one.
+    pub(super) fn start_first_trial(&self, deploy: RunningDeploy) -> io::Result<()> {
+        self.write(&Running { first_on_trial: Some(deploy), ..self.read() })
+    }
+
     fn write(&self, running: &Running) -> io::Result<()> {
         let text = serde_json::to_vec(running).map_err(io::Error::other)?;
         self.create(&self.folder)?;
@@ -92,7 +106,7 @@ impl Storage {
 
     fn read(&self) -> Running {
         let path = self.folder.join(RUNNING);
-        let none = Running { v: VERSION, running: None, before: None, abandoned: Vec::new() };
+        let none = Running { v: VERSION, ..Running::default() };
         let bytes = match fs::read(&path) {
             Ok(bytes) => bytes,
             Err(error) if error.kind() == ErrorKind::NotFound => return none,
@@ -180,7 +194,13 @@ impl Storage {
             return Ok(());
         }
         let before = read.running.or(read.before);
-        let kept = Running { v: VERSION, running, before, abandoned: read.abandoned };
+        let kept = Running {
+            v: VERSION,
+            running,
+            before,
+            abandoned: read.abandoned,
+            first_on_trial: None,
+        };
         self.write(&kept)
     }
 
@@ -347,6 +367,20 @@ mod tests {
         storage.save(4, &one).unwrap();
         storage.record(Some(&running(4, &one)), &BTreeSet::new()).unwrap();
         assert_eq!(storage.abandoned(), [running(3, &one), running(2, &one)]);
+    }
+
+    #[test]
+    fn stored_first_trial_lasts_until_a_deploy_is_saved() {
+        let home = tempfile::tempdir().unwrap();
+        let storage = Storage::new(home.path());
+        let one = directory(&[("site.yaml", "")]);
+        storage.save(1, &one).unwrap();
+        let stored = include_str!("../../../tests/compat/running-1-first.json");
+        fs::write(home.path().join("deploy/running.json"), stored).unwrap();
+        assert_eq!(storage.first_on_trial().map(|deploy| deploy.id), Some(1));
+
+        storage.record(Some(&running(1, &one)), &BTreeSet::new()).unwrap();
+        assert_eq!(storage.first_on_trial(), None);
     }
 
     #[test]
