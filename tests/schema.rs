@@ -124,7 +124,11 @@ fn schemas_of_sites_describe_the_keys_of_the_reader() {
     let (site, role) = (printed_with(&["--of", "site"]), printed_with(&["--of", "role"]));
     let common = ["hosts", "for_each", "if", "after", "before", "notify", "gone"];
     for (schema, keys) in [
-        (&site, &[&expand::SITE_KEYS[..], &["gone", "rollback", "forget", "puppet"]].concat()[..]),
+        (
+            &site,
+            &[&expand::SITE_KEYS[..], &["gone", "rollback", "forget", "undocmd", "puppet"]]
+                .concat()[..],
+        ),
         (&role, &[&expand::ROLE_KEYS[..], &["gone"]].concat()),
         (&site["$defs"]["override"], &expand::OVERRIDE_KEYS),
         (&role["$defs"]["use"], &[&expand::USE_KEYS[..], &common, &["puppet"]].concat()),

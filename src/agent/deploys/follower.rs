@@ -22,7 +22,7 @@ use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::retry::Backoff;
 use quorate_cluster::runtime::fault;
 use quorate_cluster::{ClusterStatus, Role};
-use quorate_exchange::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy};
+use quorate_exchange::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy, consent};
 use quorate_exchange::exchange::convergence::Pause;
 use quorate_resources::kind::ledger::Deploy;
 use quorate_resources::undo::History;
@@ -112,6 +112,17 @@ impl FollowerState {
             .map(|(id, record)| Deploy::new(id, &record.sha256))
             .chain(self.cut_off_by())
             .collect()
+    }
+
+    /// The deploys that a failed step has rolled back, or that this host has abandoned.
+    fn failed_deploys(&self) -> BTreeSet<Deploy> {
+        let mut failed: BTreeSet<Deploy> = self.cut_off_by().collect();
+        for (id, record) in self.known.iter().flat_map(Deploys::iter) {
+            if record.rolled_back.as_ref().is_some_and(|back| back.automatic) {
+                failed.insert(Deploy::new(id, &record.sha256));
+            }
+        }
+        failed
     }
 
     /// The deploys after which this host could not reach the store.
@@ -246,9 +257,14 @@ impl Follower {
         let record = prepared.deploy.as_ref().and_then(|one| state.known.as_ref()?.get(one.id));
         prepared.step = record.and_then(|record| record.step.zip(record.steps));
         if let Ok((file, _)) = &mut prepared.loaded {
+            let id = prepared.deploy.as_ref().map(|deploy| deploy.id);
+            let notices =
+                state.known.as_ref().map(|all| consent::notices(all, &self.reader.host, id));
             file.history = Arc::new(History {
                 running: prepared.deploy.as_ref().map(|it| Deploy::new(it.id, &it.sha256)),
                 rolled_back: state.rolled_back_deploys(),
+                failed: state.failed_deploys(),
+                notices: Some(notices.unwrap_or_default()),
                 is_fallback: state.known.is_none(),
                 allowed: record.and_then(|record| record.allow_undo).unwrap_or_default(),
             });

@@ -2,6 +2,7 @@
 //! host applies the deploy only if it is configured to follow deploys. The subcommands show,
 //! preview and roll back deploys.
 
+mod consent;
 mod get;
 mod live;
 mod rollback;
@@ -159,6 +160,8 @@ struct Submit {
     /// Let each host undo up to NUMBER resources that have left the site [default: 10]
     #[arg(long, value_name = "NUMBER")]
     allow_undo: Option<usize>,
+    #[command(flatten)]
+    consent: consent::Consent,
     /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
     ///
     /// The command seals each secret for the hosts that may read it. It needs the key only if an
@@ -272,14 +275,10 @@ enum Verb {
         connection: Connection,
     },
     /// Return all hosts to an earlier deploy
-    #[command(after_help = format!(
-        "Examples:\n  quorate deploy rollback                    undo the newest deploy\n  quorate \
-         deploy rollback 40                 undo all deploys after number 40\n\n{EXIT_CODES}"
-    ))]
+    #[command(after_help = format!("{}\n\n{EXIT_CODES}", rollback::EXAMPLES))]
     Rollback {
-        /// The deploy to return to
-        #[arg(value_name = "NUMBER")]
-        to: Option<u64>,
+        #[command(flatten)]
+        options: rollback::Options,
         #[command(flatten)]
         output: Output,
         #[command(flatten)]
@@ -362,8 +361,8 @@ async fn answer(args: Args) -> Answer {
         Some(Verb::Get { id, directory, json, connection }) => {
             get::run(id, &directory, json, &connection.open().await?).await
         }
-        Some(Verb::Rollback { to, output, connection }) => {
-            rollback::run(to, &output, &connection.open().await?).await
+        Some(Verb::Rollback { options, output, connection }) => {
+            rollback::run(&options, &output, &connection.open().await?).await
         }
     }
 }
@@ -492,6 +491,8 @@ async fn plan(
     {
         flags += &format!(" --allow-undo {count}");
     }
+    tell(consent::warnings(&checked.commands));
+    flags += &consent::flag(&checked.commands);
     let secrets = Secrets::of(&source, &known, &*connected.store).await?;
     let changed = secrets.changed_keys();
     if !changed.is_empty() {

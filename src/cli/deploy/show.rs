@@ -6,7 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use super::now_seconds;
+use super::{consent, now_seconds};
 use crate::cli::request::table;
 use crate::fleet::deploy::check::Checked;
 use crate::fleet::deploy::secrets::NewReaders;
@@ -29,8 +29,7 @@ const MESSAGE_MAX: usize = 200;
 
 const LEFT_IN_PLACE: &str = "\
 to remove what is left, deploy it with `state: absent`; to restore it, deploy its old value
-`quorate events --drift` names the copies of overwritten files; `rollback: undo` does all this
-";
+`quorate events --drift` names the copies of overwritten files";
 
 pub(super) fn document(document: &Json) -> String {
     format!("{document}\n")
@@ -173,7 +172,7 @@ fn change_line(
     change: &ResourceChange,
     diff: bool,
 ) -> ChangeLine {
-    (checked.describe(change), if diff { checked.diff(host, change) } else { Vec::new() })
+    (checked.describe(host, change), if diff { checked.diff(host, change) } else { Vec::new() })
 }
 
 /// Lists the resource changes of each host. Hosts with identical changes share one entry.
@@ -235,7 +234,65 @@ pub(super) fn dropped(checked: &Checked) -> String {
     let left =
         checked.changes.values().flatten().filter(|it| matches!(it.what, Dropped | PartLeft));
     let has_files = left.into_iter().any(|it| matches!(it.id.kind(), "file" | "line" | "setting"));
-    change_lines(&changes(checked, false, gone)) + if has_files { LEFT_IN_PLACE } else { "" }
+    let mut text = change_lines(&changes(checked, false, gone));
+    if has_files {
+        text += LEFT_IN_PLACE;
+        text +=
+            if checked.leaves_undoing_site { "\n" } else { "; `rollback: undo` does all this\n" };
+    }
+    text
+}
+
+/// Prints `document` with the changes of each host, and with the commands that they run.
+fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
+    // One tree for all hosts would take far more memory than its text.
+    let hosts = checked.changes.iter().map(|(host, changes)| {
+        let one = |([mark, resource, what], lines): ChangeLine| {
+            let mut json = json!({"mark": mark, "resource": resource, "what": what});
+            if diff {
+                json["diff"] = json!(lines);
+            }
+            json
+        };
+        let changes: Vec<Json> =
+            changes.iter().map(|it| one(change_line(checked, host, it, diff))).collect();
+        json!({"host": host.as_str(), "changes": changes}).to_string()
+    });
+    let hosts = hosts.collect::<Vec<_>>().join(",");
+
+    consent::add_to(&mut document, &checked.commands);
+    let keys = document.as_object().into_iter().flatten();
+    let mut members: Vec<String> = keys.map(|(key, value)| format!(r#""{key}":{value}"#)).collect();
+    members.push(format!(r#""hosts":[{hosts}]"#));
+    members.sort();
+    format!("{{{}}}\n", members.join(","))
+}
+
+pub(super) fn numbers(ids: &[u64]) -> String {
+    ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The plan for rolling back the deploys `ids`.
+pub(super) fn rollback_plan(
+    checked: &Checked,
+    ids: &[u64],
+    options: &super::rollback::Options,
+    json: bool,
+) -> String {
+    if json {
+        return plan_document(json!({"v": 1, "rolls_back": ids}), checked, options.diff);
+    }
+    let groups = changes(checked, options.diff, |_| true);
+    let lines =
+        if groups.is_empty() { "nothing would change\n".to_owned() } else { change_lines(&groups) };
+    let from = ids.last().copied().unwrap_or_default();
+    let to = options.to.map(|to| format!(" {to}")).unwrap_or_default();
+    format!(
+        "a rollback of deploy {}:\n{lines}to apply this plan: quorate deploy rollback \
+         --from {from}{}{to}\n",
+        numbers(ids),
+        consent::flag(&checked.commands)
+    )
 }
 
 pub(super) fn plan(
@@ -249,26 +306,14 @@ pub(super) fn plan(
     let newest = known.deploys.newest().map(|(id, _)| id);
     let retired: Vec<&str> = checked.retired.iter().map(HostName::as_str).collect();
     if json {
-        // One tree for all hosts would take far more memory than its text.
-        let hosts = checked.changes.iter().map(|(host, changes)| {
-            let one = |([mark, resource, what], lines): ChangeLine| {
-                let mut json = json!({"mark": mark, "resource": resource, "what": what});
-                if diff {
-                    json["diff"] = json!(lines);
-                }
-                json
-            };
-            let changes: Vec<Json> =
-                changes.iter().map(|it| one(change_line(checked, host, it, diff))).collect();
-            json!({"host": host.as_str(), "changes": changes}).to_string()
-        });
-        let (newest, hosts) = (json!(newest), hosts.collect::<Vec<_>>().join(","));
-        let readers =
-            (!readers.is_empty()).then(|| format!(r#""new_readers":{},"#, json!(readers)));
-        let readers = readers.unwrap_or_default();
-        let retired = (!retired.is_empty()).then(|| format!(r#""retired":{},"#, json!(retired)));
-        let rest = readers + &retired.unwrap_or_default();
-        return format!(r#"{{"compared_with":{newest},"hosts":[{hosts}],{rest}"v":1}}"#) + "\n";
+        let mut document = json!({"v": 1, "compared_with": newest});
+        if !readers.is_empty() {
+            document["new_readers"] = json!(readers);
+        }
+        if !retired.is_empty() {
+            document["retired"] = json!(retired);
+        }
+        return plan_document(document, checked, diff);
     }
     let groups = changes(checked, diff, |_| true);
     let mut text = match newest {

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
 use super::{
-    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, read_source, rollback, show,
+    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, consent, read_source, rollback, show,
     some_host_follows, with_new,
 };
 use crate::cli::request::CommandError;
@@ -23,6 +23,7 @@ use crate::fleet::known::{Known, read_deploys};
 use crate::protocol::status::Status;
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, shown};
+use quorate_exchange::deploy::consent::{ShownCommands, UndoCommand};
 use quorate_exchange::deploy::progress::HostState;
 use quorate_exchange::deploy::{
     self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout,
@@ -60,9 +61,19 @@ pub(super) async fn run(
     let sealed = secrets.seal(&source.directory, identity, accepted).await;
     let unsealed = sealed.map(|directory| source.directory = directory).err();
     let git = git.await.ok().flatten();
-    let (testers, undone) = Default::default();
-    let mut new =
-        NewDeploy { source, on, step: None, testers, undone, submit, git, output, connected };
+    let mut new = NewDeploy {
+        source,
+        on,
+        step: None,
+        testers: Vec::new(),
+        undone: BTreeMap::new(),
+        commands: Vec::new(),
+        seen: ShownCommands::default(),
+        submit,
+        git,
+        output,
+        connected,
+    };
     if let Some(error) = unsealed {
         // Report the mistakes in the site first. They need no key.
         new.check(&known, Depth::Mistakes).await?;
@@ -87,6 +98,9 @@ pub(super) async fn run(
     output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.source.directory));
     output.progress(show::undone(&checked));
     new.undone = checked.undone;
+    let earlier = begun.and_then(|(_, record)| record.undocmds.clone()).unwrap_or_default();
+    new.seen = new.submit.consent.obtain(&checked.commands, earlier, output).await?;
+    new.commands = checked.commands;
     secrets.remember_keys(&known, &*connected.store).await?;
     if steps.is_empty() {
         return Ok(new.apply(known).await?.answer(output));
@@ -130,6 +144,10 @@ struct NewDeploy<'a> {
     testers: Vec<String>,
     /// See [`Checked::undone`].
     undone: BTreeMap<HostName, Vec<ResourceId>>,
+    /// See [`Checked::commands`].
+    commands: Vec<UndoCommand>,
+    /// The commands that the user has seen.
+    seen: ShownCommands,
     submit: Submit,
     git: Option<Checkout>,
     output: &'a Output,
@@ -145,6 +163,7 @@ struct Applied {
     /// The errors of the failed resources, each with its host.
     errors: Vec<(HostName, String)>,
     undone: BTreeMap<HostName, Vec<ResourceId>>,
+    commands: Vec<UndoCommand>,
 }
 
 impl Applied {
@@ -169,6 +188,7 @@ impl Applied {
             };
             document["undoes"] = self.undone.iter().map(of_host).collect();
         }
+        consent::add_to(&mut document, &self.commands);
         document
     }
 
@@ -183,7 +203,7 @@ impl Applied {
         }
         let mut text = self.text();
         if self.states.values().any(|state| matches!(state, HostState::Failed { .. })) {
-            let next = "to undo it, run `quorate deploy rollback`";
+            let next = format!("to undo it, run `quorate deploy rollback --from {}`", self.id);
             text += &format!("deploy {} stays active; {next}\n", self.id);
         }
         (text, self.exit_code())
@@ -218,6 +238,20 @@ impl NewDeploy<'_> {
         Ok(checked)
     }
 
+    /// Repeats the check for a changed cluster. Fails if a command is new to the user.
+    async fn check_again(&self, known: &Known) -> Result<(), CommandError> {
+        let checked = self.check(known, Depth::Mistakes).await?;
+        let Some(new) = checked.commands.iter().find(|it| !self.seen.allows(it)) else {
+            return Ok(());
+        };
+        Err(failed(format!(
+            "the cluster has changed, and {} would now run the `undocmd` of {}; read `quorate \
+             deploy plan`, and deploy again",
+            new.host,
+            shown(&new.resource.to_string())
+        )))
+    }
+
     /// Stores the checked directory as a deploy, and waits until the target hosts have applied it.
     async fn apply(&self, mut known: Known) -> Result<Applied, CommandError> {
         let Connected { store, by, .. } = self.connected;
@@ -240,7 +274,14 @@ impl NewDeploy<'_> {
             tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
         }
         let errors = self.errors(&states).await.unwrap_or_default();
-        Ok(Applied { id, is_new, states, errors, undone: self.undone.clone() })
+        Ok(Applied {
+            id,
+            is_new,
+            states,
+            errors,
+            undone: self.undone.clone(),
+            commands: self.commands.clone(),
+        })
     }
 
     /// Asks the failed hosts for their errors, while they still have them.
@@ -288,7 +329,7 @@ impl NewDeploy<'_> {
         // has deployed in the meantime, check the files again.
         if read_deploys(&*self.connected.store).await? != known.deploys {
             *known = Known::read(&*self.connected.store).await?;
-            self.check(known, Depth::Mistakes).await?;
+            self.check_again(known).await?;
         }
         let (id, upload) = self.upload(known)?;
         if let Some(upload) = &upload {
@@ -311,6 +352,7 @@ impl NewDeploy<'_> {
             }
         };
         record.allow_undo = self.submit.allow_undo.max(record.allow_undo);
+        record.undocmds.get_or_insert_default().merge(&self.seen);
         record.return_after = self.submit.return_after.or(record.return_after);
         (record.step, record.steps) = self.step.unzip();
         Ok((id, Some(Upload { id, record, data })))
@@ -350,7 +392,7 @@ impl NewDeploy<'_> {
     /// exports. Collecting these old exports can cause errors.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
-        self.check(&known, Depth::Mistakes).await?;
+        self.check_again(&known).await?;
         self.apply(known).await
     }
 
@@ -358,14 +400,15 @@ impl NewDeploy<'_> {
     /// is the result of that step.
     async fn undo(&self, stage: &Applied) -> Answer {
         self.output.progress(stage.text());
-        let before = read_deploys(&*self.connected.store).await?;
-        if !rollout::may_undo(stage.id, &before) {
+        let known = Known::read(&*self.connected.store).await?;
+        if !rollout::may_undo(stage.id, &known.deploys) {
             return Err(failed("somebody else has deployed or rolled back at the same time"));
         }
         let ids = [stage.id];
+        let checked = rollback::Rollback::check(known, ids.to_vec(), self.connected).await?;
         let reason = rollback::Reason::FailedStep;
         let rollback::Finished { states, undos, .. } =
-            rollback::roll_back((&before, &ids), reason, self.output, self.connected).await?;
+            checked.apply(reason, self.output, self.connected).await?;
         if !self.output.json {
             return Ok((undos.text() + &show::states(&states, None), EXIT_HOSTS));
         }

@@ -26,11 +26,13 @@ pub enum Ability {
     /// Keeping the text of a `value` secret, on both ends of a sealed export.
     #[serde(rename = "secret-values")]
     SecretValues,
+    /// Holding an `undocmd` that nobody has seen, and recognising an `exec` by its `creates`.
+    Consent,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 7] = [
+    pub const OWN: [Ability; 8] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -38,10 +40,12 @@ impl Ability {
         Ability::Removal,
         Ability::Defaults,
         Ability::SecretValues,
+        Ability::Consent,
     ];
 
     fn features(self) -> &'static str {
         match self {
+            Ability::Consent => "the key `undocmd` of a site, so it cannot hold such an undo",
             Ability::Defaults => "the way in which this site uses defaults, lists of files or `*`",
             Ability::Jobs => "jobs",
             Ability::Mcl => "mcl",

@@ -1,4 +1,4 @@
-//! What a site says about undoing: the keys `gone`, `rollback` and `forget`, resolved for a host.
+//! What a site says about undoing, resolved for a host.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -32,6 +32,8 @@ pub struct UndoPolicy {
     pub forget: BTreeSet<String>,
     /// The roles of the host whose file is empty, as `role:ROLE`.
     pub empty_roles: BTreeSet<String>,
+    /// Whether the site has `undocmd: confirm`.
+    pub demands_consent: bool,
 }
 
 impl UndoPolicy {

@@ -111,6 +111,20 @@ pub enum RollbackRefused {
     /// The target is already the current deploy: no later deploy is left to roll back.
     #[error("cannot return to deploy {0}: it is already the current deploy")]
     Newest(u64),
+    /// The deploy that the user wants to take back is not the newest one.
+    #[error(
+        "cannot roll back from deploy {from}: the newest deploy is {newest} (by {}); see `quorate \
+         deploy list`",
+        shown(by)
+    )]
+    NotNewest {
+        /// The number given in `--from`.
+        from: u64,
+        /// The newest deploy that was not rolled back.
+        newest: u64,
+        /// Its author.
+        by: String,
+    },
     /// This version of quorate cannot read the record of a deploy that the rollback would undo.
     #[error(
         "cannot roll back: the record of deploy {0} is damaged or too new; fetch the files that \
@@ -343,6 +357,29 @@ impl Deploys {
         if later.is_empty() { Err(RollbackRefused::Newest(to)) } else { Ok(later) }
     }
 
+    /// Like [`Deploys::roll_back`], but `from` must be the newest deploy. The list is empty if
+    /// this rollback has happened already.
+    ///
+    /// # Errors
+    /// See [`RollbackRefused`].
+    pub fn roll_back_from(&self, from: u64, to: Option<u64>) -> Result<Vec<u64>, RollbackRefused> {
+        if let Some(id) = to.into_iter().chain([from]).find(|id| !self.is_known(*id)) {
+            return Err(RollbackRefused::Unknown(id));
+        }
+        let record = self.get(from).ok_or(RollbackRefused::Unreadable(from))?;
+        let left = self.active().map(|(id, _)| id).rfind(|id| *id < from);
+        if record.rolled_back.is_some() && (to.is_none() || to == left) {
+            return Ok(Vec::new());
+        }
+
+        match self.newest() {
+            Some((newest, record)) if newest != from => {
+                Err(RollbackRefused::NotNewest { from, newest, by: record.by.clone() })
+            }
+            _ => self.roll_back(to),
+        }
+    }
+
     /// Checks that undoing the deploys `ids` gives each of `hosts` the deploy that it had. `to` is
     /// the deploy that the user wants to return to.
     ///
@@ -444,7 +481,8 @@ mod tests {
         let one = |(at, (sha256, on, gone)): (usize, &(&str, &[&str], bool))| {
             let mut record = DeployRecord::new(sha256, 1 << 20, 1, "ann@h1", 7);
             record.on = (!on.is_empty()).then(|| on.iter().map(|one| (*one).to_owned()).collect());
-            record.rolled_back = gone.then(|| RolledBack { by: "bob@h2".into(), at: 8 });
+            record.rolled_back =
+                gone.then(|| RolledBack { by: "bob@h2".into(), at: 8, ..RolledBack::default() });
             (at as u64 + 1, record)
         };
         Deploys { known: all.iter().enumerate().map(one).collect(), ..Deploys::default() }
@@ -522,6 +560,24 @@ mod tests {
         assert_eq!(all.roll_back(Some(3)), Err(RollbackRefused::Newest(3)));
         assert_eq!(all.roll_back(Some(9)), Err(RollbackRefused::Unknown(9)));
         assert_eq!(Deploys::default().roll_back(None), Err(RollbackRefused::Nothing));
+    }
+
+    #[test]
+    fn named_rollback_takes_back_only_its_deploy() {
+        let all = [("a", &[][..], false), ("b", &[], false), ("c", &[], true), ("d", &[], false)];
+        let outdated =
+            |from| Err(RollbackRefused::NotNewest { from, newest: 4, by: "ann@h1".into() });
+        for (from, to, wanted) in [
+            (4, None, Ok(vec![4])),
+            (4, Some(1), Ok(vec![2, 4])),
+            (3, None, Ok(vec![])),
+            (3, Some(2), Ok(vec![])),
+            (3, Some(1), outdated(3)),
+            (2, None, outdated(2)),
+            (9, None, Err(RollbackRefused::Unknown(9))),
+        ] {
+            assert_eq!(deploys(&all).roll_back_from(from, to), wanted, "{from} to {to:?}");
+        }
     }
 
     #[test]

@@ -5,6 +5,7 @@
 
 pub mod accepted;
 mod choice;
+pub mod consent;
 pub mod contents;
 mod directory;
 mod fetch;

@@ -7,6 +7,7 @@
 
 mod purge;
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +24,8 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Value};
 use quorate_resources::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
 use quorate_resources::kind::file::template;
+use quorate_resources::kind::ledger;
+use quorate_resources::undo::Coverage;
 use quorate_template::matching::ThisHost;
 
 /// After computing a host's old graph, the preview advances its clock by this much, and then
@@ -102,7 +105,7 @@ pub enum Difference {
         /// False if the file survives when a `source` on the host contains it.
         is_certain: bool,
     },
-    /// The host stops managing the resource, but another resource manages the same path.
+    /// The host stops managing the resource, but another resource manages the same object.
     Replaced(ResourceId),
     /// The resource has other declared edges that lead to it.
     Reordered,
@@ -338,12 +341,16 @@ fn differences(
     let Deleted { mut fates, copied } = deleted(old, new, inputs);
     let ids: BTreeSet<&ResourceId> = old.vertices.keys().chain(new.vertices.keys()).collect();
     let reordered = reordered(old, new);
+    let coverage = LazyCell::new(|| Coverage::of_graph(new));
     let mut what = |id: &ResourceId| match (old.vertices.get(id), new.vertices.get(id)) {
         (Some(_), _) if removed.contains(id) => Some(Difference::Removed),
         (None, Some(new)) => {
             Some(Difference::Added { purges: new.resource.depends_on_managed_paths() })
         }
-        (Some(_), None) => Some(fates.remove(id).unwrap_or(Difference::Dropped)),
+        (Some(old), None) => Some(fates.remove(id).unwrap_or_else(|| {
+            let successor = coverage.successor(id, &old.fields).cloned();
+            successor.map_or(Difference::Dropped, Difference::Replaced)
+        })),
         (Some(old), Some(new)) => (!Arc::ptr_eq(old, new))
             .then(|| changed(old, new, me, inputs))
             .flatten()
@@ -375,6 +382,20 @@ fn reordered<'g>(old: &'g Graph, new: &'g Graph) -> BTreeSet<&'g ResourceId> {
     [(old, new), (new, old)].into_iter().flat_map(only_in).collect()
 }
 
+/// Whether `new` only gives `old` another name, so that it finds nothing to change.
+fn is_renamed(old: &Vertex, new: &Vertex) -> bool {
+    // The name is the default of these fields, and the claims show what they come to.
+    const NAMING: [&str; 3] = ["path", "file", "key"];
+    let kind = old.id.kind();
+    let claims = |it: &Vertex| ledger::of(kind).map(|undo| undo.claims(&it.id, &it.fields));
+    let mut names = old.fields.keys().chain(new.fields.keys());
+    matches!(kind, "file" | "line" | "setting")
+        && kind == new.id.kind()
+        && (&old.meta, &old.receives) == (&new.meta, &new.receives)
+        && names.all(|name| NAMING.contains(&name) || old.fields.get(name) == new.fields.get(name))
+        && claims(old) == claims(new)
+}
+
 /// Follows the `notify` edges from each resource that may make a change.
 fn refreshes(old: &Graph, new: &Graph, changes: &[ResourceChange]) -> Vec<ResourceChange> {
     let mut notified: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
@@ -382,9 +403,20 @@ fn refreshes(old: &Graph, new: &Graph, changes: &[ResourceChange]) -> Vec<Resour
         notified.entry(from).or_default().push(to);
     }
     let is_dry = |graph: &Graph, id| graph.vertices.get(id).is_some_and(|vertex| vertex.meta.noop);
+    let mut renamed = BTreeSet::new();
+    for ResourceChange { id, what } in changes {
+        if let Difference::Replaced(by) = what
+            && let Some((old, new)) = old.vertices.get(id).zip(new.vertices.get(by))
+            && is_renamed(old, new)
+        {
+            renamed.insert(by);
+        }
+    }
+
     let mut open: Vec<&ResourceId> = (changes.iter())
         .filter_map(|ResourceChange { id, what }| match what {
             Difference::Changed(fields) if fields.is_empty() && !is_dry(old, id) => None,
+            Difference::Added { .. } if renamed.contains(id) => None,
             Difference::Added { .. } | Difference::Changed(_) | Difference::Removed => Some(id),
             Difference::Deleted { by, .. } => Some(by),
             Difference::Dropped | Difference::Replaced(_) => None,
@@ -525,6 +557,24 @@ mod tests {
         let all = changes(&scene(&[("h1", &graph("x"), &graph("y"))]));
         let wanted = ["~ file[/a] content", "! noop[b] by file[/a]", "! noop[c] by noop[b]"];
         assert_eq!(shown(&all, "h1"), wanted);
+    }
+
+    #[test]
+    fn renamed_setting_refreshes_only_with_another_value() {
+        let graph = |name: &str, fields: &str| {
+            format!(
+                "resources: {{setting: [{{name: {name}, file: /a.ini, {fields}}}], \
+                 noop: [{{name: n}}]}}\nedges: [{{from: {{kind: setting, name: {name}}}, \
+                 to: {{kind: noop, name: n}}, notify: true}}]"
+            )
+        };
+        let plan = |fields| {
+            shown(&changes(&scene(&[("h1", &graph("a", "value: 5"), &graph("b", fields))])), "h1")
+        };
+        let all = ["! noop[n] by setting[b]", "- setting[a] for setting[b]", "+ setting[b]"];
+        assert_eq!(plan("key: a, value: 5"), all[1..]);
+        assert_eq!(plan("key: a, value: 6"), all);
+        assert_eq!(plan("value: 5"), [all[0], "- setting[a]", all[2]]);
     }
 
     #[test]

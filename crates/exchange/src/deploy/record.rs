@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::consent::ShownCommands;
 use quorate_base::store::PREFIX;
 
 /// The format version of a record.
@@ -58,7 +59,7 @@ pub struct DeployRecord {
     /// The deploys that the hosts had before this one. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub before: Option<Before>,
-    /// Some hosts on which the deploy has failed; for display only.
+    /// Some hosts on which the deploy has failed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failed: BTreeSet<String>,
     /// The step of `--steps` that the deploy has reached; for display only.
@@ -75,6 +76,9 @@ pub struct DeployRecord {
     /// exports. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub optional_digests: bool,
+    /// The `undocmd`s that the user has seen. Records of older versions lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undocmds: Option<ShownCommands>,
 }
 
 /// The deploy that each host had at one moment. The number 0 stands for no deploy.
@@ -101,12 +105,22 @@ pub struct Checkout {
 }
 
 /// Who rolled a deploy back, and when.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RolledBack {
     /// The user who ran the rollback, as `user@host`.
     pub by: String,
     /// Seconds since 1970.
     pub at: u64,
+    /// The highest number of a deploy at that time. Records of older versions lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub highest: Option<u64>,
+    /// Whether a failed step has caused the rollback.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub automatic: bool,
+    /// The `undocmd`s that the user has seen. If a rollback takes back several deploys, the oldest
+    /// one lists them. Records of older versions lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub undocmds: Option<ShownCommands>,
 }
 
 /// The deploy that a host runs.
@@ -141,6 +155,7 @@ impl DeployRecord {
             steps: None,
             allow_undo: None,
             optional_digests: true,
+            undocmds: None,
         }
     }
 

@@ -113,7 +113,9 @@ mod tests {
     fn record(text: &str) -> DeployRecord {
         DeployRecord {
             files_sha256: Some(text[..1].to_owned()),
-            rolled_back: text.contains('-').then(|| RolledBack { by: "ann".into(), at: 0 }),
+            rolled_back: text
+                .contains('-')
+                .then(|| RolledBack { by: "ann".into(), ..RolledBack::default() }),
             on: text.contains('@').then(|| vec!["h1".to_owned()]),
             ..DeployRecord::new(&text[..2], 0, 0, "", 0)
         }

@@ -1,7 +1,7 @@
 //! Finds the resource that claims a part. The object counts, not the name of the resource.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use crate::graph::{Graph, Program, ResourceSpec};
 use crate::kind::WAITS;
@@ -23,6 +23,8 @@ pub struct Coverage<'a> {
     paths: BTreeMap<String, &'a ResourceId>,
     /// The copied directories, each with its sources.
     trees: HashMap<PathBuf, Vec<(PathBuf, &'a ResourceId)>>,
+    /// The commands, by their `creates`.
+    creators: HashMap<PathBuf, BTreeSet<&'a ResourceId>>,
     /// The fields of each resource, and whether it gets more of them later.
     resources: HashMap<&'a ResourceId, (&'a Fields, bool)>,
 }
@@ -48,12 +50,16 @@ impl<'a> Cover<'a> {
     }
 }
 
+fn creates(fields: &Fields) -> Option<&Path> {
+    crate::kind::str_field(fields, "creates").filter(|path| !path.is_empty()).map(Path::new)
+}
+
 fn applied(program: &Program) -> impl Iterator<Item = &ResourceSpec> {
     program.resources.iter().filter(|spec| spec.export.as_ref().is_none_or(|it| !it.hidden))
 }
 
 impl<'a> Coverage<'a> {
-    pub(crate) fn of_graph(graph: &'a Graph) -> Self {
+    pub fn of_graph(graph: &'a Graph) -> Self {
         let mut coverage = Coverage::default();
         for (id, vertex) in &graph.vertices {
             coverage.add(id, &vertex.fields, !vertex.receives.is_empty());
@@ -85,6 +91,11 @@ impl<'a> Coverage<'a> {
         coverage
     }
 
+    /// Judges as the agents up to version 0.5 do, which do not compare `creates`.
+    pub fn ignore_creates(&mut self) {
+        self.creators.clear();
+    }
+
     /// Lets a resource of a catalog claim what the same resource of quorate would.
     fn add_twin(&mut self, id: &'a ResourceId, fields: &Fields) {
         let Some((twin, fields)) = crate::kind::puppet::twin(fields) else { return };
@@ -109,6 +120,9 @@ impl<'a> Coverage<'a> {
 
     fn add(&mut self, id: &'a ResourceId, fields: &'a Fields, receives: bool) {
         self.resources.insert(id, (fields, receives || fields.contains_key(WAITS)));
+        if let Some(path) = creates(fields) {
+            self.creators.entry(path.into()).or_default().insert(id);
+        }
         for claim in ledger::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default() {
             match (&claim.aspect, claim.path()) {
                 (Part::Tree(source), Some(path)) => {
@@ -139,9 +153,13 @@ impl<'a> Coverage<'a> {
                 claim.aspect == Part::Result && now.get("undocmd") == fields.get("undocmd");
             (*is_open || is_same).then_some(*id)
         };
+        let by_creates = || {
+            let all = self.creators.get(creates(fields)?)?;
+            all.get(owner).or(all.first()).copied()
+        };
         let by_whole = || match &claim.aspect {
             Part::Existence => self.paths.get(&claim.object).copied(),
-            Part::Result => self.twins.get(owner).copied(),
+            Part::Result => self.twins.get(owner).copied().or_else(by_creates),
             part if part.is_in_content() => by(&Claim::new(&claim.object, Part::Content)),
             _ => None,
         };
@@ -169,6 +187,19 @@ impl<'a> Coverage<'a> {
             source: source.clone(),
             below: path.strip_prefix(root).ok()?.into(),
         })
+    }
+
+    /// The resource that takes over from one that has left, if every part is still claimed.
+    pub fn successor(&self, id: &ResourceId, fields: &Fields) -> Option<&'a ResourceId> {
+        let mut successor = None;
+        for claim in ledger::of(id.kind())?.claims(id, fields) {
+            match self.find(&claim, id, fields)? {
+                _ if claim.aspect.is_frame() => {}
+                Cover::Whole(by) => successor = Some(by),
+                Cover::Below(_) | Cover::Copy { .. } => return None,
+            }
+        }
+        successor
     }
 
     /// The resources of `program` with a part that nothing here claims.

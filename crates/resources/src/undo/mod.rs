@@ -2,8 +2,10 @@
 //!
 //! `coverage` finds the resource that still claims a part, and `owners` describes it for the
 //! ledger. [`plan`] gives each entry its fate. `steps` turns the due entries into resources, and
-//! `order` places them in the graph, with what `progress` knows about the runs so far.
+//! `order` places them in the graph, with what `progress` knows about the runs so far. `consent`
+//! holds an `undocmd` that nobody has seen.
 
+pub mod consent;
 mod coverage;
 mod order;
 mod owners;
@@ -39,6 +41,10 @@ pub struct History {
     pub running: Option<Deploy>,
     /// The deploys that were rolled back, or that have cut this host off.
     pub rolled_back: BTreeSet<Deploy>,
+    /// Those of them that were rolled back automatically.
+    pub failed: BTreeSet<Deploy>,
+    /// What the deploys and rollbacks have shown. `None` with a local graph file.
+    pub notices: Option<Vec<consent::Notice>>,
     /// Whether the host has started without its store. A newer deploy than the running one has then
     /// not passed its trial.
     pub is_fallback: bool,
@@ -48,9 +54,14 @@ pub struct History {
 
 impl History {
     pub(crate) fn is_rolled_back(&self, deploy: Option<&Deploy>) -> bool {
+        deploy.is_some_and(|it| self.rolled_back.contains(it)) || self.has_failed(deploy)
+    }
+
+    /// Whether a deploy was rolled back automatically.
+    fn has_failed(&self, deploy: Option<&Deploy>) -> bool {
         let is_newer =
             |it: &Deploy| self.running.as_ref().is_some_and(|running| it.id > running.id);
-        deploy.is_some_and(|it| self.rolled_back.contains(it) || (self.is_fallback && is_newer(it)))
+        deploy.is_some_and(|it| self.failed.contains(it) || (self.is_fallback && is_newer(it)))
     }
 
     /// Whether the host runs its deploy because a later one was rolled back.
@@ -176,6 +187,10 @@ pub fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
         match next {
             None => plan.revision.ended.push(entry.n),
             Some(next) if next == *entry => {}
+            // Two commands have become one, whose `undocmd` must not run twice.
+            Some(next) if next.claim != entry.claim && recorded.contains(&*next.claim.object) => {
+                plan.revision.ended.push(entry.n);
+            }
             Some(next) if next.fate == Fate::Due(Reason::Gone) && acts(entry) => {
                 leaving.insert(&entry.owner.resource);
                 gone.push(next);
@@ -189,7 +204,8 @@ pub fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
         let renamed = (entry.owner.graph != graph.name).then_some(Hold::OtherGraph);
         let emptied = now.owners.policy.is_emptied(&entry.owner.roles).then_some(Hold::EmptyRole);
         let too_many = too_many.filter(|_| !ledger::profile(&entry).concerns_access);
-        if let Some(hold) = now.doubt.or(renamed).or(emptied).or(too_many) {
+        let hold = now.doubt.or(renamed).or(emptied).or(too_many);
+        if let Some(hold) = hold.or_else(|| consent::hold(&entry, now)) {
             entry.fate = Fate::Held(hold);
             plan.held.push(entry.n);
         }
@@ -259,11 +275,15 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
     }
     let deploy = if is_rolled_back { &history.running } else { &entry.deploy }.clone();
     let mut next = Entry { fate: Fate::Managed, deploy, ..entry.clone() };
+    next.inherited |= is_rolled_back && entry.claim.aspect == Part::Result;
     if vertex.origin != Origin::Local || vertex.fields.contains_key(WAITS) {
         return Some(next);
     }
     next.owner = owners.of(vertex, &entry.claim.aspect);
     next.owner.removes &= entry.owner.removes;
+    if next.owner.undocmd().is_some() {
+        next.declared_by = Some(history.running.as_ref().map_or(0, |running| running.id));
+    }
     if entry.claim.aspect == Part::Result {
         next.claim = ledger::of(id.kind())?.claims(id, &vertex.fields).pop()?;
     }
@@ -289,7 +309,8 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
         | Fate::Due(Reason::Confirmed)) => Some(fate),
         _ if now.history.is_rolled_back(deploy) && !is_deselected => match entry.doubt {
             Some(hold) if acts(entry) => Some(Fate::Held(hold)),
-            _ => due(Reason::Rollback),
+            _ if matches!(entry.fate, Fate::Due(_)) => due(Reason::Rollback),
+            _ => consent::hold(entry, now).map(Fate::Held).or_else(|| due(Reason::Rollback)),
         },
         Fate::Managed | Fate::Left if !entry.owner.gone => {
             now.history.may_roll_back(deploy).then_some(Fate::Left)

@@ -101,6 +101,7 @@ impl Owners {
             notifies: self.neighbours(id).map(|it| it.notifies.clone()).unwrap_or_default(),
             fields: ledger::stored(fields, names),
             secret: self.has_secret(vertex),
+            demands_consent: self.policy.demands_consent && fields.contains_key("undocmd"),
         }
     }
 }

@@ -18,6 +18,9 @@ use quorate_template::matching::{Globs, Hosts, ThisHost};
 
 pub(super) type Groups = BTreeMap<String, Group>;
 
+/// Each name, pattern and test of labels in `groups` and `hosts`, by its text.
+pub(super) type HostTerms = BTreeMap<String, HostSelector>;
+
 pub(super) struct Group {
     pub(super) patterns: Vec<String>,
     globs: Globs,
@@ -28,21 +31,28 @@ pub(super) struct Selector {
     hosts: Hosts,
     /// A host must be in all of these groups.
     groups: Vec<String>,
+    /// The keys of `hosts` in [`HostTerms`].
+    terms: Vec<String>,
     /// The value on one line, for `quorate explain`.
     pub(super) shown: String,
 }
 
 impl Selector {
-    /// Whether the host is selected. `groups` are the groups of the host.
-    pub(super) fn has(&self, me: &ThisHost, groups: &[&str]) -> bool {
+    /// Whether the host is selected. `groups` are the groups of the host, and the terms in
+    /// `assumed` count as matches.
+    pub(super) fn has(&self, me: &ThisHost, groups: &[&str], assumed: &[String]) -> bool {
         let is_member = |group: &String| groups.contains(&group.as_str());
-        self.groups.iter().all(is_member) && self.hosts.has(&me.host, &me.labels)
+        let is_assumed = assumed.iter().any(|term| self.terms.contains(term));
+        self.groups.iter().all(is_member) && (is_assumed || self.hosts.has(&me.host, &me.labels))
     }
 }
 
 /// The groups that a host is in, sorted.
-pub(super) fn groups_of<'g>(groups: &'g Groups, me: &ThisHost) -> Vec<&'g str> {
-    let own = groups.iter().filter(|(_, group)| group.globs.matches(me.host.as_str()));
+pub(super) fn groups_of<'g>(groups: &'g Groups, me: &ThisHost, assumed: &[String]) -> Vec<&'g str> {
+    let own = groups.iter().filter(|(_, group)| {
+        group.globs.matches(me.host.as_str())
+            || assumed.iter().any(|term| group.patterns.contains(term))
+    });
     own.map(|(name, _)| name.as_str()).collect()
 }
 
@@ -52,6 +62,21 @@ fn is_name(pattern: &str) -> bool {
 }
 
 impl Source {
+    /// The names, patterns and labels that `earlier` lacks, and that match none of `hosts`.
+    #[doc(hidden)]
+    pub fn new_unmatched_terms(&self, earlier: Option<&Source>, hosts: &[ThisHost]) -> Vec<String> {
+        let mut unmatched = Vec::new();
+        for (term, selector) in &self.host_terms {
+            if !earlier.is_some_and(|it| it.host_terms.contains_key(term))
+                && let Ok(selected) = Hosts::new(selector)
+                && !hosts.iter().any(|it| selected.has(&it.host, &it.labels))
+            {
+                unmatched.push(term.clone());
+            }
+        }
+        unmatched
+    }
+
     /// The hosts that the groups name. Empty if the site needs the labels of a host.
     #[doc(hidden)]
     pub fn named_hosts(&self) -> BTreeSet<HostName> {
@@ -89,8 +114,15 @@ impl Reader<'_> {
                 },
             };
             if let Ok(globs) = Globs::new(&patterns) {
+                self.note_names(&patterns);
                 self.groups.insert(key.text.to_string(), Group { patterns, globs });
             }
+        }
+    }
+
+    fn note_names(&mut self, names: &[String]) {
+        for name in names {
+            self.host_terms.insert(name.clone(), HostSelector::Names(vec![name.clone()]));
         }
     }
 
@@ -127,13 +159,26 @@ impl Reader<'_> {
                 }
             }
         }
-        let hosts = match rest {
-            Some(rest) => Hosts::new(&select::hosts("`hosts`", &rest, &mut self.sink)?).ok()?,
-            None => Hosts::All,
+        let selector = match rest {
+            Some(rest) => Some(select::hosts("`hosts`", &rest, &mut self.sink)?),
+            None => None,
         };
+        let hosts = selector.as_ref().map_or(Ok(Hosts::All), Hosts::new).ok()?;
         let form = self.form(value, &Purpose::new("hosts", Usage::Structure));
         let shown = form.constant().as_ref().map(one_line).unwrap_or_default();
-        Some(Selector { hosts, groups, shown })
+
+        let terms = match selector {
+            Some(HostSelector::Names(names)) => {
+                self.note_names(&names);
+                names
+            }
+            Some(labels) => {
+                self.host_terms.insert(shown.clone(), labels);
+                vec![shown.clone()]
+            }
+            None => Vec::new(),
+        };
+        Some(Selector { hosts, groups, terms, shown })
     }
 
     /// Warns if no host can be in all of these groups.

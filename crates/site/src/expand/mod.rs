@@ -16,7 +16,7 @@
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
 //! | `classes` | the roles that are classes of Puppet |
 //! | `mcl` | the roles that are programs in mcl |
-//! | `undo_keys` | the keys `gone`, `rollback` and `forget` |
+//! | `undo_keys` | the keys `gone`, `rollback`, `forget` and `undocmd` |
 //! | `exports` | finds the mistakes in exports that no host may get |
 //! | `exposure`, `lint`, `differences` | warn about the ways of secrets, and surprising values |
 //! | `explain` | says where a value or a resource comes from |
@@ -112,6 +112,7 @@ pub struct Source {
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
     uses_labels: bool,
+    host_terms: hosts::HostTerms,
     /// Whether only an agent with [`Ability::Defaults`] can read the site.
     needs_defaults: bool,
     undo: undo_keys::SiteUndo,
@@ -241,6 +242,7 @@ impl Source {
                 .is_used
                 .then_some(Ability::Undo)
                 .into_iter()
+                .chain(self.undo.demands_consent.map(|_| Ability::Consent))
                 .chain(self.puppet.is_used.then_some(Ability::Puppet))
                 .chain(self.uses_mcl().then_some(Ability::Mcl))
                 .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))

@@ -21,7 +21,7 @@ use quorate_base::spec::UndoWhen;
 use quorate_resources::kind::file::clean;
 use quorate_template::{Dialect, Includes, Value, known};
 
-/// The keys of the graph file of a site, besides `gone`, `rollback`, `forget` and `puppet`.
+/// The keys of the graph file of a site, besides `puppet` and those for undoing.
 pub const SITE_KEYS: [&str; 10] = [
     "language",
     "graph",
@@ -85,6 +85,7 @@ pub(super) struct Reader<'a> {
     pub(super) read_variables: BTreeSet<String>,
     pub(super) groups: Groups,
     pub(super) uses_labels: bool,
+    pub(super) host_terms: super::hosts::HostTerms,
     /// Whether the site needs an agent with the ability `defaults`.
     pub(super) needs_defaults: bool,
     pub(super) undo: SiteUndo,
@@ -124,6 +125,7 @@ impl<'a> Reader<'a> {
             read_variables: BTreeSet::new(),
             groups: Groups::new(),
             uses_labels: false,
+            host_terms: Default::default(),
             needs_defaults: false,
             undo: SiteUndo::default(),
             puppet: Default::default(),
@@ -141,7 +143,7 @@ impl<'a> Reader<'a> {
         site: Option<(String, Variables, Vec<Override>)>,
         files: Arc<dyn Files>,
     ) -> Reading {
-        let Reader { uses_labels, needs_defaults, export_mistakes, .. } = self;
+        let Reader { uses_labels, host_terms, needs_defaults, export_mistakes, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
@@ -159,6 +161,7 @@ impl<'a> Reader<'a> {
                 overrides,
                 groups,
                 uses_labels,
+                host_terms,
                 needs_defaults,
                 undo,
                 puppet,
@@ -322,7 +325,9 @@ impl Reader<'_> {
             let help = match &*key.text {
                 "tasks" => "did you mean `resources`?",
                 "vars" | "defaults" if keys.contains(&"params") => "a role declares `params`",
-                "language" | "graph" | "rollback" | "forget" if keys.contains(&"params") => {
+                "language" | "graph" | "rollback" | "forget" | "undocmd"
+                    if keys.contains(&"params") =>
+                {
                     "remove it; only the site has it"
                 }
                 _ => {

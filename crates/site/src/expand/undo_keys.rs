@@ -1,4 +1,4 @@
-//! Reads the keys `gone`, `rollback` and `forget`, and resolves them for each resource of a host.
+//! Reads the keys `gone`, `rollback`, `forget` and `undocmd`, and resolves them for a host.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use quorate_template::Value;
 
 pub(super) const GONE: &str = "gone";
 /// The keys of a site that this module reads.
-pub(super) const KEYS: [&str; 3] = [GONE, "rollback", "forget"];
+pub(super) const KEYS: [&str; 4] = [GONE, "rollback", "forget", "undocmd"];
 
 /// What holds for the whole site.
 #[derive(Default)]
@@ -28,6 +28,8 @@ pub(super) struct SiteUndo {
     forget: BTreeSet<String>,
     /// Whether any file has a key that only an agent with the ability `undo` knows.
     pub(super) is_used: bool,
+    /// Whether `undocmd` is `confirm`. `None` if the site lacks that key.
+    pub(super) demands_consent: Option<bool>,
 }
 
 impl Reader<'_> {
@@ -78,6 +80,10 @@ impl Reader<'_> {
                 Diagnostic::error(value.span, "`rollback: keep` contradicts `gone: remove`");
             self.sink.add(found.with_help("write `rollback: undo`, or remove `gone`"));
         }
+        if entries.iter().any(|entry| &*entry.key.text == "undocmd") {
+            let confirms = self.either(entries, "undocmd", ["run", "confirm"]);
+            self.undo.demands_consent = Some(confirms.unwrap_or_default());
+        }
         self.undo.default = gone.or((undoes == Some(true)).then_some(UndoWhen::RolledBack));
         self.undo.is_used |= entries.iter().any(|entry| &*entry.key.text == "forget");
         let Some(list) = find(entries, "forget") else { return };
@@ -111,7 +117,11 @@ impl Reader<'_> {
 /// and the site. Among equal declarations of a resource, the one that undoes least wins.
 pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
     let site = &walk.source.undo;
-    let mut policy = UndoPolicy { forget: site.forget.clone(), ..UndoPolicy::default() };
+    let mut policy = UndoPolicy {
+        forget: site.forget.clone(),
+        demands_consent: site.demands_consent.unwrap_or_default(),
+        ..UndoPolicy::default()
+    };
     let roles = walk.frames.iter().map(|frame| &walk.source.roles[frame.role]);
     policy.empty_roles =
         roles.filter(|it| it.is_empty).map(|it| format!("role:{}", it.name)).collect();

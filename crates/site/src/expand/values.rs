@@ -409,13 +409,13 @@ impl Source {
 
     /// The secrets that a host may read.
     pub fn secrets_of(&self, host: Host<'_>) -> Vec<&Secret> {
-        self.changes_of(host, &mut Work::default()).secrets()
+        self.changes_of(host, &[], &mut Work::default()).secrets()
     }
 
     /// Selects the overrides of a host. The variables are not computed yet.
-    fn changes_of(&self, host: Host<'_>, work: &mut Work) -> HostValues<'_> {
+    fn changes_of(&self, host: Host<'_>, assumed: &[String], work: &mut Work) -> HostValues<'_> {
         let text = |text: &str| Value::Str(text.to_owned());
-        let groups = groups_of(&self.groups, host.me);
+        let groups = groups_of(&self.groups, host.me, assumed);
         let labels = host.me.labels.iter().map(|(key, value)| (text(key), text(value)));
         let me = [
             ("host", text(host.me.host.as_str())),
@@ -427,7 +427,7 @@ impl Source {
         let (vars, none, mut changes) = (Names::default(), Names::default(), Changes::new());
         let values = HostValues { groups, me, vars, changes: Changes::new(), none };
         for from in &self.overrides {
-            if from.selector.as_ref().is_some_and(|it| !it.has(host.me, &values.groups)) {
+            if from.selector.as_ref().is_some_and(|it| !it.has(host.me, &values.groups, assumed)) {
                 continue;
             }
             let failure = match from.test.as_ref().map(|it| values.scope(self).holds(it, work)) {
@@ -447,9 +447,10 @@ impl Source {
     pub(super) fn values_of(
         &self,
         host: Host<'_>,
+        assumed: &[String],
         work: &mut Work,
     ) -> Result<HostValues<'_>, Diagnostic> {
-        let mut values = self.changes_of(host, work);
+        let mut values = self.changes_of(host, assumed, work);
         let changes = std::mem::take(&mut values.changes);
         let names = self.variables.keys().map(String::as_str);
         for name in Order::of("vars", &self.variables, &changes, names).names()? {

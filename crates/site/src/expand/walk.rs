@@ -31,6 +31,9 @@ pub struct Memo {
     pub undo: Arc<UndoPolicy>,
     #[doc(hidden)]
     pub mcl: super::mcl::Uses,
+    /// Terms of `groups` and `hosts` that count as matches, to see what a typo has caused.
+    #[doc(hidden)]
+    pub assumed_terms: Vec<String>,
 }
 
 struct Entry {
@@ -157,7 +160,7 @@ impl Source {
 
     pub(super) fn walk(&self, host: Host<'_>, memo: &mut Memo) -> Result<Walk<'_>, Diagnostic> {
         let mut work = Work::default();
-        let values = self.values_of(host, &mut work)?;
+        let values = self.values_of(host, &memo.assumed_terms, &mut work)?;
         let (name, params, outputs) = Default::default();
         let frames = vec![Frame { role: 0, name, parent: None, params, outputs }];
         let (placed, skipped) = Default::default();
@@ -219,7 +222,10 @@ impl Walk<'_> {
         let mut entries = memo.entries.remove(&key).unwrap_or_default();
         let mut uses = Vec::new();
         for (at, declaration) in declarations.iter().enumerate() {
-            if declaration.selector.as_ref().is_some_and(|it| !it.has(host.me, &self.values.groups))
+            if declaration
+                .selector
+                .as_ref()
+                .is_some_and(|it| !it.has(host.me, &self.values.groups, &memo.assumed_terms))
             {
                 self.skipped.push((declaration, frame));
                 continue;

@@ -96,6 +96,8 @@ impl Change {
                     released: false,
                     directory,
                     doubt: None,
+                    declared_by: None,
+                    inherited: false,
                     owner: old.of(vertex, &claim.aspect),
                     claim,
                 };

@@ -3,6 +3,7 @@ language: 3                       # must be the first key; every string is now a
 graph: site-00000000              # a host undoes only what a site with the same name has done
 gone: remove                      # undo a resource when it leaves the site
 rollback: undo                    # a rollback undoes the changes of its deploy
+undocmd: confirm                  # ask before a deploy or rollback runs an `undocmd`
 
 # Host names and patterns. A host can be in several groups.
 groups:

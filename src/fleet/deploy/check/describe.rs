@@ -1,15 +1,15 @@
 //! Describes the change of a resource in a few words.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use similar::TextDiff;
 
 use super::Checked;
-use super::parts::PLACE;
+use super::parts::{PLACE, Part};
 use crate::fleet::deploy::source::shown_path;
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
-use quorate_base::spec::Value;
+use quorate_base::spec::{Fields, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_resources::kind::value::SECRET;
 use quorate_site::expand::without_stamps;
@@ -25,10 +25,89 @@ const DIFF_TIME: Duration = Duration::from_secs(1);
 
 const PURGES: &str = "deletes all unmanaged files in this directory";
 
+/// A whole command on one line. Nobody can consent to a part that is cut off.
+pub(crate) fn shown_command(text: &str) -> String {
+    shown_up_to(&text.trim_end().replace('\n', "\\n").replace('\t', " "), usize::MAX)
+}
+
+fn text_of<'f>(fields: &'f Fields, name: &str) -> Option<&'f str> {
+    match fields.get(name)? {
+        Value::Str(text) => Some(text),
+        _ => None,
+    }
+}
+
+/// What the undos of these resources of `part` destroy or stop. Only the host knows what was there
+/// before, so most texts have a condition.
+pub(super) fn harms(part: &Part, fates: &[ResourceChange]) -> BTreeMap<ResourceId, String> {
+    let undone: BTreeSet<&ResourceId> = fates.iter().map(|fate| &fate.id).collect();
+    let resources = part.program.iter().flat_map(|program| &program.resources);
+    let mut harms = BTreeMap::new();
+    for spec in resources.filter(|spec| undone.contains(&spec.id)) {
+        let name = shown(spec.id.name());
+        let harm = match (spec.id.kind(), text_of(&spec.fields, "state")) {
+            _ if let Some(command) = text_of(&spec.fields, "undocmd") => {
+                format!("runs `{}`", shown_command(&without_stamps(command)))
+            }
+            (_, Some("absent" | "uninstalled")) => continue,
+            ("svc", Some("running")) => format!("stops {name}, unless it ran before"),
+            ("pkg", _) => format!("uninstalls {name}, unless it was there before"),
+            ("mount", _) => format!("unmounts {name}, unless it was there before"),
+            ("user", _) => format!("locks the account {name}, unless it was there before"),
+            _ => continue,
+        };
+        harms.insert(spec.id.clone(), harm);
+    }
+    harms
+}
+
+/// What a resource with this `state` destroys or stops.
+fn harm_of_state(id: &ResourceId, state: &str) -> Option<String> {
+    let verb = match (id.kind(), state) {
+        ("svc", "stopped") => "stops",
+        ("pkg", "absent" | "uninstalled") => "uninstalls",
+        ("mount", "absent") => "unmounts",
+        ("user", "absent") => "deletes the account",
+        ("file", "absent") => return Some("deletes it".to_owned()),
+        _ => return None,
+    };
+    Some(format!("{verb} {}", shown(id.name())))
+}
+
 impl Checked {
+    fn added_fields(&self, host: &HostName, id: &ResourceId) -> Option<&Fields> {
+        let added = self.added.get(host)?;
+        let at = added.binary_search_by(|(other, _)| other.cmp(id)).ok()?;
+        Some(&added[at].1)
+    }
+
+    /// What a change destroys or stops, in plain words.
+    fn harm(
+        &self,
+        host: &HostName,
+        ResourceChange { id, what }: &ResourceChange,
+    ) -> Option<String> {
+        match what {
+            // A command has only one part, so its undo is always whole.
+            Difference::Undone { is_partial } if !is_partial || id.kind() == "exec" => {
+                self.harms.get(host)?.get(id).cloned()
+            }
+            Difference::Added { .. } => {
+                harm_of_state(id, text_of(self.added_fields(host, id)?, "state")?)
+            }
+            Difference::Changed(fields) => {
+                match fields.iter().find(|(name, ..)| name == "state")? {
+                    (.., Some(Value::Str(state))) => harm_of_state(id, state),
+                    _ => None,
+                }
+            }
+            _ => None,
+        }
+    }
+
     /// Describes a change of a resource: a mark (`+`, `-` or `~`), the resource's name, and the
     /// difference.
-    pub(crate) fn describe(&self, change: &ResourceChange) -> [String; 3] {
+    pub(crate) fn describe(&self, host: &HostName, change: &ResourceChange) -> [String; 3] {
         let id = |id: &ResourceId| shown_path(&id.to_string());
         let is_class = change.id.kind() == quorate_resources::kind::puppet::PUPPET;
         let (mark, what) = match &change.what {
@@ -63,6 +142,11 @@ impl Checked {
                 ("~", fields.collect::<Vec<_>>().join("; "))
             }
         };
+        let what = match self.harm(host, change) {
+            Some(harm) if what.is_empty() => harm,
+            Some(harm) => format!("{what}; {harm}"),
+            None => what,
+        };
         [mark.to_owned(), id(&change.id), what]
     }
 
@@ -75,9 +159,7 @@ impl Checked {
                 written.map(|(_, old, new)| [old.as_ref(), new.as_ref()]).collect()
             }
             Difference::Added { .. } => {
-                let added = self.added.get(host).map_or(&[][..], Vec::as_slice);
-                let at = added.binary_search_by(|(id, _)| id.cmp(&change.id));
-                let fields = at.into_iter().flat_map(|at| added[at].1.iter());
+                let fields = self.added_fields(host, &change.id).into_iter().flat_map(Fields::iter);
                 let is_text = |(name, value): &(&str, &Value)| {
                     *name == "content"
                         || matches!(value, Value::Str(path) if self.inputs.contains_key(path))

@@ -1,6 +1,7 @@
 //! Checks a deploy or a rollback before it is stored. The check covers the hosts that get their
 //! graph from deploys. It compiles the graph of each such host, and computes what would change.
 
+mod commands;
 mod describe;
 mod gather;
 mod parallel;
@@ -11,7 +12,8 @@ mod warnings;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::parts::Parts;
+pub(crate) use self::describe::shown_command;
+use self::parts::{Part, Parts};
 pub(crate) use self::warnings::host_named;
 use super::source::Source;
 use crate::fleet::CommandError;
@@ -21,8 +23,9 @@ use crate::fleet::known::{Known, read_directory};
 use quorate_base::diag::Diagnostic;
 use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
-use quorate_base::spec::Fields;
+use quorate_base::spec::{Fields, UndoWhen};
 use quorate_base::store::Store;
+use quorate_exchange::deploy::consent::UndoCommand;
 use quorate_exchange::deploy::preview::{
     self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
 };
@@ -59,7 +62,69 @@ pub(crate) struct Checked {
     pub(crate) undone: BTreeMap<HostName, Vec<ResourceId>>,
     /// Whether a host gets a site with the keys for undoing.
     pub(crate) records: bool,
+    /// Whether a host leaves a site that undoes anything.
+    pub(crate) leaves_undoing_site: bool,
+    /// The `undocmd`s that the hosts run, sorted by host.
+    pub(crate) commands: Vec<UndoCommand>,
+    /// The hosts that have an `undocmd`, and whose agents cannot hold such an undo.
+    older_agents: Vec<HostName>,
+    /// The hosts whose site stops demanding consent.
+    unguarded: Vec<HostName>,
+    /// What the undo of a resource destroys or stops, in plain words.
+    harms: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
     inputs: Inputs,
+}
+
+impl Checked {
+    /// Notes what a host undoes when it changes from `old` to `new`, and returns these changes.
+    fn note_undos(
+        &mut self,
+        host: &HostName,
+        old: &Part,
+        new: Option<&Part>,
+        is_rollback: bool,
+        known: &Known,
+    ) -> Vec<ResourceChange> {
+        let facts = known.facts.get(host);
+        let is_older = !facts.is_some_and(|it| it.abilities.contains(&Ability::Consent));
+        let fates = undos::of(old, new, is_rollback, is_older);
+        self.leaves_undoing_site |= old.undo.resources.values().any(|it| it.when > UndoWhen::Never);
+        let drops_demand =
+            old.undo.demands_consent && new.is_some_and(|it| !it.undo.demands_consent);
+        if drops_demand && new.is_some_and(Part::may_run_undocmd) {
+            self.unguarded.push(host.clone());
+        }
+        if is_older && old.may_run_undocmd() {
+            self.older_agents.push(host.clone());
+        }
+        if fates.is_empty() {
+            return fates;
+        }
+
+        if fates.len() > self.most_undone.as_ref().map_or(0, |(count, _)| *count) {
+            self.most_undone = Some((fates.len(), host.clone()));
+        }
+        self.undone.insert(host.clone(), fates.iter().map(|it| it.id.clone()).collect());
+        self.commands.extend(commands::of(host, old, new, &fates));
+        self.harms.insert(host.clone(), describe::harms(old, &fates));
+        fates
+    }
+
+    fn warn_about_consent(&mut self) {
+        if !self.older_agents.is_empty() {
+            self.warnings += &format!(
+                "warning: the agent on {} is too old to hold an `undocmd` that nobody has seen; \
+                 see `quorate host upgrade`\n",
+                names(&self.older_agents)
+            );
+        }
+        if !self.unguarded.is_empty() {
+            self.warnings += &format!(
+                "warning: this removes `undocmd: confirm` from {}, so later deploys do not ask\n",
+                names(&self.unguarded)
+            );
+        }
+    }
 }
 
 /// A change to check: a new deploy or a rollback.
@@ -135,6 +200,11 @@ pub(crate) async fn check(
     }
     let mut checked = compare(known, &change, &switches, &deploys);
     checked.warnings.insert_str(0, &unreadable);
+    checked.warn_about_consent();
+    if let Some((id, _)) = change.new.filter(|_| !checked.commands.is_empty()) {
+        let before = |host: &HostName| deploys.get(&switches[host].before?);
+        commands::blame_names(&mut checked.commands, before, &deploys[&id], known);
+    }
     let retired = retired_targets(known, change.after);
     if !retired.is_empty() {
         checked.warnings += &format!(
@@ -214,14 +284,8 @@ fn compare(
         let [old, new] = [before, after].map(|id| deploys.get(&id?)?.of_host(&host));
         let fates = old
             .filter(|_| is_target)
-            .map(|old| undos::of(old, new, change.new.is_none()))
+            .map(|old| checked.note_undos(&host, old, new, change.new.is_none(), known))
             .unwrap_or_default();
-        if fates.len() > checked.most_undone.as_ref().map_or(0, |(count, _)| *count) {
-            checked.most_undone = Some((fates.len(), host.clone()));
-        }
-        if !fates.is_empty() {
-            checked.undone.insert(host.clone(), fates.iter().map(|it| it.id.clone()).collect());
-        }
         if let Some(new) = new.filter(|_| is_target) {
             forgotten.add(old, new);
         }

@@ -13,7 +13,7 @@ use crate::fleet::known::Known;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::{Ability, Needs};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, HostSelector, UndoPolicy, Value};
+use quorate_base::spec::{CollectRule, HostSelector, UndoPolicy, UndoWhen, Value};
 use quorate_exchange::deploy::preview::Inputs;
 use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
@@ -58,6 +58,13 @@ pub(super) struct Parts {
 type Origins = BTreeMap<String, BTreeSet<String>>;
 
 impl Part {
+    /// Whether a resource has an `undocmd` that a later deploy or rollback can run.
+    pub(super) fn may_run_undocmd(&self) -> bool {
+        let mut resources = self.program.iter().flat_map(|program| &program.resources);
+        resources
+            .any(|it| it.fields.contains_key("undocmd") && self.undo.when(&it.id) > UndoWhen::Never)
+    }
+
     /// The text of the graph file.
     pub(super) fn text(&self) -> &str {
         self.sources.locate(Span::default()).1

@@ -134,7 +134,7 @@ impl Undo for Commands {
     }
 
     fn fields(&self) -> &'static [&'static str] {
-        &["undocmd", "undoshell", "cwd", "env", "user", "group", "timeout", "sig"]
+        &["undocmd", "undoshell", "cwd", "env", "user", "group", "timeout", "sig", "creates"]
     }
 
     fn acts(&self, fields: &Fields) -> bool {

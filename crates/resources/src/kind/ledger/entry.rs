@@ -32,7 +32,8 @@ pub enum Part {
     Tree(String),
     /// A property of something other than a file.
     Field(String),
-    /// Whatever a run has done. The entry stays with a resource of the same name and `undocmd`.
+    /// Whatever a run has done.
+    /// The entry stays with a resource of the same `creates`, or the same name and `undocmd`.
     Result,
 }
 
@@ -104,6 +105,12 @@ pub struct Entry {
     /// Set if the resource has left for another cause than a deploy. A rollback then holds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<Hold>,
+    /// For an `undocmd`: see [`Entry::last_deploy`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub declared_by: Option<u64>,
+    /// For an `undocmd`: whether `deploy` has only taken the entry over from a rolled-back deploy.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub inherited: bool,
     #[serde(flatten)]
     pub owner: Owner,
 }
@@ -113,6 +120,11 @@ impl Entry {
         T::deserialize(&self.before).map_err(|_| {
             "its entry in the ledger is damaged; drop it with `quorate undo --forget`".to_owned()
         })
+    }
+
+    /// The number of the last deploy that has declared the `undocmd`, or 0 for a local graph file.
+    pub fn last_deploy(&self) -> u64 {
+        self.declared_by.or(self.deploy.as_ref().map(|deploy| deploy.id)).unwrap_or_default()
     }
 
     /// Whether the entry says that the agent has created its object.
@@ -219,6 +231,10 @@ pub enum Hold {
     NeverSucceeded,
     #[error("the file of its role is empty")]
     EmptyRole,
+    #[error("no deploy or rollback has shown its `undocmd`")]
+    Unseen,
+    #[error("nobody has confirmed its `undocmd`")]
+    Unconfirmed,
 }
 
 /// The resource that has claimed a part last.
@@ -245,6 +261,9 @@ pub struct Owner {
     /// Whether the resource may have a secret.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub secret: bool,
+    /// Whether it has an `undocmd`, in a site with `undocmd: confirm`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) demands_consent: bool,
 }
 
 impl Owner {
@@ -257,6 +276,10 @@ impl Owner {
         let parts = resource.strip_suffix(']').and_then(|text| text.split_once('['));
         let (kind, name) = parts.unwrap_or_default();
         ResourceId::new(kind, name)
+    }
+
+    pub fn undocmd(&self) -> Option<&str> {
+        self.fields.get("undocmd")?.as_str()
     }
 
     pub(crate) fn fields(&self) -> Fields {

@@ -99,6 +99,8 @@ impl Notes<'_> {
             released: false,
             directory: false,
             doubt: None,
+            declared_by: None,
+            inherited: false,
             owner: (self.recorder.owner)(part),
         };
         self.entries.push((entry, true));

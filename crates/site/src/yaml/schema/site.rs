@@ -7,7 +7,17 @@ use crate::yaml::program::resource::SITE_KEYS;
 
 /// Returns the JSON Schema for the graph file of a site.
 pub fn site_schema() -> Value {
-    let keys = ["language", "graph", "vars", "overrides", "groups", "rollback", "forget", "puppet"];
+    let keys = [
+        "language",
+        "graph",
+        "vars",
+        "overrides",
+        "groups",
+        "rollback",
+        "forget",
+        "undocmd",
+        "puppet",
+    ];
     file("a quorate site", &keys, &["language", "graph"])
 }
 
@@ -113,6 +123,8 @@ fn file_key(key: &str) -> Value {
             "description": "with `remove`, a resource is undone when it leaves the site"}),
         "rollback" => json!({"enum": ["keep", "undo", null],
             "description": "with `undo`, a rollback undoes the changes of this deploy"}),
+        "undocmd" => json!({"enum": ["run", "confirm", null],
+            "description": "with `confirm`, a deploy or rollback asks before an `undocmd` runs"}),
         "puppet" => json!({"type": ["object", "null"], "additionalProperties": false,
             "properties": {"export": {"type": ["object", "null"],
                 "description": "`to`, `lifetime` and `seal` for all exported resources"},
