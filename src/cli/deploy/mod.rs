@@ -23,7 +23,7 @@ use super::agents::Which;
 use super::request::CommandError;
 use crate::cli::connection::Connection;
 use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{Change, Checked, Depth, check, host_named};
+use crate::fleet::deploy::check::{Change, Checked, Depth, check, host_named, returning_changes};
 use crate::fleet::deploy::secrets::Secrets;
 use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names};
@@ -137,9 +137,13 @@ struct Submit {
     /// Each value is a number of hosts, or a percentage. Only online hosts on which something
     /// changes count. The values are cumulative: `1,3` deploys to one host, and then to two more.
     /// The command adds a step if the last one would bring a change that no host has tried.
+    /// A paused host, or an older failure that the deploy does not touch, causes no rollback.
     /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
+    /// Fail, and deploy nothing, if one of the selected hosts is offline
+    #[arg(long)]
+    require_online: bool,
     /// Each host must reach the store within SECONDS after it has applied the deploy. Otherwise,
     /// the host reverts to its previous deploy. The value 0 disables this check [default: 120]
     #[arg(long, value_name = "SECONDS")]
@@ -483,6 +487,7 @@ async fn plan(
     let checked = check(&*connected.store, &known, change).await?;
     accept(&checked, &source.directory, json)?;
     tell(&checked.warnings);
+    tell(returning_changes(&*connected.store, &known, &source.directory, &checked.hosts).await?);
     let mut flags: String =
         on.iter().map(|on| format!(" --on {}", show::word(&on.join(",")))).collect();
     flags += if allow_incomplete { " --allow-incomplete" } else { "" };

@@ -19,6 +19,7 @@ use crate::stderr::tell;
 use quorate_base::ident::{HostName, shown};
 use quorate_exchange::deploy::consent::ShownCommands;
 use quorate_exchange::deploy::progress::HostState;
+use quorate_exchange::deploy::rollout::Expectation;
 use quorate_exchange::deploy::{DeployRecord, Deploys, RolledBack};
 
 pub(super) const EXAMPLES: &str = "\
@@ -195,7 +196,14 @@ impl Rollback {
             // The deploy has not waited for the other hosts either.
             hosts.retain(|host| records.iter().any(|record| record.is_for(host)));
         }
-        let states = wait(&connected.store, (&known, after), (&hosts, &[]), output.limit()).await;
+        let states = wait(
+            &connected.store,
+            (&known, after),
+            &hosts,
+            &Expectation::default(),
+            output.limit(),
+        )
+        .await;
         note_failures(&*connected.store, &known.deploys, &known.states()).await;
         let may_undo = records.iter().any(|record| record.allow_undo.is_some());
         let undos = if may_undo && output.wait > 0 {

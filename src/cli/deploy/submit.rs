@@ -15,16 +15,17 @@ use super::{
 use crate::cli::request::CommandError;
 use crate::cli::{remote, status};
 use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{Change, Checked, Depth, check};
+use crate::fleet::deploy::check::{Change, Checked, Depth, check, returning_changes};
 use crate::fleet::deploy::secrets::Secrets;
 use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::deploy::{failed, names};
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names};
 use crate::fleet::known::{Known, read_deploys};
 use crate::protocol::status::Status;
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_exchange::deploy::consent::{ShownCommands, UndoCommand};
-use quorate_exchange::deploy::progress::HostState;
+use quorate_exchange::deploy::progress::{HostState, grouped};
+use quorate_exchange::deploy::rollout::Expectation;
 use quorate_exchange::deploy::{
     self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout,
 };
@@ -65,7 +66,7 @@ pub(super) async fn run(
         source,
         on,
         step: None,
-        testers: Vec::new(),
+        expected: Expectation::default(),
         undone: BTreeMap::new(),
         commands: Vec::new(),
         seen: ShownCommands::default(),
@@ -79,6 +80,7 @@ pub(super) async fn run(
         new.check(&known, Depth::Mistakes).await?;
         return Err(error);
     }
+    new.check_online(&known)?;
     if let Submission::Nothing(_) = new.submission(&known)? {
         return Ok(new.apply(known).await?.answer(output));
     }
@@ -90,6 +92,10 @@ pub(super) async fn run(
     };
     let checked = new.check(&known, depth).await?;
     tell(&checked.warnings);
+    if !new.submit.again {
+        let directory = &new.source.directory;
+        tell(returning_changes(&*connected.store, &known, directory, &checked.hosts).await?);
+    }
     new.submit.allow_undo = new.submit.allow_undo.or(checked.records.then_some(undo::LIMIT));
     if let Some(own) = &new.git {
         warn_about_lost_work(path, own, &known);
@@ -112,9 +118,14 @@ pub(super) async fn run(
              rollback`, or continue with --on HOST instead of --steps"
         )));
     }
+
+    new.expected.old_failures = checked.old_failures;
+    new.excuse_hosts(&checked.hosts, &known);
     let mut tries = checked.tries;
     let targets = checked.hosts.into_iter().filter_map(|host| tries.remove_entry(&host));
-    let (online, offline) = targets.partition(|(host, _)| known.hosts[host].is_reporting());
+    let (online, offline) = targets.partition(|(host, _)| {
+        known.hosts[host].is_reporting() && !new.expected.paused.contains(host)
+    });
     let stages = deploy::stages(&steps, &online, begun).map_err(failed)?;
     if stages.last() == Some(&None) {
         warn_about_untried(&online, &offline);
@@ -127,8 +138,8 @@ fn warn_about_untried(online: &BTreeMap<HostName, Changes>, offline: &BTreeMap<H
     let hosts = rollout::untried(online, offline);
     if !hosts.is_empty() {
         tell(format_args!(
-            "warning: no step can try the changes for {}: an offline host applies them when it \
-             returns\n",
+            "warning: no step can try the changes for {}: an offline or paused host applies them \
+             when it returns\n",
             names(&hosts)
         ));
     }
@@ -140,8 +151,7 @@ struct NewDeploy<'a> {
     on: Option<Vec<String>>,
     /// The current step of `--steps`, and their number.
     step: Option<(u32, u32)>,
-    /// The hosts that must converge in this step.
-    testers: Vec<String>,
+    expected: Expectation,
     /// See [`Checked::undone`].
     undone: BTreeMap<HostName, Vec<ResourceId>>,
     /// See [`Checked::commands`].
@@ -164,12 +174,19 @@ struct Applied {
     errors: Vec<(HostName, String)>,
     undone: BTreeMap<HostName, Vec<ResourceId>>,
     commands: Vec<UndoCommand>,
+    expected: Expectation,
 }
 
 impl Applied {
     fn exit_code(&self) -> u8 {
         let holds = self.states.values().any(HostState::holds_undos);
-        if holds || rollout::has_failed(self.id, &self.states, &[]) { EXIT_HOSTS } else { 0 }
+        // A paused host causes no rollback, but the deploy has not reached it.
+        let waits = self.states.values().any(|state| matches!(state, HostState::Busy(_)));
+        if holds || waits || rollout::has_failed(self.id, &self.states, &self.expected) {
+            EXIT_HOSTS
+        } else {
+            0
+        }
     }
 
     fn json(&self) -> Json {
@@ -202,7 +219,8 @@ impl Applied {
             return (show::document(&self.json()), self.exit_code());
         }
         let mut text = self.text();
-        if self.states.values().any(|state| matches!(state, HostState::Failed { .. })) {
+        let mut judged = self.states.iter().filter(|(host, it)| !self.expected.excuses(host, it));
+        if judged.any(|(_, state)| matches!(state, HostState::Failed { .. })) {
             let next = format!("to undo it, run `quorate deploy rollback --from {}`", self.id);
             text += &format!("deploy {} stays active; {next}\n", self.id);
         }
@@ -211,6 +229,43 @@ impl Applied {
 }
 
 impl NewDeploy<'_> {
+    /// With `--require-online`, fails if a selected host is offline.
+    fn check_online(&self, known: &Known) -> Result<(), CommandError> {
+        if !self.submit.require_online {
+            return Ok(());
+        }
+        let (_, record, _) =
+            with_new(known, &self.source.directory, self.on.clone(), &self.connected.by);
+        let offline = known.hosts.iter().filter(|(_, host)| host.follows() && !host.online);
+        let offline = offline.map(|(name, _)| name).filter(|name| record.is_for(name));
+        let offline: Vec<HostName> = offline.cloned().collect();
+        if offline.is_empty() {
+            return Ok(());
+        }
+        Err(failed(format!(
+            "the agent on {} is offline; start it, or leave out --require-online{NOTHING_DEPLOYED}",
+            names(&offline)
+        )))
+    }
+
+    /// Notes which of `hosts` are paused, and says what will cause no rollback.
+    fn excuse_hosts(&mut self, hosts: &[HostName], known: &Known) {
+        let mut rows = Vec::new();
+        for host in hosts.iter().filter(|host| known.hosts[*host].online) {
+            if let Some(pause) = known.hosts[host].status().and_then(|it| it.paused.as_ref()) {
+                self.expected.paused.insert(host.clone());
+                rows.push((host.to_string(), format!("{pause}; the steps do not wait for that")));
+            }
+            for name in self.expected.old_failures.get(host).iter().flat_map(|old| &old.names) {
+                let text = "already fails without this deploy, and causes no rollback";
+                rows.push((host.to_string(), format!("{} {text}", shown(name))));
+            }
+        }
+        for (hosts, text) in grouped(rows) {
+            tell(format_args!("warning: on {hosts}: {text}\n"));
+        }
+    }
+
     fn submission(&self, known: &Known) -> Result<Submission, CommandError> {
         let terms = (self.submit.again, self.submit.after);
         let (_, record, _) =
@@ -264,7 +319,7 @@ impl NewDeploy<'_> {
         let is_meant = |host: &&HostName| deploys.get(id).is_some_and(|one| one.is_for(host));
         let hosts = known.hosts.keys().filter(is_meant).cloned().collect();
         let states =
-            wait(store, (&known, deploys.clone()), (&hosts, &self.testers), self.output.limit())
+            wait(store, (&known, deploys.clone()), &hosts, &self.expected, self.output.limit())
                 .await;
         if is_new {
             writer::note_failures(&**store, &known.deploys, &known.states()).await;
@@ -281,6 +336,7 @@ impl NewDeploy<'_> {
             errors,
             undone: self.undone.clone(),
             commands: self.commands.clone(),
+            expected: self.expected.clone(),
         })
     }
 
@@ -364,7 +420,7 @@ impl NewDeploy<'_> {
         let (all, count) = (self.on.clone(), u32::try_from(stages.len()).unwrap_or(u32::MAX));
         let mut last: Option<Applied> = None;
         for (number, hosts) in (1..).zip(stages) {
-            self.testers = hosts.clone().unwrap_or_default();
+            self.expected.testers = hosts.clone().unwrap_or_default();
             self.step = Some((number, count));
             self.on = hosts.or_else(|| all.clone());
             let hosts = self.on.as_ref().map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
@@ -374,7 +430,7 @@ impl NewDeploy<'_> {
                 Some(last) => unfinished(last.id, &error),
                 None => error,
             })?;
-            if rollout::has_failed(applied.id, &applied.states, &self.testers) {
+            if rollout::has_failed(applied.id, &applied.states, &self.expected) {
                 return self.undo(&applied).await.map_err(|error| unfinished(applied.id, &error));
             }
             // If somebody else deploys or rolls back in the meantime, the next step must fail
@@ -392,6 +448,7 @@ impl NewDeploy<'_> {
     /// exports. Collecting these old exports can cause errors.
     async fn apply_stage(&self) -> Result<Applied, CommandError> {
         let known = Known::read(&*self.connected.store).await?;
+        self.check_online(&known)?;
         self.check_again(&known).await?;
         self.apply(known).await
     }
@@ -422,7 +479,7 @@ impl NewDeploy<'_> {
 
 /// Builds the error for a deploy that failed after some hosts had already received it.
 fn unfinished(id: u64, error: &CommandError) -> CommandError {
-    let why = error.sentence.trim_end_matches(crate::fleet::deploy::NOTHING_DEPLOYED);
+    let why = error.sentence.trim_end_matches(NOTHING_DEPLOYED);
     let next = "`quorate deploy status` shows which hosts run it";
     CommandError { code: EXIT_HOSTS, sentence: format!("deploy {id} is unfinished: {why}; {next}") }
 }

@@ -35,7 +35,7 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 /// Waits until these hosts are ready, or until `limit` has passed. Returns their last states.
 ///
 /// The caller has just stored a deploy or a rollback. `before` is the state of the cluster before
-/// that change. `deploys` already includes the change. `testers` are the hosts of a step.
+/// that change. `deploys` already includes the change.
 ///
 /// The store may stop answering during the wait. The function returns no error in that case,
 /// because the change is already stored. An error would make the user think that the change was not
@@ -43,7 +43,8 @@ type Hosts = BTreeMap<HostName, KnownHost>;
 pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
-    (awaited, testers): (&BTreeSet<HostName>, &[String]),
+    awaited: &BTreeSet<HostName>,
+    expected: &rollout::Expectation,
     limit: Duration,
 ) -> BTreeMap<HostName, HostState> {
     let (start, mut shown) = (Instant::now(), String::new());
@@ -56,14 +57,14 @@ pub(super) async fn wait(
         let awaits_silent = start.elapsed() < SILENCE;
         let mut states = progress::states_since(&before.hosts, &hosts, &deploys, None);
         // All hosts seem done. But only the store knows what a host without a digest has published.
-        if rollout::awaited(&states, testers, awaits_silent).is_empty()
+        if rollout::awaited(&states, expected, awaits_silent).is_empty()
             && hosts.values().any(KnownHost::lacks_digest)
             && let Ok(Ok(outline)) = timeout(LAST_LOOK, store.ranges(&outline_prefixes())).await
         {
             let digest = outline_of(outline).digest();
             states = progress::states_since(&before.hosts, &hosts, &deploys, Some(&digest));
         }
-        let pending = rollout::awaited(&states, testers, awaits_silent);
+        let pending = rollout::awaited(&states, expected, awaits_silent);
         let Some(left) = limit.checked_sub(start.elapsed()) else {
             if limit >= LONG && states.values().any(|state| matches!(state, HostState::Busy(_))) {
                 let seconds = limit.as_secs();

@@ -5,6 +5,7 @@
 //! collects. One pass is enough, because collected resources are never exported again. The preview
 //! assumes that every resource succeeds.
 
+mod failures;
 mod purge;
 
 use std::cell::LazyCell;
@@ -575,6 +576,23 @@ mod tests {
         assert_eq!(plan("key: a, value: 5"), all[1..]);
         assert_eq!(plan("key: a, value: 6"), all);
         assert_eq!(plan("value: 5"), [all[0], "- setting[a]", all[2]]);
+    }
+
+    #[test]
+    fn failure_is_related_before_and_after_a_change() {
+        let graph = |cmd: &str| {
+            let edges = ["ab", "bc", "cd", "ed"].map(|ends| {
+                let (from, to) = ends.split_at(1);
+                format!("{{from: {{kind: exec, name: {from}}}, to: {{kind: exec, name: {to}}}}}")
+            });
+            let others =
+                ["a", "c", "d", "e", "f"].map(|name| format!("{{name: {name}}}")).join(",");
+            let edges = edges.join(",");
+            format!("resources: {{exec: [{{name: b, cmd: {cmd}}}, {others}]}}\nedges: [{edges}]")
+        };
+        let scene = scene(&[("h1", &graph("old"), &graph("new"))]);
+        let failed = ["a", "b", "d", "e", "f", "unknown"].map(|name| format!("exec[{name}]"));
+        assert_eq!(Preview::of(&scene).unrelated(&host("h1"), &failed), ["exec[e]", "exec[f]"]);
     }
 
     #[test]

@@ -1,10 +1,11 @@
 //! Decides how `quorate deploy` goes on: what it stores, whom it waits for, and when it undoes a
 //! step.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::progress::{HostState, KnownHost};
 use super::{Changes, DeployRecord, Deploys, Refused, Submission};
+use crate::exchange::convergence::FAILED_MAX;
 use quorate_base::ident::HostName;
 
 type Hosts = BTreeMap<HostName, KnownHost>;
@@ -73,28 +74,63 @@ pub fn untried(
     untried.map(|(host, _)| host.clone()).collect()
 }
 
-/// The hosts that are worth a further wait. `testers` are the hosts of a step. `is_early` says that
-/// a new agent has not had the time for its first report.
-pub fn awaited<'s>(states: &'s States, testers: &[String], is_early: bool) -> Vec<&'s str> {
+/// The failures that a host had before a rollout, and that its deploy has nothing to do with.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct OldFailures {
+    pub names: Vec<String>,
+    /// The number of all failed and blocked resources at that time.
+    pub count: usize,
+}
+
+/// What a step expects of the hosts. The default is for a deploy without steps.
+#[derive(Clone, Debug, Default)]
+pub struct Expectation {
+    /// The hosts that must converge in this step.
+    pub testers: Vec<String>,
+    pub old_failures: BTreeMap<HostName, OldFailures>,
+    /// The hosts that were paused before the first step.
+    pub paused: BTreeSet<HostName>,
+}
+
+impl Expectation {
+    /// Whether the state of a host is older than the rollout, and says nothing about its deploy.
+    pub fn excuses(&self, host: &HostName, state: &HostState) -> bool {
+        match state {
+            HostState::Busy(_) => self.paused.contains(host),
+            HostState::Failed { count, names } => self.old_failures.get(host).is_some_and(|old| {
+                // A host names only its first failures.
+                let may_hide_new = names.len() >= FAILED_MAX && *count > old.count;
+                !names.is_empty() && !may_hide_new && names.iter().all(|it| old.names.contains(it))
+            }),
+            _ => false,
+        }
+    }
+}
+
+/// The hosts that are worth a further wait. `is_early` says that a new agent has not had the time
+/// for its first report.
+pub fn awaited<'s>(states: &'s States, expected: &Expectation, is_early: bool) -> Vec<&'s str> {
     use HostState::{Busy, Failed, Offline, Rejected, Silent, WentOffline};
+    let judged = || states.iter().filter(|(host, state)| !expected.excuses(host, state));
     // An absent agent may only restart. Its return cannot save a deploy that has failed elsewhere.
-    let has_failed = states.values().any(|it| matches!(it, Failed { .. } | Rejected { .. }));
-    let awaited = states.iter().filter(|(host, state)| match state {
+    let has_failed = judged().any(|(_, it)| matches!(it, Failed { .. } | Rejected { .. }));
+    let awaited = judged().filter(|(host, state)| match state {
         Busy(_) => true,
         Silent if is_early => true,
         WentOffline => !has_failed,
-        Offline | Silent => !has_failed && testers.contains(&host.to_string()),
+        Offline | Silent => !has_failed && expected.testers.contains(&host.to_string()),
         _ => false,
     });
     awaited.map(|(host, _)| host.as_str()).collect()
 }
 
-/// Whether the deploy `id` has failed. Each of the `testers` must have converged. A host that has
+/// Whether the deploy `id` has failed. Each of the testers must have converged. A host that has
 /// converged on an older deploy shows that somebody has rolled this one back.
-pub fn has_failed(id: u64, states: &States, testers: &[String]) -> bool {
+pub fn has_failed(id: u64, states: &States, expected: &Expectation) -> bool {
     states.iter().any(|(host, state)| match state {
         HostState::Converged(runs, _) => *runs < Some(id),
-        state => state.is_bad() || testers.contains(&host.to_string()),
+        state if expected.excuses(host, state) => false,
+        state => state.is_bad() || expected.testers.contains(&host.to_string()),
     })
 }
 
@@ -163,9 +199,27 @@ mod tests {
             (done(), Converged(Some(1), None), "", true),
         ] {
             let states = States::from([(name(1), tester), (name(2), other)]);
-            let testers = ["h1".to_owned()];
-            assert_eq!(awaited(&states, &testers, false).join(" "), waits_for, "{states:?}");
-            assert_eq!(has_failed(2, &states, &testers), fails, "{states:?}");
+            let expected = Expectation { testers: vec!["h1".to_owned()], ..Expectation::default() };
+            assert_eq!(awaited(&states, &expected, false).join(" "), waits_for, "{states:?}");
+            assert_eq!(has_failed(2, &states, &expected), fails, "{states:?}");
+        }
+    }
+
+    #[test]
+    fn step_passes_only_the_failures_from_before() {
+        let names = |letters: &str| Vec::from_iter(letters.chars().map(String::from));
+        let old = OldFailures { names: names("abcdefghij"), count: 12 };
+        let expected =
+            Expectation { old_failures: [(name(1), old)].into(), ..Expectation::default() };
+        for (host, letters, count, fails) in [
+            (1, "a", 1, false),
+            (1, "az", 2, true),
+            (2, "a", 1, true),
+            (1, "abcdefghij", 12, false),
+            (1, "abcdefghij", 13, true),
+        ] {
+            let states = [(name(host), HostState::Failed { count, names: names(letters) })].into();
+            assert_eq!(has_failed(2, &states, &expected), fails, "{states:?}");
         }
     }
 

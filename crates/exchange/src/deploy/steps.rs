@@ -31,7 +31,9 @@ pub enum StepError {
     )]
     Invalid,
     /// No host is online, so the rollout has no host to start with.
-    #[error("cannot deploy in steps: no host is online; see `quorate deploy status`")]
+    #[error(
+        "cannot deploy in steps: no host is online and not paused; see `quorate deploy status`"
+    )]
     NoHost,
 }
 

@@ -6,6 +6,7 @@ mod describe;
 mod gather;
 mod parallel;
 mod parts;
+mod returns;
 mod undos;
 mod warnings;
 
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use self::describe::shown_command;
 use self::parts::{Part, Parts};
+pub(crate) use self::returns::returning_changes;
 pub(crate) use self::warnings::host_named;
 use super::source::Source;
 use crate::fleet::CommandError;
@@ -30,6 +32,7 @@ use quorate_exchange::deploy::preview::{
     self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
 };
 use quorate_exchange::deploy::progress::grouped;
+use quorate_exchange::deploy::rollout::OldFailures;
 use quorate_exchange::deploy::{Changes, Deploys};
 use quorate_template::matching::ThisHost;
 
@@ -54,6 +57,8 @@ pub(crate) struct Checked {
     added: BTreeMap<HostName, Vec<(ResourceId, Fields)>>,
     /// What each host tries by taking the deploy. Filled for [`Depth::Steps`].
     pub(crate) tries: BTreeMap<HostName, Changes>,
+    /// Filled for [`Depth::Steps`].
+    pub(crate) old_failures: BTreeMap<HostName, OldFailures>,
     /// The deploys whose files are damaged.
     pub(crate) damaged: BTreeSet<u64>,
     /// The host that undoes the most resources, and their number.
@@ -319,6 +324,7 @@ fn compare(
         let new = change.new.and_then(|(id, _)| deploys.get(&id));
         scene.signatures = new.map(|parts| parts.signatures(known)).unwrap_or_default();
         checked.tries = preview::own_changes(&scene);
+        checked.old_failures = old_failures(&scene, switches, known);
     }
     (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
     if let Some((id, source)) = change.new {
@@ -340,6 +346,33 @@ fn compare(
             &format!("warning: on {hosts}: {}\n", shown_up_to(&problem, PROBLEM_MAX));
     }
     Checked { inputs: scene.inputs, ..checked }
+}
+
+/// The failures of the target hosts that the change has nothing to do with.
+fn old_failures(
+    scene: &Scene,
+    switches: &BTreeMap<&HostName, Switch>,
+    known: &Known,
+) -> BTreeMap<HostName, OldFailures> {
+    let preview = LazyCell::new(|| Preview::of(scene));
+    let mut all = BTreeMap::new();
+    for (&host, switch) in switches.iter().filter(|(_, switch)| switch.is_target) {
+        let Some(status) = known.hosts[host].status().filter(|it| it.failures > 0) else {
+            continue;
+        };
+        // After an interrupted rollout, the host's report is already about the new deploy.
+        let earlier = switch.before.and_then(|id| known.deploys.get(id));
+        if status.id > switch.before && !earlier.is_some_and(|it| it.failed.contains(host.as_str()))
+        {
+            continue;
+        }
+
+        let names = preview.unrelated(host, &status.failed);
+        if !names.is_empty() {
+            all.insert(host.clone(), OldFailures { names, count: status.failures });
+        }
+    }
+    all
 }
 
 /// Previews the change on each host, in the order of their names.
