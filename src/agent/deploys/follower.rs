@@ -69,6 +69,8 @@ struct FollowerState {
     abandoned: Vec<RunningDeploy>,
     /// The host's first deploy, if the last agent has stopped during its trial.
     first_on_trial: Option<RunningDeploy>,
+    /// The deploys whose `undocmd`s no longer count as seen, because of a rollback.
+    revoked: Vec<RunningDeploy>,
     /// The deploys that were rolled back before the store was replaced. A backup may still have
     /// them as active.
     undone: Vec<(u64, DeployRecord)>,
@@ -146,6 +148,7 @@ impl Follower {
             running: self.saved.borrow().clone(),
             abandoned: self.reader.storage.abandoned(),
             first_on_trial: self.reader.storage.first_on_trial(),
+            revoked: self.reader.storage.revoked(),
             fallback: Some(Instant::now() + PATIENCE),
             ..FollowerState::default()
         };
@@ -191,11 +194,21 @@ impl Follower {
                     Some(FollowEvent::Lost(_)) => {}
                 },
             }
+            self.remember_revoked(&mut state).await;
             self.load_next(&mut state);
             if state.loading.is_none() && state.retry.is_none() {
                 self.trouble.send_if_modified(|trouble| trouble.take().is_some());
             }
             self.report_rollback(&mut state).await;
+        }
+    }
+
+    async fn remember_revoked(&self, state: &mut FollowerState) {
+        for deploy in state.known.as_ref().map(consent::revoked).unwrap_or_default() {
+            if !state.revoked.contains(&deploy) {
+                state.revoked.push(deploy.clone());
+                self.reader.save(move |disk| disk.revoke(deploy)).await;
+            }
         }
     }
 
@@ -258,8 +271,10 @@ impl Follower {
         prepared.step = record.and_then(|record| record.step.zip(record.steps));
         if let Ok((file, _)) = &mut prepared.loaded {
             let id = prepared.deploy.as_ref().map(|deploy| deploy.id);
-            let notices =
-                state.known.as_ref().map(|all| consent::notices(all, &self.reader.host, id));
+            let notices = state
+                .known
+                .as_ref()
+                .map(|all| consent::notices(all, &self.reader.host, id, &state.revoked));
             file.history = Arc::new(History {
                 running: prepared.deploy.as_ref().map(|it| Deploy::new(it.id, &it.sha256)),
                 rolled_back: state.rolled_back_deploys(),

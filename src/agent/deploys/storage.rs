@@ -62,6 +62,10 @@ struct Running {
     /// because a lost file looks the same.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     first_on_trial: Option<RunningDeploy>,
+    /// The rolled-back deploys that have shown an `undocmd`, the newest first. A restored store may
+    /// have them as active, but their consent was for data that is long gone.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    revoked: Vec<RunningDeploy>,
 }
 
 impl Storage {
@@ -96,6 +100,18 @@ impl Storage {
     /// Records that the host tries a deploy, and has no earlier one.
     pub(super) fn start_first_trial(&self, deploy: RunningDeploy) -> io::Result<()> {
         self.write(&Running { first_on_trial: Some(deploy), ..self.read() })
+    }
+
+    /// The deploys whose `undocmd`s no longer count as seen.
+    pub(super) fn revoked(&self) -> Vec<RunningDeploy> {
+        self.read().revoked
+    }
+
+    pub(super) fn revoke(&self, deploy: RunningDeploy) -> io::Result<()> {
+        let mut running = self.read();
+        running.revoked.insert(0, deploy);
+        running.revoked.truncate(ABANDONED_MAX);
+        self.write(&running)
     }
 
     fn write(&self, running: &Running) -> io::Result<()> {
@@ -199,6 +215,7 @@ impl Storage {
             running,
             before,
             abandoned: read.abandoned,
+            revoked: read.revoked,
             first_on_trial: None,
         };
         self.write(&kept)
@@ -381,6 +398,7 @@ mod tests {
 
         storage.record(Some(&running(1, &one)), &BTreeSet::new()).unwrap();
         assert_eq!(storage.first_on_trial(), None);
+        assert_eq!(storage.revoked().len(), 1);
     }
 
     #[test]

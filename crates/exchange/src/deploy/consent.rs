@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::Deploys;
 use super::directory::digest;
+use super::{Deploys, RunningDeploy};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_resources::undo::consent::Notice;
 
@@ -78,8 +78,25 @@ pub fn code(commands: &[UndoCommand]) -> String {
     format!("{:.12}", digest(String::from_iter(lines).as_bytes()))
 }
 
+/// The rolled-back deploys that have shown a command.
+pub fn revoked(deploys: &Deploys) -> Vec<RunningDeploy> {
+    let mut all = Vec::new();
+    for (id, record) in deploys.iter().filter(|(_, record)| record.rolled_back.is_some()) {
+        if record.undocmds.as_ref().is_some_and(|it| *it != ShownCommands::default()) {
+            all.push(RunningDeploy { id, sha256: record.sha256.clone() });
+        }
+    }
+    all
+}
+
 /// What the deploys and rollbacks that lead `host` to the deploy `running` have shown for it.
-pub fn notices(deploys: &Deploys, host: &HostName, running: Option<u64>) -> Vec<Notice> {
+/// `revoked` has the earlier results of [`revoked`], which a restored store has forgotten.
+pub fn notices(
+    deploys: &Deploys,
+    host: &HostName,
+    running: Option<u64>,
+    revoked: &[RunningDeploy],
+) -> Vec<Notice> {
     let own = |all: &Commands| -> BTreeSet<String> {
         let chosen = all.iter().filter(|(_, hosts)| hosts.contains(host.as_str()));
         chosen.map(|(fingerprint, _)| fingerprint.clone()).collect()
@@ -89,6 +106,7 @@ pub fn notices(deploys: &Deploys, host: &HostName, running: Option<u64>) -> Vec<
         let (follows, commands) = match &record.rolled_back {
             // The rollback also takes back the consent that was given for the deploy.
             Some(back) => (id..=back.highest.unwrap_or(id), back.undocmds.as_ref()),
+            None if revoked.iter().any(|it| it.id == id && it.sha256 == record.sha256) => continue,
             None if Some(id) <= running && record.is_for(host) => {
                 (0..=id.saturating_sub(1), record.undocmds.as_ref())
             }
@@ -114,6 +132,15 @@ mod tests {
     }
 
     #[test]
+    fn restored_store_revives_no_consent() {
+        let record = DeployRecord::decode(STORED).unwrap();
+        let before = Deploys::default().with([(2, record.clone())]);
+        let restored = before.with([(2, DeployRecord { rolled_back: None, ..record })]);
+        let host = HostName::parse("h1").unwrap();
+        assert_eq!(notices(&restored, &host, Some(2), &revoked(&before)), []);
+    }
+
+    #[test]
     fn host_gets_only_the_notices_on_its_way() {
         let rolled_back = DeployRecord::decode(STORED).unwrap();
         let active = DeployRecord { rolled_back: None, ..rolled_back.clone() };
@@ -124,7 +151,7 @@ mod tests {
 
         let set = |end: &str| BTreeSet::from([format!("{end:0>16}")]);
         assert_eq!(
-            notices(&deploys, &HostName::parse("h1").unwrap(), Some(4)),
+            notices(&deploys, &HostName::parse("h1").unwrap(), Some(4), &[]),
             [
                 Notice { follows: 0..=0, shown: None, confirmed: BTreeSet::new() },
                 Notice { follows: 2..=3, shown: Some(set("b2")), confirmed: BTreeSet::new() },
