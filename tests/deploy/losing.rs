@@ -37,14 +37,14 @@ fn restarted_host_applies_its_deploy_without_a_quorum() {
 }
 
 /// An external etcd that listens on the client URL of a host.
-struct Etcd {
+pub(super) struct Etcd {
     child: Child,
     folder: PathBuf,
     port: u16,
 }
 
 impl Etcd {
-    fn start(folder: &Path, port: u16) -> Etcd {
+    pub(super) fn start(folder: &Path, port: u16) -> Etcd {
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let (client, peer) = (url(port), url(port + 1));
         let mut command = Command::new(etcd());
@@ -59,13 +59,20 @@ impl Etcd {
 
     /// Stops etcd, replaces its data with a copy of the directory `before`, and starts etcd again.
     /// With `None`, etcd starts without data.
-    fn restart_with(&mut self, before: Option<&Path>) {
+    pub(super) fn restart_with(&mut self, before: Option<&Path>) {
         self.end();
         let data = self.folder.join("data");
         fs::remove_dir_all(&data).expect("its data");
         if let Some(before) = before {
             copy(before, &data);
         }
+        *self = Etcd::start(&self.folder.clone(), self.port);
+    }
+
+    /// Stops etcd, copies its data to the new directory `backup`, and starts etcd again.
+    pub(super) fn back_up(&mut self, backup: &Path) {
+        self.end();
+        copy(&self.folder.join("data"), backup);
         *self = Etcd::start(&self.folder.clone(), self.port);
     }
 
@@ -103,10 +110,8 @@ fn emptied_or_restored_store_takes_no_graph_from_a_host() {
         cluster.all_have("motd", text);
     };
     deploy(&cluster, "one", 1);
-    store.end();
     let old = folder.join("old");
-    copy(&folder.join("data"), &old);
-    store = Etcd::start(&folder, port);
+    store.back_up(&old);
     cluster.all_converge();
     deploy(&cluster, "two", 2);
     for (before, next) in [(Some(&*old), 3), (None, 4)] {

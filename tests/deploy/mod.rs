@@ -4,6 +4,8 @@
 mod asking;
 mod changing;
 mod cluster;
+mod consent;
+mod data_histories;
 mod elsewhere;
 mod hosts;
 mod jobs;

@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 use support::Said;
 
 use crate::deploy::cluster::Cluster;
+use crate::deploy::undoing::{deploy, on_h1, pair};
 
 #[test]
 fn steps_reach_all_hosts_in_order_with_one_deploy() {
@@ -141,4 +142,60 @@ fn restart_of_an_agent_fails_no_step() {
     cluster.start(&["h2"]);
     Said::of(child.wait_with_output().unwrap()).exits(0);
     cluster.all_have("motd", "two");
+}
+
+#[test]
+fn old_failure_counts_only_if_the_deploy_touches_it() {
+    let cluster = pair();
+    let resources = |other: u8, earlier: u8| {
+        format!(
+            "file: [{{name: 'HOME/other', content: '{other}'}}, \
+             {{name: 'HOME/earlier', content: '{earlier}'}}], \
+             exec: [{{name: 'false', hosts: [h1], after: 'file[HOME/earlier]'}}]"
+        )
+    };
+    deploy(&cluster, "", &resources(1, 1), &[]).exits(6);
+    for steps in ["1", "1,all"] {
+        let said = deploy(&cluster, "", &resources(2, 1), &["--steps", steps]).exits(0);
+        said.says("warning: on h1: exec[false] already fails");
+    }
+    cluster.all_have("other", "2");
+    deploy(&cluster, "", &resources(2, 2), &["--steps", "1,all"]).exits(6).says("3  rolled back");
+}
+
+#[test]
+fn paused_host_is_no_tester_and_causes_no_rollback() {
+    let cluster = Cluster::before_second_deploy();
+    on_h1(&cluster, &["pause", "1h"]).exits(0);
+    let is_reported = || cluster.ask(&["status"]).out.contains("paused by").then_some(());
+    support::wait_for("the report of the pause", is_reported);
+    let said = cluster.deploy(&["--steps", "1,all"]).exits(6);
+    said.says("warning: on h1: paused by").says("step 1/3  h2\n");
+
+    on_h1(&cluster, &["resume"]).exits(0);
+    cluster.all_converge();
+    cluster.all_have("motd", "two");
+}
+
+#[test]
+fn required_host_that_is_offline_prevents_the_deploy() {
+    let mut cluster = Cluster::before_second_deploy();
+    cluster.stop("h2");
+    cluster.deploy(&["--require-online"]).exits(1).says("the agent on h2 is offline");
+    cluster.deploy(&["--require-online", "--on", "h3"]).exits(0).says("deploy 2  stored");
+}
+
+#[test]
+fn deploy_warns_if_it_repeats_a_rolled_back_change() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.deploy(&[]).exits(0);
+    cluster.ask(&["rollback"]).exits(0);
+    for (number, (motd, warns)) in
+        [("three", false), ("two", true), ("two", false)].iter().enumerate()
+    {
+        cluster.write("README", &number.to_string());
+        cluster.write("files/motd", motd);
+        let said = cluster.deploy(&[]).exits(0).all();
+        assert_eq!(said.contains("change of deploy 2, which was rolled back"), *warns, "{said}");
+    }
 }

@@ -72,6 +72,20 @@ fn plain_rollback_names_what_it_leaves() {
 }
 
 #[test]
+fn rollback_to_a_whole_file_leaves_no_setting() {
+    let cluster = pair();
+    for resources in [
+        "file: [{name: 'HOME/a.ini', content: a = 1}]",
+        "setting: [{name: a, file: 'HOME/a.ini', value: 5}]",
+    ] {
+        deploy(&cluster, "rollback: undo", resources, &[]).exits(0);
+    }
+    let said = cluster.ask(&["rollback"]).exits(0).all();
+    assert!(!said.contains("left"), "{said}");
+    cluster.all_have("a.ini", "a = 1");
+}
+
+#[test]
 fn many_undos_need_a_permission() {
     let cluster = pair();
     let files = "file: [{name: 'HOME/{{ item }}', content: x, for_each: [a,b,c,d,e,f,g,h,i,j,k]}]";

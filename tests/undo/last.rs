@@ -172,6 +172,34 @@ fn stored_runs_and_holds_of_a_ledger_are_read() {
 }
 
 #[test]
+fn stored_holds_for_consent_are_read() {
+    let site = with(&[("a/f", ""), ("b/f", "")]);
+    apply(&site, "");
+    put(&site, "state/undo/ledger.jsonl", include_str!("../compat/ledger-1-consent.jsonl"));
+    let _agent = start(&site, &removing(""));
+    site.ask(&["undo"]).says("has shown its `undocmd`").says("nobody has confirmed");
+    assert_eq!(names(&site), ["a", "a/f", "b", "b/f"]);
+}
+
+#[test]
+fn exec_stays_the_same_while_it_keeps_its_creates() {
+    let site = with(&[]);
+    let exec = |name: &str, cmd: &str| {
+        let undo = format!("undocmd: 'echo {name} >>DIR/undone', undoshell: /bin/sh");
+        format!("{{name: {name}, cmd: '{cmd}', creates: DIR/o/db, {undo}}}")
+    };
+    let prepare = exec("prepare", "true");
+    let create = exec("create", "mkdir DIR/o/db");
+    apply(&site, &format!("exec: [{prepare}]"));
+    apply(&site, &format!("exec: [{prepare}, {create}]"));
+    apply(&site, &format!("exec: [{}]", exec("both", "mkdir -p DIR/o/db")));
+    assert!(!site.path("undone").exists());
+
+    apply(&site, "");
+    assert_eq!(site.read("undone").unwrap(), "both\n");
+}
+
+#[test]
 fn file_link_and_directory_take_each_others_place() {
     let site = with(&[("checkout/app", "mine")]);
     let file = "file: [{name: DIR/o/conf, content: file}]";

@@ -188,6 +188,7 @@ pub(super) const FURTHER: &[(&str, &[&str])] = &[
 pub(super) const SCALED: &[&str] = &[
     "debian::histories::engine_no_history_locks_out_or_loses_data",
     "debian::web_farm::engine_steps_lose_no_request_and_stop_at_a_failure",
+    "deploy::data_histories::no_history_loses_a_row_without_consent",
     "deploy::planning::plan_announces_what_happens_on_disk",
     "deploy::sites::graph_of_each_host_equals_the_plan",
     "deploy::sizes::newest_50_deploys_stay_and_can_be_restored",

@@ -155,6 +155,7 @@ pub fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
     });
     let mut leaving = BTreeSet::new();
     let mut gone = Vec::new();
+    let mut moved = HashSet::new();
     for entry in entries.values().filter(|entry| !matches!(entry.fate, Fate::Done { .. })) {
         let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
         if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
@@ -188,7 +189,11 @@ pub fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
             None => plan.revision.ended.push(entry.n),
             Some(next) if next == *entry => {}
             // Two commands have become one, whose `undocmd` must not run twice.
-            Some(next) if next.claim != entry.claim && recorded.contains(&*next.claim.object) => {
+            Some(next)
+                if next.claim != entry.claim
+                    && (recorded.contains(&*next.claim.object)
+                        || !moved.insert(next.claim.clone())) =>
+            {
                 plan.revision.ended.push(entry.n);
             }
             Some(next) if next.fate == Fate::Due(Reason::Gone) && acts(entry) => {

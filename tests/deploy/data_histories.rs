@@ -1,0 +1,226 @@
+//! Draws histories of a database that an `exec` creates: edits, outdated copies of the site, a host
+//! that misses deploys, rollbacks over several deploys, and restores of the store. No row may be
+//! lost unless a step has given consent for that host.
+//!
+//! `QUORATE_SEED` chooses other histories.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+use std::path::PathBuf;
+
+use support::{Said, StatusExt, quorate, wait_for};
+
+use crate::deploy::cluster::Cluster;
+use crate::deploy::losing::Etcd;
+use crate::deploy::sites::site;
+
+/// One spelling of the `exec`. Each number chooses a text.
+#[derive(Clone, Copy, Debug, Default)]
+struct Database {
+    name: usize,
+    cmd: usize,
+    undocmd: usize,
+    guard: usize,
+}
+
+impl Database {
+    fn resources(self) -> String {
+        let Database { name, cmd, undocmd, guard } = self;
+        let guard = ["ifcmd: 'test ! -e HOME/db'", "creates: 'HOME/db'"][guard % 2];
+        format!(
+            "resources: {{exec: [{{name: db{name}, cmd: 'env V={cmd} mkdir -p HOME/db', {guard}, \
+             undocmd: 'env V={undocmd} rm -rf HOME/db'}}]}}"
+        )
+    }
+}
+
+struct History {
+    cluster: Cluster,
+    store: Etcd,
+    seed: u64,
+    draws: u64,
+    steps: Vec<String>,
+    /// The keys for undoing, as `quorate new` writes them.
+    keys: String,
+    /// Every version of the site. `None` is from before the database and the keys.
+    copies: Vec<Option<Database>>,
+    /// The deploys since the last restore that were not rolled back.
+    active: Vec<u64>,
+    highest: u64,
+    backup: Option<PathBuf>,
+    hosts_with_rows: BTreeSet<String>,
+}
+
+impl Drop for History {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            eprintln!("QUORATE_SEED={} has these steps:\n  {}", self.seed, self.steps.join("\n  "));
+        }
+    }
+}
+
+impl History {
+    fn start(seed: u64) -> History {
+        let cluster = Cluster::of(&["h1", "h2"]);
+        let first = &cluster.hosts[0];
+        let model = first.folder().join("model");
+        quorate(&["new", model.to_str().expect("text")]).exits(0);
+        let model = fs::read_to_string(model.join("site.yaml")).expect("a site");
+        let is_key = |line: &&str| line.starts_with("gone:") || line.starts_with("undocmd:");
+
+        let mut history = History {
+            store: Etcd::start(first.folder(), first.client),
+            cluster,
+            seed,
+            draws: 0,
+            steps: Vec::new(),
+            keys: model.split_inclusive('\n').filter(is_key).collect(),
+            copies: Vec::new(),
+            active: Vec::new(),
+            highest: 0,
+            backup: None,
+            hosts_with_rows: BTreeSet::new(),
+        };
+        history.switch("h1");
+        history.switch("h2");
+        history.cluster.all_converge();
+        history.deploy(None);
+        history.deploy(Some(Database::default()));
+        history.judge();
+        history
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        self.draws += 1;
+        let random = BuildHasherDefault::<DefaultHasher>::new().hash_one((self.seed, self.draws));
+        usize::try_from(random % limit as u64).expect("a small number")
+    }
+
+    /// Starts the agent of a host, or kills it.
+    fn switch(&mut self, host: &str) {
+        if self.cluster.agents.contains_key(host) {
+            self.steps.push(format!("kill {host}"));
+            return self.cluster.kill(host);
+        }
+        self.steps.push(format!("start {host}"));
+        let agent = self.cluster.host(host).client(&[&self.cluster.hosts[0]], &["empty"]);
+        self.cluster.agents.insert(host.to_owned(), agent);
+    }
+
+    /// Runs a deploy or a rollback, and sometimes consents. Returns the hosts' new deploy.
+    fn submit(&mut self, words: &[&str]) -> Option<u64> {
+        let consents = self.below(4) == 0;
+        let run = |flags: &[&str]| -> Said {
+            self.cluster.ask(&[words, flags, &["--wait", "0", "--json"]].concat())
+        };
+        let answer = run(&[]).json();
+        if let Some(id) = answer["deploy"].as_u64() {
+            return Some(id);
+        }
+
+        let code = answer["allow_undocmd"].as_str().expect("only a missing consent refuses");
+        self.steps.push(format!("  consent: {consents}"));
+        if !consents {
+            return None;
+        }
+        for command in answer["undocmds"].as_array().expect("a list") {
+            self.hosts_with_rows.remove(command["host"].as_str().expect("a name"));
+        }
+        run(&["--allow-undocmd", code]).json()["deploy"].as_u64()
+    }
+
+    fn deploy(&mut self, database: Option<Database>) {
+        self.steps.push(format!("deploy {database:?}"));
+        let text = database.map(|it| self.keys.clone() + &it.resources()).unwrap_or_default();
+        site(&self.cluster, &format!("# {}\n{text}", self.steps.len()));
+        if let Some(id) = self.submit(&["site"]) {
+            self.steps.push(format!("  stored as {id}"));
+            self.copies.push(database);
+            // After a restore, a host can keep its lost deploy until a higher number comes.
+            if id > self.highest {
+                self.highest = id;
+                self.active.push(id);
+            }
+        }
+    }
+
+    fn edit(&mut self) {
+        let mut database = self.copies.last().copied().flatten().unwrap_or_default();
+        for _ in 0..=self.below(2) {
+            let Database { name, cmd, undocmd, guard } = &mut database;
+            *[name, cmd, undocmd, guard][self.below(4)] += 1;
+        }
+        self.deploy(Some(database));
+    }
+
+    fn deploy_outdated_copy(&mut self) {
+        let at = self.below(self.copies.len());
+        self.deploy(self.copies[at]);
+    }
+
+    fn roll_back(&mut self) {
+        let at = self.below(self.active.len() - 1);
+        let to = self.active[at].to_string();
+        self.steps.push(format!("roll back to {to}"));
+        if self.submit(&["rollback", &to]).is_some() {
+            self.active.truncate(at + 1);
+        }
+    }
+
+    fn back_up_or_restore(&mut self) {
+        if let Some(backup) = self.backup.take() {
+            self.steps.push("restore".to_owned());
+            self.store.restart_with(Some(&backup));
+            self.active.clear();
+        } else {
+            self.steps.push("back up".to_owned());
+            let backup = self.cluster.hosts[0].folder().join(format!("backup{}", self.steps.len()));
+            self.store.back_up(&backup);
+            self.backup = Some(backup);
+        }
+
+        wait_for("the store", || (!self.cluster.states().is_empty()).then_some(()));
+        while self.active.is_empty() {
+            self.deploy_outdated_copy();
+        }
+    }
+
+    /// Checks the rows of each running host, and fills a new database.
+    fn judge(&mut self) {
+        for (host, agent) in &self.cluster.agents {
+            agent.until(|it| it.converged && it.deploy_id() == self.active.last().copied());
+            let rows = self.cluster.path(host, "db/rows");
+            let is_lost = self.hosts_with_rows.contains(host) && !rows.exists();
+            assert!(!is_lost, "{host} has lost its rows:\n{}", agent.log());
+            if fs::write(rows, "orders").is_ok() {
+                self.hosts_with_rows.insert(host.clone());
+            }
+        }
+    }
+
+    fn step(&mut self) {
+        match self.below(12) {
+            0 => self.back_up_or_restore(),
+            1 | 2 => self.switch("h2"),
+            3 | 4 => self.deploy_outdated_copy(),
+            5 | 6 if self.active.len() > 1 => self.roll_back(),
+            _ => self.edit(),
+        }
+        self.judge();
+    }
+}
+
+#[test]
+fn no_history_loses_a_row_without_consent() {
+    let first = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    for seed in (first..).take(support::scaled(1, 5)) {
+        let mut history = History::start(seed);
+        (0..support::scaled(20, 40)).for_each(|_| history.step());
+        if !history.cluster.agents.contains_key("h2") {
+            history.switch("h2");
+            history.judge();
+        }
+        eprintln!("seed {seed}: {}", history.steps.join("; "));
+    }
+}
