@@ -1,6 +1,7 @@
 language: 3
 graph: site
 gone: remove
+undocmd: confirm
 resources:
   file:
   - {name: /tmp/motd, source: files/motd}
