@@ -43,6 +43,10 @@ use quorate_exchange::exchange::requests::{Answer, AuthVerb, Request};
 /// How long a host that is in a cluster may take to show that it is well.
 const GRACE: Duration = Duration::from_secs(15);
 
+const SPLIT_BY_RESTORE: &str = "this host is in another cluster than the token: one was restored \
+     from the other, and both are running; run `systemctl stop quorate` on each host of the \
+     outdated one, and add them again";
+
 const OTHER_CLUSTER: &str = "this host is in another cluster; take it out of that one with \
      `quorate host remove`, or with `quorate cluster leave`, `systemctl stop quorate` and \
      `quorate state reset`";
@@ -196,7 +200,12 @@ impl Setup {
 
     /// Starts a stopped agent. Returns `None` if the cluster does not see it.
     async fn examine(&self, folder: &Path) -> Result<Option<Entered>, CommandError> {
-        if status::ask(folder).is_err() && unit::launch("start").await.is_err() {
+        let is_split = match &self.invitation {
+            Some(invitation) => standing::is_split_by_restore(folder, invitation).await,
+            None => false,
+        };
+        // Old voters that start with their data could revive their cluster.
+        if status::ask(folder).is_err() && (is_split || unit::launch("start").await.is_err()) {
             return Ok(None);
         }
         let mut waiting = Waiting::new(GRACE.min(self.wait));
@@ -208,9 +217,10 @@ impl Setup {
                 Standing::Unseen(_) => return Ok(None),
             }
         };
-        if let Some(invitation) = &self.invitation
-            && !standing::is_invited_by(folder, invitation, &cluster).await
-        {
+        if is_split {
+            return Err(CommandError::refused(SPLIT_BY_RESTORE));
+        }
+        if self.invitation.as_ref().is_some_and(|it| !trusts(folder, &it.token)) {
             return Err(CommandError::refused(OTHER_CLUSTER));
         }
 

@@ -7,7 +7,6 @@ use crate::fleet::known::read_settings;
 use crate::installation::identity;
 use crate::protocol::{socket, status};
 use quorate_base::ident::HostName;
-use quorate_cluster::address::{CLIENT_PORT, Url};
 use quorate_cluster::report::Cluster;
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::{HostCertificate, Verdict, store_access, trusts};
@@ -50,21 +49,22 @@ pub(super) async fn of(folder: &Path) -> Standing {
     }
 }
 
+/// The certificate of this host, if it comes from the CA of the token.
+fn certificate(folder: &Path, invitation: &Invitation) -> Option<HostCertificate> {
+    HostCertificate::read(folder, identity(folder)?).filter(|_| trusts(folder, &invitation.token))
+}
+
 /// What the seeds say about the certificate that this host has.
 pub(super) async fn verdict(folder: &Path, invitation: &Invitation) -> Verdict {
-    let certificate = identity(folder).and_then(|identity| HostCertificate::read(folder, identity));
-    match certificate.filter(|_| trusts(folder, &invitation.token)) {
+    match certificate(folder, invitation) {
         Some(certificate) => certificate.verdict(&invitation.seeds).await,
         None => Verdict::NoObjection,
     }
 }
 
-/// Whether the token is for the cluster that sees this host.
-pub(super) async fn is_invited_by(folder: &Path, invitation: &Invitation, own: &Cluster) -> bool {
-    let members = own.hosts.iter().filter_map(|host| host.member.as_ref());
-    let urls = members.flat_map(|member| &member.client);
-    let mut urls = urls.filter_map(|url| Url::parse("", url, CLIENT_PORT).ok());
-    let is_seed = |url: Url| invitation.seeds.iter().any(|seed| seed.text == url.text);
-    trusts(folder, &invitation.token)
-        && (urls.any(is_seed) || verdict(folder, invitation).await != Verdict::OtherCluster)
+/// Whether a restore lies between this host's cluster and that of the token. Both have the same
+/// CA, and perhaps the same addresses, but different IDs.
+pub(super) async fn is_split_by_restore(folder: &Path, invitation: &Invitation) -> bool {
+    let Some(certificate) = certificate(folder, invitation) else { return false };
+    certificate.is_in_other_cluster(&invitation.seeds).await
 }

@@ -57,7 +57,9 @@ impl HostCertificate {
                 Err(Failed::Refused(TlsError::JoinRefused { why, .. })) => {
                     return Verdict::Refused(why);
                 }
-                Ok(_) if self.is_in_other_cluster(seed).await => return Verdict::OtherCluster,
+                Ok(_) if self.is_in_other_cluster(std::slice::from_ref(seed)).await => {
+                    return Verdict::OtherCluster;
+                }
                 Ok(_) => break,
                 Err(_) => {}
             }
@@ -65,12 +67,18 @@ impl HostCertificate {
         Verdict::NoObjection
     }
 
-    async fn is_in_other_cluster(&self, seed: &Url) -> bool {
+    /// Whether the first seed that answers has another cluster ID than the state directory.
+    pub async fn is_in_other_cluster(&self, seeds: &[Url]) -> bool {
         let access = Access::new(None);
         let own = self.material.own.as_ref().map(|(cert, key)| (cert.as_str(), key.expose()));
         access.set_tls(&self.material.authority, own);
-        let theirs = Rpc::new(access).members(&seed.text).await.map(|(cluster, _)| cluster);
-        theirs.zip(self.identity.cluster_id).is_some_and(|(theirs, ours)| theirs != ours)
+        let rpc = Rpc::new(access);
+        for seed in seeds {
+            if let Some((theirs, _)) = rpc.members(&seed.text).await {
+                return self.identity.cluster_id.is_some_and(|ours| theirs != ours);
+            }
+        }
+        false
     }
 
     /// The URLs of this host that the first answering voter cannot reach. An older voter does not
