@@ -1,6 +1,6 @@
 //! `quorate host add` sets up servers over ssh.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -12,13 +12,14 @@ use super::request::{CommandError, finish_with, print};
 use super::setup::HostFlags;
 use crate::cli::connection::Connection;
 use crate::fleet::connection::{self, Connected, block_on, parse_name};
-use crate::fleet::invitation::Invitation;
+use crate::fleet::invitation::{Invitation, voter_urls};
 use crate::fleet::known::read_settings;
-use crate::fleet::progress::{interruptible, line, say};
+use crate::fleet::progress::{Waiting, interruptible, line, say};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::fleet::{EXIT_HOSTS, setup};
 use quorate_base::ident::HostName;
+use quorate_base::store::StoreError;
 use quorate_exchange::exchange::requests::Request;
 use quorate_exchange::exchange::site::hosts::HostRecord;
 use quorate_exchange::jobs::removal;
@@ -137,6 +138,9 @@ impl Args {
             let connection = Connection::to(cluster);
             let connected = connection.open().await?;
             connected.announce();
+            if !self.init && is_down(&connected).await {
+                self.start_cluster(&connected).await?;
+            }
             // An agent answers only a few requests at once.
             let connected = Mutex::new(connected);
             hosts.extend(
@@ -152,6 +156,48 @@ impl Args {
         let document =
             self.host.json.then(|| format!("{}\n", serde_json::json!({"v": 1, "hosts": hosts})));
         Ok((document.unwrap_or_default(), code))
+    }
+
+    /// Starts the stopped agents on the servers, because only a running cluster gives tokens.
+    async fn start_cluster(&self, connected: &Connected) -> Result<(), CommandError> {
+        let mut clusters = BTreeSet::new();
+        let mut members = Vec::new();
+        for server in &self.servers {
+            // A server that does not answer fails by itself later.
+            if let Ok(session) = Session::open(server).await
+                && let Ok(ssh::Server { cluster: Some(cluster), .. }) = session.server().await
+            {
+                clusters.insert(cluster);
+                members.push(session);
+            }
+        }
+        if clusters.len() > 1 {
+            return Err(CommandError::failed(
+                "no voter answers, and these servers are in different clusters, as after a \
+                 restore; run `systemctl start quorate` on the voters of the right one",
+            ));
+        }
+
+        let script = "systemctl is-active --quiet quorate || \
+                      { systemctl start --no-block quorate && echo started; }";
+        let mut has_started = false;
+        for session in members {
+            let output = session.must("start quorate", &["sh", "-c", script], Input::None).await;
+            if output.is_ok_and(|text| !text.trim().is_empty()) {
+                say(&session.destination.host, "its agent was stopped; starting it");
+                has_started = true;
+            }
+        }
+
+        let mut waiting = Waiting::new(Duration::from_secs(self.host.wait.into()));
+        while has_started && is_down(connected).await {
+            if !waiting.again("the cluster has no quorum yet").await {
+                return Err(CommandError::failed(
+                    "the cluster has no quorum; repeat the command with all its stopped voters",
+                ));
+            }
+        }
+        Ok(())
     }
 
     /// Creates the cluster and logs in. `cluster` gets the name that it has on this machine.
@@ -306,6 +352,10 @@ impl Args {
         }
         Ok(())
     }
+}
+
+async fn is_down(connected: &Connected) -> bool {
+    matches!(voter_urls(&*connected.store).await, Err(StoreError::Unavailable(_)))
 }
 
 fn add_warning(summary: &mut Summary, session: &Session, text: String) {

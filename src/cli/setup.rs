@@ -81,7 +81,7 @@ pub(super) struct HostFlags {
     pub(super) etcd: Option<PathBuf>,
     /// How long to wait for the cluster, and for the deploy
     #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    wait: u32,
+    pub(super) wait: u32,
     /// Print one JSON document
     #[arg(long)]
     pub(super) json: bool,
