@@ -202,7 +202,12 @@ impl Test<'_> {
 
     fn deploy(&self, site: &str) -> anyhow::Result<String> {
         let flags = "--wait 600 --allow-undo 100000 --age-identity key";
-        self.sh(self.first, &format!("cd /var/lib/quorate-test; quorate deploy {flags} {site}/"))
+        // The nodes hold no data of value. An older quorate does not ask for this consent.
+        let asks = self.sh(self.first, "quorate deploy --help")?.contains("--allow-undocmd");
+        let consent = if asks { "--allow-undocmd all" } else { "" };
+
+        let script = format!("cd /var/lib/quorate-test; quorate deploy {flags} {consent} {site}/");
+        self.sh(self.first, &script)
     }
 
     /// Waits until a host has converged, and returns its resources.
