@@ -20,7 +20,7 @@ jobs:
     timeout-minutes: 90
     env:
       # The tests check the book with this etcd and busybox too. Ubuntu has other builds.
-      QUORATE_PROGRAMS_FROM: bookworm
+      XTASK_PROGRAMS_FROM: bookworm
       CARGO_INCREMENTAL: "0"
       UPDATE: ${{ github.event_name == 'schedule' && '--update' || '' }}
     steps:

@@ -8,7 +8,7 @@ use crate::paths::Exit;
 
 /// This variable names the Debian release that provides etcd and busybox. The programs and package
 /// sources of this machine then play no part.
-pub const RELEASE_VARIABLE: &str = "QUORATE_PROGRAMS_FROM";
+pub const RELEASE_VARIABLE: &str = "XTASK_PROGRAMS_FROM";
 
 /// Paths of programs that the user specified. The other programs are found automatically.
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq)]
