@@ -262,7 +262,11 @@ fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
     match (old, new) {
         (Value::Object(old), Value::Object(new)) => {
             for (key, value) in old {
+                // These facts depend on the network of the machine that runs the test.
+                let is_of_network = at.ends_with(".facts.addresses")
+                    || (at.ends_with(".facts") && ["ip", "ip6"].contains(&key.as_str()));
                 match new.get(key) {
+                    None if is_of_network => {}
                     Some(now) => missing(&format!("{at}.{key}"), value, now, wrong),
                     None => wrong.push(format!("{at}.{key}")),
                 }

@@ -86,7 +86,10 @@ fn edited_and_removed_blocks_are_reported_with_place() {
             source.lines.drain(lines.clone());
             source.origins.drain(lines.clone());
         };
-        if let Some((chapter, drifts)) = one.drifts_after(remove) {
+        // Without its only block, a page runs nothing, and needs no record.
+        if let Some((chapter, drifts)) = one.drifts_after(remove)
+            && !chapter.blocks.is_empty()
+        {
             let next = chapter.fences.get(index).map(|fence| fence.at.clone());
             let next = next.unwrap_or_else(|| chapter.source.at(usize::MAX));
             assert!(drifts.iter().any(|drift| drift.at == next), "{at}: a removal is not reported");
