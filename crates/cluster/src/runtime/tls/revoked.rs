@@ -140,9 +140,11 @@ mod tests {
         let issued = authority.issue("h1", &[], &public, validity).unwrap();
         let der = super::super::check::certificates(issued.as_bytes()).unwrap();
         let serial = serial(&digest(&public)).unwrap();
-        let (wanted, found) = (serial.to_bytes(), der[0].to_vec());
-        assert!(found.windows(SERIAL).any(|part| part == wanted), "{wanted:?}");
+        // A certificate has the number without its leading zeros.
+        let wanted: Vec<u8> = serial.to_bytes().into_iter().skip_while(|byte| *byte == 0).collect();
+        let found = der[0].to_vec();
+        assert!(found.windows(wanted.len()).any(|part| part == wanted), "{wanted:?}");
         let listed = list(&host, &[digest(&public)], 1_000_000).unwrap();
-        assert!(listed.windows(SERIAL).any(|part| part == wanted));
+        assert!(listed.windows(wanted.len()).any(|part| part == wanted));
     }
 }
