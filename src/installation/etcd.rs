@@ -6,12 +6,16 @@ use std::path::{Path, PathBuf};
 use super::{Error, put, run, script, service};
 use quorate_cluster::StartError;
 use quorate_cluster::etcd::flags::Version;
-use quorate_cluster::runtime::etcd::process::{self, Found, OWN_ETCD};
+use quorate_cluster::runtime::etcd::process::{self, Found, OWN_ETCD, Program};
 
 /// Where the script unpacks a release.
 const UNPACKED: &str = "/usr/lib/quorate/etcd.new";
 /// Names the package of etcd that quorate has installed, so that it can remove it again.
 const PACKAGE_NOTE: &str = "/usr/lib/quorate/etcd-package";
+/// Exists if quorate has installed Debian's package `etcd-client`.
+const CLIENT_PACKAGE_NOTE: &str = "/usr/lib/quorate/etcd-client-package";
+/// The programs that restore a snapshot. The script unpacks one of them, with the suffix `.new`.
+const RESTORE_TOOLS: [&str; 2] = ["/usr/lib/quorate/etcdutl", "/usr/lib/quorate/etcdctl"];
 
 /// Looks where the service looks. The `PATH` of `sudo` can be another one.
 pub(crate) async fn of_service() -> Result<Found, Error> {
@@ -25,7 +29,7 @@ pub(crate) async fn of_service() -> Result<Found, Error> {
 /// Installs the system's package of etcd with a `pkg` resource. The error says why there is still
 /// no usable etcd.
 pub(crate) async fn install_package() -> Result<(), Error> {
-    let name = if Path::new("/etc/debian_version").exists() { "etcd-server" } else { "etcd" };
+    let name = if is_debian() { "etcd-server" } else { "etcd" };
     let was_there = Path::new("/usr/bin/etcd").exists();
     if !was_there {
         put(PACKAGE_NOTE, name.as_bytes(), 0o644)?;
@@ -33,11 +37,7 @@ pub(crate) async fn install_package() -> Result<(), Error> {
         run(&["systemctl", "mask", "etcd.service"]).await?;
     }
 
-    let graph =
-        format!("{{graph: etcd, resources: {{pkg: [{{name: {name}, state: installed}}]}}}}");
-    let apply = "echo \"$1\" | QUORATE_LOG=error \"$0\" run --tmp-prefix -t 0 yaml - 2>&1 || true";
-    let log =
-        run(&["sh", "-c", apply, &format!("/proc/{}/exe", std::process::id()), &graph]).await?;
+    let log = apply_package(name).await?;
     let Found::Nothing(why) = of_service().await? else { return Ok(()) };
 
     if !was_there && !Path::new("/usr/bin/etcd").exists() {
@@ -45,6 +45,49 @@ pub(crate) async fn install_package() -> Result<(), Error> {
         drop(fs::remove_file(PACKAGE_NOTE));
     }
     Err(Error(log.lines().next().unwrap_or(&why).to_owned()))
+}
+
+/// Whether a package has the tool for restores that fits this etcd. Debian 12 and Ubuntu keep that
+/// tool apart from the server.
+pub(crate) fn has_package_for_restore_tool(etcd: &Program) -> bool {
+    is_debian() && etcd.path.canonicalize().is_ok_and(|path| path == Path::new("/usr/bin/etcd"))
+}
+
+/// Installs the tool for restores, if the service's etcd lacks it and a package has it. Returns
+/// whether the host can restore a snapshot now.
+pub(crate) async fn provide_restore_tool() -> Result<bool, Error> {
+    let Found::Program(etcd) = of_service().await? else { return Ok(false) };
+    if etcd.restore_tool().is_none() && has_package_for_restore_tool(&etcd) {
+        put(CLIENT_PACKAGE_NOTE, b"", 0o644)?;
+        apply_package("etcd-client").await?;
+        if etcd.restore_tool().is_none() {
+            drop(fs::remove_file(CLIENT_PACKAGE_NOTE));
+        }
+    }
+    Ok(etcd.restore_tool().is_some())
+}
+
+fn is_debian() -> bool {
+    Path::new("/etc/debian_version").exists()
+}
+
+/// Runs a `pkg` resource, and returns the errors that it has logged.
+async fn apply_package(name: &str) -> Result<String, Error> {
+    let graph =
+        format!("{{graph: etcd, resources: {{pkg: [{{name: {name}, state: installed}}]}}}}");
+    let apply = "echo \"$1\" | QUORATE_LOG=error \"$0\" run --tmp-prefix -t 0 yaml - 2>&1 || true";
+    run(&["sh", "-c", apply, &format!("/proc/{}/exe", std::process::id()), &graph]).await
+}
+
+fn unpacked_path(tool: &str) -> PathBuf {
+    Path::new(tool).with_extension("new")
+}
+
+fn delete_unpacked() {
+    drop(fs::remove_file(UNPACKED));
+    for tool in RESTORE_TOOLS {
+        drop(fs::remove_file(unpacked_path(tool)));
+    }
 }
 
 /// An etcd from the archive of a release. It is not in use yet, and dropping the value deletes it.
@@ -67,19 +110,34 @@ impl Unpacked {
             Ok(Found::Nothing(why)) | Err(StartError::NoEtcd { why }) => why,
             Err(error) => error.to_string(),
         };
-        drop(fs::remove_file(UNPACKED));
+        delete_unpacked();
         Err(Error(format!("{why}; take a release of etcd for linux and this processor")))
     }
 
-    /// Whether it is the same program as this one.
-    pub(crate) fn is_like(&self, program: &Path) -> bool {
-        matches!((fs::read(program), fs::read(UNPACKED)), (Ok(old), Ok(new)) if old == new)
+    /// Whether it is the same program as this one, and brings no missing tool for restores.
+    pub(crate) fn is_like(&self, program: &Program) -> bool {
+        let has_tool = RESTORE_TOOLS.iter().any(|tool| unpacked_path(tool).exists());
+        if has_tool && program.restore_tool().is_none() {
+            return false;
+        }
+        matches!((fs::read(&program.path), fs::read(UNPACKED)), (Ok(old), Ok(new)) if old == new)
     }
 
     /// Makes it the etcd of the service's next start. `in_use` has the versions that it must work
     /// with: that of this host's data, and those of the members.
     pub(crate) fn install(self, in_use: &[Version]) -> Result<(), Error> {
         may_follow(self.version, in_use)?;
+
+        for tool in RESTORE_TOOLS {
+            if unpacked_path(tool).exists() {
+                fs::rename(unpacked_path(tool), tool)
+                    .map_err(Error::of(format!("write {tool}")))?;
+            } else {
+                // The tool of another series could write data that this etcd cannot read.
+                drop(fs::remove_file(tool));
+            }
+        }
+
         let directory = Path::new(OWN_ETCD).parent().unwrap_or(Path::new("/"));
         fs::rename(UNPACKED, OWN_ETCD)
             .and_then(|()| File::open(directory)?.sync_all())
@@ -89,7 +147,7 @@ impl Unpacked {
 
 impl Drop for Unpacked {
     fn drop(&mut self) {
-        drop(fs::remove_file(UNPACKED));
+        delete_unpacked();
     }
 }
 

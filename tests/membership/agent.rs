@@ -353,6 +353,7 @@ impl World {
             etcd: None,
             key: String::new(),
             optional_digests: true,
+            lacks_restore_tool: false,
             members_only: false,
             trust: None,
         }

@@ -65,6 +65,7 @@ mod tests {
             etcd: None,
             key: String::new(),
             optional_digests: true,
+            lacks_restore_tool: false,
             members_only: false,
             trust: None,
         }

@@ -105,7 +105,7 @@ pub(super) async fn etcd(folder: &JobFolder) -> Result<End, Error> {
     let old = before.as_ref().and_then(|before| Version::parse(before.etcd.as_ref()?.as_ref()?));
     if let Ok(Found::Program(program)) = etcd::of_service().await
         && old == Some(new)
-        && unpacked.is_like(&program.path)
+        && unpacked.is_like(&program)
     {
         return Ok(End::NotNeeded);
     }

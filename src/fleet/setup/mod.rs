@@ -51,6 +51,9 @@ const OTHER_CLUSTER: &str = "this host is in another cluster; take it out of tha
      `quorate host remove`, or with `quorate cluster leave`, `systemctl stop quorate` and \
      `quorate state reset`";
 
+pub(super) const NO_RESTORE_TOOL: &str = "this host cannot restore a snapshot, because it has no \
+     etcdutl; install that program, or pass --etcd with a whole release";
+
 /// What the user has asked for.
 #[derive(Default)]
 pub(crate) struct Setup {
@@ -292,6 +295,9 @@ impl Setup {
         }
         if !settings::is_client(&settings.variables) && !settings::is_client(&unit::defaults()) {
             self.install_etcd(folder).await?;
+            if !etcd::provide_restore_tool().await? {
+                warn(NO_RESTORE_TOOL);
+            }
         }
         service::install().await?;
         Ok(verdict)

@@ -30,7 +30,7 @@ pub(super) struct Package {
 pub(super) const AGENT: Package = Package {
     name: "quorate",
     depends: &["init-system-helpers"],
-    fields: "Suggests: etcd-server, age
+    fields: "Suggests: etcd-server, etcd-client, age
 Section: admin
 Priority: optional
 Description: agent that keeps a host in the state described in a YAML file

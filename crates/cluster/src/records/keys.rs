@@ -240,6 +240,9 @@ pub struct HostRecord {
     pub optional_digests: bool,
     /// The version of the host's etcd program.
     pub etcd: Option<String>,
+    /// The host has etcd, but no program that can restore a snapshot.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub lacks_restore_tool: bool,
     /// The SHA-256 of the public key in the host's certificate. It is empty if the host has no
     /// certificate, or if an older version of quorate wrote the record.
     #[serde(default, skip_serializing_if = "String::is_empty")]

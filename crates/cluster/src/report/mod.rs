@@ -78,6 +78,9 @@ pub struct Cluster {
     /// disabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfixed: Vec<String>,
+    /// The voters that lack the program for restoring a snapshot.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub cannot_restore: Vec<String>,
 }
 
 /// Returns a warning if the etcd of a member lets hosts bypass their permissions.
@@ -248,7 +251,19 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
         readable,
         protected,
         unfixed,
+        cannot_restore: voters_without_restore_tool(view, &records),
     }
+}
+
+fn voters_without_restore_tool(view: &ClusterView, records: &Records) -> Vec<String> {
+    let mut names = Vec::new();
+    for voter in view.voters() {
+        if records.hosts.get(&voter.host).is_some_and(|host| host.record.lacks_restore_tool) {
+            names.push(voter.host.clone());
+        }
+    }
+    names.sort_unstable();
+    names
 }
 
 /// Describes what the hosts may write to the store. Returns `None` if authentication is disabled.

@@ -44,6 +44,7 @@ fn host_record(n: u64) -> HostRecord {
         key: String::new(),
         members_only: false,
         optional_digests: true,
+        lacks_restore_tool: false,
         trust: None,
         place: String::new(),
     }
@@ -352,4 +353,16 @@ fn protection_is_claimed_only_if_every_etcd_is_fixed() {
     scene.members.extend([2, 3].map(|n| (id(n), fixed.clone())));
     let found = scene.report().cluster.unwrap();
     assert!(found.protected.unwrap().starts_with("3 members may write everything; every other"));
+}
+
+#[test]
+fn only_voters_without_a_restore_tool_get_a_warning() {
+    let mut scene = three();
+    scene.volunteer(4);
+    for host in ["h2", "h4"] {
+        scene.records().hosts.get_mut(host).unwrap().record.lacks_restore_tool = true;
+    }
+
+    let text = text::render(&scene.report());
+    assert!(text.contains("\nwarning    h2 could not restore a snapshot, because"), "{text}");
 }

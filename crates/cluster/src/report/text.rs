@@ -4,7 +4,7 @@
 use super::{Cluster, HostReport, Report};
 use crate::time;
 use crate::topology::status::Role;
-use quorate_base::ident::counted;
+use quorate_base::ident::{counted, listed};
 
 /// Formats the report, with a final line break.
 pub fn render(report: &Report) -> String {
@@ -67,6 +67,14 @@ fn facts(out: &mut Lines, report: &Report, cluster: &Cluster) {
     }
     if let Some(protected) = &cluster.protected {
         out.fact("writes", protected);
+    }
+    if !cluster.cannot_restore.is_empty() {
+        let warning = format!(
+            "{} could not restore a snapshot, because etcdutl is missing; run `quorate host \
+             upgrade --etcd FILE`, or install the package etcd-client and restart the agent",
+            listed(&cluster.cannot_restore)
+        );
+        out.fact("warning", &warning);
     }
     if let Some(note) = &cluster.note {
         out.fact("note", note);

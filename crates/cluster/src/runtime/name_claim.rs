@@ -88,6 +88,7 @@ fn record(agent: &Context) -> HostRecord {
         version: env!("CARGO_PKG_VERSION").into(),
         optional_digests: true,
         etcd: agent.etcd.program.as_ref().map(|e| e.version.to_string()),
+        lacks_restore_tool: agent.etcd.program.iter().any(|etcd| etcd.restore_tool().is_none()),
         key: agent.tls.key_digest().unwrap_or_default(),
         members_only: agent.folder.identity().members_only,
         trust: agent.tls.rests_on(),

@@ -64,7 +64,8 @@ pub async fn etcd_archive() -> anyhow::Result<PathBuf> {
     let packed = tempfile::NamedTempFile::new_in(&target)?;
     let mut tar = tokio::process::Command::new("tar");
     tar.args(["-I", "gzip -1", "-cf"]).arg(packed.path()).arg("-C").arg(etcd.with_file_name(".."));
-    anyhow::ensure!(tar.arg("bin/etcd").status().await?.success(), "tar cannot pack etcd");
+    tar.args(["bin/etcd", "bin/etcdutl"]);
+    anyhow::ensure!(tar.status().await?.success(), "tar cannot pack etcd");
     let archive = target.join("etcd.tar.gz");
     packed.persist(&archive)?;
     Ok(archive)

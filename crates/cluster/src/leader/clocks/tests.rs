@@ -74,6 +74,7 @@ pub(crate) fn agent(host: &str) -> (String, Versioned<HostRecord>) {
         etcd: None,
         key: String::new(),
         optional_digests: true,
+        lacks_restore_tool: false,
         members_only: false,
         trust: None,
     };

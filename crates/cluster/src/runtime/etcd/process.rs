@@ -91,6 +91,31 @@ pub struct Program {
     pub version: Version,
 }
 
+impl Program {
+    /// The programs that can restore a snapshot for this etcd, in order of preference.
+    pub(crate) fn names_of_restore_tool(&self) -> &'static [&'static str] {
+        if (self.version.major, self.version.minor) >= (3, 6) {
+            return &["etcdutl"];
+        }
+        &["etcdutl", "etcdctl"]
+    }
+
+    /// Finds such a program. One beside etcd comes before those on `PATH`, because it has the same
+    /// version.
+    pub fn restore_tool(&self) -> Option<PathBuf> {
+        let search_path = std::env::var_os("PATH").unwrap_or_default();
+        let beside = self.path.parent().map(Path::to_path_buf);
+        for directory in beside.into_iter().chain(std::env::split_paths(&search_path)) {
+            for name in self.names_of_restore_tool() {
+                if directory.join(name).is_file() {
+                    return Some(directory.join(name));
+                }
+            }
+        }
+        None
+    }
+}
+
 /// The result of the search for an etcd program.
 pub enum Found {
     Program(Program),

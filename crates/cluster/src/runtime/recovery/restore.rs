@@ -4,7 +4,7 @@
 //!
 //! The new data is prepared beside the old data, so a restore that fails changes nothing.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use super::draft::Draft;
 use super::{protections, records, remember, whole};
@@ -20,9 +20,6 @@ use crate::runtime::tls;
 use crate::state_folder::{Phase, StateIdentity};
 use crate::time;
 
-/// The etcd programs that can restore a snapshot, in order of preference. From etcd 3.6 on, only
-/// `etcdutl` can do this.
-const PROGRAMS: [&str; 2] = ["etcdutl", "etcdctl"];
 /// The flags for restoring etcd's database file, which has no hash, unlike a snapshot.
 pub(super) const NO_HASH: &[&str] = &["--skip-hash-check"];
 
@@ -181,7 +178,14 @@ pub(super) async fn unpack(
     let name = flags::member_name(identity);
     let peers: Vec<String> = identity.peer.iter().map(|url| format!("{name}={url}")).collect();
     let token = identity.token.as_deref().unwrap_or_default();
-    let program = find(etcd)?;
+    let program = etcd.restore_tool().ok_or_else(|| {
+        format!(
+            "restoring data for etcd {} needs {}, but there is none next to the etcd program or \
+             on PATH (Debian, Ubuntu: apt install etcd-client)",
+            etcd.version,
+            etcd.names_of_restore_tool().join(" or "),
+        )
+    })?;
     let mut command = process::scrubbed(tokio::process::Command::new(&program));
     command
         .env("ETCDCTL_API", "3")
@@ -201,23 +205,4 @@ pub(super) async fn unpack(
     let said = String::from_utf8_lossy(&output.stderr);
     let last = said.lines().last().unwrap_or("no error message").to_owned();
     Err(format!("{} cannot restore the snapshot: {last}", program.display()))
-}
-
-/// Finds `etcdutl` or `etcdctl`, which can restore a snapshot. Searches the directory of the etcd
-/// program first, and then `PATH`.
-fn find(etcd: &process::Program) -> Result<PathBuf, String> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let beside = etcd.path.parent().map(Path::to_path_buf);
-    let places: Vec<PathBuf> = beside.into_iter().chain(std::env::split_paths(&path)).collect();
-    let only_newer = (etcd.version.major, etcd.version.minor) >= (3, 6);
-    let programs = if only_newer { &PROGRAMS[..1] } else { &PROGRAMS[..] };
-    let all = programs.iter().flat_map(|name| places.iter().map(move |dir| dir.join(name)));
-    all.into_iter().find(|file| file.is_file()).ok_or_else(|| {
-        format!(
-            "restoring data for etcd {} needs {}, but there is none next to the etcd program or \
-             on PATH (Debian, Ubuntu: apt install etcd-client)",
-            etcd.version,
-            if only_newer { "etcdutl" } else { "etcdutl or etcdctl" },
-        )
-    })
 }
