@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use super::request::{CommandError, document, finish};
 use crate::agent::jobs::{JobFolder, process};
 use crate::fleet::connection::block_on;
+use crate::fleet::restore;
 use crate::installation;
 use crate::installation::removal::{self, Starter};
 use quorate_exchange::jobs::removal::Progress;
@@ -25,6 +26,8 @@ pub(super) enum Verb {
     State { state_dir: PathBuf, id: JobId },
     /// Print the task of a job
     Task { state_dir: PathBuf, id: JobId },
+    /// Do the step of a restore that standard input names
+    Restore,
     /// Stop the service for good, and delete its keys
     Remove {
         state_dir: PathBuf,
@@ -68,6 +71,10 @@ async fn act(verb: &Verb) -> io::Result<Value> {
         Verb::State { state_dir, id } => JobFolder::new(state_dir, id),
         Verb::Task { state_dir, id } => {
             return Ok(json!(JobFolder::new(state_dir, id).job().map(|job| job.task)));
+        }
+        Verb::Restore => {
+            let request = serde_json::from_str(&io::read_to_string(io::stdin())?)?;
+            return Ok(json!(restore::server::answer(request).await));
         }
         Verb::Remove { state_dir, uninstall } => {
             let done = remove(state_dir, *uninstall).await;

@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use super::connection::Connection;
 use super::request::{CommandError, document, finish_with, print};
-use crate::fleet::ask::plain;
 use crate::fleet::connection::block_on;
-use crate::fleet::progress::{interruptible, line, warn};
+use crate::fleet::progress::{confirm, interruptible, line, numbered, warn};
 use crate::fleet::removal::{Removal, Rest, Subject};
 use crate::fleet::{EXIT_HOSTS, lock};
 use crate::stderr::tell;
@@ -84,15 +83,13 @@ impl Args {
         let removal = Removal::prepare(&self.host, self.uninstall, wait, connected).await?;
         let (host, steps) = (&removal.host, removal.steps());
         let mut json = serde_json::json!({"v": 1, "host": host.as_str(), "steps": steps});
-        let numbered =
-            (1..).zip(&steps).map(|(number, step)| format!("{number:3}. {}\n", plain(step)));
-        let numbered: String = numbered.collect();
+        let numbered = numbered(&steps);
         if self.dry_run {
             return Ok((if self.json { document(&json)? } else { numbered }, 0));
         }
         tell(numbered);
         if !self.yes {
-            confirm(host).await?;
+            confirm(&format!("Remove {host}?"), "nothing was changed").await?;
         }
 
         let done = RefCell::new(Vec::new());
@@ -107,19 +104,4 @@ impl Args {
         let output = if self.json { document(&json)? } else { String::new() };
         Ok((output, if is_failure { EXIT_HOSTS } else { 0 }))
     }
-}
-
-async fn confirm(host: &HostName) -> Result<(), CommandError> {
-    tell(format_args!("Remove {host}? [y/N] "));
-    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
-    let Ok(Some(Ok(answer))) = answer else {
-        tell("\n");
-        return Err(CommandError::failed(
-            "nothing was changed; to go on without a question, pass --yes",
-        ));
-    };
-    if !["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
-        return Err(CommandError::failed("nothing was changed"));
-    }
-    Ok(())
 }

@@ -4,7 +4,7 @@ use std::fmt::Display;
 
 use crate::installation;
 use crate::protocol::{EXIT_FAILED, EXIT_REFUSED, EXIT_TIME};
-use quorate_cluster::StartError;
+use quorate_cluster::{StartError, recovery};
 
 /// The exit code for an invalid command line.
 const EXIT_USAGE: u8 = 2;
@@ -18,6 +18,7 @@ pub(crate) const UNEXPECTED_ANSWER: &str =
     "unexpected answer from the agent; it may run another version of quorate";
 
 /// A command that failed, with its exit code and message.
+#[derive(serde::Serialize, serde::Deserialize)]
 pub(crate) struct CommandError {
     pub(crate) code: u8,
     pub(crate) sentence: String,
@@ -66,5 +67,14 @@ impl From<StartError> for CommandError {
 impl From<installation::Error> for CommandError {
     fn from(error: installation::Error) -> Self {
         CommandError::failed(error.0)
+    }
+}
+
+impl From<recovery::Failure> for CommandError {
+    fn from(failure: recovery::Failure) -> Self {
+        match failure {
+            recovery::Failure::Refused(why) => CommandError::refused(why),
+            recovery::Failure::Failed(why) => CommandError::failed(why),
+        }
     }
 }

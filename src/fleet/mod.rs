@@ -14,6 +14,7 @@ pub(crate) mod paths;
 pub(crate) mod progress;
 pub(crate) mod recipient;
 pub(crate) mod removal;
+pub(crate) mod restore;
 pub(crate) mod roll;
 pub(crate) mod select;
 pub(crate) mod setup;

@@ -32,6 +32,28 @@ pub(crate) fn warn(text: &str) {
     tell(format_args!("warning: {}\n", plain_up_to(text, LINE_MAX)));
 }
 
+/// The steps of a plan as a numbered list.
+pub(crate) fn numbered(steps: &[String]) -> String {
+    let line =
+        |(number, step): (u32, &String)| format!("{number:3}. {}\n", plain_up_to(step, LINE_MAX));
+    (1..).zip(steps).map(line).collect()
+}
+
+/// Asks on standard input. Unless the answer is yes, fails with `otherwise`.
+pub(crate) async fn confirm(question: &str, otherwise: &str) -> Result<(), CommandError> {
+    tell(format_args!("{question} [y/N] "));
+    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
+    let Ok(Some(Ok(answer))) = answer else {
+        tell("\n");
+        let next = "to go on without a question, pass --yes";
+        return Err(CommandError::failed(format!("{otherwise}; {next}")));
+    };
+    if !["y", "yes"].contains(&answer.trim().to_lowercase().as_str()) {
+        return Err(CommandError::failed(otherwise));
+    }
+    Ok(())
+}
+
 /// A wait with a time limit.
 pub(crate) struct Waiting {
     deadline: Instant,

@@ -23,9 +23,11 @@ use super::CommandError;
 use super::ask::plain;
 use super::progress::say;
 use super::summary::Summary;
-use crate::installation::{INSTALL, STATE};
+use crate::installation::{INSTALL, PROGRAM, STATE};
 use quorate_base::ident::HostName;
 use quorate_cluster::address::Url;
+use quorate_cluster::etcd::snapshot;
+use quorate_cluster::records::keys;
 use quorate_cluster::runtime::etcd::process::THIS_PROGRAM;
 use quorate_cluster::state_folder::StateIdentity;
 use quorate_cluster::tls::token::digest;
@@ -33,7 +35,7 @@ use quorate_cluster::tls::token::digest;
 /// Where uploads go. `/tmp` may forbid programs.
 pub(super) const CACHE: &str = "/var/cache/quorate";
 /// How many machines a command works on at once. A jump host accepts 10 logins at a time.
-const AT_ONCE: usize = 8;
+pub(super) const AT_ONCE: usize = 8;
 /// The most output that is read from another machine. That holds the status of a large host.
 const OUTPUT_BYTES_MAX: u64 = 64 << 20;
 /// All that a login shell gets. It means the same to sh, csh and fish.
@@ -78,7 +80,7 @@ impl FromStr for Destination {
     }
 }
 
-/// A package of quorate, this program, or a release of etcd.
+/// A package of quorate, this program, a release of etcd, or a snapshot.
 pub(crate) struct Package {
     pub(crate) bytes: Vec<u8>,
     pub(crate) sha256: String,
@@ -105,6 +107,30 @@ impl Package {
         if !bytes.starts_with(b"\x1f\x8b") {
             let why = "is no release of etcd, such as etcd-v3.5.30-linux-amd64.tar.gz";
             return Err(CommandError::failed(format!("{} {why}", path.display())));
+        }
+        Ok(Package { sha256: digest(&bytes), bytes, is_own: false })
+    }
+
+    /// Reads a snapshot of the store.
+    pub(crate) fn read_snapshot(path: &Path) -> Result<Package, CommandError> {
+        let bytes =
+            std::fs::read(path).map_err(CommandError::of(format!("read {}", path.display())))?;
+        let refuse = |why| {
+            Err(CommandError::refused(format!(
+                "cannot restore {}: {why}; `quorate cluster snapshot list` shows a voter's snapshots",
+                path.display()
+            )))
+        };
+
+        let mut check = snapshot::Check::default();
+        for piece in bytes.chunks(1 << 16) {
+            check.take(piece);
+        }
+        if !check.whole() {
+            return refuse("it is damaged, compressed, or no snapshot");
+        }
+        if !snapshot::mentions(&bytes, &keys::cluster()) {
+            return refuse("it is not from a cluster that quorate has created");
         }
         Ok(Package { sha256: digest(&bytes), bytes, is_own: false })
     }
@@ -305,8 +331,12 @@ impl Session {
             .map_err(|_| CommandError::failed(why))
     }
 
-    /// Installs a package after [`Session::upload`].
-    pub(super) async fn install(&self, package: &Package) -> Result<(), CommandError> {
+    /// Installs a package after [`Session::upload`]. A quorate that is installed stays, because
+    /// only an upgrade protects the quorum.
+    pub(super) async fn install_if_missing(&self, package: &Package) -> Result<(), CommandError> {
+        if self.run(&["test", "-e", PROGRAM], Input::None).await?.is_success() {
+            return Ok(());
+        }
         let words = ["sh", "-c", INSTALL, "sh", "install", &package.path()];
         self.must("install quorate", &words, Input::None).await.map(drop)
     }

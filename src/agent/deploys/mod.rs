@@ -6,7 +6,7 @@ mod dry_run;
 mod follower;
 mod lines;
 mod reader;
-mod storage;
+pub(crate) mod storage;
 mod trial;
 
 use std::collections::BTreeSet;

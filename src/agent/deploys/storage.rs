@@ -68,6 +68,11 @@ struct Running {
     revoked: Vec<RunningDeploy>,
 }
 
+/// Whether the agent with this state directory applies a deploy, or has done so until it stopped.
+pub(crate) fn has_deploy(state_dir: &Path) -> bool {
+    Storage::new(state_dir).running().is_some()
+}
+
 impl Storage {
     pub(super) fn new(state_dir: &Path) -> Self {
         Storage { folder: state_dir.join(FOLDER), writing: Arc::default() }

@@ -116,6 +116,7 @@ impl Agent {
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let deploy = self.cluster.is_some().then(|| self.deploy_status());
         let held = self.export_problems();
+        let unpublished = Some(self.exchange.unpublished()).filter(|count| *count > 0);
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
         let lost = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
@@ -166,6 +167,7 @@ impl Agent {
             waits_for,
             resources: settings.into_iter().chain(resources).collect(),
             exports: published.exports,
+            unpublished,
             collected: self.desired.planner.collected().len(),
             judged: self.desired.planner.judged(),
             messages: messages.into_iter().map(|text| secrets::hide(text).into()).collect(),

@@ -37,7 +37,7 @@ mod instance;
 mod leases;
 pub(crate) mod private_key;
 mod publisher;
-mod saved_exports;
+pub(crate) mod saved_exports;
 mod seal_keys;
 mod sealer;
 pub(crate) mod site;

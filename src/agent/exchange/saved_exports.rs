@@ -21,7 +21,7 @@ use quorate_exchange::exchange::working_set::WorkingSet;
 use quorate_exchange::exchange::working_set::saved::{self, Header, SavedExports};
 
 /// All versions use this name, so that no upgrade or downgrade leaves an outdated file beside it.
-const FILE: &str = "collected.json";
+pub(crate) const FILE: &str = "collected.json";
 /// The file is written anew when the changes are this much larger than its first line.
 const SLACK_BYTES: usize = 256 << 10;
 /// The longest pause between two attempts to save all exports after a failure.

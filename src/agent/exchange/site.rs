@@ -27,7 +27,7 @@ use quorate_exchange::exchange::site::policy;
 use quorate_resources::graph::{Program, ResourceSpec};
 
 /// The file in the state directory that caches host labels, decommissioned hosts and the policy.
-const FILE: &str = "site.json";
+pub(crate) const FILE: &str = "site.json";
 /// After a change to the hosts, their labels or the policy, the agent waits this long before it
 /// updates the etcd permissions. One update can then cover several changes.
 const CHANGE_DELAY: Duration = Duration::from_millis(500);

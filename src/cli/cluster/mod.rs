@@ -24,6 +24,7 @@ mod history;
 mod issue;
 mod recover;
 mod rejoin;
+mod restore;
 mod roll;
 mod snapshot;
 mod status;
@@ -49,6 +50,8 @@ Examples:
   quorate cluster away h2 2h        announce up to 2 hours of downtime for h2
   quorate cluster roll              restart all agents, one at a time
   quorate cluster snapshot save     save the whole store to a file
+  quorate cluster restore FILE ssh://h1 ssh://h2 ssh://h3
+                                    restore the cluster on these servers
   quorate cluster recover --lost-quorum
                                     recover from a permanent loss of quorum
   quorate cluster history           list membership changes and their reasons
@@ -90,6 +93,8 @@ enum Verb {
     Roll(roll::Args),
     /// Save, list and restore snapshots of the store
     Snapshot(snapshot::Args),
+    /// Restore a whole cluster from a snapshot, over ssh
+    Restore(restore::Args),
     /// Recover the cluster from a permanent loss of quorum
     Recover(recover::Args),
     /// Make this host forget its cluster, so that it can join another cluster
@@ -121,6 +126,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         Verb::Away(args) => change::away(args),
         Verb::Roll(args) => roll::run(args),
         Verb::Snapshot(args) => snapshot::run(args),
+        Verb::Restore(args) => restore::run(args),
         Verb::Recover(args) => recover::run(args),
         Verb::Rejoin(args) => rejoin::run(args),
         Verb::History(args) => history::run(args),

@@ -11,7 +11,7 @@ use crate::installation::{self, controls_systemd};
 use crate::protocol::EXIT_TIME;
 use crate::protocol::socket::{self, Topic};
 use crate::protocol::status::Status;
-use quorate_cluster::recovery::{Failure, Outcome, Recovery};
+use quorate_cluster::recovery::{Outcome, Recovery};
 use quorate_cluster::requests::Request;
 use quorate_cluster::runtime::etcd::process::Found;
 use quorate_cluster::runtime::recovery;
@@ -133,13 +133,8 @@ fn recover_offline(folder: &Path, recovery: &Recovery) -> Result<String, Command
             etcd = Some(program.path);
         }
     }
-    match recovery::offline(folder, &host, recovery, etcd.as_deref()) {
-        Ok(report) => {
-            Ok(format!("{}; now start the agent of {host}", report.trim_end_matches('.')))
-        }
-        Err(Failure::Refused(why)) => Err(CommandError::refused(why)),
-        Err(Failure::Failed(why)) => Err(CommandError::failed(why)),
-    }
+    let report = recovery::offline(folder, &host, recovery, etcd.as_deref())?;
+    Ok(format!("{}; now start the agent of {host}", report.trim_end_matches('.')))
 }
 
 fn recover_through_agent(

@@ -19,7 +19,9 @@ Examples:
   quorate cluster snapshot save  save the whole store to a file
   quorate cluster snapshot list  check and list the snapshots of this host
   quorate cluster snapshot restore FILE
-                                 create a new cluster from a snapshot
+                                 create a new cluster on this host alone
+
+To restore a cluster on several servers, use `quorate cluster restore`.
 
 Snapshots are stored in snapshots/ in the state directory. The agent keeps the five newest manual \
 snapshots and the five newest automatic snapshots. It keeps fewer automatic snapshots if the disk \

@@ -219,6 +219,23 @@ pub(crate) fn replaced_by(name: Option<&str>, seeds: &[String]) -> Vec<String> {
     remembered().into_iter().filter(is_replaced).map(|cluster| cluster.name).collect()
 }
 
+/// The remembered clusters that have a seed with this property.
+pub(crate) fn names_with_seed(is_meant: impl Fn(&str) -> bool) -> Vec<String> {
+    let has_seed = |cluster: &Remembered| cluster.seeds.iter().any(|seed| is_meant(seed));
+    remembered().into_iter().filter(has_seed).map(|cluster| cluster.name).collect()
+}
+
+/// Deletes the login with this name, unless it is the one for these seeds.
+pub(super) fn free_name(name: &str, seeds: &[String]) -> Result<(), CommandError> {
+    for cluster in remembered() {
+        if cluster.name == name && !seeds.iter().any(|seed| cluster.seeds.contains(seed)) {
+            fs::remove_dir_all(&cluster.folder)
+                .map_err(CommandError::of(format!("remove {}", cluster.folder.display())))?;
+        }
+    }
+    Ok(())
+}
+
 fn plain(url: &str) -> &str {
     url.trim_end_matches('/')
 }

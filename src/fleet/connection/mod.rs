@@ -11,7 +11,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use self::certificate::{Remembered, Saved};
 pub(crate) use self::certificate::{
-    choose, name_of_authority, parse_name, replace_seeds, replaced_by,
+    choose, name_of_authority, names_with_seed, parse_name, replace_seeds, replaced_by,
 };
 use self::portable::PortableLogin;
 use crate::fleet::CommandError;
@@ -36,6 +36,7 @@ const AT_ONCE: Duration = Duration::from_secs(1);
 const NOTICE: Duration = Duration::from_hours(30 * 24);
 
 /// What the user has said about a cluster and about this machine's certificate for it.
+#[derive(Default)]
 pub(crate) struct Login {
     /// The name of the cluster on this machine.
     pub(crate) cluster: Option<String>,
@@ -337,6 +338,27 @@ pub(crate) async fn log_in(
         .into_iter()
         .find(|known| known.seeds.iter().any(|seed| seeds.contains(seed)));
     Ok(own.map(|own| own.name).unwrap_or_default())
+}
+
+/// Like [`log_in`], for a cluster that takes the place of the one with this name.
+pub(crate) async fn replace_login(
+    invitation: &Invitation,
+    cluster: Option<&str>,
+) -> Result<String, CommandError> {
+    let Some(name) = cluster else { return log_in(invitation, None).await };
+    let seeds = invitation.urls();
+    certificate::may_name(&seeds, name)?;
+
+    log_in(invitation, None).await?;
+    certificate::free_name(name, &seeds)?;
+    certificate::label(&seeds, cluster, None)?;
+    Ok(name.to_owned())
+}
+
+/// Connects with the login that has this name.
+pub(crate) async fn open_named(name: &str) -> Result<Connected, CommandError> {
+    let login = Login { cluster: Some(name.to_owned()), ..Login::default() };
+    login.open(login.remembered(None)?).await
 }
 
 fn with_certificate(access: StoreAccess, deployer: Deployer) -> StoreAccess {

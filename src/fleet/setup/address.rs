@@ -15,7 +15,7 @@ use quorate_cluster::runtime::check_port;
 const CONNECT: Duration = Duration::from_secs(3);
 
 /// The address of the first host. A public one must be the user's choice.
-pub(super) fn of_first_host() -> Result<IpAddr, CommandError> {
+pub(in crate::fleet) fn of_first_host() -> Result<IpAddr, CommandError> {
     let facts = crate::agent::facts::read().to_json();
     let found = ["ip", "ip6"].iter().find_map(|fact| facts[fact].as_str()?.parse().ok());
     let why = match found {
@@ -57,7 +57,7 @@ pub(super) async fn towards(seeds: &[Url], limit: Duration) -> Result<IpAddr, Co
 }
 
 /// Whether this machine has the address.
-pub(super) fn is_own(address: IpAddr) -> bool {
+pub(in crate::fleet) fn is_own(address: IpAddr) -> bool {
     std::net::UdpSocket::bind((address, 0)).is_ok()
 }
 

@@ -3,9 +3,9 @@
 //! Both succeed only if the cluster sees the host. On a host that is in a cluster already, they
 //! change nothing if it is well, and otherwise start it again with the new token and flags.
 
-mod address;
-mod service;
-mod settings;
+pub(super) mod address;
+pub(super) mod service;
+pub(super) mod settings;
 mod standing;
 mod vote;
 
@@ -28,9 +28,9 @@ use super::summary::{Summary, converged};
 use super::{CommandError, EXIT_HOSTS};
 use crate::installation::etcd::{self, Unpacked};
 use crate::installation::service::{self as unit, systemctl};
-use crate::installation::{self, PROGRAM, controls_systemd, identity, state_dir};
+use crate::installation::{self, controls_systemd, identity, state_dir};
 use crate::protocol::socket::{self, Accept};
-use crate::protocol::status::{self, Health, Role, State, Status, StoreState};
+use crate::protocol::status::{self, Role, State, Status, StoreState};
 use quorate_base::ident::{HostName, listed};
 use quorate_base::state_file::{Survives, write};
 use quorate_cluster::etcd::flags::Version;
@@ -72,13 +72,13 @@ pub(crate) struct Setup {
 }
 
 /// A host that its cluster sees.
-struct Entered {
+pub(super) struct Entered {
     /// What the command has done, for the user.
     text: String,
     changed: bool,
     cluster: Box<Cluster>,
     /// Why the host cannot be a voter.
-    obstacle: Option<String>,
+    pub(super) obstacle: Option<String>,
     warnings: Vec<String>,
 }
 
@@ -91,7 +91,7 @@ fn owner(state_dir: &Path) -> Option<HostName> {
 }
 
 /// Like [`owner`], but `None` for a clone whose identity was reset.
-fn required_name(state_dir: &Path) -> Option<HostName> {
+pub(super) fn required_name(state_dir: &Path) -> Option<HostName> {
     HostName::parse(identity(state_dir)?.required_name()?).ok()
 }
 
@@ -99,7 +99,7 @@ fn has_lost_address(saved: &Settings) -> bool {
     settings::address(&saved.variables).is_some_and(|address| !address::is_own(address))
 }
 
-fn machine_name() -> Option<HostName> {
+pub(super) fn machine_name() -> Option<HostName> {
     HostName::parse(nix::unistd::gethostname().ok()?.to_str()?).ok()
 }
 
@@ -126,10 +126,7 @@ impl Setup {
         unit::reload().await?;
 
         let folder = state_dir(&name);
-        let mut entered = match is_in_cluster(&folder) {
-            true => self.repeat(&folder).await?,
-            false => self.enter_first(&folder, name).await?,
-        };
+        let mut entered = self.get_in(&folder, name).await?;
         let stays = "the host stays in the cluster";
         if self.invitation.is_none() {
             interruptible(stays, self.protect(&folder, &mut entered)).await?;
@@ -147,6 +144,18 @@ impl Setup {
         let code = if problem.is_some() { EXIT_HOSTS } else { 0 };
         let text = format!("{text}; {}", problem.unwrap_or_else(|| converged(&status)));
         Ok(Summary { host: status.host, code, text, changed, warnings, ..Summary::default() })
+    }
+
+    /// Returns when the cluster sees the host. The caller holds [`service::lock`].
+    pub(super) async fn get_in(
+        &self,
+        folder: &Path,
+        name: HostName,
+    ) -> Result<Entered, CommandError> {
+        if is_in_cluster(folder) {
+            return self.repeat(folder).await;
+        }
+        self.enter_first(folder, name).await
     }
 
     async fn enter_first(&self, folder: &Path, name: HostName) -> Result<Entered, CommandError> {
@@ -303,7 +312,7 @@ impl Setup {
         Ok(verdict)
     }
 
-    async fn install_etcd(&self, folder: &Path) -> Result<(), CommandError> {
+    pub(super) async fn install_etcd(&self, folder: &Path) -> Result<(), CommandError> {
         if let Some(archive) = &self.etcd {
             let of_data = identity(folder).and_then(|identity| Version::parse(&identity.etcd?));
             return Ok(Unpacked::from(archive).await?.install(of_data.as_slice())?);
@@ -384,7 +393,7 @@ impl Setup {
             let mut why =
                 status.reason.clone().unwrap_or("the agent has not reached the cluster".into());
             // After a restore, the agent does not trust the exports in the store.
-            let has_read = status.store.state != StoreState::Syncing || rejects(&status);
+            let has_read = status.store.state != StoreState::Syncing || status.rejects_deploy();
             if has_read && status.has_quorum() {
                 match standing::of(folder).await {
                     Standing::Seen(cluster) => return Ok(cluster),
@@ -432,11 +441,13 @@ impl Setup {
         loop {
             let status = status::ask(folder).unwrap_or_default();
             // A host that manages nothing can lose nothing to a restored store.
-            let has_accepted = distrusts(&status)
+            let has_accepted = status.distrusts_store()
                 && status.converged
                 && status.resources.is_empty()
                 && socket::ask_to_accept(folder, Accept::Store).is_ok_and(|it| it.doubted);
-            let is_settled = (status.converged && !has_accepted) || rejects(&status);
+            let needs_operator = status.distrusts_store() && !status.resources.is_empty();
+            let is_settled =
+                (status.converged && !has_accepted) || needs_operator || status.rejects_deploy();
             if is_settled || !waiting.again(reason_to_wait(&status)).await {
                 return Ok(status);
             }
@@ -476,16 +487,7 @@ fn with_overrides(error: CommandError, settings: &Settings) -> CommandError {
     CommandError { sentence: format!("{}; note that {note}", error.sentence), ..error }
 }
 
-fn rejects(status: &Status) -> bool {
-    status.deploy.as_ref().is_some_and(|deploy| deploy.rejected.is_some())
-}
-
-/// Whether the agent keeps its old deploy and exports, because the store was restored.
-fn distrusts(status: &Status) -> bool {
-    status.store.state == StoreState::Stale && status.health == Health::Degraded
-}
-
-fn reason_to_wait(status: &Status) -> &str {
+pub(super) fn reason_to_wait(status: &Status) -> &str {
     status.waits_for.first().map_or("the agent has not converged", String::as_str)
 }
 
@@ -493,7 +495,7 @@ fn problem(status: &Status) -> Option<String> {
     if let Some(rejected) = status.deploy.as_ref().and_then(|deploy| deploy.rejected.as_ref()) {
         return Some(format!("rejected deploy {}: {}", rejected.id, rejected.why));
     }
-    if distrusts(status) {
+    if status.distrusts_store() {
         return Some(
             "it keeps its deploy and exports from before the restore; to drop them, run `quorate \
              collect accept --store` on it"
@@ -510,17 +512,14 @@ fn problem(status: &Status) -> Option<String> {
     (!problems.is_empty()).then(|| problems.join("; "))
 }
 
-/// Runs `init` or `join` on another machine, after [`Session::upload`]. A quorate that is installed
-/// there stays, because only an upgrade protects the quorum.
+/// Runs `init` or `join` on another machine, after [`Session::upload`].
 pub(crate) async fn over_ssh(
     session: &Session,
     package: &Package,
     words: &[String],
     input: Input<'_>,
 ) -> Result<Summary, CommandError> {
-    if !session.run(&["test", "-e", PROGRAM], Input::None).await?.is_success() {
-        session.install(package).await?;
-    }
+    session.install_if_missing(package).await?;
     let program = package.program();
     let words = [&program].into_iter().chain(words).map(String::as_str).chain(["--json"]);
     session.json(&words.collect::<Vec<_>>(), input).await

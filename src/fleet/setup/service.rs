@@ -15,7 +15,7 @@ use crate::installation::{GRAPH, PROGRAM, STATE, put};
 use quorate_cluster::runtime::etcd::process::THIS_PROGRAM;
 
 /// Waits for an earlier `init` or `join`. One may run on after its ssh connection has ended.
-pub(super) async fn lock(limit: Duration) -> Result<File, CommandError> {
+pub(in crate::fleet) async fn lock(limit: Duration) -> Result<File, CommandError> {
     const LOCK: &str = "/run/quorate-setup.lock";
     let opened = File::options().append(true).create(true).mode(0o600).open(LOCK);
     let file = opened.map_err(CommandError::of(format!("open {LOCK}")))?;
@@ -47,6 +47,15 @@ pub(super) async fn own_graph() -> Result<Option<String>, CommandError> {
     let is_empty =
         program.is_some_and(|program| program.resources.is_empty() && program.collect.is_empty());
     Ok((!is_empty).then(|| format!("{path} has resources")))
+}
+
+/// Whether the agent runs a graph file with resources, or has done so in its cluster.
+pub(in crate::fleet) async fn keeps_graph() -> Result<bool, CommandError> {
+    let saved = saved();
+    if saved == Settings::default() {
+        return Ok(own_graph().await?.is_some());
+    }
+    Ok(!saved.follows)
 }
 
 /// Installs this program and its unit, as far as they are missing.

@@ -16,7 +16,8 @@ pub(crate) const SIZE: u16 = 3;
 const CLIENT_URLS: &str = "QUORATE_CLIENT_URLS";
 const SERVER_URLS: &str = "QUORATE_SERVER_URLS";
 const NO_SERVER: &str = "QUORATE_NO_SERVER";
-const ZONE: &str = "QUORATE_ZONE";
+pub(in crate::fleet) const ZONE: &str = "QUORATE_ZONE";
+pub(in crate::fleet) const HOSTNAME: &str = "QUORATE_HOSTNAME";
 
 /// The settings of the service for its cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -53,7 +54,7 @@ impl Settings {
     pub(super) fn first(setup: &Setup, name: &HostName, address: IpAddr) -> Settings {
         let mut settings = Settings { follows: !setup.keep_graph, ..Settings::default() };
         // The host keeps its name if the machine gets another one.
-        settings.set("QUORATE_HOSTNAME", name);
+        settings.set(HOSTNAME, name);
         if setup.invitation.is_none() {
             settings.set("QUORATE_IDEAL_CLUSTER_SIZE", setup.size.unwrap_or(SIZE));
         }
@@ -86,7 +87,7 @@ impl Settings {
 }
 
 /// Whether a host with these variables never runs etcd.
-pub(super) fn is_client(variables: &Variables) -> bool {
+pub(in crate::fleet) fn is_client(variables: &Variables) -> bool {
     variables.get(NO_SERVER).is_some_and(|value| !["false", "0", "no", "off"].contains(&&**value))
 }
 
@@ -97,7 +98,7 @@ pub(super) fn listen_urls(variables: &Variables) -> [Option<Url>; 2] {
 }
 
 /// The address at which a host listens, unless its URL has a name.
-pub(super) fn address(variables: &Variables) -> Option<IpAddr> {
+pub(in crate::fleet) fn address(variables: &Variables) -> Option<IpAddr> {
     listen_urls(variables)[0].as_ref()?.address()
 }
 

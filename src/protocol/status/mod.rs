@@ -97,6 +97,9 @@ pub struct Status {
     pub resources: Vec<ResourceStatus>,
     /// The number of exports that the host has published.
     pub exports: usize,
+    /// How many of its exports the host has yet to write to the store.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unpublished: Option<usize>,
     /// The number of resources that the host has collected.
     pub collected: usize,
     /// The number of exports that were checked against the collect rules in the last update.
@@ -271,6 +274,17 @@ impl Status {
     /// The resources that are in this state, without borders.
     pub fn resources_in(&self, state: State) -> impl Iterator<Item = &ResourceStatus> {
         self.resources.iter().filter(move |resource| resource.state == state && !resource.border)
+    }
+
+    /// Whether the agent keeps its old labels and exports, because the store was replaced.
+    pub(crate) fn distrusts_store(&self) -> bool {
+        let problem = self.deploy.as_ref().and_then(|deploy| deploy.problem.as_ref());
+        problem.is_some_and(|problem| *problem == convergence::Problem::Store)
+    }
+
+    /// Whether the agent cannot use the deploy that is meant for it.
+    pub(crate) fn rejects_deploy(&self) -> bool {
+        self.deploy.as_ref().is_some_and(|deploy| deploy.rejected.is_some())
     }
 
     /// Whether the host sees a cluster that has a quorum.

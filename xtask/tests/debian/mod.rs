@@ -13,6 +13,7 @@ mod own_service;
 mod past;
 mod pkg;
 mod puppet;
+mod restore;
 mod servers;
 mod ssh;
 mod support;

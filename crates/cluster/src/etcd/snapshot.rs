@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use uuid::Uuid;
 
 use crate::time;
 
@@ -151,6 +152,36 @@ impl Check {
     }
 }
 
+/// The first bytes of a snapshot's hash. The UUID of a restored cluster ends in them, so each of
+/// its hosts can tell which snapshot it comes from, even while no agent runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Origin([u8; 6]);
+
+impl Origin {
+    /// Reads the end of a snapshot, which is its hash.
+    pub fn of(snapshot: &[u8]) -> Option<Origin> {
+        Some(Origin(*snapshot.last_chunk::<HASH>()?.first_chunk()?))
+    }
+
+    /// Turns a random UUID into that of a restored cluster.
+    pub fn stamp(self, random: Uuid) -> Uuid {
+        let mut bytes = random.into_bytes();
+        bytes[10..].copy_from_slice(&self.0);
+        Uuid::from_bytes(bytes)
+    }
+
+    /// Whether the cluster with this UUID was restored from the snapshot.
+    pub fn has_created(self, cluster: &str) -> bool {
+        Uuid::parse_str(cluster).is_ok_and(|uuid| uuid.as_bytes().ends_with(&self.0))
+    }
+}
+
+/// Whether a key or a value in the snapshot has this text, or has had it lately. etcd's database
+/// neither splits nor compresses them, so a machine without etcd can look for an ID.
+pub fn mentions(snapshot: &[u8], text: &str) -> bool {
+    !text.is_empty() && memchr::memmem::find(snapshot, text.as_bytes()).is_some()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -160,6 +191,16 @@ mod tests {
         let hash = Sha256::digest(&bytes);
         bytes.extend_from_slice(&hash);
         bytes
+    }
+
+    #[test]
+    fn uuid_of_a_restored_cluster_names_only_its_snapshot() {
+        let origin = Origin::of(&snapshot(1)).unwrap();
+        let uuid = origin.stamp(Uuid::max()).to_string();
+
+        assert!(uuid.starts_with("ffffffff-ffff-ffff-ffff-"), "{uuid}");
+        assert!(origin.has_created(&uuid));
+        assert!(!Origin::of(&snapshot(2)).unwrap().has_created(&uuid));
     }
 
     fn whole(bytes: &[u8], piece: usize) -> bool {

@@ -66,7 +66,7 @@ impl KnownHost {
     }
 
     /// Whether the host ignores the store's exports until an operator accepts the store.
-    fn distrusts_store(&self) -> bool {
+    pub fn distrusts_store(&self) -> bool {
         self.status().is_some_and(|status| status.problem == Some(Problem::Store.into()))
     }
 }

@@ -2,13 +2,13 @@
 //! directory. On a nearly full disk, snapshots are removed to leave space for etcd.
 
 use std::fs::{self, File, Permissions};
-use std::io::{self, Read, Write};
+use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::etcd::snapshot::{self, Check, RESERVE, Snapshot};
+use crate::etcd::snapshot::{self, Check, Origin, RESERVE, Snapshot};
 use crate::report::text::bytes;
 use crate::runtime::{Context, now_seconds};
 use crate::topology::status::Role;
@@ -228,6 +228,15 @@ pub fn list(state: &Path) -> io::Result<Vec<Snapshot>> {
         Ok(Snapshot { file: path.display().to_string(), at, why, bytes, whole })
     };
     names.into_iter().map(one).collect()
+}
+
+/// Reads the [`Origin`] of a complete snapshot.
+pub(in crate::runtime) fn origin(path: &Path) -> io::Result<Origin> {
+    let mut file = File::open(path)?;
+    let mut hash = Vec::new();
+    file.seek(SeekFrom::End(-32))?;
+    file.read_to_end(&mut hash)?;
+    Origin::of(&hash).ok_or_else(|| io::ErrorKind::UnexpectedEof.into())
 }
 
 /// Returns the size of a snapshot file, and whether the snapshot is complete.

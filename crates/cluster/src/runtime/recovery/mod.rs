@@ -23,6 +23,8 @@ mod protections;
 mod records;
 mod restore;
 
+pub use restore::Restored;
+
 /// How long the other members may take to answer.
 const ASK: Duration = Duration::from_secs(3);
 
@@ -47,6 +49,19 @@ pub fn offline(
         _ => Failure::Refused(why.to_string()),
     })?;
     runtime.block_on(run(&folder, wanted, etcd))
+}
+
+/// Creates a new cluster from a snapshot, in the state directory of a stopped agent.
+///
+/// # Errors
+/// The snapshot is damaged, the old cluster still works, or etcd fails. Nothing is changed then.
+pub async fn from_snapshot(
+    folder: &StateFolder,
+    etcd: &process::Program,
+    file: &Path,
+) -> Result<Restored, Failure> {
+    process::end_orphans(&folder.etcd_dir()).await;
+    restore::run(folder, etcd, file).await
 }
 
 /// Runs a recovery while the agent restarts. Saves the outcome in the state directory `path`, where
@@ -95,7 +110,7 @@ async fn run(
     process::end_orphans(&folder.etcd_dir()).await;
     match wanted {
         Recovery::LostQuorum { from, peer, .. } => lost_quorum(folder, &etcd, from, peer).await,
-        Recovery::Snapshot { file } => restore::run(folder, &etcd, file).await,
+        Recovery::Snapshot { file } => Ok(restore::run(folder, &etcd, file).await?.describe(file)),
     }
 }
 

@@ -6,6 +6,8 @@
 
 use std::path::Path;
 
+use uuid::Uuid;
+
 use super::draft::Draft;
 use super::{protections, records, remember, whole};
 use crate::etcd::flags;
@@ -13,8 +15,8 @@ use crate::etcd_store::EtcdStore;
 use crate::protections::Protections;
 use crate::recovery::Failure;
 use crate::runtime::etcd::private::{Private, access_of};
-use crate::runtime::etcd::process;
 use crate::runtime::etcd::rpc::Rpc;
+use crate::runtime::etcd::{process, snapshots};
 use crate::runtime::state_folder::StateFolder;
 use crate::runtime::tls;
 use crate::state_folder::{Phase, StateIdentity};
@@ -28,31 +30,50 @@ const NOT_CARRIED: &str = "Warning: this host's old data cannot be read, so revo
     authentication are those of the snapshot. If you ran `quorate cluster expel`, `auth revoke` \
     or `auth enable` after the snapshot was saved, run them again. ";
 
+/// A cluster that was restored from a snapshot.
+pub struct Restored {
+    /// Its UUID.
+    pub uuid: String,
+    /// Sentences about the lockouts that it has kept or lost. Each ends in a space.
+    pub notes: String,
+    /// A snapshot lacks the CA, so the hosts of another cluster need new certificates.
+    has_other_authority: bool,
+}
+
+impl Restored {
+    /// The result for an operator who brings the other hosts back by hand.
+    pub(super) fn describe(&self, file: &Path) -> String {
+        let Restored { uuid, notes, has_other_authority } = self;
+        let next = if *has_other_authority { RESET } else { REJOIN };
+        let at = file.file_name().and_then(|name| name.to_str());
+        let at = at.and_then(crate::etcd::snapshot::parse).map(|(at, _)| time::date(at));
+        format!(
+            "restored the snapshot {}{}. The new cluster has the ID {uuid}. The old data is in \
+             archive/. {notes}{next}",
+            file.display(),
+            at.map(|at| format!(" (saved {at})")).unwrap_or_default()
+        )
+    }
+}
+
 pub(super) async fn run(
     folder: &StateFolder,
     etcd: &process::Program,
     file: &Path,
-) -> Result<String, Failure> {
+) -> Result<Restored, Failure> {
     whole(file)?;
     alive(folder).await?;
+    let origin = snapshots::origin(file).map_err(|why| format!("{}: {why}", file.display()))?;
+    let uuid = origin.stamp(Uuid::new_v4()).to_string();
+
     let own = folder.identity().cluster_uuid;
     let replaced = protections::of_own_data(folder, etcd).await;
-    let Created { uuid, former, carried } =
-        found(folder, etcd, (file, &[]), &[], Some(&replaced)).await?;
+    let Created { former, carried } =
+        found(folder, etcd, &uuid, (file, &[]), &[], Some(&replaced)).await?;
+
     let warning = if own.is_some() && !replaced.are_known() { NOT_CARRIED } else { "" };
-    // A snapshot does not contain the CA, so this host keeps its own CA. If the snapshot comes from
-    // another cluster, that cluster's hosts may have certificates from a different CA. Those hosts
-    // then need new certificates.
-    let other_ca = own != Some(former) && tls::given(folder.path()).authority.exists();
-    let next = if other_ca { RESET } else { REJOIN };
-    let at = file.file_name().and_then(|name| name.to_str());
-    let at = at.and_then(crate::etcd::snapshot::parse).map(|(at, _)| time::date(at));
-    Ok(format!(
-        "restored the snapshot {}{}. The new cluster has the ID {uuid}. The old data is in \
-         archive/. {carried}{warning}{next}",
-        file.display(),
-        at.map(|at| format!(" (saved {at})")).unwrap_or_default()
-    ))
+    let has_other_authority = own != Some(former) && tls::given(folder.path()).authority.exists();
+    Ok(Restored { uuid, notes: carried + warning, has_other_authority })
 }
 
 /// The message that tells the operator what to do on the other hosts.
@@ -64,8 +85,6 @@ const RESET: &str = "On other hosts of the old cluster, run `quorate state reset
 
 /// A cluster that was created from an existing database.
 struct Created {
-    /// The UUID of the new cluster.
-    uuid: String,
     /// The UUID of the old cluster, from which the data came.
     former: String,
     /// Sentences about the protections that were carried over.
@@ -93,7 +112,9 @@ pub(super) async fn from_own_data(
     private.end().await;
     replayed?;
     let database = folder.etcd_dir().join("member/snap/db");
-    Ok(found(folder, etcd, (&database, NO_HASH), peer, None).await?.uuid)
+    let uuid = Uuid::new_v4().to_string();
+    found(folder, etcd, &uuid, (&database, NO_HASH), peer, None).await?;
+    Ok(uuid)
 }
 
 /// Creates the cluster from the database `file`. `further` holds extra flags for the restore
@@ -102,6 +123,7 @@ pub(super) async fn from_own_data(
 async fn found(
     folder: &StateFolder,
     etcd: &process::Program,
+    uuid: &str,
     (file, further): (&Path, &[&str]),
     peer: &[String],
     replaced: Option<&Protections>,
@@ -119,9 +141,9 @@ async fn found(
         )));
     }
     folder.keep().map_err(|why| why.to_string())?;
-    let (uuid, token) = (uuid::Uuid::new_v4().to_string(), uuid::Uuid::new_v4().to_string());
+    let token = Uuid::new_v4().to_string();
     identity.phase = Phase::Member;
-    identity.cluster_uuid = Some(uuid.clone());
+    identity.cluster_uuid = Some(uuid.to_owned());
     identity.token = Some(token.clone());
     identity.initial_cluster = Vec::new();
     identity.etcd = Some(etcd.version.to_string());
@@ -131,12 +153,12 @@ async fn found(
     let prepared = async {
         let probe = private.leads().await?;
         let store = EtcdStore::new(private.endpoints(probe.cluster));
-        let former = records::renew(&store, Some((uuid.clone(), token))).await?;
+        let former = records::renew(&store, Some((uuid.to_owned(), token))).await?;
         let carried = match replaced {
             Some(replaced) => protections::carry_over(&private, &store, replaced).await?,
             None => String::new(),
         };
-        Ok::<_, String>((probe, Created { uuid, former, carried }))
+        Ok::<_, String>((probe, Created { former, carried }))
     };
     let prepared = prepared.await;
     private.end().await;

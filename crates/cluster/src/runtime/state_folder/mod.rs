@@ -146,6 +146,12 @@ pub fn open(path: &Path, host: &HostName) -> Result<StateFolder, StartError> {
     Ok(StateFolder { identity: Mutex::new(identity), taken })
 }
 
+/// The client URLs of the voters that a host has last known. Its agent may be running.
+pub fn last_voter_urls(path: &Path) -> Vec<String> {
+    let text = fs::read(path.join("endpoints.json")).unwrap_or_default();
+    serde_json::from_slice(&text).unwrap_or_default()
+}
+
 impl StateFolder {
     /// The path of the directory.
     pub fn path(&self) -> &Path {
@@ -313,8 +319,7 @@ impl StateFolder {
     /// Returns the last known client URLs of the voters. If the file cannot be read, the list is
     /// empty.
     pub fn remembered_endpoints(&self) -> Vec<String> {
-        let text = fs::read(self.path().join("endpoints.json")).unwrap_or_default();
-        serde_json::from_slice(&text).unwrap_or_default()
+        last_voter_urls(self.path())
     }
 
     /// Stores the client URLs of the voters.

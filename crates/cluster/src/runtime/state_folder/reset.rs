@@ -25,8 +25,9 @@ const OTHERS: [&str; 8] = [
     "heard",
     "removes.json",
     "site.json",
-    "tls",
+    CERTIFICATES,
 ];
+const CERTIFICATES: &str = "tls";
 /// The files with this host's own secrets: the key for sealed fields, and generated passwords.
 const OWN: [&str; 2] = [SEAL_KEY, "kinds"];
 const SEAL_KEY: &str = "seal.key";
@@ -75,7 +76,7 @@ pub fn forget(path: &Path, host: &HostName, why: &str, keep: Keep) -> Result<Res
     let folder = state_folder::open(path, host)?;
     folder.keep()?;
     let before = folder.identity();
-    let archive = folder.path().join("archive").join(format!("{:012}-{why}", now_seconds()));
+    let archive = archive_path(folder.path(), why);
     let failed =
         |source| StartError::Io { what: "cannot archive", path: folder.path().into(), source };
     let others = OTHERS.into_iter().filter(|_| !keep.others);
@@ -90,6 +91,38 @@ pub fn forget(path: &Path, host: &HostName, why: &str, keep: Keep) -> Result<Res
     next.renamable = before.renamable || !keep.identity;
     let stored = folder.update(|one| *one = next).map_err(failed)?;
     Ok(Reset { archive, cluster: before.cluster_uuid, instance: stored.instance })
+}
+
+/// Archives the certificates, so that the host can get one from another CA. It keeps its deploy and
+/// its collected exports.
+///
+/// # Errors
+/// The directory is in use by an agent, or the file system reported an error.
+pub fn forget_certificates(path: &Path, host: &HostName) -> Result<(), StartError> {
+    archive(path, host, "certificates", &[CERTIFICATES])
+}
+
+/// Archives what the host has read from its store, so that it trusts the next store at once.
+///
+/// # Errors
+/// The directory is in use by an agent, or the file system reported an error.
+pub fn forget_store(path: &Path, host: &HostName) -> Result<(), StartError> {
+    let names: Vec<&str> = OTHERS.into_iter().filter(|name| *name != CERTIFICATES).collect();
+    archive(path, host, "store", &names)
+}
+
+fn archive(path: &Path, host: &HostName, why: &str, names: &[&str]) -> Result<(), StartError> {
+    if !names.iter().any(|name| path.join(name).exists()) {
+        return Ok(());
+    }
+    let folder = state_folder::open(path, host)?;
+    folder.keep()?;
+    set_aside(folder.path(), &archive_path(folder.path(), why), names.iter().copied())
+        .map_err(|source| StartError::Io { what: "cannot archive", path: path.into(), source })
+}
+
+fn archive_path(folder: &Path, why: &str) -> PathBuf {
+    folder.join("archive").join(format!("{:012}-{why}", now_seconds()))
 }
 
 /// Forgets the cluster of a removed host, and deletes all keys, also those in older archives. The

@@ -6,7 +6,7 @@ use std::{fs, io};
 
 use super::files::Material;
 use super::join_client::{self, Failed};
-use super::{AUTHORITY_CERT, CERT, KEY, authority, config, folder};
+use super::{AUTHORITY_CERT, AUTHORITY_KEY, CERT, KEY, authority, config, folder};
 use crate::address::Url;
 use crate::etcd_store::Access;
 use crate::runtime::etcd::rpc::Rpc;
@@ -102,6 +102,11 @@ impl HostCertificate {
         let at = join::beside(voter, None).ok_or_else(|| Failed::Silent(String::new()))?;
         let config = config::client(&self.material).map_err(Failed::Silent)?;
         join_client::post(&at, path, request, (config, "this host's cluster")).await
+    }
+
+    /// Whether the state directory also has the key of the CA, as that of each member does.
+    pub fn has_authority_key(state: &Path) -> bool {
+        folder(state).join(AUTHORITY_KEY).exists()
     }
 
     /// The file without which the agent asks for a certificate with a new key.

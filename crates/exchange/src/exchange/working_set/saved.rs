@@ -40,6 +40,13 @@ pub struct SavedExports {
     pub(super) exports: BTreeMap<Address, UsedExport>,
 }
 
+impl SavedExports {
+    /// The addresses of all exports.
+    pub fn addresses(&self) -> impl Iterator<Item = &Address> {
+        self.exports.keys()
+    }
+}
+
 #[derive(Serialize, Deserialize)]
 struct Line {
     v: u64,

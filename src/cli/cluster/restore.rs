@@ -1,0 +1,206 @@
+//! `quorate cluster restore` restores a whole cluster from the operator's machine.
+
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{CommandError, print, print_json};
+use crate::fleet::EXIT_HOSTS;
+use crate::fleet::connection::{block_on, parse_name};
+use crate::fleet::progress::{confirm, interruptible, line, numbered, say, warn};
+use crate::fleet::restore::{Overrides, Restore, RestoreOptions, RestoreResult, Review};
+use crate::fleet::ssh::{Destination, Package};
+use crate::stderr::tell;
+use quorate_base::ident::listed;
+
+const HELP: &str = "\
+Examples:
+  quorate cluster restore backup.db ssh://h1 ssh://h2 ssh://h3 ssh://web1
+                         restore the cluster on its old servers
+  quorate cluster restore backup.db --etcd etcd.tar.gz --lost h1,h2,h3 \\
+      ssh://new1 ssh://new2 ssh://new3 ssh://web1
+                         replace three lost voters with bare servers
+
+Name every host that still exists. The command shows its steps and asks. It then stops the old \
+members, restores the data, brings the other hosts in, and logs this machine in. The old hosts keep \
+their deploy, labels and collected exports until you confirm what they would go back to. Their old \
+data stays in archive/ in the state directory. Repeat the command to finish an interrupted restore, \
+or to bring in more hosts. It reaches the servers as `quorate host add` does.
+
+Exit codes:
+  0    all hosts use the restored data, or wait because of --no-accept
+  1    you have not confirmed, or another error occurred
+  2    invalid command line
+  3    a check has failed, or an exporting host is missing
+  4    not finished within --wait
+  6    the cluster is restored, but a host has a problem
+  130  interrupted";
+
+const HOSTS_WAIT: &str = "the cluster works, and the old hosts keep what they have";
+
+/// Arguments of `cluster restore`.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub(super) struct Args {
+    /// A snapshot on this machine
+    file: PathBuf,
+    /// The servers, as ssh://HOST or ssh://USER@HOST:PORT
+    #[arg(required = true, value_name = "SERVER")]
+    servers: Vec<Destination>,
+    /// Only check, and show the steps
+    #[arg(long)]
+    dry_run: bool,
+    /// Do not ask
+    #[arg(long, short)]
+    yes: bool,
+    /// Stop before the old hosts accept the restored data, so that you can deploy first
+    #[arg(long)]
+    no_accept: bool,
+    /// Go on without the exports of these hosts
+    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    lost: Vec<String>,
+    /// Restore the snapshot although the cluster comes from it already
+    #[arg(long)]
+    again: bool,
+    /// Go on despite a server of another cluster, or an open port at an old voter's address
+    #[arg(long)]
+    force: bool,
+    /// Name of the cluster on this machine [default: its old name]
+    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    cluster: Option<String>,
+    /// Install this deb or tarball on new servers [default: a copy of this program]
+    #[arg(long, value_name = "FILE")]
+    package: Option<PathBuf>,
+    /// Install etcd from this archive of its releases [default: the one that is there, or else the
+    /// system's package]
+    #[arg(long, value_name = "FILE")]
+    etcd: Option<PathBuf>,
+    /// IP address at which other hosts reach the first new server [default: its main address, if
+    /// that is private]
+    #[arg(long, value_name = "IP")]
+    address: Option<IpAddr>,
+    /// How long to wait for each step
+    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
+    wait: u32,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+    block_on(interruptible("to go on, run the command again", args.restore()))
+}
+
+impl Args {
+    fn options(&self) -> Result<RestoreOptions, CommandError> {
+        Ok(RestoreOptions {
+            snapshot: Package::read_snapshot(&self.file)?,
+            package: Package::read(self.package.as_deref())?,
+            etcd: self.etcd.as_deref().map(Package::read_etcd).transpose()?,
+            address: self.address,
+            login: self.cluster.clone(),
+            overrides: Overrides { again: self.again, force: self.force },
+            wait: Duration::from_secs(self.wait.into()),
+        })
+    }
+
+    async fn restore(&self) -> Result<u8, CommandError> {
+        let mut restore = Restore::check(self.options()?, &self.servers).await?;
+        let steps = restore.steps();
+        if let Some(warning) = restore.warning() {
+            warn(&warning);
+        }
+        if steps.is_empty() {
+            say("cluster", "was restored from this snapshot already; to start over, pass --again");
+        }
+        self.show(&numbered(&steps));
+        if self.dry_run {
+            return if self.json { print_json(&json!({"v": 1, "steps": steps})) } else { Ok(0) };
+        }
+        if !self.yes && !steps.is_empty() {
+            confirm("Restore the cluster?", "nothing was changed").await?;
+        }
+
+        let connected = restore.rebuild().await?;
+        let review = restore.review(&connected).await?;
+        for change in &review.changes {
+            self.show(&line("review", change));
+        }
+        if !self.no_accept {
+            self.obtain_consent(&review).await?;
+            restore.accept(&connected, &review).await?;
+        }
+        self.conclude(&steps, &review, restore.finish(&connected).await?)
+    }
+
+    /// Prints what a question is about. The user must see it, even if the output goes to a file.
+    fn show(&self, text: &str) {
+        if self.json || !(self.yes || self.dry_run) {
+            tell(text);
+        } else {
+            drop(print(text));
+        }
+    }
+
+    async fn obtain_consent(&self, review: &Review) -> Result<(), CommandError> {
+        if review.missing_exporters.iter().any(|host| !self.lost.contains(host)) {
+            let missing = Vec::from_iter(review.missing_exporters.iter().map(String::as_str));
+            return Err(CommandError::refused(format!(
+                "{HOSTS_WAIT}, because the exports of {} are not published again; repeat the \
+                 command with every server that still exists, and see `quorate deploy status`; to \
+                 do without these exports, pass --lost {}",
+                listed(&missing),
+                missing.join(",")
+            )));
+        }
+        if self.yes || review.changes.is_empty() {
+            return Ok(());
+        }
+        let otherwise =
+            format!("{HOSTS_WAIT}; deploy or label what is newer, and repeat this command");
+        confirm("Let the hosts go back?", &otherwise).await
+    }
+
+    fn conclude(
+        &self,
+        steps: &[String],
+        review: &Review,
+        result: RestoreResult,
+    ) -> Result<u8, CommandError> {
+        let RestoreResult { cluster, mut hosts, absent } = result;
+        for host in &mut hosts {
+            if !review.waiting.iter().any(|name| name.as_str() == host.host) {
+                continue;
+            }
+            if self.no_accept {
+                host.code = 0;
+                host.text =
+                    "keeps what it has, until you repeat this without --no-accept".to_owned();
+            } else {
+                host.changed = true;
+            }
+        }
+        if !absent.is_empty() {
+            warn(&format!(
+                "the snapshot also knows {}; repeat this command with each such server, or run \
+                 `quorate host remove` for a host that is lost",
+                listed(&absent)
+            ));
+        }
+
+        if self.json {
+            print_json(&json!({
+                "v": 1, "steps": steps, "changes": review.changes, "accepted": !self.no_accept,
+                "cluster": cluster.uuid, "voters": cluster.voters, "hosts": hosts,
+                "absent": Vec::from_iter(absent.iter().map(|host| host.as_str())),
+            }))?;
+        } else {
+            let lines: String = hosts.iter().map(|host| line(&host.host, &host.text)).collect();
+            print(&(lines + &line("voters", &format!("{} of {} up", cluster.up, cluster.voters))))?;
+        }
+        Ok(if hosts.iter().all(|host| host.code == 0) { 0 } else { EXIT_HOSTS })
+    }
+}

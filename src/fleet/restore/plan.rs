@@ -1,0 +1,347 @@
+//! Decides what a restore has to do, from the snapshot and from what the servers report. Nothing
+//! else records its progress, so anybody can finish an interrupted restore from any machine.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+
+use quorate_base::ident::listed;
+use quorate_cluster::etcd::snapshot::{Origin, mentions};
+
+/// What a server knows about itself, whether or not its agent runs.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct ServerState {
+    pub(super) name: String,
+    /// The ID of its state directory.
+    pub(super) instance: Option<String>,
+    /// The UUID of its cluster.
+    pub(super) cluster: Option<String>,
+    pub(super) client_urls: Vec<String>,
+    /// The voters that it has last known.
+    pub(super) voters: Vec<VoterAddress>,
+    pub(super) has_quorum: bool,
+    /// It is a member, and has the key of the CA.
+    pub(super) has_authority: bool,
+    /// Its cluster issues its own certificates.
+    pub(super) uses_tokens: bool,
+    pub(super) is_client: bool,
+    /// It has a deploy, or a graph file of its own.
+    pub(super) manages_something: bool,
+    /// Why the snapshot cannot be restored on it.
+    pub(super) obstacle: Option<String>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct VoterAddress {
+    pub(super) url: String,
+    pub(super) answers: bool,
+}
+
+/// The flags that overrule a check.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Overrides {
+    pub(crate) again: bool,
+    pub(crate) force: bool,
+}
+
+/// Why a restore must not begin.
+#[derive(Debug, Error, PartialEq, Eq)]
+pub(super) enum RestoreRefusal {
+    #[error("two of the servers are called {0}; name each host once")]
+    SameName(String),
+    #[error(
+        "the cluster of {0} has no CA of its own, so it gives no tokens; run `quorate cluster \
+         snapshot restore` on one voter"
+    )]
+    NoTokens(String),
+    #[error(
+        "the snapshot knows neither {0} nor its cluster; check the file and the servers, or pass \
+         --force"
+    )]
+    Stranger(String),
+    #[error(
+        "a voter of the old cluster still runs at {0}; name its server too, or stop its agent; if \
+         that is another program, pass --force"
+    )]
+    VoterRuns(String),
+    #[error("all these servers are clients; add one that may run etcd")]
+    OnlyClients,
+    #[error(
+        "{0} is in a cluster that was restored from this snapshot; also name a voter of that \
+         cluster, or pass --again if none is left"
+    )]
+    NoRestoredVoter(String),
+    #[error("{host}: {why}")]
+    Obstacle { host: String, why: String },
+}
+
+/// The steps that are left. The numbers are positions in the list of servers.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct RestorePlan {
+    /// The server that gets the data, or has it.
+    pub(super) first: usize,
+    /// The UUID of the restored cluster, if it exists already.
+    pub(super) restored: Option<String>,
+    pub(super) stop: Vec<usize>,
+    pub(super) start: Vec<usize>,
+    pub(super) join: Vec<usize>,
+    /// The servers that have nothing to lose.
+    pub(super) new: Vec<usize>,
+    /// The URLs of old voters that the restore cannot stop.
+    pub(super) absent_voters: BTreeSet<String>,
+}
+
+impl RestorePlan {
+    pub(super) fn new(
+        snapshot: &[u8],
+        servers: &[ServerState],
+        overrides: Overrides,
+    ) -> Result<RestorePlan, RestoreRefusal> {
+        check_each(servers)?;
+        let origin = Origin::of(snapshot);
+        let is_restored = |server: &ServerState| {
+            origin.zip(server.cluster.as_ref()).is_some_and(|(origin, id)| origin.has_created(id))
+        };
+
+        let mut plan = RestorePlan::default();
+        let related = related_clusters(snapshot, servers);
+        for (at, server) in servers.iter().enumerate() {
+            if is_restored(server) || server.cluster.as_ref().is_some_and(|id| related.contains(id))
+            {
+                continue;
+            }
+            if !server.manages_something && server.voters.len() <= 1 {
+                plan.new.push(at);
+            } else if server.cluster.is_some() && !overrides.force {
+                return Err(RestoreRefusal::Stranger(server.name.clone()));
+            }
+        }
+
+        if !overrides.again
+            && let Some(host) = servers.iter().find(|it| is_restored(it))
+        {
+            let voter = servers.iter().position(|it| is_restored(it) && it.has_authority);
+            plan.first = voter.ok_or_else(|| RestoreRefusal::NoRestoredVoter(host.name.clone()))?;
+            plan.restored.clone_from(&servers[plan.first].cluster);
+        } else {
+            plan.first = choose_first(servers, &plan.new)?;
+            plan.absent_voters = absent_voters(servers, overrides)?;
+        }
+
+        plan.add_steps(servers);
+        Ok(plan)
+    }
+
+    fn add_steps(&mut self, servers: &[ServerState]) {
+        for (at, server) in servers.iter().enumerate() {
+            let is_in = self.restored.is_some() && server.cluster == self.restored;
+            if is_in && server.has_quorum {
+                continue;
+            }
+            // A client cannot revive a cluster, so it goes on repairing its host until it joins.
+            if !is_in && server.cluster.is_some() && !server.is_client {
+                self.stop.push(at);
+            }
+            if is_in || at == self.first {
+                self.start.push(at);
+            }
+            if at != self.first {
+                self.join.push(at);
+            }
+        }
+    }
+
+    /// Describes the steps. The list is empty if all servers run in the restored cluster.
+    pub(super) fn describe(&self, servers: &[ServerState]) -> Vec<String> {
+        let names = |positions: &[usize]| listed(positions.iter().map(|at| &servers[*at].name));
+        let mut steps = Vec::new();
+        if !self.stop.is_empty() {
+            steps.push(format!("stop the agent on {}", names(&self.stop)));
+        }
+        if self.restored.is_none() {
+            let first = &servers[self.first];
+            let authority = if first.has_authority && !self.new.contains(&self.first) {
+                "which keeps the CA"
+            } else {
+                "with a new CA"
+            };
+            steps.push(format!("restore the snapshot on {}, {authority}", first.name));
+        } else if !self.start.is_empty() {
+            steps.push(format!("start the agent on {}", names(&self.start)));
+        }
+        if !self.join.is_empty() {
+            steps.push(format!("bring {} into the restored cluster", names(&self.join)));
+        }
+        if !self.new.is_empty() {
+            steps.push(format!("apply the snapshot's deploy on {}", names(&self.new)));
+        }
+        if !steps.is_empty() {
+            steps.push("show what the old hosts would go back to, and ask again".to_owned());
+        }
+        steps
+    }
+}
+
+fn check_each(servers: &[ServerState]) -> Result<(), RestoreRefusal> {
+    let mut names = BTreeSet::new();
+    for server in servers {
+        if !names.insert(&server.name) {
+            return Err(RestoreRefusal::SameName(server.name.clone()));
+        }
+        if server.cluster.is_some() && !server.uses_tokens {
+            return Err(RestoreRefusal::NoTokens(server.name.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// The clusters that the snapshot knows by their UUID, or by one of their hosts. A cluster gets a
+/// new UUID with each restore, but its hosts keep their IDs.
+fn related_clusters<'a>(snapshot: &[u8], servers: &'a [ServerState]) -> BTreeSet<&'a String> {
+    let mut related = BTreeSet::new();
+    for server in servers {
+        if let Some(cluster) = &server.cluster
+            && !related.contains(cluster)
+            && server.instance.iter().chain([cluster]).any(|id| mentions(snapshot, id))
+        {
+            related.insert(cluster);
+        }
+    }
+    related
+}
+
+/// Prefers an old member, because it has the CA and knows the lockouts since the snapshot. A server
+/// with a new CA comes next: an interrupted restore has begun there.
+fn choose_first(servers: &[ServerState], new: &[usize]) -> Result<usize, RestoreRefusal> {
+    let candidates = servers.iter().enumerate().filter(|(_, server)| !server.is_client);
+    let best = candidates.min_by_key(|(at, server)| {
+        let is_old_member = server.has_authority && !new.contains(at);
+        (!is_old_member, server.obstacle.is_some(), !server.has_authority)
+    });
+    let (at, server) = best.ok_or(RestoreRefusal::OnlyClients)?;
+    match &server.obstacle {
+        Some(why) => Err(RestoreRefusal::Obstacle { host: server.name.clone(), why: why.clone() }),
+        None => Ok(at),
+    }
+}
+
+fn absent_voters(
+    servers: &[ServerState],
+    overrides: Overrides,
+) -> Result<BTreeSet<String>, RestoreRefusal> {
+    let named: BTreeSet<&String> = servers.iter().flat_map(|server| &server.client_urls).collect();
+    let mut absent = BTreeSet::new();
+    for voter in servers.iter().flat_map(|server| &server.voters) {
+        if named.contains(&voter.url) {
+            continue;
+        }
+        if voter.answers && !overrides.force {
+            return Err(RestoreRefusal::VoterRuns(voter.url.clone()));
+        }
+        absent.insert(voter.url.clone());
+    }
+    Ok(absent)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SNAPSHOT: &[u8] = b"old-cluster id-h1 id-h2 id-h3 0123456789abcdef0123456789abcdef";
+
+    fn bare(name: &str) -> ServerState {
+        ServerState { name: name.into(), ..ServerState::default() }
+    }
+
+    fn voter(name: &str) -> ServerState {
+        ServerState {
+            instance: Some(format!("id-{name}")),
+            cluster: Some("old-cluster".into()),
+            client_urls: vec![name.into()],
+            voters: ["h1", "h2"].map(|url| VoterAddress { url: url.into(), answers: false }).into(),
+            has_quorum: true,
+            has_authority: true,
+            uses_tokens: true,
+            manages_something: true,
+            ..bare(name)
+        }
+    }
+
+    fn client(name: &str) -> ServerState {
+        ServerState { is_client: true, has_authority: false, ..voter(name) }
+    }
+
+    fn restored(server: ServerState) -> ServerState {
+        let uuid = Origin::of(SNAPSHOT).unwrap().stamp(uuid::Uuid::nil());
+        ServerState { cluster: Some(uuid.to_string()), ..server }
+    }
+
+    fn plan(servers: &[ServerState]) -> Result<RestorePlan, RestoreRefusal> {
+        RestorePlan::new(SNAPSHOT, servers, Overrides::default())
+    }
+
+    #[test]
+    fn old_member_gets_the_data_wherever_it_is_named() {
+        let servers = [bare("n1"), client("h3"), voter("h1"), voter("h2")];
+        let wanted = [
+            "stop the agent on h1 and h2",
+            "restore the snapshot on h1, which keeps the CA",
+            "bring n1, h3 and h2 into the restored cluster",
+            "apply the snapshot's deploy on n1",
+            "show what the old hosts would go back to, and ask again",
+        ];
+        assert_eq!(plan(&servers).unwrap().describe(&servers), wanted);
+    }
+
+    #[test]
+    fn interrupted_restore_keeps_the_restored_data() {
+        let first = ServerState { has_quorum: false, ..restored(voter("h2")) };
+        let wanted = RestorePlan {
+            first: 1,
+            restored: first.cluster.clone(),
+            stop: vec![0],
+            start: vec![1],
+            join: vec![0],
+            ..RestorePlan::default()
+        };
+        assert_eq!(plan(&[voter("h1"), first]), Ok(wanted));
+    }
+
+    #[test]
+    fn finished_restore_is_only_repeated_with_again() {
+        let servers = [restored(voter("n1")), restored(client("n2"))];
+        assert_eq!(plan(&servers).unwrap().describe(&servers), [""; 0]);
+
+        let again = Overrides { again: true, force: false };
+        assert_eq!(RestorePlan::new(SNAPSHOT, &servers, again).unwrap().restored, None);
+    }
+
+    #[test]
+    fn restored_client_alone_creates_no_second_cluster() {
+        let refusal = RestoreRefusal::NoRestoredVoter("h3".into());
+        assert_eq!(plan(&[restored(client("h3")), voter("h2")]), Err(refusal));
+    }
+
+    #[test]
+    fn host_of_an_unrelated_cluster_is_refused() {
+        let moved = |name| ServerState { cluster: Some("later".into()), ..voter(name) };
+        assert_eq!(plan(&[voter("h1"), moved("s1")]), Err(RestoreRefusal::Stranger("s1".into())));
+        assert_eq!(plan(&[moved("h1"), moved("s1")]).unwrap().join, [1]);
+    }
+
+    #[test]
+    fn unnamed_voter_stops_the_restore_only_while_it_runs() {
+        let mut servers = [voter("h1")];
+        assert_eq!(plan(&servers).unwrap().absent_voters, ["h2".to_owned()].into());
+
+        servers[0].voters[1].answers = true;
+        assert_eq!(plan(&servers), Err(RestoreRefusal::VoterRuns("h2".into())));
+    }
+
+    #[test]
+    fn missing_tool_does_not_cost_the_old_authority() {
+        let old = ServerState { obstacle: Some("no tool".into()), ..voter("h1") };
+        assert_eq!(plan(&[bare("n1"), old]).unwrap_err().to_string(), "h1: no tool");
+    }
+}

@@ -1,0 +1,3 @@
+//! Tests `quorate cluster restore`. The book's chapter on backups is the required test.
+
+mod long;
