@@ -21,7 +21,6 @@ use crate::fleet::{EXIT_HOSTS, setup};
 use quorate_base::ident::HostName;
 use quorate_base::store::StoreError;
 use quorate_exchange::exchange::requests::Request;
-use quorate_exchange::exchange::site::hosts::HostRecord;
 use quorate_exchange::jobs::removal;
 
 const HELP: &str = "\
@@ -341,8 +340,8 @@ impl Args {
         else {
             return Ok(());
         };
-        let labels = read_settings(&*connected.store, &host).await?.labels;
-        if self.label.iter().any(|(key, value)| labels.get(key) != Some(value)) {
+        let settings = read_settings(&*connected.store, &host).await?;
+        if self.label.iter().any(|(key, value)| settings.labels().get(key) != Some(value)) {
             let next = format!("run `quorate host label {host} KEY=VALUE`");
             add_warning(
                 summary,
@@ -365,17 +364,16 @@ fn add_warning(summary: &mut Summary, session: &Session, text: String) {
 
 /// Lets in a name that `host remove` has barred, without its old labels. Fails for other bars.
 async fn readmit(host: &HostName, connected: &Connected) -> Result<(), CommandError> {
-    let HostRecord { mut labels, decommissioned, .. } =
-        read_settings(&*connected.store, host).await?;
-    if !decommissioned {
+    let mut settings = read_settings(&*connected.store, host).await?;
+    if !settings.decommissioned {
         return Ok(());
     }
-    if labels.remove(removal::LABEL).is_none() {
+    if !settings.remove_label(removal::LABEL) {
         return Err(setup::decommissioned(host));
     }
     say(host, "was removed earlier; letting the name in again");
     let (recipient, host) = (connected.recipient().await?, host.to_string());
-    let unset = labels.into_keys().collect();
+    let unset = settings.labels().keys().cloned().collect();
     recipient.site(Request::Label { host: host.clone(), set: BTreeMap::new(), unset }).await?;
     recipient.site(Request::Decommission { host, undo: true }).await.map(drop)
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::CommandError;
 use quorate_base::facts::{self, Ability, Facts, FactsRecord, Needs};
 use quorate_base::ident::HostName;
+use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
 use quorate_cluster::etcd::flags::Version;
 use quorate_cluster::etcd::users::{self, AuthRecord};
@@ -16,8 +17,8 @@ use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy, fetch};
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
-use quorate_exchange::exchange::site::hosts::{SiteRecords, hosts_prefix};
-use quorate_exchange::exchange::site::{self, policy};
+use quorate_exchange::exchange::site::hosts::SiteRecords;
+use quorate_exchange::exchange::site::policy;
 use quorate_exchange::exchange::{Exports, Site};
 use quorate_site::expand::Host;
 use quorate_template::matching::ThisHost;
@@ -50,7 +51,7 @@ pub(crate) struct Known {
 impl Known {
     /// Reads the deploys, the hosts, the site settings and the exports with one request.
     pub(crate) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
-        let site = [hosts_prefix(), policy::key(), users::key()];
+        let site = [host_settings::prefix(), policy::key(), users::key()];
         let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
         // Read the hosts' states first and the deploys last. A host's state may mention a new
         // deploy. This order ensures that the list of deploys includes that new deploy.
@@ -164,9 +165,9 @@ pub(crate) async fn read_deploys(store: &dyn Store) -> Result<Deploys, CommandEr
 /// Also returns the revision at which authentication was enabled.
 fn site_of([hosts, rules, users]: [Snapshot; 3]) -> (Arc<Site>, Option<i64>) {
     let mut records = SiteRecords::default();
-    records.replace(&hosts_prefix(), hosts);
+    records.replace(&host_settings::prefix(), hosts);
     records.replace(&policy::key(), rules);
-    let users = users.entries.iter().find(|entry| entry.key == users::key());
+    let users = users.get(&users::key());
     let record = users.and_then(|entry| records::read::<AuthRecord>(&entry.value));
     // Normally, `proved` is the revision at which etcd began to authenticate writers. Exports from
     // before that revision count as unauthenticated until their host writes them again. The check
@@ -233,17 +234,16 @@ pub(crate) async fn read_directory(
 
 /// Reads one key.
 pub(super) async fn read_key(store: &dyn Store, key: &str) -> Result<Option<Entry>, CommandError> {
-    let found = store.range(key).await.map_err(silent)?;
-    Ok(found.entries.into_iter().find(|entry| entry.key == key))
+    store.get(key).await.map_err(silent)
 }
 
 /// What operators have said about a host: its labels, and whether it is decommissioned.
 pub(crate) async fn read_settings(
     store: &dyn Store,
     host: &HostName,
-) -> Result<site::hosts::HostRecord, CommandError> {
-    let entry = read_key(store, &site::hosts::host_key(host)).await?;
-    Ok(entry.and_then(|entry| site::hosts::HostRecord::decode(&entry.value)).unwrap_or_default())
+) -> Result<HostSettings, CommandError> {
+    let entry = read_key(store, &host_settings::key(host)).await?;
+    Ok(entry.and_then(|entry| HostSettings::in_effect(&entry.value)).unwrap_or_default())
 }
 
 /// Converts a store error to a command error, and adds the next step for the user.

@@ -8,7 +8,7 @@ use quorate::cluster::requests::{Answer, Request};
 use quorate::cluster::runtime::{ClusterHandle, mint};
 
 use support::host::Host;
-use support::in_process::{etcdctl, healthy, listed, post, put, started, stop_all, until};
+use support::in_process::{etcdctl, healthy, listed, post, put, refused, started, stop_all, until};
 
 const HOUR: Duration = Duration::from_secs(3600);
 /// How many times a test checks a condition before it gives up. The conditions usually become true
@@ -201,4 +201,20 @@ async fn until_true(what: &str, condition: impl Fn() -> bool) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     panic!("{what}: not in time");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn token_gives_a_host_no_more_labels_than_the_limit() {
+    let (first, one) = founder().await;
+    assert!(put(&one.store, "/quorate/1/h/h2", r#"{"v":1,"labels":{"old":"x"}}"#).await);
+    let labels = (0..64).map(|number| (format!("key{number}"), "x".to_owned())).collect();
+    let wanted = Request::LabelledToken { seconds: 60, uses: 1, shared: Vec::new(), labels };
+    let Answer::Token(made) = one.operator.answer(wanted).await else { panic!("no token") };
+
+    let second = Host::secured("h2");
+    let mut config = second.client_config(&[&first.client_url()]);
+    config.flags.tls.token = Some(made.token);
+    let (_, error) = refused(config).await;
+    assert!(error.contains("at most 64 labels, not 65"), "{error}");
+    stop_all([one]).await;
 }

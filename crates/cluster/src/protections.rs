@@ -3,12 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde_json::{Value, json};
-
 use super::etcd::users::{self, AuthRecord};
-use super::records::keys::{self, IssuedRecord, PerHost, SiteRecord};
+use super::records::keys::{self, IssuedRecord, PerHost};
 use super::tls::{names, succession};
 use quorate_base::ident::{counted, shown};
+use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Entry, Op};
 
 /// The records of a store that say who is locked out, and who is let in.
@@ -106,7 +105,7 @@ impl Protections {
 
     fn decommissioned(&self) -> BTreeSet<String> {
         let is_out =
-            |value: &[u8]| keys::read::<SiteRecord>(value).is_some_and(|r| r.decommissioned);
+            |value: &[u8]| keys::read::<HostSettings>(value).is_some_and(|r| r.decommissioned);
         let out = self.below(PerHost::Site.all()).filter(|(_, value)| is_out(value));
         out.filter_map(|(key, _)| PerHost::Site.host(key)).collect()
     }
@@ -129,10 +128,10 @@ impl Protections {
         }
         for host in replaced.decommissioned().difference(&self.decommissioned()) {
             let key = PerHost::Site.of(host);
-            let record = next.get(&key).and_then(|value| keys::read::<Value>(value));
-            let mut record = record.filter(Value::is_object).unwrap_or(json!({"v": keys::VERSION}));
-            record["decommissioned"] = true.into();
-            next.insert(key, keys::write(&record));
+            let settings = next.get(&key).and_then(|value| HostSettings::decode(value));
+            let mut settings = settings.unwrap_or_default();
+            settings.decommissioned = true;
+            next.insert(key, settings.encode());
         }
         // The CA is not part of a snapshot, so the record about the CA must not be restored either.
         let kept = [(users::key(), replaced.has_auth()), (succession::key(), replaced.are_known())];
@@ -182,6 +181,8 @@ impl Protections {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
     use quorate_base::store::PREFIX;
 
@@ -216,7 +217,9 @@ mod tests {
             AUTH,
         ]);
         let next = snapshot.with(&replaced);
-        let record = |key: &str| keys::read::<Value>(next.0.get(&format!("{PREFIX}{key}"))?);
+        let record = |key: &str| {
+            serde_json::from_slice::<Value>(next.0.get(&format!("{PREFIX}{key}"))?).ok()
+        };
         let h2 = json!({"v": 1, "labels": {"a": "b"}, "decommissioned": true});
         assert_eq!((record("h/h2"), record("h/h3")), (Some(h2), None));
         assert_eq!(record("issued/h2"), Some(json!({"v": 1, "keys": ["k1", "k2"]})));

@@ -39,13 +39,13 @@ use crate::stderr::tell;
 use quorate_base::events::journal;
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::{self, FollowEvent};
+use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::memory::MemoryStore;
 use quorate_base::store::{self, Store};
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_cluster::runtime::{StopMode, state_folder};
 use quorate_cluster::{ClusterStatus, Role, runtime as cluster};
 use quorate_exchange::exchange::Site;
-use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
 use quorate_resources::kind::ledger::Ledger;
 use quorate_resources::kind::process::environment;
 
@@ -570,10 +570,13 @@ async fn membership(
 async fn standalone_store(settings: &Settings) -> Result<Arc<dyn Store>, Refusal> {
     let store = MemoryStore::standalone();
     if !settings.labels.is_empty() {
-        let mut record = HostRecord::default();
-        record.label(&settings.labels, &[]).map_err(Refusal::failed)?;
-        let put =
-            store::Op::Put { key: host_key(&settings.host), value: record.encode(), lease: None };
+        let mut record = HostSettings::default();
+        record.label(&settings.labels, &[]).map_err(|why| Refusal::failed(why.to_string()))?;
+        let put = store::Op::Put {
+            key: host_settings::key(&settings.host),
+            value: record.encode(),
+            lease: None,
+        };
         let written = store.txn(store::Txn { when: Vec::new(), then: vec![put] }).await;
         written.map_err(|why| Refusal::failed(why.to_string()))?;
     }

@@ -79,8 +79,8 @@ pub(in crate::agent) async fn fetch(store: &dyn Store, from: &HostName, body: &B
         let key = keys::chunk(from, &body.digest, number);
         let mut backoff = Backoff::default();
         let piece = loop {
-            match store.range(&key).await {
-                Ok(found) => break found.entries.into_iter().find(|entry| entry.key == key),
+            match store.get(&key).await {
+                Ok(found) => break found,
                 Err(StoreError::Refused(why)) => {
                     return Content::Broken(format!("downloading its content failed: {why}"));
                 }

@@ -16,13 +16,15 @@ use quorate_base::ident::HostName;
 use quorate_base::spec::{CollectRule, HostSelector};
 use quorate_base::state_file::{self, Survives, write_from_task};
 use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::host_settings;
 use quorate_base::store::read_only::ReadOnlyStore;
 use quorate_base::store::retry::Backoff;
-use quorate_base::store::{Change, Entry, PREFIX, Store};
+use quorate_base::store::{Change, Entry, Store};
 use quorate_cluster::etcd::users::{self, AuthRecord};
+use quorate_cluster::records::keys::{self, PerHost};
 use quorate_cluster::runtime::Operator;
 use quorate_exchange::exchange::Site;
-use quorate_exchange::exchange::site::hosts::{SiteRecords, hosts_prefix};
+use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::site::policy;
 use quorate_resources::graph::{Program, ResourceSpec};
 
@@ -46,7 +48,7 @@ pub(crate) fn start(
     trust: &Trust,
 ) -> watch::Receiver<Arc<Site>> {
     let (views, granted) = watch::channel(Arc::default());
-    let (hosts_at, policy_at) = (hosts_prefix(), policy::key());
+    let (hosts_at, policy_at) = (host_settings::prefix(), policy::key());
     let mut hosts = trust.follow(store, &hosts_at);
     let mut policies = trust.follow(store, &policy_at);
     let mut asked = cluster.is_some().then(|| follow(Arc::clone(store), &users::key()));
@@ -140,7 +142,7 @@ async fn next(asked: &mut Option<mpsc::Receiver<FollowEvent>>) -> Option<FollowE
 /// The revision at which etcd authentication was enabled, according to the record in the store.
 fn auth_since(message: FollowEvent, before: Option<i64>) -> Option<i64> {
     let since = |entry: &Entry| {
-        let record: AuthRecord = serde_json::from_slice(&entry.value).ok()?;
+        let record: AuthRecord = keys::read(&entry.value)?;
         (entry.key == users::key() && record.on).then_some(entry.revision)
     };
     match message {
@@ -177,7 +179,7 @@ pub(crate) fn keep_permissions(requests: SiteRequests, mut is_voter: watch::Rece
                 hosts = None;
                 continue;
             }
-            let followed = || follow(Arc::clone(&requests.store), &format!("{PREFIX}host/"));
+            let followed = || follow(Arc::clone(&requests.store), &PerHost::Host.all());
             let messages = hosts.get_or_insert_with(followed);
             tokio::time::sleep(CHANGE_DELAY).await;
             while messages.try_recv().is_ok() {}

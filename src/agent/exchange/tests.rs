@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::*;
 use quorate_base::spec::{CollectRule, Fields, HostSelector, Value};
+use quorate_base::store::host_settings;
 use quorate_base::store::memory::MemoryStore;
 use quorate_base::store::{
     Committed, LeaseId, Op, Rejection, Snapshot, StoreError, Txn, WatchReceiver,
@@ -860,7 +861,7 @@ async fn exports_of_a_decommissioned_host_disappear_at_once() {
     let two = site.start("h2", &[]);
     shows(&two, &["h1 a 1"]).await;
     let write = async |value: &[u8]| {
-        let key = keys::host_info(&host("h1"));
+        let key = host_settings::key(&host("h1"));
         let put = Op::Put { key, value: value.to_vec(), lease: None };
         site.store.inner.txn(Txn { when: vec![], then: vec![put] }).await.unwrap();
     };
@@ -1039,7 +1040,7 @@ async fn site_data_is_read_once_by_each_agent() {
     let site = Site::new();
     let one = site.start("h1", &[published("a", "1")]);
     shows(&one, &["h1 a 1"]).await;
-    let hosts = keys::hosts_prefix();
+    let hosts = host_settings::prefix();
     let reads = site.store.read.lock().unwrap().iter().filter(|read| **read == hosts).count();
     assert_eq!(reads, 1);
 }

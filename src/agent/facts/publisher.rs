@@ -9,10 +9,10 @@ use tokio::time::{Instant, sleep_until};
 use quorate_base::facts::{self, Ability, Facts, FactsRecord, NEWEST_LANGUAGE};
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, Compare, Entry, Op, Store, StoreError, Txn};
 use quorate_exchange::exchange::Site;
-use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
 
 /// The least time between two attempts to write.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -89,14 +89,16 @@ fn concerns(event: &FollowEvent, own: &str) -> bool {
 /// Writes the record if the stored one differs. Returns false if the host's settings forbid this
 /// or have just changed, so that the caller has to try again.
 async fn write(store: &dyn Store, host: &HostName, value: Vec<u8>) -> Result<bool, StoreError> {
-    let (key, settings_key) = (facts::key(host), host_key(host));
-    if entry(store, &key).await?.is_some_and(|stored| stored.value == value) {
+    let (key, settings_key) = (facts::key(host), host_settings::key(host));
+    if store.get(&key).await?.is_some_and(|stored| stored.value == value) {
         return Ok(true);
     }
     // The deletion of the facts can arrive before the news of the decommissioning. So read the
     // settings again, and write only while they stay the same.
-    let unchanged = match entry(store, &settings_key).await? {
-        Some(found) if HostRecord::decode(&found.value).is_some_and(|it| it.decommissioned) => {
+    let unchanged = match store.get(&settings_key).await? {
+        Some(found)
+            if HostSettings::in_effect(&found.value).is_some_and(|it| it.decommissioned) =>
+        {
             return Ok(false);
         }
         Some(found) => Compare::Revision(settings_key, found.revision),
@@ -104,10 +106,6 @@ async fn write(store: &dyn Store, host: &HostName, value: Vec<u8>) -> Result<boo
     };
     let txn = Txn { when: vec![unchanged], then: vec![Op::Put { key, value, lease: None }] };
     Ok(store.txn(txn).await?.applied)
-}
-
-async fn entry(store: &dyn Store, key: &str) -> Result<Option<Entry>, StoreError> {
-    Ok(store.range(key).await?.entries.into_iter().find(|entry| entry.key == key))
 }
 
 #[cfg(test)]
@@ -128,7 +126,7 @@ mod tests {
         let key = facts::key(&host);
         let stored = async || {
             sleep(PAUSE_MAX).await;
-            entry(&*store, &key).await.unwrap()
+            store.get(&key).await.unwrap()
         };
         let apply = async |then| store.txn(Txn { when: Vec::new(), then }).await.unwrap();
         let delete = || Op::Delete { key: key.clone() };
@@ -144,9 +142,9 @@ mod tests {
         assert_eq!(stored().await.unwrap().value, second);
 
         let value = br#"{"v":1,"decommissioned":true}"#.to_vec();
-        apply(vec![Op::Put { key: host_key(&host), value, lease: None }, delete()]).await;
+        apply(vec![Op::Put { key: host_settings::key(&host), value, lease: None }, delete()]).await;
         assert_eq!(stored().await, None);
-        apply(vec![Op::Delete { key: host_key(&host) }]).await;
+        apply(vec![Op::Delete { key: host_settings::key(&host) }]).await;
         assert_eq!(stored().await.unwrap().value, second);
     }
 }

@@ -18,13 +18,13 @@ use quorate_base::ident::{HostName, counted, shown};
 use quorate_base::seal::{PrivateKey, PublicKey};
 use quorate_base::secrets::new_key;
 use quorate_base::store::follow::{FollowEvent, follow_quietly};
+use quorate_base::store::host_settings::check_label;
 use quorate_base::store::{Change, Entry, Op, Store, StoreError, Txn};
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_cluster::requests as cluster;
 use quorate_cluster::runtime::Operator;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::exchange::requests::{Answer, Request};
-use quorate_exchange::exchange::site::hosts::check_label;
 use quorate_exchange::questions::{self, Query, Question, Reply};
 
 /// An answer stays in the store for this time. The asker watches, so it needs much less.
@@ -215,7 +215,10 @@ impl Remote {
             }
             Query::ForDeployer { request, by } => return self.lend(request, by, question).await,
             Query::HostToken { seconds, uses, shared, labels, by } => {
-                labels.iter().try_for_each(|(key, value)| check_label(key, value))?;
+                labels
+                    .iter()
+                    .try_for_each(|(key, value)| check_label(key, value))
+                    .map_err(|why| why.to_string())?;
                 let token = self.voter()?.asked_token((*seconds, *uses), shared, labels).await?;
                 record(
                     "token",

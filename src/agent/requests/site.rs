@@ -15,8 +15,10 @@ use tokio::time::timeout;
 use crate::agent::exchange::body_fetcher;
 use crate::agent::exchange::convergence::{Reports, read_reports};
 use quorate_base::facts;
-use quorate_base::ident::{HostName, counted, encode_segment};
-use quorate_base::store::{Compare, Op, PREFIX, Rejection, Snapshot, Store, StoreError, Txn};
+use quorate_base::ident::{HostName, counted};
+use quorate_base::store::host_settings::{self, HostSettings, LabelError};
+use quorate_base::store::{Compare, Entry, Op, Rejection, Store, StoreError, Txn};
+use quorate_cluster::records::keys::PerHost;
 use quorate_cluster::runtime::requests::expel::Revoked;
 use quorate_cluster::runtime::{self as cluster, Operator};
 use quorate_cluster::tls::names;
@@ -25,7 +27,6 @@ use quorate_exchange::exchange::requests::listing::{self, ListFilter, Row, Store
 use quorate_exchange::exchange::requests::{
     Answer, AuthRow, AuthVerb, PATIENCE, PolicyView, Request, purge,
 };
-use quorate_exchange::exchange::site::hosts::{HostRecord, host_key};
 use quorate_exchange::exchange::site::policy::{self, Policy};
 use quorate_exchange::exchange::site::rights;
 use quorate_exchange::exchange::{Address, Site};
@@ -163,17 +164,17 @@ impl SiteRequests {
         unset: &[String],
     ) -> Result<Answer, Refusal> {
         let host = name(host)?;
-        let change = |record: &mut HostRecord| record.label(set, unset);
+        let change = |record: &mut HostSettings| record.label(set, unset);
         let record = self.change(&host, change).await?;
         let labels: Vec<String> =
-            record.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
+            record.labels().iter().map(|(key, value)| format!("{key}={value}")).collect();
         let labels = match labels.is_empty() {
             true => "no labels".to_owned(),
             false => labels.join(" "),
         };
         let known = self.is_known(&host).await?;
         let note = if known { "" } else { "; no host with this name is known" };
-        let warning = match self.cluster.is_none() && !record.labels.is_empty() {
+        let warning = match self.cluster.is_none() && !record.labels().is_empty() {
             true => "; a standalone agent forgets all labels when it restarts",
             false => "",
         };
@@ -186,9 +187,9 @@ impl SiteRequests {
             let why = format!("unknown host {host}; list all hosts with `quorate host list`");
             return Err(Refusal::Refused(why));
         }
-        let change = |record: &mut HostRecord| {
+        let change = |record: &mut HostSettings| {
             record.decommissioned = !undo;
-            record.labels.remove(removal::LABEL);
+            record.remove_label(removal::LABEL);
             Ok(())
         };
         self.change(&host, change).await?;
@@ -228,9 +229,9 @@ impl SiteRequests {
             return Err(Refusal::Refused(why));
         }
         cluster.may_expel(host).map_err(Refusal::Refused)?;
-        let change = |record: &mut HostRecord| {
+        let change = |record: &mut HostSettings| {
             record.decommissioned = true;
-            record.labels.remove(removal::LABEL);
+            record.remove_label(removal::LABEL);
             Ok(())
         };
         // Decommission the host first, so that it cannot get a new certificate after the
@@ -260,18 +261,16 @@ impl SiteRequests {
     /// Whether the store contains any data about this host. A label is enough, even if the host has
     /// never run an agent.
     async fn is_listed(&self, host: &HostName) -> Result<bool, Refusal> {
-        let key = host_key(host);
-        Ok(exact(self.store.range(&key).await?, &key).is_some() || self.is_known(host).await?)
+        let key = host_settings::key(host);
+        Ok(self.store.get(&key).await?.is_some() || self.is_known(host).await?)
     }
 
     /// Whether the store contains data from an agent with this host name.
     async fn is_known(&self, host: &HostName) -> Result<bool, Refusal> {
-        let segment = encode_segment(host.as_str());
-        let claim = format!("{PREFIX}host/{segment}");
+        let claim = PerHost::Host.of(host.as_str());
         let exchange = [keys::presence(host), keys::publisher(host), keys::convergence(host)];
         for of in exchange.into_iter().chain([claim, facts::key(host)]) {
-            let found = self.store.range(&of).await?;
-            if found.entries.iter().any(|entry| entry.key == of) {
+            if self.store.get(&of).await?.is_some() {
                 return Ok(true);
             }
         }
@@ -282,14 +281,14 @@ impl SiteRequests {
     async fn change(
         &self,
         host: &HostName,
-        change: impl Fn(&mut HostRecord) -> Result<(), String>,
-    ) -> Result<HostRecord, Refusal> {
-        let key = host_key(host);
+        change: impl Fn(&mut HostSettings) -> Result<(), LabelError>,
+    ) -> Result<HostSettings, Refusal> {
+        let key = host_settings::key(host);
         for _ in 0..TRIES {
-            let found = exact(self.store.range(&key).await?, &key);
+            let found = self.store.get(&key).await?;
             let mut record = match &found {
-                None => HostRecord::default(),
-                Some((value, _)) => HostRecord::decode(value).ok_or_else(|| {
+                None => HostSettings::default(),
+                Some(entry) => HostSettings::decode(&entry.value).ok_or_else(|| {
                     Refusal::Refused(format!(
                         "the record of {host} was written by another version of quorate; use that \
                          version to change it"
@@ -297,11 +296,11 @@ impl SiteRequests {
                 })?,
             };
             let before = record.clone();
-            change(&mut record).map_err(Refusal::Refused)?;
+            change(&mut record).map_err(|why| Refusal::Refused(why.to_string()))?;
             if record == before && found.is_some() {
                 return Ok(record);
             }
-            let revision = found.map(|(_, revision)| revision);
+            let revision = found.map(|entry| entry.revision);
             let op = match record.is_empty() {
                 true => Op::Delete { key: key.clone() },
                 false => Op::Put { key: key.clone(), value: record.encode(), lease: None },
@@ -325,7 +324,7 @@ impl SiteRequests {
 
     async fn policy(&self) -> Result<PolicyView, Refusal> {
         let key = policy::key();
-        let Some((value, revision)) = exact(self.store.range(&key).await?, &key) else {
+        let Some(Entry { value, revision, .. }) = self.store.get(&key).await? else {
             return Ok(PolicyView::default());
         };
         let unreadable = match Policy::decode(&value) {
@@ -344,10 +343,10 @@ impl SiteRequests {
             Some(Policy::Rules(rules)) => rules.len(),
             _ => 0,
         };
-        let found = exact(self.store.range(&key).await?, &key);
-        let revision = found.as_ref().map(|(_, revision)| *revision);
+        let found = self.store.get(&key).await?;
+        let revision = found.as_ref().map(|entry| entry.revision);
         let (op, said) = match value {
-            Some(value) if found.as_ref().is_some_and(|(before, _)| *before == value) => {
+            Some(value) if found.as_ref().is_some_and(|before| before.value == value) => {
                 return Ok(Answer::Said("the policy is unchanged".to_owned()));
             }
             Some(value) => {
@@ -598,16 +597,11 @@ fn name(host: &str) -> Result<HostName, Refusal> {
     HostName::parse(host).map_err(|why| Refusal::Refused(format!("{host}: {why}")))
 }
 
-/// Returns the value and revision of `key`. Ignores longer keys with the same prefix.
-fn exact(snapshot: Snapshot, key: &str) -> Option<(Vec<u8>, i64)> {
-    let found = snapshot.entries.into_iter().find(|entry| entry.key == key);
-    found.map(|entry| (entry.value, entry.revision))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use quorate_base::spec::{Fields, Value};
+    use quorate_base::store::PREFIX;
     use quorate_base::store::memory::MemoryStore;
     use quorate_exchange::exchange::publish::plan::{Session, StoredExports, WantedExport, plan};
     use quorate_exchange::exchange::records::record::Life;

@@ -9,6 +9,7 @@ use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
 use crate::cli::connection::Connection;
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
+use quorate_base::store::host_settings::check_label;
 use quorate_cluster::address::Url;
 use quorate_cluster::requests::{Answer, LoginTerms, Request};
 use quorate_cluster::time;
@@ -191,7 +192,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
 
 pub(in crate::cli) fn parse_label(text: &str) -> Result<(String, String), String> {
     let (key, value) = text.split_once('=').ok_or("write KEY=VALUE, such as role=web")?;
-    quorate_exchange::exchange::site::hosts::check_label(key, value)?;
+    check_label(key, value).map_err(|why| why.to_string())?;
     quorate_cluster::leader::eligible::check_vote_label(key, value)
         .map_err(|why| why.to_string())?;
     Ok((key.to_owned(), value.to_owned()))

@@ -10,6 +10,7 @@ use thiserror::Error;
 use tokio::sync::mpsc;
 
 pub mod follow;
+pub mod host_settings;
 pub mod memory;
 #[doc(hidden)]
 pub mod read_only;
@@ -46,6 +47,13 @@ pub struct Snapshot {
     pub entries: Vec<Entry>,
     /// The revision of the store when the snapshot was taken.
     pub revision: i64,
+}
+
+impl Snapshot {
+    /// The entry with exactly this key.
+    pub fn get(&self, key: &str) -> Option<&Entry> {
+        self.entries.iter().find(|entry| entry.key == key)
+    }
 }
 
 /// One change below a watched prefix.
@@ -163,6 +171,10 @@ pub trait Store: Send + Sync {
     /// Returns all entries whose keys start with `prefix`. The prefix can also be a complete key.
     /// The read is linearizable.
     async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError>;
+    /// Reads one key.
+    async fn get(&self, key: &str) -> Result<Option<Entry>, StoreError> {
+        Ok(self.range(key).await?.entries.into_iter().find(|entry| entry.key == key))
+    }
     /// Returns one snapshot per prefix. Each snapshot is at least as recent as the preceding
     /// snapshot.
     async fn ranges(&self, prefixes: &[String]) -> Result<Vec<Snapshot>, StoreError> {

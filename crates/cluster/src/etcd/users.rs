@@ -52,6 +52,8 @@ pub struct AuthRecord {
     pub channels: BTreeSet<String>,
 }
 
+crate::records::keys::decode_by_version!(AuthRecord);
+
 impl AuthRecord {
     /// A new record.
     pub fn new(on: bool, by: &str, at: u64, channels: BTreeSet<String>) -> Self {

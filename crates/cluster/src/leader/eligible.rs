@@ -4,10 +4,10 @@
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-use crate::records::keys::SiteRecord;
 use crate::topology::records::{ByHost, Versioned};
 use quorate_base::diag::nearest;
 use quorate_base::ident::shown;
+use quorate_base::store::host_settings::HostSettings;
 
 /// The label that controls which hosts may vote. A host labelled `no` cannot be a voter. If at
 /// least one host is labelled `yes`, only hosts labelled `yes` can become new voters. Existing
@@ -48,8 +48,8 @@ pub fn check_vote_label(key: &str, value: &str) -> Result<(), VoteLabelError> {
 
 /// Whether a host's label lets it vote; `None` if the label does not say. Older versions have
 /// stored any value, so this function also understands other spellings.
-fn wish(record: &SiteRecord) -> Option<bool> {
-    match record.labels.get(LABEL)?.trim().to_ascii_lowercase().as_str() {
+fn wish(record: &HostSettings) -> Option<bool> {
+    match record.labels().get(LABEL)?.trim().to_ascii_lowercase().as_str() {
         "yes" | "y" | "true" | "on" | "1" => Some(true),
         "no" | "n" | "false" | "off" | "0" | "never" => Some(false),
         _ => None,
@@ -87,7 +87,7 @@ impl Excluded {
 }
 
 /// Returns why a member must give up its vote, or `None` if the member may stay a voter.
-pub fn must_leave(site: &ByHost<SiteRecord>, host: &str) -> Option<Excluded> {
+pub fn must_leave(site: &ByHost<HostSettings>, host: &str) -> Option<Excluded> {
     let said = &site.get(host)?.record;
     match wish(said) {
         _ if said.decommissioned => Some(Excluded::Decommissioned),
@@ -97,8 +97,8 @@ pub fn must_leave(site: &ByHost<SiteRecord>, host: &str) -> Option<Excluded> {
 }
 
 /// Returns why a host cannot become a voter, or `None` if it can.
-pub fn may_not_join(site: &ByHost<SiteRecord>, host: &str) -> Option<Excluded> {
-    let chosen = |one: &Versioned<SiteRecord>| wish(&one.record) == Some(true);
+pub fn may_not_join(site: &ByHost<HostSettings>, host: &str) -> Option<Excluded> {
+    let chosen = |one: &Versioned<HostSettings>| wish(&one.record) == Some(true);
     let others = site.values().any(chosen) && !site.get(host).is_some_and(chosen);
     must_leave(site, host).or(others.then_some(Excluded::NotChosen))
 }
@@ -109,9 +109,11 @@ mod tests {
 
     use super::*;
 
-    fn said(host: &str, vote: &str, decommissioned: bool) -> (String, Versioned<SiteRecord>) {
+    fn said(host: &str, vote: &str, decommissioned: bool) -> (String, Versioned<HostSettings>) {
         let labels = BTreeMap::from([(LABEL.to_owned(), vote.to_owned())]);
-        let record = SiteRecord { labels, decommissioned };
+        let mut record = HostSettings::default();
+        record.label(&labels, &[]).unwrap();
+        record.decommissioned = decommissioned;
         (host.to_owned(), Versioned { record, revision: 1, lease: None })
     }
 

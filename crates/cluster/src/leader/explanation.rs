@@ -32,6 +32,8 @@ pub struct Explanation {
     pub held: Vec<WaitingHost>,
 }
 
+crate::records::keys::decode_by_version!(Explanation);
+
 /// Explains why a host keeps its current role (voter, learner or spare) for now.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WaitingHost {

@@ -9,7 +9,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::timers::Timers;
@@ -17,6 +16,7 @@ use crate::member_id::{hex, show_id};
 use crate::tls::succession::Trust;
 use quorate_base::ident::encode_segment;
 use quorate_base::store::PREFIX;
+use quorate_base::store::host_settings::{self, HostSettings};
 
 /// The format version of the records.
 pub const VERSION: u32 = 1;
@@ -114,8 +114,7 @@ pub enum PerHost {
     Order,
     /// The public keys of the certificates that were issued to a host.
     Issued,
-    /// An operator's settings for a host, such as labels. The module `exchange::site` defines this
-    /// record.
+    /// An operator's [`HostSettings`], such as labels.
     Site,
 }
 
@@ -130,7 +129,7 @@ impl PerHost {
             PerHost::Quarantine => "quarantine",
             PerHost::Order => "order",
             PerHost::Issued => "issued",
-            PerHost::Site => "h",
+            PerHost::Site => host_settings::SEGMENT,
         }
     }
 
@@ -158,9 +157,44 @@ pub fn write<T: Serialize>(record: &T) -> Vec<u8> {
     serde_json::to_vec(record).unwrap_or_default()
 }
 
-/// Parses a value. Returns `None` if the value is not a record that this quorate version can read.
-pub fn read<T: DeserializeOwned>(value: &[u8]) -> Option<T> {
-    serde_json::from_slice(value).ok()
+/// A record that the cluster reads from the store.
+pub trait StoredRecord: Sized {
+    /// Returns `None` if the value is not a record that this quorate version can read.
+    fn from_store(value: &[u8]) -> Option<Self>;
+}
+
+/// Parses a value with the decoder of its record.
+pub fn read<T: StoredRecord>(value: &[u8]) -> Option<T> {
+    T::from_store(value)
+}
+
+/// Gives a decoder to each of these records, whose field `v` is their format.
+macro_rules! decode_by_version {
+    ($($record:ty),+) => {$(
+        impl $crate::records::keys::StoredRecord for $record {
+            fn from_store(value: &[u8]) -> Option<Self> {
+                let record: Self = serde_json::from_slice(value).ok()?;
+                (record.v <= $crate::records::keys::VERSION).then_some(record)
+            }
+        }
+    )+};
+}
+pub(crate) use decode_by_version;
+
+decode_by_version!(ClusterRecord, SizeRecord, ControllerRecord, ChangeRecord, EndpointsRecord);
+decode_by_version!(HostRecord, VolunteerRecord, NominateRecord, LeaveRecord, AwayRecord);
+decode_by_version!(QuarantineRecord, OrderRecord, MemberRecord, IssuedRecord, RevokedRecord);
+
+impl StoredRecord for HistoryRecord {
+    fn from_store(value: &[u8]) -> Option<Self> {
+        serde_json::from_slice(value).ok().filter(|record: &Self| record.change.v <= VERSION)
+    }
+}
+
+impl StoredRecord for HostSettings {
+    fn from_store(value: &[u8]) -> Option<Self> {
+        HostSettings::in_effect(value)
+    }
 }
 
 /// The record under the key `cluster`: the identity of the cluster.
@@ -411,18 +445,6 @@ pub struct RevokedRecord {
     pub at: u64,
 }
 
-/// The record under the key `h/H`: the settings of host H that affect its membership and
-/// certificates.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SiteRecord {
-    /// The labels of the host.
-    #[serde(default)]
-    pub labels: BTreeMap<String, String>,
-    /// The host was decommissioned.
-    #[serde(default)]
-    pub decommissioned: bool,
-}
-
 /// The value of [`LeaveRecord::reason`] for a host whose etcd data is lost or unusable.
 pub const DISK_LOST: &str = "disk-lost";
 
@@ -576,6 +598,12 @@ mod tests {
             read(br#"{"v":1,"instance":"i","peer":[],"client":[],"since":3,"etcd":"3.4.23"}"#)
                 .expect("an offer for now");
         assert_eq!(offer.not_before, 0);
+    }
+
+    #[test]
+    fn record_of_a_newer_format_is_not_read() {
+        assert!(read::<AwayRecord>(br#"{"v":1,"seconds":5,"why":""}"#).is_some());
+        assert_eq!(read::<AwayRecord>(br#"{"v":2,"seconds":5,"why":""}"#), None);
     }
 
     #[test]

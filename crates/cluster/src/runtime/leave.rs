@@ -269,8 +269,7 @@ async fn note_absence(agent: &Context) -> bool {
     // operator's record. A record found here is never outdated, because the agent deletes the
     // records of earlier absences at startup.
     let key = PerHost::Away.of(&agent.host);
-    let found = agent.store.range(&key).await.map(|found| found.entries).unwrap_or_default();
-    let said = found.into_iter().find(|one| one.key == key);
+    let said = agent.store.get(&key).await.unwrap_or_default();
     let said = said.and_then(|one| keys::read::<AwayRecord>(&one.value));
     let record = said.filter(|said| said.seconds > usual.seconds).unwrap_or(usual);
     let txn = writes::away(&agent.host, &record, *agent.signals.claim.borrow());

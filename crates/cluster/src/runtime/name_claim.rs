@@ -51,7 +51,7 @@ pub(super) async fn claim(agent: &Context) -> Result<NameClaim, ClaimError> {
     };
     // The loop repeats only if another writer has changed the key in the meantime.
     loop {
-        let current = snapshot.entries.iter().find(|e| e.key == key);
+        let current = snapshot.get(&key);
         if let Some(entry) = current {
             let holder: Option<HostRecord> = keys::read(&entry.value);
             if let Some(error) = name_claim::refusal(asking, holder.as_ref()) {

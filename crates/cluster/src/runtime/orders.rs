@@ -22,7 +22,7 @@ pub(super) async fn run(agent: Arc<Context>) {
             backoff.wait().await;
             continue;
         };
-        if let Some(entry) = snapshot.entries.iter().find(|entry| entry.key == key) {
+        if let Some(entry) = snapshot.get(&key) {
             if !take(agent.store.as_ref(), entry).await {
                 backoff.wait().await;
             } else if let Some(record) = keys::read(&entry.value) {
@@ -51,7 +51,7 @@ async fn take(store: &dyn Store, command: &Entry) -> bool {
         Ok(done) if !done.repeated => false,
         // Perhaps the deletion succeeded and only the response was lost. So check whether the key
         // is gone.
-        _ => store.range(key).await.is_ok_and(|now| now.entries.iter().all(|one| one.key != *key)),
+        _ => store.get(key).await.is_ok_and(|entry| entry.is_none()),
     }
 }
 

@@ -49,6 +49,8 @@ pub struct AuthorityRecord {
     pub at: u64,
 }
 
+crate::records::keys::decode_by_version!(AuthorityRecord);
+
 /// A host's report of the CAs that it trusts, and of the CA that issued its certificate.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trust {

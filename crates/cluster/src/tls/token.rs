@@ -11,6 +11,7 @@ use thiserror::Error;
 use super::{Secret, TlsError, names};
 use crate::time::date_to_minute;
 use quorate_base::ident::shown;
+use quorate_base::store::host_settings::LabelError;
 
 /// The format version of a [`TokenRecord`].
 const VERSION: u32 = 1;
@@ -129,6 +130,8 @@ pub struct TokenRecord {
     pub lasts: Option<u64>,
 }
 
+crate::records::keys::decode_by_version!(TokenRecord);
+
 impl TokenRecord {
     /// The hash of a secret depends on the kind of token. So an older voter, which would ignore the
     /// fields of that kind, rejects the token.
@@ -179,6 +182,12 @@ pub enum JoinRefusal {
     /// The token does not exist, or its secret is wrong.
     #[error("the token is not valid in this cluster; create one with `quorate cluster token`")]
     Unknown,
+    /// The labels of the token do not fit those that the host has.
+    #[error("cannot give the host the labels of the token: {0}")]
+    Labels(LabelError),
+    /// The token has labels, but the host's settings cannot be changed.
+    #[error("another version of quorate has labelled this host; use a token without labels")]
+    UnknownSettings,
     /// The token has expired.
     #[error(
         "the token expired on {}; create another with `quorate cluster token`",

@@ -2,15 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::de::DeserializeOwned;
-
 use crate::etcd::users::{self, AuthRecord};
 use crate::member_id::parse_id;
 use crate::records::keys::{
     self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord, HostRecord,
-    LeaveRecord, NominateRecord, PerHost, QuarantineRecord, SiteRecord, SizeRecord,
-    VolunteerRecord,
+    LeaveRecord, NominateRecord, PerHost, QuarantineRecord, SizeRecord, VolunteerRecord,
 };
+use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Entry, LeaseId};
 
 /// A record as the store keeps it.
@@ -61,7 +59,7 @@ pub struct Records {
     /// Hosts that failed to join.
     pub quarantined: ByHost<QuarantineRecord>,
     /// The site settings of each host: its labels, and whether it is decommissioned.
-    pub site: ByHost<SiteRecord>,
+    pub site: ByHost<HostSettings>,
     /// The IDs of the members whose public key is recorded in the store (as a hash).
     pub noted: BTreeSet<u64>,
 }
@@ -134,15 +132,15 @@ impl Records {
     }
 }
 
-fn one<T: DeserializeOwned>(list: &[Entry]) -> Option<Versioned<T>> {
+fn one<T: keys::StoredRecord>(list: &[Entry]) -> Option<Versioned<T>> {
     versioned(list.first()?)
 }
 
-fn by_host<T: DeserializeOwned>(kind: PerHost, list: &[Entry]) -> ByHost<T> {
+fn by_host<T: keys::StoredRecord>(kind: PerHost, list: &[Entry]) -> ByHost<T> {
     list.iter().filter_map(|entry| Some((kind.host(&entry.key)?, versioned(entry)?))).collect()
 }
 
-fn versioned<T: DeserializeOwned>(entry: &Entry) -> Option<Versioned<T>> {
+fn versioned<T: keys::StoredRecord>(entry: &Entry) -> Option<Versioned<T>> {
     let record = keys::read(&entry.value)?;
     Some(Versioned { record, revision: entry.revision, lease: entry.lease })
 }

@@ -14,8 +14,7 @@ pub async fn fetch(
     let mut data = Vec::new();
     for piece in 0..record.pieces() {
         let key = data_key(deploy.id, piece);
-        let found = store.range(&key).await?.entries;
-        let Some(entry) = found.into_iter().find(|entry| entry.key == key) else {
+        let Some(entry) = store.get(&key).await? else {
             return Ok(Err(format!("part {piece} of the data is missing")));
         };
         data.extend(entry.value);

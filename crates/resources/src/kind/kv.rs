@@ -261,7 +261,7 @@ impl Kv {
         key: &str,
         cx: &Context,
     ) -> Result<Tried, StoreError> {
-        let found = store.range(key).await?.entries.into_iter().find(|entry| entry.key == key);
+        let found = store.get(key).await?;
         let stored = found.as_ref().map(|entry| entry.value.as_slice());
         let (op, words) = match self.plan(stored, cx.refresh) {
             Action::Leave => return Ok(Tried::Done(Outcome::Unchanged)),

@@ -230,8 +230,7 @@ async fn client(agent: &Context) -> Result<Client, String> {
 }
 
 async fn record(agent: &Context) -> Result<Option<AuthRecord>, String> {
-    let found = agent.store.range(&users::key()).await.map_err(|why| why.to_string())?;
-    let entry = found.entries.iter().find(|entry| entry.key == users::key());
+    let entry = agent.store.get(&users::key()).await.map_err(|why| why.to_string())?;
     Ok(entry.and_then(|entry| keys::read(&entry.value)))
 }
 

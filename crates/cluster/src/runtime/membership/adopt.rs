@@ -68,7 +68,6 @@ pub(crate) async fn record(agent: &Context) -> Option<ClusterRecord> {
         return Some(record);
     }
     // Another client wrote the record first.
-    let snapshot = agent.store.range(&keys::cluster()).await.ok()?;
-    let entry = snapshot.entries.iter().find(|entry| entry.key == keys::cluster())?;
+    let entry = agent.store.get(&keys::cluster()).await.ok()??;
     keys::read(&entry.value)
 }

@@ -199,7 +199,7 @@ pub(crate) async fn nominated(agent: &Context, seen: Option<i64>) -> (Option<Nom
     let mut backoff = Backoff::brief();
     loop {
         if let Ok(snapshot) = agent.store.range(&key).await {
-            let entry = snapshot.entries.iter().find(|e| e.key == key);
+            let entry = snapshot.get(&key);
             return (entry.and_then(|e| keys::read(&e.value)), snapshot.revision);
         }
         backoff.wait().await;

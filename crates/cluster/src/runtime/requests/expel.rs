@@ -6,11 +6,12 @@ use super::Operator;
 use crate::leader::writes::SWEEP;
 use crate::protections::Protections;
 use crate::records::keys::{
-    self, HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord, SiteRecord,
+    self, HistoryRecord, HostRecord, IssuedRecord, MemberRecord, PerHost, RevokedRecord,
 };
 use crate::runtime::tls::signature;
 use crate::runtime::{Context, now_seconds};
 use crate::tls::token::TokenRecord;
+use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Entry, Op, Store, StoreError, Txn};
 
 /// The result of a revocation.
@@ -79,7 +80,7 @@ pub async fn expelled(store: &dyn Store) -> Result<BTreeSet<String>, StoreError>
     }
     let mut hosts = BTreeSet::new();
     for entry in store.range(&PerHost::Site.all()).await?.entries {
-        if keys::read::<SiteRecord>(&entry.value).is_some_and(|site| site.decommissioned) {
+        if keys::read::<HostSettings>(&entry.value).is_some_and(|site| site.decommissioned) {
             hosts.extend(PerHost::Site.host(&entry.key).filter(|host| revoked.contains(host)));
         }
     }

@@ -62,7 +62,6 @@ pub(super) async fn answer(agent: &Context, n: Option<u16>, dry: bool) -> Served
 /// response is lost. The retry then fails, because the first attempt has changed the key's
 /// revision. This function detects that the write has in fact succeeded.
 async fn is_written(agent: &Context, record: &SizeRecord) -> bool {
-    let now = agent.store.range(&keys::size()).await.ok();
-    let entry = now.and_then(|now| now.entries.into_iter().find(|one| one.key == keys::size()));
+    let entry = agent.store.get(&keys::size()).await.unwrap_or_default();
     entry.is_some_and(|entry| entry.value == keys::write(record))
 }

@@ -6,15 +6,15 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, UdpSocket};
 use std::sync::Arc;
 
-use serde_json::{Value, json};
 use tokio_rustls::rustls::pki_types::CertificateDer;
 
 use super::check;
 use crate::etcd::flags::host_of;
-use crate::records::keys::{self, HostRecord, IssuedRecord, MemberRecord, PerHost, SiteRecord};
+use crate::records::keys::{self, HostRecord, IssuedRecord, MemberRecord, PerHost};
 use crate::runtime::{Context, now_seconds};
 use crate::tls::names;
 use crate::tls::token::{JoinRefusal, TokenRecord, digest};
+use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Compare, Entry, Op, Store, StoreError, Txn};
 
 /// How many times to repeat a write if other requests change the record at the same moment.
@@ -108,7 +108,8 @@ fn is_local(address: IpAddr) -> bool {
 /// revoked.
 pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Result<(), Denied> {
     let site = PerHost::Site.of(host);
-    let said: Option<SiteRecord> = one(agent, &site).await?.and_then(|it| keys::read(&it.value));
+    let said: Option<HostSettings> =
+        agent.store.get(&site).await?.and_then(|it| keys::read(&it.value));
     if said.is_some_and(|said| said.decommissioned) {
         return Err(JoinRefusal::Decommissioned { host: host.into() }.into());
     }
@@ -118,7 +119,7 @@ pub(super) async fn in_service(agent: &Context, host: &str, keys: &[&str]) -> Re
 /// Rejects the host if a certificate for one of the given keys was revoked.
 pub(super) async fn not_revoked(agent: &Context, host: &str, keys: &[&str]) -> Result<(), Denied> {
     for key in keys.iter().filter(|key| !key.is_empty()) {
-        if one(agent, &keys::revoked(key)).await?.is_some() {
+        if agent.store.get(&keys::revoked(key)).await?.is_some() {
             return Err(JoinRefusal::Revoked { host: host.into() }.into());
         }
     }
@@ -128,7 +129,7 @@ pub(super) async fn not_revoked(agent: &Context, host: &str, keys: &[&str]) -> R
 /// Returns the record of a token, without checking the token's secret.
 pub(super) async fn record_of(agent: &Context, token: &str) -> Result<Option<TokenRecord>, Denied> {
     let id = token.split_once('.').map_or(token, |(id, _)| id);
-    Ok(one(agent, &keys::token(id)).await?.and_then(|entry| keys::read(&entry.value)))
+    Ok(agent.store.get(&keys::token(id)).await?.and_then(|entry| keys::read(&entry.value)))
 }
 
 /// Returns the write that adds labels to the settings of a host, and its condition.
@@ -138,18 +139,18 @@ pub(super) async fn labelling(
     labels: &BTreeMap<String, String>,
 ) -> Result<(Compare, Op), Denied> {
     let key = PerHost::Site.of(host);
-    let entry = one(agent, &key).await?;
-    let record = entry.as_ref().and_then(|entry| keys::read::<Value>(&entry.value));
-    let mut record = record.filter(Value::is_object).unwrap_or(json!({"v": keys::VERSION}));
-    let mut all: BTreeMap<_, _> =
-        serde_json::from_value(record["labels"].take()).unwrap_or_default();
-    all.extend(labels.clone());
-    record["labels"] = json!(all);
+    let entry = agent.store.get(&key).await?;
+    let mut settings = match &entry {
+        Some(entry) => HostSettings::decode(&entry.value).ok_or(JoinRefusal::UnknownSettings)?,
+        None => HostSettings::default(),
+    };
+    settings.label(labels, &[]).map_err(JoinRefusal::Labels)?;
+
     let when = match entry {
         Some(entry) => Compare::Revision(key.clone(), entry.revision),
         None => Compare::Missing(key.clone()),
     };
-    Ok((when, Op::Put { key, value: keys::write(&record), lease: None }))
+    Ok((when, Op::Put { key, value: settings.encode(), lease: None }))
 }
 
 /// Rejects a certificate request that contains a DNS name or address of another running host. Such
@@ -193,7 +194,7 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     let (_, members) = members.ok_or_else(|| unable("cannot list the members now"))?;
     let noted = agent.store.range(&keys::members()).await?;
     let note = |id: u64| -> Option<MemberRecord> {
-        let entry = noted.entries.iter().find(|entry| entry.key == keys::member(id))?;
+        let entry = noted.get(&keys::member(id))?;
         keys::read(&entry.value)
     };
     let ours = |note: MemberRecord| note.host == host && note.key == key;
@@ -203,7 +204,7 @@ pub(super) async fn is_member(agent: &Context, host: &str, key: &str) -> Result<
     let refused = || JoinRefusal::NoMember { host: host.into() };
     let open = members.iter().find(|one| host_of(&one.name) == host && note(one.id).is_none());
     let Some(open) = open else { return Err(refused().into()) };
-    let claim = one(agent, &PerHost::Host.of(host)).await?;
+    let claim = agent.store.get(&PerHost::Host.of(host)).await?;
     let claim: Option<HostRecord> = claim.and_then(|entry| keys::read(&entry.value));
     if claim.is_some_and(|claim| !claim.key.is_empty()) {
         return Err(unable(
@@ -264,9 +265,4 @@ pub(super) async fn enter(
 /// The SHA-256 of a public key.
 pub(super) fn digest_of(public: &[u8]) -> String {
     digest(public)
-}
-
-pub(super) async fn one(agent: &Context, key: &str) -> Result<Option<Entry>, StoreError> {
-    let found = agent.store.range(key).await?;
-    Ok(found.entries.into_iter().find(|entry| entry.key == key))
 }

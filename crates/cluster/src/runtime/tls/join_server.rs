@@ -267,17 +267,15 @@ async fn admit(agent: &Context, text: &str, host: &str, key: &str) -> Result<(),
     let (place, secret) = (keys::token(id), Secret::from(secret));
     let claimed = PerHost::Host.of(host);
     for _ in 0..TRIES {
-        let snapshot = agent.store.range(&place).await?;
-        let entry = snapshot.entries.iter().find(|entry| entry.key == place);
-        let record = entry.and_then(|entry| keys::read(&entry.value));
+        let entry = agent.store.get(&place).await?;
+        let record = entry.as_ref().and_then(|entry| keys::read(&entry.value));
         let next = match token::judge(record.as_ref(), &secret, (host, key), now_seconds()) {
             Judged::Again => return Ok(()),
             Judged::Refuse(refusal) => return Err(refusal.into()),
             Judged::Admit(next) => next,
         };
         let Some(entry) = entry else { return Err(JoinRefusal::Unknown.into()) };
-        let taken = agent.store.range(&claimed).await?;
-        if taken.entries.iter().any(|entry| entry.key == claimed) {
+        if agent.store.get(&claimed).await?.is_some() {
             return Err(JoinRefusal::Alive { host: host.to_owned() }.into());
         }
         let value = keys::write(&next);

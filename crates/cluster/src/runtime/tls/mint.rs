@@ -72,10 +72,8 @@ pub(in crate::runtime) async fn mint_like(
     // from the store. No other host knows the new token, so only this call can have written the
     // record. If the stored record equals `value`, the first attempt succeeded.
     let ours = done.applied
-        || (done.repeated && {
-            let now = store.range(&key).await.map_err(failed)?;
-            now.entries.iter().any(|one| one.key == key && one.value == value)
-        });
+        || (done.repeated
+            && store.get(&key).await.map_err(failed)?.is_some_and(|it| it.value == value));
     match ours {
         true => Ok(NewToken { token: token.text(), until }),
         false => Err("the same token exists already; try again".into()),

@@ -12,6 +12,7 @@ use crate::records::keys::{self, HostRecord, PerHost};
 use crate::runtime::Context;
 use crate::tls::join::{self, PortsRequest};
 use crate::tls::token::JoinRefusal;
+use quorate_base::store::Store;
 
 /// Allows for one lost packet, and ends before the host gives up on its request.
 const CONNECT: Duration = Duration::from_secs(2);
@@ -34,7 +35,7 @@ pub(super) async fn try_for(
     let PortsRequest { host } = serde_json::from_slice(body).map_err(|_| JoinRefusal::Form)?;
     asker.is(agent, &host)?;
     grant::in_service(agent, &host, &[&asker.key().unwrap_or_default()]).await?;
-    let claim = grant::one(agent, &PerHost::Host.of(&host)).await?;
+    let claim = agent.store.get(&PerHost::Host.of(&host)).await?;
     let claim: Option<HostRecord> = claim.and_then(|entry| keys::read(&entry.value));
     let claim = claim.ok_or_else(|| Denied::Unable("the host is not registered".to_owned()))?;
 

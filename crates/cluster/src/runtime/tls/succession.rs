@@ -63,8 +63,7 @@ pub(in crate::runtime) fn note_etcd_start(agent: &Context) {
 }
 
 async fn record(agent: &Context) -> Result<Option<AuthorityRecord>, String> {
-    let found = agent.store.range(&succession::key()).await.map_err(|why| why.to_string())?;
-    let entry = found.entries.iter().find(|entry| entry.key == succession::key());
+    let entry = agent.store.get(&succession::key()).await.map_err(|why| why.to_string())?;
     Ok(entry.and_then(|entry| keys::read(&entry.value)))
 }
 

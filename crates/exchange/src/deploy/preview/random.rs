@@ -15,7 +15,8 @@ use crate::exchange::publish::plan::{Session, plan};
 use crate::exchange::records::host::Presence;
 use crate::exchange::records::keys;
 use crate::exchange::roster::Roster;
-use crate::exchange::site::hosts::{HostRecord, SiteRecords, host_key, hosts_prefix};
+use crate::exchange::site::hosts::SiteRecords;
+use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::memory::MemoryStore;
 use quorate_base::store::{Op, Store, Txn};
 
@@ -211,14 +212,15 @@ impl SimulatedHost {
 /// Stores a random `role` label for each host. Returns a [`Site`] with these labels.
 async fn site(store: &MemoryStore, dice: &mut Dice) -> Arc<Site> {
     for host in HOSTS {
-        let mut record = HostRecord::default();
-        record.labels.insert("role".to_owned(), dice.pick(&LABELS).unwrap().to_string());
-        let key = host_key(&HostName::parse(host).unwrap());
+        let mut record = HostSettings::default();
+        let role = dice.pick(&LABELS).unwrap().to_string();
+        record.label(&[("role".to_owned(), role)].into(), &[]).unwrap();
+        let key = host_settings::key(&HostName::parse(host).unwrap());
         let put = Op::Put { key, value: record.encode(), lease: None };
         store.txn(Txn { when: Vec::new(), then: vec![put] }).await.unwrap();
     }
     let mut records = SiteRecords::default();
-    records.replace(&hosts_prefix(), store.range(&hosts_prefix()).await.unwrap());
+    records.replace(&host_settings::prefix(), store.range(&host_settings::prefix()).await.unwrap());
     Arc::new(Site { complete: true, ..records.grants() })
 }
 

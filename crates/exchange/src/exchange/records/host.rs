@@ -1,14 +1,12 @@
-//! The store can hold three records about each host:
+//! Each host writes two records about its exports:
 //! - The presence record shows that the host is online.
 //! - The publisher record describes the host's exports.
-//! - The settings record is written by an operator, and can mark the host as decommissioned.
 //!
 //! A record that cannot be read has no effect.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 
 use super::record::{GENERATION_MAX, Life, VERSION, json, sha256};
 
@@ -159,11 +157,4 @@ impl Presence {
         let presence: Presence = serde_json::from_slice(bytes).ok()?;
         (presence.v == VERSION).then_some(presence)
     }
-}
-
-/// Whether an operator has marked a host as decommissioned. `bytes` is the value of the key
-/// `h/HOST`.
-pub fn is_decommissioned(bytes: &[u8]) -> bool {
-    let said = serde_json::from_slice::<serde_json::Map<String, Json>>(bytes);
-    said.is_ok_and(|said| said.get("decommissioned") == Some(&Json::Bool(true)))
 }

@@ -16,6 +16,7 @@ use super::record::Life;
 use crate::exchange::{Address, ExportTopic};
 use quorate_base::ident::{HostName, decode_segment, encode_segment};
 use quorate_base::store::PREFIX;
+use quorate_base::store::host_settings;
 
 /// The key segment for export records. In a key, it comes directly after [`PREFIX`], as in
 /// `/quorate/1/x/`.
@@ -27,8 +28,6 @@ const PRESENCE: &str = "s";
 /// The key segment for export fields that are too large to fit into the export's record. Such
 /// separately stored fields are called a body.
 const BODY: &str = "xb";
-/// The key segment for the settings that operators have given a host, such as labels.
-const HOST: &str = "h";
 /// The key segment for convergence records. In such a record, a host reports whether it has
 /// converged.
 const CONVERGENCE: &str = "conv";
@@ -71,16 +70,6 @@ pub fn records_prefix() -> String {
 /// The prefix of all publisher records. Each of these records summarises one host's exports.
 pub fn publishers_prefix() -> String {
     format!("{PREFIX}{PUBLISHER}/")
-}
-
-/// The key prefix for the settings that operators have given to hosts, such as labels.
-pub fn hosts_prefix() -> String {
-    format!("{PREFIX}{HOST}/")
-}
-
-/// The key that stores a host's labels and other settings made by operators.
-pub fn host_info(host: &HostName) -> String {
-    format!("{PREFIX}{HOST}/{}", encode_segment(host.as_str()))
 }
 
 /// The key that expires when the host has been offline for the given number of seconds.
@@ -192,7 +181,7 @@ pub fn parse(key: &str) -> Option<Key> {
             }
             _ => None,
         },
-        [HOST, name] => Some(Key::Host(host(name)?)),
+        [host_settings::SEGMENT, name] => Some(Key::Host(host(name)?)),
         _ => None,
     }
 }
@@ -282,7 +271,7 @@ mod tests {
             prop_assert_eq!(parse(&record(&address)), Some(Key::Record(address)));
             prop_assert_eq!(parse(&publisher(&host)), Some(Key::Publisher(host.clone())));
             prop_assert_eq!(parse(&presence(&host)), Some(Key::Presence(host.clone())));
-            prop_assert_eq!(parse(&host_info(&host)), Some(Key::Host(host.clone())));
+            prop_assert_eq!(parse(&host_settings::key(&host)), Some(Key::Host(host.clone())));
             for seconds in [10, 90, 600, 7_200, 86_400] {
                 let wanted = Some(Key::Lifetime(host.clone(), seconds));
                 prop_assert_eq!(parse(&lifetime(&host, seconds)), wanted);
@@ -299,7 +288,7 @@ mod tests {
                 Some(Key::Publisher(host)) => prop_assert_eq!(publisher(&host), key),
                 Some(Key::Presence(host)) => prop_assert_eq!(presence(&host), key),
                 Some(Key::Lifetime(host, s)) => prop_assert_eq!(lifetime(&host, s), key),
-                Some(Key::Host(host)) => prop_assert_eq!(host_info(&host), key),
+                Some(Key::Host(host)) => prop_assert_eq!(host_settings::key(&host), key),
                 None => {}
             }
         }

@@ -11,13 +11,13 @@ use crate::exchange::records::host::{Presence, Publisher, is_live};
 use crate::exchange::records::keys::{self, Key};
 use crate::exchange::records::record::{self, Body, SEALED, json_fields};
 use crate::exchange::sealing::Keys;
-use crate::exchange::site::hosts::{HostRecord, host_of, hosts_prefix};
 use crate::exchange::site::policy::{self, Policy, Ruling};
 use crate::exchange::{Address, Content};
 use quorate_base::facts::{self, FactsRecord};
 use quorate_base::ident::{HostName, encode_segment};
 use quorate_base::spec::HostSelector;
 use quorate_base::spec::rule::{LabelTest, Matcher};
+use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::{PREFIX, Snapshot};
 
 /// One record.
@@ -110,9 +110,9 @@ pub struct StoredSite {
 pub fn prefixes(channel: Option<&str>, kind: Option<&str>) -> [String; 6] {
     [
         records_prefix(channel, kind),
-        format!("{PREFIX}xo/"),
+        keys::publishers_prefix(),
         keys::presence_prefix(),
-        hosts_prefix(),
+        host_settings::prefix(),
         policy::key(),
         keys::seal_keys_prefix(),
     ]
@@ -137,7 +137,7 @@ struct Hosts {
     /// This set lists the keys that still exist. For example, `(web1, 60)` means that web1's
     /// exports with a lifetime of 60 seconds are still valid.
     kept: BTreeSet<(HostName, u64)>,
-    said: BTreeMap<HostName, HostRecord>,
+    said: BTreeMap<HostName, HostSettings>,
 }
 
 impl Hosts {
@@ -161,8 +161,8 @@ impl Hosts {
             }
         }
         for entry in &parts.hosts.entries {
-            let record = HostRecord::decode(&entry.value).unwrap_or_default();
-            hosts.said.extend(host_of(&entry.key).map(|host| (host, record)));
+            let record = HostSettings::in_effect(&entry.value).unwrap_or_default();
+            hosts.said.extend(host_settings::host_of(&entry.key).map(|host| (host, record)));
         }
         hosts
     }
@@ -191,7 +191,7 @@ pub fn hosts(parts: &StoredSite) -> Vec<HostRow> {
             present: hosts.present.contains_key(host),
             decommissioned: said.decommissioned,
             sealable: keys.get(host, parts.proved).is_some(),
-            labels: said.labels,
+            labels: said.labels().clone(),
             exports: counts.get(host).copied().unwrap_or_default(),
             ..HostRow::default()
         }
@@ -230,7 +230,7 @@ pub struct ListFilter<'a> {
 pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
     let ListFilter { from, kind, name, in_full } = wanted;
     let hosts = Hosts::of(parts);
-    let policy = parts.policy.entries.iter().find(|entry| entry.key == policy::key());
+    let policy = parts.policy.get(&policy::key());
     let policy = policy.map_or(Policy::Absent, |entry| Policy::decode(&entry.value));
     let judge = policy.judge().unwrap_or_default();
     let mut rows = Vec::new();
@@ -245,7 +245,7 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
         }
         let decoded = record::decode(&address.kind, &entry.value);
         let said = hosts.said.get(&address.from).cloned().unwrap_or_default();
-        let ruling = judge.ruling(&address, &said.labels);
+        let ruling = judge.ruling(&address, said.labels());
         let has_lease = |seconds| hosts.kept.contains(&(address.from.clone(), seconds));
         let lives = is_live(decoded.life, hosts.is_live(&address.from), has_lease);
         let (state, why) = match (&decoded.content, ruling) {

@@ -50,7 +50,7 @@ pub fn closing(
     gone: &BTreeSet<&str>,
 ) -> Option<(Compare, Op)> {
     let key = keys::publisher(host);
-    let entry = parts.publishers.entries.iter().find(|entry| entry.key == key)?;
+    let entry = parts.publishers.get(&key)?;
     let publisher = Publisher::decode(&entry.value).filter(|one| one.sets.is_some())?;
     let mut sums: BTreeMap<String, Sum> = BTreeMap::new();
     let mut count = 0;

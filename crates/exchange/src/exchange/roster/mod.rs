@@ -13,11 +13,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::publish::plan::{OwnRecord, StoredExports};
-use super::records::host::{Presence, Publisher, is_decommissioned};
+use super::records::host::{Presence, Publisher};
 use super::records::keys::{self, Key};
 use super::records::record::{self, Body, Life};
 use super::{Address, Content, Export, ExportTopic, Exports, convergence};
 use quorate_base::ident::HostName;
+use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::{Change, Entry, LeaseId, Snapshot};
 
 mod bodies;
@@ -298,7 +299,7 @@ impl Roster {
         self.hosts.iter().flat_map(|(name, host)| {
             let publisher = host.publisher.is_some().then(|| keys::publisher(name));
             let presence = host.present.is_some().then(|| keys::presence(name));
-            let info = host.informed.then(|| keys::host_info(name));
+            let info = host.informed.then(|| host_settings::key(name));
             let lives = host.lifetimes.keys().map(|seconds| keys::lifetime(name, *seconds));
             let one = publisher.into_iter().chain(presence).chain(info);
             host.records.keys().map(keys::record).chain(one).chain(lives)
@@ -350,7 +351,8 @@ impl Roster {
             Some(Key::Host(name)) => {
                 let host = self.touch(&name);
                 host.informed = true;
-                host.decommissioned = is_decommissioned(&entry.value);
+                host.decommissioned =
+                    HostSettings::in_effect(&entry.value).is_some_and(|it| it.decommissioned);
             }
             None => {}
         }
@@ -408,7 +410,7 @@ pub fn export_prefixes() -> [String; 4] {
         names::records_prefix(),
         names::publishers_prefix(),
         names::presence_prefix(),
-        names::hosts_prefix(),
+        host_settings::prefix(),
     ]
 }
 
@@ -429,7 +431,7 @@ pub fn roster_of(snapshots: impl IntoIterator<Item = Snapshot>) -> Roster {
 
 /// The prefixes from which [`outline_of`] learns the online hosts and the digest.
 pub fn outline_prefixes() -> [String; 3] {
-    [names::publishers_prefix(), names::presence_prefix(), names::hosts_prefix()]
+    [names::publishers_prefix(), names::presence_prefix(), host_settings::prefix()]
 }
 
 /// Builds a roster without any export from the snapshots of [`outline_prefixes`].

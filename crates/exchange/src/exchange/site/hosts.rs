@@ -1,123 +1,17 @@
-//! Operators can attach labels to a host, and can mark the host as decommissioned. The store keeps
-//! these settings in one record per host, under the key `h/HOST`. If a host's record cannot be
-//! read, the host has no labels.
+//! What operators have set for the whole cluster: the settings of all hosts, and the export policy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 
 use super::policy;
 use crate::exchange::{HostInfo, Policy};
-use quorate_base::ident::{HostName, decode_segment, encode_segment};
-use quorate_base::store::{Change, Entry, PREFIX, Snapshot};
+use quorate_base::ident::HostName;
+use quorate_base::store::host_settings::{self, HostSettings};
+use quorate_base::store::{Change, Entry, Snapshot};
 
-/// The maximum length of a label's key or value, in bytes.
-pub const LABEL_MAX: usize = 128;
-/// How many labels a host may have.
-pub const LABELS_MAX: usize = 64;
-/// The format version of a [`HostRecord`] and of a [`CachedSite`].
+/// The format version of a [`CachedSite`].
 const VERSION: u64 = 1;
-
-/// The prefix of the store keys that hold the settings of each host, such as its labels.
-pub fn hosts_prefix() -> String {
-    format!("{PREFIX}h/")
-}
-
-/// Returns the store key that holds a host's settings, such as its labels.
-pub fn host_key(host: &HostName) -> String {
-    format!("{PREFIX}h/{}", encode_segment(host.as_str()))
-}
-
-/// Extracts the host name from a store key that [`host_key`] has built.
-pub fn host_of(key: &str) -> Option<HostName> {
-    let segment = key.strip_prefix(PREFIX)?.strip_prefix("h/")?;
-    HostName::parse(&decode_segment(segment)?).ok()
-}
-
-/// The settings that operators have given one host, as saved in the store.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct HostRecord {
-    v: u64,
-    /// The host's labels.
-    #[serde(default)]
-    pub labels: BTreeMap<String, String>,
-    /// Whether the host is out of service. Its exports are then ignored, even if it still publishes
-    /// them.
-    #[serde(default, skip_serializing_if = "is_false")]
-    pub decommissioned: bool,
-    /// Unknown JSON keys from newer versions of quorate. They are kept when the record is
-    /// rewritten.
-    #[serde(flatten)]
-    rest: BTreeMap<String, Json>,
-}
-
-fn is_false(flag: &bool) -> bool {
-    !flag
-}
-
-impl Default for HostRecord {
-    fn default() -> Self {
-        let (labels, rest) = (BTreeMap::new(), BTreeMap::new());
-        HostRecord { v: VERSION, labels, decommissioned: false, rest }
-    }
-}
-
-impl HostRecord {
-    /// Encodes the record.
-    pub fn encode(&self) -> Vec<u8> {
-        serde_json::to_vec(self).expect("maps have text keys and writing to memory cannot fail")
-    }
-
-    /// Decodes a record. Returns `None` if the format is invalid or unknown.
-    pub fn decode(bytes: &[u8]) -> Option<Self> {
-        serde_json::from_slice(bytes).ok().filter(|record: &Self| record.v == VERSION)
-    }
-
-    /// Whether the record is empty.
-    pub fn is_empty(&self) -> bool {
-        *self == HostRecord::default()
-    }
-
-    /// Adds, changes or removes labels. If that fails, returns the reason.
-    pub fn label(
-        &mut self,
-        set: &BTreeMap<String, String>,
-        unset: &[String],
-    ) -> Result<(), String> {
-        for (key, value) in set {
-            check_label(key, value)?;
-            self.labels.insert(key.clone(), value.clone());
-        }
-        unset.iter().for_each(|key| drop(self.labels.remove(key)));
-        match self.labels.len() {
-            0..=LABELS_MAX => Ok(()),
-            n => Err(format!("a host can have at most {LABELS_MAX} labels, not {n}")),
-        }
-    }
-}
-
-/// Checks the key and the value of a label.
-pub fn check_label(key: &str, value: &str) -> Result<(), String> {
-    let known = |c: char| {
-        c.is_ascii_lowercase() || c.is_ascii_digit() || matches!(c, '.' | '_' | '/' | '-')
-    };
-    if !(1..=63).contains(&key.len()) || !key.chars().all(known) {
-        return Err(format!(
-            "`{key}` is not a valid label key; use 1 to 63 characters of `a` to `z`, digits, `.`, \
-             `_`, `/` and `-`"
-        ));
-    }
-    if value.len() > LABEL_MAX {
-        return Err(format!("the label `{key}` is longer than {LABEL_MAX} bytes"));
-    }
-    if value.chars().any(char::is_control) {
-        return Err(format!(
-            "the label `{key}` contains a line break or another control character"
-        ));
-    }
-    Ok(())
-}
 
 /// The export policy and the host settings that administrators have set for the whole cluster.
 /// Contains only what this host has read from the store so far.
@@ -206,7 +100,7 @@ impl SiteRecords {
     pub fn replace(&mut self, prefix: &str, snapshot: Snapshot) {
         self.entries.retain(|key, _| !key.starts_with(prefix));
         self.entries.extend(snapshot.entries.into_iter().map(|entry| (entry.key.clone(), entry)));
-        self.hosts |= prefix == hosts_prefix();
+        self.hosts |= prefix == host_settings::prefix();
         self.policy |= prefix == policy::key();
     }
 
@@ -225,9 +119,12 @@ impl SiteRecords {
     pub fn grants(&self) -> Site {
         let policy = self.entries.get(&policy::key());
         let host = |(key, entry): (&String, &Entry)| {
-            let record = HostRecord::decode(&entry.value)?;
-            let HostRecord { labels, decommissioned, .. } = record;
-            Some((host_of(key)?, HostInfo { labels, decommissioned, authenticated: false }))
+            let record = HostSettings::in_effect(&entry.value)?;
+            let labels = record.labels().clone();
+            Some((
+                host_settings::host_of(key)?,
+                HostInfo { labels, decommissioned: record.decommissioned, authenticated: false },
+            ))
         };
         Site {
             complete: self.hosts && self.policy,
@@ -241,25 +138,10 @@ impl SiteRecords {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_base::store::PREFIX;
 
     fn entry(key: String, value: &[u8]) -> Entry {
         Entry { key, value: value.to_vec(), revision: 1, lease: None }
-    }
-
-    #[test]
-    fn host_record_keeps_fields_of_newer_versions() {
-        let host = HostName::parse("web1").unwrap();
-        assert_eq!(host_of(&host_key(&host)), Some(host));
-        let text = r#"{"v":1,"labels":{"role":"web"},"newer":[1]}"#;
-        let mut record = HostRecord::decode(text.as_bytes()).unwrap();
-        assert_eq!(String::from_utf8(record.encode()).unwrap(), text);
-        record.label(&BTreeMap::from([("dc".into(), "a".into())]), &["role".into()]).unwrap();
-        assert_eq!(record.labels, BTreeMap::from([("dc".into(), "a".into())]));
-        assert!(HostRecord::decode(b"{\"v\":2,\"labels\":{}}").is_none());
-        for (key, value) in [("", "x"), ("Role", "x"), ("a", "b\n"), ("a", &*"x".repeat(129))] {
-            let set = BTreeMap::from([(key.to_owned(), value.to_owned())]);
-            assert!(HostRecord::default().label(&set, &[]).is_err(), "{key:?} {value:?}");
-        }
     }
 
     #[test]
@@ -268,7 +150,7 @@ mod tests {
         let at = |entries| Snapshot { entries, revision: 7 };
         let web1 = entry(format!("{PREFIX}h/web1"), br#"{"v":1,"labels":{"role":"web"}}"#);
         let odd = entry(format!("{PREFIX}h/odd"), b"?");
-        known.replace(&hosts_prefix(), at(vec![web1, odd]));
+        known.replace(&host_settings::prefix(), at(vec![web1, odd]));
         assert!(!known.grants().complete);
         known.replace(&policy::key(), at(Vec::new()));
         let grants = known.grants();
@@ -278,7 +160,7 @@ mod tests {
         assert_eq!(grants.hosts.len(), 1, "an unreadable record has no effect");
         known.apply(vec![
             Change::Put(entry(policy::key(), b"?")),
-            Change::Delete { key: host_key(&host) },
+            Change::Delete { key: host_settings::key(&host) },
         ]);
         let grants = known.grants();
         assert!(matches!(grants.policy, Policy::Unreadable(_)) && grants.hosts.is_empty());

@@ -7,12 +7,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::hosts::{HostRecord, host_of};
 use super::policy::{self, Policy};
 use crate::exchange::DEFAULT_CHANNEL;
 use crate::exchange::records::keys;
 use crate::exchange::requests::listing::StoredSite;
 use quorate_base::ident::HostName;
+use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_resources::kind::{self, Power};
 
 /// Returns what each host in `hosts` may export, as pairs of a channel and a resource kind.
@@ -21,23 +21,25 @@ pub fn slots(
     hosts: &BTreeSet<HostName>,
     more_channels: &BTreeSet<String>,
 ) -> BTreeMap<HostName, BTreeSet<(String, String)>> {
-    let policy = parts.policy.entries.iter().find(|entry| entry.key == policy::key());
+    let policy = parts.policy.get(&policy::key());
     let policy = policy.map_or(Policy::Absent, |entry| Policy::decode(&entry.value));
     let channels = channels(parts, &policy, more_channels);
     // If the policy cannot be read, no host gets new permissions.
     let Ok(judge) = policy.judge() else { return BTreeMap::new() };
-    let said: BTreeMap<HostName, HostRecord> = parts
+    let said: BTreeMap<HostName, HostSettings> = parts
         .hosts
         .entries
         .iter()
-        .filter_map(|entry| Some((host_of(&entry.key)?, HostRecord::decode(&entry.value)?)))
+        .filter_map(|entry| {
+            Some((host_settings::host_of(&entry.key)?, HostSettings::in_effect(&entry.value)?))
+        })
         .collect();
     let of_host = |host: &HostName| {
         let said = said.get(host).cloned().unwrap_or_default();
         let mut slots = BTreeSet::new();
         for channel in channels.iter().filter(|_| !said.decommissioned) {
             for kind in kind::exportable() {
-                let ruled = judge.permits((channel.as_str(), kind.name()), host, &said.labels);
+                let ruled = judge.permits((channel.as_str(), kind.name()), host, said.labels());
                 if ruled.unwrap_or(kind.power() != Power::Powerful) {
                     slots.insert((channel.clone(), kind.name().to_owned()));
                 }
