@@ -2,13 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use tokio::sync::Mutex;
 
 use super::cluster::token::{HostToken, parse_label};
-use super::request::{CommandError, finish_with, print};
+use super::outcome::{CommandResult, Completed};
+use super::request::{CommandError, print};
 use super::setup::HostFlags;
 use crate::cli::connection::Connection;
 use crate::fleet::connection::{self, Connected, block_on, parse_name};
@@ -92,12 +92,12 @@ impl Files {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    finish_with(block_on(interruptible("to go on, run the command again", args.add_all())))
+pub(super) fn run(args: &Args) -> CommandResult {
+    block_on(interruptible("to go on, run the command again", args.add_all()))
 }
 
 impl Args {
-    async fn add_all(&self) -> Result<(String, u8), CommandError> {
+    async fn add_all(&self) -> CommandResult {
         if self.servers.len() > 1 && (self.host.address.is_some() || self.host.hostname.is_some()) {
             return Err(CommandError::usage("--address and --hostname fit only one server"));
         }
@@ -154,7 +154,7 @@ impl Args {
         let code = if hosts.iter().all(|summary| summary.code == 0) { 0 } else { EXIT_HOSTS };
         let document =
             self.host.json.then(|| format!("{}\n", serde_json::json!({"v": 1, "hosts": hosts})));
-        Ok((document.unwrap_or_default(), code))
+        Ok(Completed::text(document.unwrap_or_default()).with_code(code))
     }
 
     /// Starts the stopped agents on the servers, because only a running cluster gives tokens.

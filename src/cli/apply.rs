@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use super::check;
 use super::cluster::token::parse_label;
 use super::inventory::Listed;
-use super::request::{CommandError, finish_with, print};
+use super::outcome::{CommandResult, Completed};
+use super::request::{CommandError, print};
 use crate::fleet::connection::block_on;
 use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::once;
@@ -89,11 +89,8 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    finish_with(block_on(interruptible(
-        "running resources finish, and no others start",
-        args.apply_all(),
-    )))
+pub(super) fn run(args: &Args) -> CommandResult {
+    block_on(interruptible("running resources finish, and no others start", args.apply_all()))
 }
 
 impl Args {
@@ -106,7 +103,7 @@ impl Args {
         })
     }
 
-    async fn apply_all(&self) -> Result<(String, u8), CommandError> {
+    async fn apply_all(&self) -> CommandResult {
         if self.servers.len() > 1 && self.hostname.is_some() {
             return Err(CommandError::usage("--hostname fits only one server"));
         }
@@ -129,7 +126,7 @@ impl Args {
         let code = hosts.iter().map(|summary| summary.code).max().unwrap_or_default();
         let document =
             self.json.then(|| format!("{}\n", serde_json::json!({"v": 1, "hosts": hosts})));
-        Ok((document.unwrap_or_default(), code))
+        Ok(Completed::text(document.unwrap_or_default()).with_code(code))
     }
 
     async fn apply(
@@ -190,7 +187,7 @@ pub(super) fn program_of(
 ) -> Result<quorate_resources::graph::Program, CommandError> {
     let file = check::graph_file(site, Some(&me.host));
     let checked = check::program(&file, || Ok(Listed { me: me.clone(), facts: facts.clone() }));
-    let mistakes = || format!("the site has mistakes for {}", me.host);
-    let (program, _) = checked.map_err(|why| CommandError::failed(why.unwrap_or_else(mistakes)))?;
+    let (program, _) =
+        checked.map_err(|error| error.or_say(format!("the site has mistakes for {}", me.host)))?;
     Ok(quorate_resources::graph::Program::clone(&program.on_host(me)))
 }

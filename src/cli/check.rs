@@ -4,14 +4,15 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use serde_json::json;
 
 use super::inventory::{self, Listed};
+use super::outcome::{CommandResult, Completed};
 use crate::agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
 use crate::agent::graph_file::read;
+use crate::fleet::CommandError;
 use crate::fleet::findings::{Finding, Findings, diagnostics, has_colour, template_of};
 use crate::stderr::tell;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
@@ -64,14 +65,8 @@ pub(super) struct Args {
 }
 
 /// Prints the findings. The exit code is 1 if there are errors.
-pub(super) fn run(args: &Args) -> ExitCode {
-    let checked = match check_all(args) {
-        Ok(checked) => checked,
-        Err(failure) => {
-            super::print_error(failure);
-            return ExitCode::from(super::EXIT_FAILED);
-        }
-    };
+pub(super) fn run(args: &Args) -> CommandResult {
+    let checked = check_all(args).map_err(CommandError::failed)?;
     let (mut out, mut errors) = (String::new(), 0);
     for (name, findings) in &checked {
         let wrong = findings.iter().filter(|finding| finding.diagnostic.is_error()).count();
@@ -90,8 +85,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         let name = args.file.display().to_string();
         out = format!("{}\n", json!({"v": 1, "file": name, "errors": errors, "findings": all}));
     }
-    let written = super::exit_after(super::write_stdout(&out));
-    if errors == 0 { written } else { ExitCode::from(super::EXIT_FAILED) }
+    Ok(Completed::text(out).failed_if(errors > 0))
 }
 
 /// Returns the name and the findings of the file or directory, and those of the rules.
@@ -282,20 +276,25 @@ fn read_template(path: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// Reads a graph file, and prints its findings. A site is expanded for `host`. The error is `None`
-/// if the findings say what is wrong.
+/// Reads a graph file, and prints its findings. A site is expanded for `host`. The error has no
+/// sentence if the findings say what is wrong.
 pub(super) fn program(
     path: &Path,
     host: impl FnOnce() -> Result<Listed, String>,
-) -> Result<(Program, Arc<Sources>), Option<String>> {
+) -> Result<(Program, Arc<Sources>), CommandError> {
     let path = &graph_file(path, None);
     let name = path.display().to_string();
-    let text = if crate::fleet::paths::is_program(path) { None } else { Some(read_graph(path)?) };
+    let text = if crate::fleet::paths::is_program(path) {
+        None
+    } else {
+        Some(read_graph(path).map_err(CommandError::failed)?)
+    };
     let (program, findings, sources) = if text.as_deref().is_none_or(expand::is_site) {
-        let mut reading = read_source(path, text)?;
+        let mut reading = read_source(path, text).map_err(CommandError::failed)?;
         let mut program = None;
         if let Some(source) = &reading.source {
-            let expansion = source.for_host(host()?.host(), &mut Memo::default());
+            let expansion =
+                source.for_host(host().map_err(CommandError::failed)?.host(), &mut Memo::default());
             reading.findings.extend(expansion.findings);
             program = expansion.program.map(Arc::unwrap_or_clone);
         }
@@ -306,7 +305,10 @@ pub(super) fn program(
         (program, findings, Arc::new(Sources::of(&name, text)))
     };
     let errors = print_in(&name, &sources, &findings);
-    program.filter(|_| errors == 0).map(|program| (program, sources)).ok_or(None)
+    program
+        .filter(|_| errors == 0)
+        .map(|program| (program, sources))
+        .ok_or_else(CommandError::already_printed)
 }
 
 /// Compiles the site whose graph file has this text. Without one, `path` is a program in mcl.

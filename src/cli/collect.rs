@@ -4,16 +4,17 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use clap::Subcommand;
 
 use super::agents::Which;
 use super::inventory::Listed;
+use super::outcome::{CommandResult, Completed};
 use super::remote::Hosts;
 use super::{check, request};
 use crate::cli::connection::Connection;
+use crate::fleet::CommandError;
 use crate::fleet::connection::{Target, block_on};
 use crate::protocol::socket::{self, Accept, Accepted, Topic};
 use crate::protocol::status::Status;
@@ -124,7 +125,7 @@ struct ExplainArgs {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let args = match &args.verb {
         Verb::Explain(args) => args,
         Verb::Accept(args) => return accept(args),
@@ -133,24 +134,14 @@ pub(super) fn run(args: &Args) -> ExitCode {
         (Some(exports), Some(graph), Some(host)) => explain_files(exports, graph, host),
         (None, Some(graph), Some(host)) => explain_current_exports(&args.connection, graph, host),
         (_, _, Some(host)) => explain_host(&args.connection, host),
-        _ => match args.connection.target() {
-            Ok(Target::Agent(_)) => explain_agent(&args.connection.which),
-            Ok(Target::Cluster(..)) => {
-                Err(Some("name the collecting host with --on HOST".to_owned()))
+        _ => match args.connection.target()? {
+            Target::Agent(_) => explain_agent(&args.connection.which),
+            Target::Cluster(..) => {
+                Err(CommandError::failed("name the collecting host with --on HOST"))
             }
-            Err(error) => Err(Some(error.sentence)),
         },
     };
-    let chosen = found.and_then(|all| choose(all, args));
-    let (all, in_full) = match chosen {
-        Ok(chosen) => chosen,
-        Err(why) => {
-            if let Some(why) = why {
-                super::print_error(why);
-            }
-            return ExitCode::from(super::EXIT_FAILED);
-        }
-    };
+    let (all, in_full) = choose(found?, args)?;
     let text = if args.json {
         serde_json::json!({"v": 1, "exports": all}).to_string() + "\n"
     } else if all.is_empty() && args.from.is_none() {
@@ -158,7 +149,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
     } else {
         trace::text(&all, in_full)
     };
-    super::exit_after(super::write_stdout(&text))
+    Ok(Completed::text(text))
 }
 
 /// Runs `collect accept`.
@@ -167,41 +158,31 @@ pub(super) fn run(args: &Args) -> ExitCode {
 ///
 /// A rule with `max_drop` may keep exports for a while after they have disappeared. If you pass
 /// that rule's name, the command tells the agent that the exports are really gone.
-fn accept(args: &AcceptArgs) -> ExitCode {
-    let result = args.which.folder().and_then(|folder| {
-        let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);
-        let answer = socket::ask_to_accept(&folder, what);
-        answer.map_err(|why| super::agents::no_answer(&folder, &why))
-    });
-    match result {
-        Ok(Accepted { doubted, .. }) => {
-            let text = match (&args.rule, doubted) {
-                (None, true) => {
-                    "the agent now uses the current store; exports that are not in the store are \
-                     no longer collected\n"
-                        .to_owned()
-                }
-                (Some(rule), true) => {
-                    format!("rule `{rule}` now goes on without the missing exports\n")
-                }
-                (None, false) => {
-                    "nothing to accept: the agent already uses the current store\n".to_owned()
-                }
-                (Some(rule), false) => format!("nothing to accept for rule `{rule}`\n"),
-            };
-            super::exit_after(super::write_stdout(&text))
+fn accept(args: &AcceptArgs) -> CommandResult {
+    let folder = args.which.folder().map_err(CommandError::failed)?;
+    let what = args.rule.clone().map_or(Accept::Store, Accept::Rule);
+    let Accepted { doubted, .. } = socket::ask_to_accept(&folder, what)
+        .map_err(|why| CommandError::failed(super::agents::no_answer(&folder, &why)))?;
+
+    let text = match (&args.rule, doubted) {
+        (None, true) => {
+            "the agent now uses the current store; exports that are not in the store are \
+             no longer collected\n"
+                .to_owned()
         }
-        Err(why) => {
-            super::print_error(why);
-            ExitCode::from(super::EXIT_FAILED)
+        (Some(rule), true) => {
+            format!("rule `{rule}` now goes on without the missing exports\n")
         }
-    }
+        (None, false) => "nothing to accept: the agent already uses the current store\n".to_owned(),
+        (Some(rule), false) => format!("nothing to accept for rule `{rule}`\n"),
+    };
+    Ok(Completed::text(text))
 }
 
-/// An error message; `None` if it was printed already.
-type Failure = Option<String>;
-
-fn choose(mut all: Vec<Explained>, args: &ExplainArgs) -> Result<(Vec<Explained>, bool), Failure> {
+fn choose(
+    mut all: Vec<Explained>,
+    args: &ExplainArgs,
+) -> Result<(Vec<Explained>, bool), CommandError> {
     if let Some(from) = &args.from {
         all.retain(|one| one.from == *from);
     }
@@ -210,27 +191,27 @@ fn choose(mut all: Vec<Explained>, args: &ExplainArgs) -> Result<(Vec<Explained>
     if all.is_empty() {
         let of = args.from.as_ref().map(|from| format!(" by {from}")).unwrap_or_default();
         let next = "list all exports with `quorate exports list`";
-        return Err(Some(format!("{resource} is not exported{of}; {next}")));
+        return Err(CommandError::failed(format!("{resource} is not exported{of}; {next}")));
     }
     Ok((all, true))
 }
 
-fn explain_agent(which: &Which) -> Result<Vec<Explained>, Failure> {
-    let answer = which.answer(Topic::Collect).map_err(Some)?;
+fn explain_agent(which: &Which) -> Result<Vec<Explained>, CommandError> {
+    let answer = which.answer(Topic::Collect).map_err(CommandError::failed)?;
     serde_json::from_str(&answer)
-        .map_err(|why| Some(format!("{}: {why}", super::UNEXPECTED_ANSWER)))
+        .map_err(|why| CommandError::failed(format!("{}: {why}", super::UNEXPECTED_ANSWER)))
 }
 
 /// Asks the agent of `host` why it does or does not collect each export.
-fn explain_host(connection: &Connection, host: &str) -> Result<Vec<Explained>, Failure> {
-    if let Target::Agent(_) = connection.target().map_err(|error| error.sentence)? {
-        let status = connection.which.answer(Topic::Status)?;
+fn explain_host(connection: &Connection, host: &str) -> Result<Vec<Explained>, CommandError> {
+    if let Target::Agent(_) = connection.target()? {
+        let status = connection.which.answer(Topic::Status).map_err(CommandError::failed)?;
         if Status::parse(&status).is_ok_and(|status| status.host == host) {
             return explain_agent(&connection.which);
         }
     }
     block_on(Hosts::ask_one(connection, host, &Query::Collect)).map_err(|error| {
-        Some(format!(
+        CommandError::failed(format!(
             "cannot get the collect rules of {host}; pass that host's graph file with --graph, or \
              run this command on {host}. Cause: {}",
             error.sentence
@@ -243,10 +224,10 @@ fn explain_current_exports(
     connection: &Connection,
     graph: &Path,
     host: &str,
-) -> Result<Vec<Explained>, Failure> {
-    let text = request::exports(connection).map_err(|error| error.sentence)?;
+) -> Result<Vec<Explained>, CommandError> {
+    let text = request::exports(connection)?;
     let mut site = document::parse(&text)
-        .map_err(|why| Some(format!("{}: {why}", super::UNEXPECTED_ANSWER)))?;
+        .map_err(|why| CommandError::failed(format!("{}: {why}", super::UNEXPECTED_ANSWER)))?;
     let known = |answer| match answer {
         Answer::Hosts(hosts) => Some(hosts),
         _ => None,
@@ -275,10 +256,10 @@ fn explain_current_exports(
     apply_rules(&site, graph, host, (&policy, proved))
 }
 
-fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explained>, Failure> {
-    let text = crate::agent::graph_file::read::read(exports).map_err(Some)?;
-    let site =
-        document::parse(&text).map_err(|why| Some(format!("{}: {why}", exports.display())))?;
+fn explain_files(exports: &Path, graph: &Path, host: &str) -> Result<Vec<Explained>, CommandError> {
+    let text = crate::agent::graph_file::read::read(exports).map_err(CommandError::failed)?;
+    let site = document::parse(&text)
+        .map_err(|why| CommandError::failed(format!("{}: {why}", exports.display())))?;
     apply_rules(&site, graph, host, (&Policy::Absent, None))
 }
 
@@ -292,8 +273,9 @@ fn apply_rules(
     graph: &Path,
     host: &str,
     (policy, proved): (&Policy, Option<i64>),
-) -> Result<Vec<Explained>, Failure> {
-    let me = HostName::parse(host).map_err(|why| Some(format!("--on {host}: {why}")))?;
+) -> Result<Vec<Explained>, CommandError> {
+    let me =
+        HostName::parse(host).map_err(|why| CommandError::failed(format!("--on {host}: {why}")))?;
     let labels = site.hosts.get(&me).map(|one| one.labels.clone()).unwrap_or_default();
     let me = ThisHost { labels, facts: BTreeMap::new(), ..ThisHost::new(me) };
     let known = || Listed::named(&Which::default(), Some(me.host.clone()));

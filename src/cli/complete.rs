@@ -5,7 +5,6 @@
 //! from other hosts and cannot be trusted.
 
 use std::collections::BTreeSet;
-use std::process::ExitCode;
 use std::sync::mpsc;
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use clap_complete::Shell;
 
 use super::agents::Which;
 use super::deploy;
+use super::outcome::{CommandResult, Completed};
 use super::request::read;
 use crate::cli::connection::Connection;
 use quorate_exchange::exchange::requests::{Answer, Request};
@@ -39,12 +39,12 @@ enum What {
 }
 
 /// Prints one name per line, or nothing if no agent answers in time.
-pub(super) fn run(args: Args) -> ExitCode {
+pub(super) fn run(args: Args) -> CommandResult {
     let (to, from) = mpsc::channel();
     std::thread::spawn(move || to.send(words(args)));
     let words = from.recv_timeout(PATIENCE).unwrap_or_default();
     let text: String = words.iter().map(|word| format!("{word}\n")).collect();
-    super::exit_after(super::write_stdout(&text))
+    Ok(Completed::text(text))
 }
 
 fn words(args: Args) -> BTreeSet<String> {

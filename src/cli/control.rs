@@ -1,13 +1,12 @@
 //! `quorate retry`, `quorate pause` and `quorate resume` tell agents what to do.
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::json;
 
 use super::cluster::parse_duration;
+use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts, plain};
-use super::request::finish;
 use crate::fleet::connection::operator;
 use quorate_exchange::questions::Query;
 
@@ -80,27 +79,25 @@ pub(super) struct Pause {
 }
 
 /// Runs `pause`.
-pub(super) fn pause(args: &Pause) -> ExitCode {
+pub(super) fn pause(args: &Pause) -> CommandResult {
     let message = args.message.clone().filter(|text| !text.trim().is_empty());
     run(&args.common, Query::Pause { seconds: args.time.as_secs(), message, by: operator() })
 }
 
 /// Sends a query whose answer is a sentence, and prints the answers.
-pub(super) fn run(Common { json, hosts }: &Common, query: Query) -> ExitCode {
+pub(super) fn run(Common { json, hosts }: &Common, query: Query) -> CommandResult {
     if hosts.on.is_empty() {
-        return finish(hosts.ask_local(query).map(|said: String| match json {
-            true => format!("{}\n", json!({"v": 1, "said": said})),
-            false => plain(&said) + "\n",
-        }));
+        let said: String = hosts.ask_local(query)?;
+        if *json {
+            return Completed::json(&json!({"v": 1, "said": said}));
+        }
+        return Ok(Completed::text(plain(&said) + "\n"));
     }
-    let answers = match hosts.ask::<String>(&query) {
-        Ok(answers) => answers,
-        Err(error) => return finish(Err(error)),
-    };
+    let answers = hosts.ask::<String>(&query)?;
     let said = answers.iter().filter_map(|(host, said)| Some((host, said.clone().ok()?)));
-    let code = finish(Ok(match json {
+    let text = match json {
         true => format!("{}\n", json!({"v": 1, "hosts": remote::entries(&answers, "said")})),
         false => remote::lines(said) + &remote::unanswered(&answers),
-    }));
-    if answers.values().all(Result::is_ok) { code } else { ExitCode::from(super::EXIT_FAILED) }
+    };
+    Ok(Completed::text(text).failed_if(answers.values().any(Result::is_err)))
 }

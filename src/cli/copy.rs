@@ -1,13 +1,13 @@
 //! `quorate copy` prints content that the agent has replaced.
 
-use std::io::{IsTerminal as _, Write as _};
-use std::process::ExitCode;
+use std::io::IsTerminal as _;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts};
-use super::request::{CommandError, finish};
+use super::request::CommandError;
 use quorate_exchange::questions::{CopyText, Query};
 
 const HELP: &str = "\
@@ -43,11 +43,8 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    match bytes(args) {
-        Ok(bytes) => super::exit_after(std::io::stdout().write_all(&bytes)),
-        Err(error) => finish(Err(error)),
-    }
+pub(super) fn run(args: &Args) -> CommandResult {
+    bytes(args).map(Completed::bytes)
 }
 
 fn bytes(args: &Args) -> Result<Vec<u8>, CommandError> {

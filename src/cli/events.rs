@@ -1,14 +1,14 @@
 //! `quorate events` lists what has happened on hosts.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use super::cluster::parse_duration;
+use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts, plain};
-use super::request::{CommandError, finish};
+use super::request::CommandError;
 use crate::protocol::socket;
 use crate::stderr::tell;
 use quorate_base::events::{Event, Listing, Selection, word};
@@ -76,25 +76,22 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let Args { after, failed, drift, .. } = *args;
     let selection = Selection { after, seconds: args.since.map(|it| it.as_secs()), failed, drift };
     if args.follow {
-        return finish(follow(args, selection));
+        return follow(args, selection).map(Completed::text);
     }
     if args.hosts.on.is_empty() {
         let listing = args.hosts.ask_local(Query::Events(selection));
-        return finish(listing.map(|listing| args.render(&[(None, listing)])));
+        return Ok(Completed::text(args.render(&[(None, listing?)])));
     }
-    let answers = match args.hosts.ask::<Listing>(&Query::Events(selection)) {
-        Ok(answers) => answers,
-        Err(error) => return finish(Err(error)),
-    };
+    let answers = args.hosts.ask::<Listing>(&Query::Events(selection))?;
     let listings = answers.iter().filter_map(|(host, it)| Some((Some(host), it.clone().ok()?)));
-    let code = finish(Ok(args.render(&listings.collect::<Vec<_>>())));
+    super::outcome::print_early(&args.render(&listings.collect::<Vec<_>>()))?;
     let silent = remote::unanswered(&answers);
     tell(&silent);
-    if silent.is_empty() { code } else { ExitCode::from(super::EXIT_FAILED) }
+    Ok(Completed::default().failed_if(!silent.is_empty()))
 }
 
 /// Prints events until the agent stops. Ctrl-C simply ends the process.

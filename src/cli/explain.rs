@@ -3,12 +3,12 @@
 
 use std::fmt::Write as _;
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use super::agents::Which;
 use super::check;
 use super::inventory::{self, Listed};
-use super::request::{CommandError, document, finish};
+use super::outcome::{CommandResult, Completed};
+use super::request::{CommandError, document};
 use crate::fleet::findings::Findings;
 use crate::stderr::tell;
 use quorate_base::diag::{Diagnostic, nearest};
@@ -65,17 +65,6 @@ fn parse_label(text: &str) -> Result<(String, String), &'static str> {
     Ok((key.to_owned(), value.to_owned()))
 }
 
-/// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    match answer(args) {
-        Ok((text, true)) => {
-            finish(Ok(text));
-            ExitCode::from(super::EXIT_FAILED)
-        }
-        done => finish(done.map(|(text, _)| text)),
-    }
-}
-
 fn host(args: &Args) -> Result<Listed, String> {
     let known = match &args.hosts {
         Some(path) => inventory::of_file(path)?,
@@ -94,8 +83,8 @@ fn host(args: &Args) -> Result<Listed, String> {
     Ok(host)
 }
 
-/// Returns the output, and whether the site has errors for the host.
-fn answer(args: &Args) -> Result<(String, bool), CommandError> {
+/// Runs the command.
+pub(super) fn run(args: &Args) -> CommandResult {
     let path = check::graph_file(&args.site, Some(&args.host));
     let text = (!crate::fleet::paths::is_program(&path)).then(|| check::read_graph(&path));
     let text = text.transpose().map_err(CommandError::failed)?;
@@ -128,7 +117,7 @@ fn answer(args: &Args) -> Result<(String, bool), CommandError> {
             render(args, &story).lines().map(|line| shown_up_to(line, LINE_MAX) + "\n").collect()
         }
     };
-    Ok((text, !errors.is_empty()))
+    Ok(Completed::text(text).failed_if(!errors.is_empty()))
 }
 
 #[derive(serde::Serialize)]

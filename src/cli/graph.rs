@@ -2,13 +2,14 @@
 //! the graph that this host's agent runs.
 
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use clap::ValueEnum;
 
 use super::agents::Which;
 use super::check;
 use super::inventory::Listed;
+use super::outcome::{CommandResult, Completed};
+use crate::fleet::CommandError;
 use crate::protocol::socket::Topic;
 use quorate_resources::graph;
 use quorate_resources::picture::{self, Picture};
@@ -94,40 +95,33 @@ enum Format {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let picture = match &args.file {
-        Some(file) => of_file(file, args),
-        None => running(&args.which).map_err(super::print_error),
+        Some(file) => of_file(file, args)?,
+        None => running(&args.which).map_err(CommandError::failed)?,
     };
-    let Ok(picture) = picture else { return ExitCode::from(super::EXIT_FAILED) };
     let text = match args.format {
         Format::Text => picture::text(&picture),
         Format::Dot => picture::dot(&picture),
         Format::Mermaid => picture::mermaid(&picture),
         Format::Svg => picture::svg(&picture),
-        Format::Json => match serde_json::to_string(&picture) {
-            Ok(text) => text + "\n",
-            Err(why) => {
-                super::print_error(why);
-                return ExitCode::from(super::EXIT_FAILED);
-            }
-        },
+        Format::Json => return Completed::json(&picture),
     };
-    super::exit_after(super::write_stdout(&text))
+    Ok(Completed::text(text))
 }
 
 /// Loads a graph file, prints any mistakes and warnings, and then draws the graph.
-fn of_file(file: &Path, args: &Args) -> Result<Picture, ()> {
-    let loaded = if super::puppet::is_code(file) {
-        let (program, findings) = args.puppet.compile(file).map_err(super::print_error)?;
+fn of_file(file: &Path, args: &Args) -> Result<Picture, CommandError> {
+    let (program, sources) = if super::puppet::is_code(file) {
+        let (program, findings) = args.puppet.compile(file).map_err(CommandError::failed)?;
         crate::stderr::tell(findings.report(|_| true).1);
-        Ok((program.ok_or(())?, Default::default()))
+        (program.ok_or_else(CommandError::already_printed)?, Default::default())
     } else {
-        check::program(file, || Listed::named(&args.which, None))
+        check::program(file, || Listed::named(&args.which, None))?
     };
-    let (program, sources) = loaded.map_err(|why| why.into_iter().for_each(super::print_error))?;
     let compiled = graph::compile(&program, &[]).map_err(|findings| {
         check::print_in(&file.display().to_string(), &sources, &findings);
+        CommandError::already_printed()
     })?;
     Ok(picture::of(&program, &compiled.graph, |_| None))
 }

@@ -2,11 +2,11 @@
 
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use serde_json::{Value, json};
 
-use super::request::{CommandError, document, finish};
+use super::outcome::{CommandResult, Completed};
+use super::request::CommandError;
 use crate::agent::jobs::{JobFolder, process};
 use crate::fleet::connection::block_on;
 use crate::fleet::restore;
@@ -38,8 +38,8 @@ pub(super) enum Verb {
 }
 
 /// Runs the command.
-pub(super) fn run(verb: &Verb) -> ExitCode {
-    finish(block_on(async { document(&act(verb).await.map_err(CommandError::of("run the job"))?) }))
+pub(super) fn run(verb: &Verb) -> CommandResult {
+    block_on(async { Completed::json(&act(verb).await.map_err(CommandError::of("run the job"))?) })
 }
 
 async fn remove(state_dir: &Path, uninstall: bool) -> Result<Progress, installation::Error> {

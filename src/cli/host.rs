@@ -2,11 +2,11 @@
 //! verbs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use super::request::{CommandError, EXIT_CODES, document, finish, read, request_change, table};
+use super::outcome::{CommandResult, Completed};
+use super::request::{CommandError, EXIT_CODES, document, read, request_change, table};
 use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
 use crate::stderr::tell;
@@ -141,8 +141,8 @@ fn parse_label_change(text: &str) -> Result<Change, String> {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    finish(match &args.verb {
+pub(super) fn run(args: &Args) -> CommandResult {
+    let text = match &args.verb {
         Verb::List { json, connection } => list(connection, *json),
         Verb::Add(args) => return add::run(args),
         Verb::Remove(args) => return remove::run(args),
@@ -153,7 +153,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
             let request = Request::Decommission { host: host.clone(), undo: *undo };
             request_change(connection, &request, *json)
         }
-    })
+    };
+    text.map(Completed::text)
 }
 
 /// Returns the hosts that names and patterns select. A name needs no host yet.

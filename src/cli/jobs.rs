@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
-use super::request::{CommandError, finish_with, print};
+use super::outcome::{CommandResult, Completed};
+use super::request::{CommandError, print};
 use crate::cli::connection::Connection;
 use crate::fleet::connection::{block_on, operator};
 use crate::fleet::progress::{interruptible, line, say};
@@ -176,7 +176,7 @@ struct Work<'a> {
 }
 
 /// Runs `exec`.
-pub(super) fn exec(args: &Exec) -> ExitCode {
+pub(super) fn exec(args: &Exec) -> CommandResult {
     let task = Task::Command {
         words: args.words.clone(),
         user: args.user.clone(),
@@ -187,12 +187,12 @@ pub(super) fn exec(args: &Exec) -> ExitCode {
 }
 
 /// Runs `host reboot`.
-pub(super) fn reboot(args: &Reboot) -> ExitCode {
+pub(super) fn reboot(args: &Reboot) -> CommandResult {
     args.manner.run_all(Ok(vec![(Task::Reboot { if_needed: args.if_needed }, Work::default())]))
 }
 
 /// Runs `host upgrade`.
-pub(super) fn upgrade(args: &Upgrade) -> ExitCode {
+pub(super) fn upgrade(args: &Upgrade) -> CommandResult {
     args.manner.run_all(args.jobs())
 }
 
@@ -248,7 +248,7 @@ impl Manner {
     }
 
     /// Runs jobs one after the other, until one fails.
-    fn run_all(&self, jobs: Result<Vec<(Task, Work<'_>)>, CommandError>) -> ExitCode {
+    fn run_all(&self, jobs: Result<Vec<(Task, Work<'_>)>, CommandError>) -> CommandResult {
         let mut documents = Vec::new();
         let code = block_on(async {
             for (task, work) in jobs? {
@@ -263,7 +263,7 @@ impl Manner {
             documents.for_each(|second| first["etcd"] = second);
             print(&format!("{first}\n"));
         }
-        finish_with(code.map(|code| (String::new(), code)))
+        Ok(Completed::default().with_code(code?))
     }
 
     /// Returns whether the job has failed on no host. `documents` gets the output for `--json`.

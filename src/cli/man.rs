@@ -1,7 +1,9 @@
 //! `quorate man` writes the manual pages of all commands, so that packagers can ship them.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
+
+use super::outcome::{CommandResult, Completed};
+use crate::fleet::CommandError;
 
 /// Arguments of `man`.
 #[derive(clap::Args)]
@@ -12,13 +14,8 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args, program: clap::Command) -> ExitCode {
-    match clap_mangen::generate_to(program, &args.folder) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            let folder = args.folder.display();
-            super::print_error(format!("cannot write manual pages to {folder}: {why}"));
-            ExitCode::from(super::EXIT_FAILED)
-        }
-    }
+pub(super) fn run(args: &Args, program: clap::Command) -> CommandResult {
+    clap_mangen::generate_to(program, &args.folder)
+        .map_err(CommandError::of(format!("write manual pages to {}", args.folder.display())))?;
+    Ok(Completed::default())
 }

@@ -2,13 +2,12 @@
 //! a request or into settings, and prints the result. Other modules, such as `agent` and `cluster`,
 //! do the actual work.
 
-use std::borrow::Cow;
 use std::ffi::OsString;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 
+use self::outcome::{CommandResult, Completed, write_stdout};
 use crate::agent::own_service::fallback;
 use crate::fleet::UNEXPECTED_ANSWER;
 use crate::stderr::tell;
@@ -42,6 +41,7 @@ mod man;
 mod mcl;
 mod mgmt;
 mod new;
+mod outcome;
 mod overview;
 mod puppet;
 mod remote;
@@ -190,7 +190,10 @@ enum Command {
 
 /// Runs the program. The first item of `args` is the program name.
 pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
-    let args: Vec<OsString> = listen::insert_default_address(args.into_iter().collect());
+    outcome::finish(dispatch(listen::insert_default_address(args.into_iter().collect())))
+}
+
+fn dispatch(args: Vec<OsString>) -> CommandResult {
     // To define all other commands takes longer than most jobs.
     if args.get(1).is_some_and(|first| first == "job") {
         return hidden::run(&hidden::Verb::parse_from(&args[1..]));
@@ -200,10 +203,10 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
     }
     if let Some(answer) = legacy::suggest_current_syntax(&args) {
         tell(format_args!("{answer}\n"));
-        return ExitCode::from(EXIT_USAGE);
+        return Ok(Completed::default().with_code(EXIT_USAGE));
     }
     if args.get(1).is_some_and(|first| first == "-h") {
-        return request::finish(Ok(overview::text(&Cli::command())));
+        return Ok(Completed::text(overview::text(&Cli::command())));
     }
     let cli = match arguments::parse::<Cli>(&args) {
         Ok(cli) => cli,
@@ -223,9 +226,7 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Join(args) => setup::join(&args),
         Command::Login(args) => setup::login(&args),
         Command::Exec(args) => jobs::exec(&args),
-        Command::Facts => {
-            request::finish(request::document(&crate::agent::facts::read().to_json()))
-        }
+        Command::Facts => Completed::json(&crate::agent::facts::read().to_json()),
         Command::Status(args) => status::run(&args),
         Command::Events(args) => events::run(&args),
         Command::Copy(args) => copy::run(&args),
@@ -246,44 +247,9 @@ pub fn main(args: impl IntoIterator<Item = OsString>) -> ExitCode {
         Command::Man(args) => man::run(&args, Cli::command()),
         Command::Completions { shell } => {
             let script = complete::script(shell, &mut Cli::command());
-            exit_after(write_stdout(&script))
+            Ok(Completed::text(script))
         }
     }
-}
-
-/// Writes a text to standard output. JSON may contain DEL and the controls after it, which a
-/// terminal obeys. Their escapes mean the same to a reader of JSON.
-fn write_stdout(text: &str) -> std::io::Result<()> {
-    std::io::stdout().write_all(without_high_controls(text).as_bytes())
-}
-
-fn without_high_controls(text: &str) -> Cow<'_, str> {
-    let is_control = |letter: char| ('\u{7f}'..='\u{9f}').contains(&letter);
-    if !text.contains(is_control) {
-        return text.into();
-    }
-    let escape = |letter: char| match is_control(letter) {
-        true => format!("\\u{:04x}", u32::from(letter)),
-        false => letter.to_string(),
-    };
-    text.chars().map(escape).collect()
-}
-
-/// Chooses the exit code, depending on whether the output was written successfully. A broken pipe,
-/// as in `quorate ... | head`, does not count as an error.
-fn exit_after(written: std::io::Result<()>) -> ExitCode {
-    match written {
-        Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {
-            print_error(format!("cannot write the output: {why}"));
-            ExitCode::from(EXIT_FAILED)
-        }
-        _ => ExitCode::SUCCESS,
-    }
-}
-
-/// Prints an error message.
-fn print_error(message: impl std::fmt::Display) {
-    tell(format_args!("error: {message}\n"));
 }
 
 #[cfg(test)]
@@ -316,14 +282,6 @@ mod tests {
         let state = tree.find_subcommand("state").unwrap();
         look(state.find_subcommand("reset").unwrap(), &mut seen);
         assert!(seen >= 25, "{seen}");
-    }
-
-    #[test]
-    fn json_keeps_its_meaning_without_raw_controls() {
-        let text = "a\u{7f}\u{9b}\u{e9}";
-        let json = serde_json::json!(text).to_string();
-        assert_eq!(without_high_controls(&json), "\"a\\u007f\\u009b\u{e9}\"");
-        assert_eq!(serde_json::from_str::<String>(&without_high_controls(&json)).unwrap(), text);
     }
 
     #[test]

@@ -1,11 +1,11 @@
 //! `quorate host remove` takes a host out of its cluster, and stops its service.
 
 use std::cell::RefCell;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use super::connection::Connection;
-use super::request::{CommandError, document, finish_with, print};
+use super::outcome::{CommandResult, Completed};
+use super::request::{document, print};
 use crate::fleet::connection::block_on;
 use crate::fleet::progress::{confirm, interruptible, line, numbered, warn};
 use crate::fleet::removal::{Removal, Rest, Subject};
@@ -67,16 +67,16 @@ fn parse_subject(text: &str) -> Result<Subject, String> {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    finish_with(block_on(async {
+pub(super) fn run(args: &Args) -> CommandResult {
+    block_on(async {
         let done = interruptible("to go on, run the command again", args.remove()).await;
         lock::release().await;
         done
-    }))
+    })
 }
 
 impl Args {
-    async fn remove(&self) -> Result<(String, u8), CommandError> {
+    async fn remove(&self) -> CommandResult {
         let connected = self.connection.open().await?;
         connected.announce();
         let wait = Duration::from_secs(self.wait.into());
@@ -85,7 +85,7 @@ impl Args {
         let mut json = serde_json::json!({"v": 1, "host": host.as_str(), "steps": steps});
         let numbered = numbered(&steps);
         if self.dry_run {
-            return Ok((if self.json { document(&json)? } else { numbered }, 0));
+            return Ok(Completed::text(if self.json { document(&json)? } else { numbered }));
         }
         tell(numbered);
         if !self.yes {
@@ -102,6 +102,6 @@ impl Args {
         json["done"] = done.take().into();
         json["warnings"] = advice.into();
         let output = if self.json { document(&json)? } else { String::new() };
-        Ok((output, if is_failure { EXIT_HOSTS } else { 0 }))
+        Ok(Completed::text(output).with_code(if is_failure { EXIT_HOSTS } else { 0 }))
     }
 }

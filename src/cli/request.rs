@@ -1,7 +1,6 @@
 //! Helpers for commands such as `quorate host` and `quorate exports`. The helpers send requests to
 //! an agent and print the results.
 
-use std::process::ExitCode;
 use std::sync::Arc;
 
 use serde::Serialize;
@@ -74,26 +73,6 @@ pub(super) fn document(document: &impl Serialize) -> Result<String, CommandError
     let text =
         serde_json::to_string(document).map_err(|why| CommandError::failed(why.to_string()))?;
     Ok(text + "\n")
-}
-
-/// Prints the result of a command and returns its exit code.
-pub(super) fn finish(done: Result<String, CommandError>) -> ExitCode {
-    match done {
-        Ok(text) => super::exit_after(super::write_stdout(&text)),
-        Err(CommandError { code, sentence }) => {
-            if !sentence.is_empty() {
-                super::print_error(sentence);
-            }
-            ExitCode::from(code)
-        }
-    }
-}
-
-/// Like [`finish`], for a command that has an output and an exit code.
-pub(super) fn finish_with(done: Result<(String, u8), CommandError>) -> ExitCode {
-    let code = done.as_ref().map_or(0, |(_, code)| *code);
-    let written = finish(done.map(|(text, _)| text));
-    if code == 0 { written } else { code.into() }
 }
 
 /// Prints a part of the result. A closed pipe must not stop a command halfway.

@@ -2,12 +2,12 @@
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 
 use super::logging::{self, LogFormat};
+use super::outcome::{CommandResult, Completed};
 use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Settings};
 use crate::fleet::{CommandError, once};
 use quorate_base::ident::HostName;
@@ -393,7 +393,7 @@ enum FrontEnd {
 }
 
 /// Runs the agent until it ends. `variables` lists options that were set by environment variables.
-pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> ExitCode {
+pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> CommandResult {
     if let FrontEnd::Stdin = args.front_end {
         let settings = settings(args, variables).map_err(CommandError::usage);
         return super::setup::conclude(settings.and_then(once::run), true);
@@ -406,11 +406,10 @@ pub(super) fn run(args: Args, variables: Vec<(String, String)>) -> ExitCode {
         tracing::warn!("{warning}");
     }
     match settings(args, variables) {
-        Ok(settings) => ExitCode::from(agent::run(settings)),
+        Ok(settings) => Ok(Completed::default().with_code(agent::run(settings))),
         Err(refusal) => {
             agent::own_service::fallback::note_failure(&refusal);
-            super::print_error(refusal);
-            ExitCode::from(super::EXIT_USAGE)
+            Err(CommandError::usage(refusal))
         }
     }
 }

@@ -1,8 +1,9 @@
 //! `quorate schema` prints the JSON Schema of graph files, sites or roles, for editors.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
+use super::outcome::{CommandResult, Completed};
+use crate::fleet::CommandError;
 use quorate_site::yaml;
 
 const EXAMPLES: &str = "\
@@ -55,16 +56,11 @@ impl Subject {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let text = args.of.text();
     let Some(path) = &args.output else {
-        return super::exit_after(super::write_stdout(&text));
+        return Ok(Completed::text(text));
     };
-    match std::fs::write(path, text) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(why) => {
-            super::print_error(format!("cannot write {}: {why}", path.display()));
-            ExitCode::from(super::EXIT_FAILED)
-        }
-    }
+    std::fs::write(path, text).map_err(CommandError::of(format!("write {}", path.display())))?;
+    Ok(Completed::default())
 }

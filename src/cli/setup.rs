@@ -2,12 +2,12 @@
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::json;
 
-use super::request::{CommandError, finish, finish_with};
+use super::outcome::{CommandResult, Completed};
+use super::request::CommandError;
 use crate::fleet::ask::plain;
 use crate::fleet::connection::{self, block_on, parse_name};
 use crate::fleet::invitation::Invitation;
@@ -182,24 +182,25 @@ pub(super) struct Login {
     json: bool,
 }
 
-/// Prints the result of this host, and returns its exit code.
-pub(super) fn conclude(done: Result<Summary, CommandError>, json: bool) -> ExitCode {
+/// The output and the exit code for the result of this host.
+pub(super) fn conclude(done: Result<Summary, CommandError>, json: bool) -> CommandResult {
     if !json {
-        return finish_with(done.map(|summary| (line(summary.host, &summary.text), summary.code)));
+        let Summary { host, text, code, .. } = done?;
+        return Ok(Completed::text(line(host, &text)).with_code(code));
     }
     let summary = done.unwrap_or_else(Summary::from);
     let mut document = json!(summary);
     document["v"] = 1.into();
-    finish_with(Ok((format!("{document}\n"), summary.code)))
+    Ok(Completed::json(&document)?.with_code(summary.code))
 }
 
 /// Runs `init`. Only a person gets tokens; a script creates those that it needs.
-pub(super) fn init(args: &Init) -> ExitCode {
+pub(super) fn init(args: &Init) -> CommandResult {
     let setup = Setup { size: args.ideal_cluster_size, auth: args.auth, ..args.host.setup() };
     match block_on(setup.run()) {
         Ok(Summary { host, text, code: 0, changed: true, .. }) if !args.host.json => {
             let next = next_steps(&host, args.ideal_cluster_size.unwrap_or(SIZE).max(2) - 1);
-            finish(Ok(line(host, &text) + &next.unwrap_or_default()))
+            Ok(Completed::text(line(host, &text) + &next.unwrap_or_default()))
         }
         done => conclude(done, args.host.json),
     }
@@ -222,7 +223,7 @@ fn next_steps(host: &str, uses: u16) -> Option<String> {
 }
 
 /// Runs `join`.
-pub(super) fn join(args: &Join) -> ExitCode {
+pub(super) fn join(args: &Join) -> CommandResult {
     let done = args.token.read().and_then(|invitation| {
         block_on(
             Setup { invitation: Some(invitation), no_server: args.no_server, ..args.host.setup() }
@@ -233,14 +234,12 @@ pub(super) fn join(args: &Join) -> ExitCode {
 }
 
 /// Runs `login`.
-pub(super) fn login(args: &Login) -> ExitCode {
-    finish(args.token.read().and_then(|invitation| {
-        let work = connection::log_in(&invitation, args.cluster.as_deref());
-        let name = block_on(interruptible("run the command again", work))?;
-        Ok(if args.json {
-            format!("{}\n", json!({"v": 1, "cluster": name}))
-        } else {
-            format!("logged in to {}\n", plain(&name))
-        })
-    }))
+pub(super) fn login(args: &Login) -> CommandResult {
+    let invitation = args.token.read()?;
+    let work = connection::log_in(&invitation, args.cluster.as_deref());
+    let name = block_on(interruptible("run the command again", work))?;
+    if args.json {
+        return Completed::json(&json!({"v": 1, "cluster": name}));
+    }
+    Ok(Completed::text(format!("logged in to {}\n", plain(&name))))
 }

@@ -1,11 +1,10 @@
 //! `quorate state reset` resets the state directory of a stopped agent.
 
-use std::process::ExitCode;
-
 use clap::Subcommand;
 
 use super::agents::Which;
-use crate::protocol::{EXIT_FAILED, EXIT_REFUSED};
+use super::outcome::{CommandResult, Completed};
+use crate::fleet::CommandError;
 use quorate_cluster::StartError;
 use quorate_cluster::runtime::state_folder::reset::{self, Keep};
 
@@ -57,16 +56,10 @@ struct Reset {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let Verb::Reset(args) = &args.verb;
     let keep = Keep { identity: !args.new_identity, others: false };
-    let done = match reset(&args.which, "reset", keep) {
-        Ok(done) => done,
-        Err((code, why)) => {
-            super::print_error(why);
-            return ExitCode::from(code);
-        }
-    };
+    let done = reset(&args.which, "reset", keep)?;
     let archive = done.archive.display().to_string();
     let text = match args.json {
         true => {
@@ -77,13 +70,13 @@ pub(super) fn run(args: &Args) -> ExitCode {
         }
         false => format!("the old state was moved to {archive}"),
     };
-    super::exit_after(super::write_stdout(&(text + "\n")))
+    Ok(Completed::text(text + "\n"))
 }
 
-/// Resets the selected state directory. On failure, returns an exit code and a message.
-pub(super) fn reset(which: &Which, why: &str, keep: Keep) -> Result<reset::Reset, (u8, String)> {
-    let folder = which.state_folder().map_err(|why| (EXIT_FAILED, why))?;
-    let host = reset::owner(&folder).map_err(|why| (EXIT_REFUSED, why))?;
+/// Resets the selected state directory.
+pub(super) fn reset(which: &Which, why: &str, keep: Keep) -> Result<reset::Reset, CommandError> {
+    let folder = which.state_folder().map_err(CommandError::failed)?;
+    let host = reset::owner(&folder).map_err(CommandError::refused)?;
     reset::forget(&folder, &host, why, keep).map_err(|error| {
         let message = match &error {
             StartError::FolderInUse { folder, holder } => format!(
@@ -92,6 +85,6 @@ pub(super) fn reset(which: &Which, why: &str, keep: Keep) -> Result<reset::Reset
             ),
             other => other.to_string(),
         };
-        (error.exit_code(), message)
+        CommandError { code: error.exit_code(), sentence: message }
     })
 }

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
-use std::process::ExitCode;
 
 use serde_json::Value;
 
 use super::listing::{self, Filter, or_dash};
+use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Answers, Hosts, plain};
-use super::request::{CommandError, finish, table};
+use super::request::{CommandError, table};
 use super::watch;
 use crate::fleet::known::Known;
 use crate::protocol::socket::{self, Topic};
@@ -116,36 +116,23 @@ impl Answer {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let filter = Filter { pattern: args.resource.clone(), failed: args.failed };
     let view = View { json: args.json, wide: args.wide || filter.is_set(), filter };
     if !args.hosts.on.is_empty() {
-        return match args.hosts.survey(&Query::Status) {
-            Ok((known, answers)) => of_hosts(known, answers, &view),
-            Err(error) => finish(Err(error)),
-        };
+        let (known, answers) = args.hosts.survey(&Query::Status)?;
+        return Ok(of_hosts(known, answers, &view));
     }
-    let found = args.hosts.local().and_then(|folder| match socket::ask(&folder, Topic::Status) {
-        Ok(text) => Ok((folder, text)),
-        Err(why) => Err(CommandError::failed(super::agents::no_answer(&folder, &why))),
-    });
-    let (folder, text) = match found {
-        Ok(found) => found,
-        Err(error) => return finish(Err(error)),
-    };
+
+    let folder = args.hosts.local()?;
+    let text = socket::ask(&folder, Topic::Status)
+        .map_err(|why| CommandError::failed(super::agents::no_answer(&folder, &why)))?;
     if args.watch {
         return watch::run(&folder, &view);
     }
-    let Ok(answer) = serde_json::from_str(&text).map(Answer::new) else {
-        super::print_error(super::UNEXPECTED_ANSWER);
-        return ExitCode::from(super::EXIT_FAILED);
-    };
-    let shown = view.show(&answer, listing::now_ms());
-    let written = super::exit_after(super::write_stdout(&shown));
-    if written != ExitCode::SUCCESS {
-        return written;
-    }
-    if is_bad(&answer.status) { ExitCode::from(super::EXIT_FAILED) } else { ExitCode::SUCCESS }
+
+    let answer = Answer::new(serde_json::from_str(&text).map_err(|_| CommandError::unexpected())?);
+    Ok(Completed::text(view.show(&answer, listing::now_ms())).failed_if(is_bad(&answer.status)))
 }
 
 fn is_bad(status: &Status) -> bool {
@@ -167,7 +154,7 @@ fn add_reports(known: Known, answers: &mut Answers<Value>) {
 }
 
 /// Prints the answers of other hosts.
-fn of_hosts(known: Known, mut answers: Answers<Value>, view: &View) -> ExitCode {
+fn of_hosts(known: Known, mut answers: Answers<Value>, view: &View) -> Completed {
     let is_detailed = view.json || view.wide || answers.len() == 1;
     if is_detailed {
         add_reports(known, &mut answers);
@@ -188,8 +175,7 @@ fn of_hosts(known: Known, mut answers: Answers<Value>, view: &View) -> ExitCode 
     };
     let is_well =
         answered.len() == answers.len() && answered.iter().all(|(_, status)| !is_bad(status));
-    let written = finish(Ok(text));
-    if is_well { written } else { ExitCode::from(super::EXIT_FAILED) }
+    Completed::text(text).failed_if(!is_well)
 }
 
 /// A table with one row for each host, and each distinct problem with its hosts.

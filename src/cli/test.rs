@@ -8,14 +8,15 @@ use std::convert::Infallible;
 use std::io::{self, Seek as _, Write as _};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Command, ExitCode};
+use std::process::Command;
 
 use serde_json::json;
 
 use super::apply::program_of;
 use super::cluster::token::parse_label;
 use super::inventory::{self, Listed};
-use super::request::{CommandError, finish};
+use super::outcome::CommandResult;
+use super::request::CommandError;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::source;
 use crate::stderr::tell;
@@ -98,9 +99,9 @@ fn parse_secret(text: &str) -> Result<(String, PathBuf), &'static str> {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let Err(error) = args.hand_over();
-    finish(Err(error))
+    Err(error)
 }
 
 /// What the nodes need.

@@ -1,12 +1,11 @@
 //! `quorate undo` lists the undos that wait on a host, and decides about them.
 
 use std::collections::BTreeMap;
-use std::process::ExitCode;
 
 use serde_json::json;
 
+use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts, plain};
-use super::request::finish;
 use quorate_exchange::questions::{Decision, Query, WaitingUndo};
 
 const HELP: &str = "\
@@ -68,7 +67,7 @@ fn lines(undos: &[WaitingUndo], decision: Option<Decision>) -> Vec<String> {
 }
 
 /// Runs `undo`.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let decision =
         args.apply.then_some(Decision::Apply).or(args.forget.then_some(Decision::Forget));
     let query = Query::Undo(decision);
@@ -76,17 +75,14 @@ pub(super) fn run(args: &Args) -> ExitCode {
         if has_any && decision.is_none() { "to decide, add --apply or --forget\n" } else { "" }
     };
     if args.hosts.on.is_empty() {
-        return finish(args.hosts.ask_local(query).map(|undos: Vec<WaitingUndo>| {
-            if args.json {
-                return format!("{}\n", json!({"v": 1, "undos": undos}));
-            }
-            lines(&undos, decision).join("\n") + "\n" + next(!undos.is_empty())
-        }));
+        let undos: Vec<WaitingUndo> = args.hosts.ask_local(query)?;
+        if args.json {
+            return Completed::json(&json!({"v": 1, "undos": undos}));
+        }
+        let text = lines(&undos, decision).join("\n") + "\n" + next(!undos.is_empty());
+        return Ok(Completed::text(text));
     }
-    let answers = match args.hosts.ask::<Vec<WaitingUndo>>(&query) {
-        Ok(answers) => answers,
-        Err(error) => return finish(Err(error)),
-    };
+    let answers = args.hosts.ask::<Vec<WaitingUndo>>(&query)?;
     let text = if args.json {
         format!("{}\n", json!({"v": 1, "hosts": remote::entries(&answers, "undos")}))
     } else {
@@ -96,6 +92,5 @@ pub(super) fn run(args: &Args) -> ExitCode {
         let has_any = answers.values().flatten().any(|undos| !undos.is_empty());
         remote::blocks(lists) + &remote::unanswered(&answers) + next(has_any)
     };
-    let code = finish(Ok(text));
-    if answers.values().all(Result::is_ok) { code } else { ExitCode::from(super::EXIT_FAILED) }
+    Ok(Completed::text(text).failed_if(answers.values().any(Result::is_err)))
 }

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::io::{IsTerminal, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
-use std::process::ExitCode;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -13,7 +12,9 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, BufReader};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::listing::now_ms;
+use super::outcome::{CommandResult, Completed};
 use super::status::{Answer, View};
+use crate::fleet::CommandError;
 use crate::protocol::socket::{self, Topic};
 use crate::stderr::tell;
 
@@ -27,25 +28,22 @@ const AGE_INTERVAL: Duration = Duration::from_secs(1);
 const DEFAULT_ROWS: u16 = 24;
 
 /// Shows each new status. Returns 0 after ctrl-c, and 1 when the agent ends.
-pub(super) fn run(folder: &Path, view: &View) -> ExitCode {
+pub(super) fn run(folder: &Path, view: &View) -> CommandResult {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let followed = runtime.and_then(|runtime| runtime.block_on(follow(folder, view)));
     match followed {
-        Ok(StreamEnd::Interrupted) => ExitCode::SUCCESS,
+        Ok(StreamEnd::Interrupted) => Ok(Completed::default()),
         Ok(StreamEnd::AgentEnded) => {
             tell("the agent has stopped\n");
-            ExitCode::from(super::EXIT_FAILED)
+            Err(CommandError::already_printed())
         }
-        Ok(StreamEnd::Rejected(why)) => {
-            super::print_error(why);
-            ExitCode::from(super::EXIT_FAILED)
-        }
+        Ok(StreamEnd::Rejected(why)) => Err(CommandError::failed(why)),
         // If the reader closes the pipe, exit with the same code as for ctrl-c.
-        Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => ExitCode::SUCCESS,
-        Err(why) => {
-            super::print_error(format!("cannot watch the agent in {}: {why}", folder.display()));
-            ExitCode::from(super::EXIT_FAILED)
-        }
+        Err(why) if why.kind() == std::io::ErrorKind::BrokenPipe => Ok(Completed::default()),
+        Err(why) => Err(CommandError::failed(format!(
+            "cannot watch the agent in {}: {why}",
+            folder.display()
+        ))),
     }
 }
 

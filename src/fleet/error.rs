@@ -51,6 +51,11 @@ impl CommandError {
         CommandError::failed("")
     }
 
+    /// Gives a sentence to an error from [`CommandError::already_printed`].
+    pub(crate) fn or_say(self, sentence: String) -> Self {
+        if self.sentence.is_empty() { CommandError { sentence, ..self } } else { self }
+    }
+
     /// The error for an answer that does not match the request. The agent probably runs another
     /// version.
     pub(crate) fn unexpected() -> Self {

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 
 use clap::Subcommand;
 
-use super::{CommandError, EXIT_CODES, issue, print, print_json};
+use super::{EXIT_CODES, issue};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
 use quorate_cluster::time;
 use quorate_exchange::exchange::requests::{Answer, AuthRow, AuthVerb, Request};
@@ -84,7 +85,7 @@ struct Ask {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let (verb, asked) = match &args.verb {
         Verb::Status(ask) => (AuthVerb::Status, ask),
         Verb::Enable { channel, ask } => {
@@ -101,7 +102,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     if let Some(warning) = &row.warning {
         super::tell_line(&format!("warning: {warning}"));
     }
-    if asked.json { print_json(&row) } else { print(&text(&row)) }
+    if asked.json { Completed::json(&row) } else { Ok(Completed::text(text(&row))) }
 }
 
 fn text(row: &AuthRow) -> String {

@@ -5,9 +5,10 @@ use std::time::{Duration, Instant};
 use clap::Subcommand;
 
 use super::roll::{self, Pace};
-use super::{CommandError, EXIT_CODES, ask, ask_in, print, print_json, unexpected};
+use super::{CommandError, EXIT_CODES, ask, ask_in, unexpected};
 use crate::cli::agents::Which;
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::recipient::Recipient;
 use crate::protocol::EXIT_TIME;
 use crate::stderr::tell;
@@ -64,21 +65,29 @@ enum Verb {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     match &args.verb {
         Verb::Status { connection, json } => {
             let request = Request::Authority { step: Step::Show };
             let Answer::Authority(view) = ask(connection, &request)?.1 else {
                 return Err(unexpected());
             };
-            if *json { print_json(&view) } else { print(&(super::plain(&view.describe()) + "\n")) }
+            if *json {
+                Completed::json(&view)
+            } else {
+                Ok(Completed::text(super::plain(&view.describe()) + "\n"))
+            }
         }
         Verb::Change { pace, which, json } => {
             let folder = which.folder().map_err(CommandError::failed)?;
             roll::may_begin(&Recipient::Agent(folder.clone()), pace)?;
             let change = Change { folder, pace: *pace, quiet: *json };
             let view = roll::on_thread(move || change.run())?;
-            if *json { print_json(&view) } else { print("done: the CA was replaced\n") }
+            if *json {
+                Completed::json(&view)
+            } else {
+                Ok(Completed::text("done: the CA was replaced\n"))
+            }
         }
     }
 }

@@ -6,8 +6,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::follow::{self, Waited};
-use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
+use super::{CommandError, EXIT_CODES, ask, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::print_early;
+use crate::cli::outcome::{CommandResult, Completed};
+use crate::cli::request::document;
 use crate::fleet::recipient::Recipient;
 use crate::protocol::EXIT_TIME;
 use quorate_base::ident::counted;
@@ -141,11 +144,11 @@ pub(super) struct Away {
 }
 
 /// `cluster size`
-pub(super) fn size(args: &Size) -> Result<u8, CommandError> {
+pub(super) fn size(args: &Size) -> CommandResult {
     let dry = args.wait.dry_run || args.n.is_none();
     let (recipient, planned) = request_plan(&args.connection, &Request::Size { n: args.n, dry })?;
     if !print_plan(&planned, &args.wait)? {
-        return Ok(0);
+        return Ok(Completed::default());
     }
     let to = planned.plan.to;
     wait_with_agent(&recipient, &args.wait, |report| {
@@ -162,11 +165,11 @@ fn is_learner(host: &quorate_cluster::report::HostReport) -> bool {
 }
 
 /// `cluster leave`
-pub(super) fn leave(args: &Leave) -> Result<u8, CommandError> {
+pub(super) fn leave(args: &Leave) -> CommandResult {
     let request = Request::Leave { host: args.host.clone(), dry: args.wait.dry_run };
     let (recipient, planned) = request_plan(&args.connection, &request)?;
     if !print_plan(&planned, &args.wait)? {
-        return Ok(0);
+        return Ok(Completed::default());
     }
     let host = planned.host.clone().unwrap_or_default();
     let gone = |report: &Report| {
@@ -197,12 +200,12 @@ fn check_left(folder: &Path, host: &str) -> Result<(), CommandError> {
 }
 
 /// `cluster remove`
-pub(super) fn remove(args: &Remove) -> Result<u8, CommandError> {
+pub(super) fn remove(args: &Remove) -> CommandResult {
     let request =
         Request::Remove { host: args.host.clone(), force: args.force, dry: args.wait.dry_run };
     let (recipient, planned) = request_plan(&args.connection, &request)?;
     if !print_plan(&planned, &args.wait)? {
-        return Ok(0);
+        return Ok(Completed::default());
     }
     let member = planned.member.clone().unwrap_or_default();
     wait_with_agent(&recipient, &args.wait, |report| {
@@ -214,25 +217,21 @@ pub(super) fn remove(args: &Remove) -> Result<u8, CommandError> {
 }
 
 /// Runs `cluster move-leader`, which asks the agent to move etcd's leadership to another voter.
-pub(super) fn move_leader(args: &MoveLeader) -> Result<u8, CommandError> {
+pub(super) fn move_leader(args: &MoveLeader) -> CommandResult {
     request_and_print(&args.connection, &Request::MoveLeader { host: args.host.clone() }, args.json)
 }
 
 /// `cluster away`
-pub(super) fn away(args: &Away) -> Result<u8, CommandError> {
+pub(super) fn away(args: &Away) -> CommandResult {
     let request = Request::Away { host: args.host.clone(), seconds: args.duration };
     request_and_print(&args.connection, &request, args.json)
 }
 
 /// Sends a request and prints the agent's report.
-fn request_and_print(
-    connection: &Connection,
-    request: &Request,
-    json: bool,
-) -> Result<u8, CommandError> {
+fn request_and_print(connection: &Connection, request: &Request, json: bool) -> CommandResult {
     match ask(connection, request)?.1 {
-        Answer::Said(said) if json => print_json(&serde_json::json!({"v": 1, "done": said})),
-        Answer::Said(said) => print(&format!("{said}\n")),
+        Answer::Said(said) if json => Completed::json(&serde_json::json!({"v": 1, "done": said})),
+        Answer::Said(said) => Ok(Completed::text(format!("{said}\n"))),
         _ => Err(unexpected()),
     }
 }
@@ -251,9 +250,9 @@ fn request_plan(
 fn print_plan(planned: &Planned, wait: &Wait) -> Result<bool, CommandError> {
     let waits = planned.begun && !wait.no_wait;
     if !wait.json {
-        print(&planned.render())?;
+        print_early(&planned.render())?;
     } else if !waits {
-        print_json(planned)?;
+        print_early(&document(planned)?)?;
     }
     Ok(waits)
 }
@@ -282,9 +281,9 @@ fn wait_for<'a>(
     follow::until(recipient, Duration::from_secs(wait.timeout), !wait.json, wanted)
 }
 
-fn print_done(wait: &Wait, planned: &Planned, what: &str) -> Result<u8, CommandError> {
+fn print_done(wait: &Wait, planned: &Planned, what: &str) -> CommandResult {
     match wait.json {
-        true => print_json(planned),
-        false => print(&format!("done: {what}\n")),
+        true => Completed::json(planned),
+        false => Ok(Completed::text(format!("done: {what}\n"))),
     }
 }

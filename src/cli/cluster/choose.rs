@@ -1,6 +1,7 @@
 //! `quorate cluster use` chooses among the clusters that this machine remembers.
 
-use super::{CommandError, EXIT_CODES, print, print_json};
+use super::EXIT_CODES;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::{choose, parse_name};
 
 const HELP: &str = "\
@@ -22,11 +23,11 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(Args { name, json }: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(Args { name, json }: &Args) -> CommandResult {
     choose(name)?;
     if *json {
-        print_json(&serde_json::json!({"v": 1, "cluster": name}))
+        Completed::json(&serde_json::json!({"v": 1, "cluster": name}))
     } else {
-        print(&format!("commands now go to {name}\n"))
+        Ok(Completed::text(format!("commands now go to {name}\n")))
     }
 }

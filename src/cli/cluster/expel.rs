@@ -1,7 +1,8 @@
 //! `quorate cluster expel` locks a host out of the cluster.
 
-use super::{CommandError, EXIT_CODES, print};
+use super::EXIT_CODES;
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
 use quorate_exchange::exchange::requests::Request;
 
@@ -29,10 +30,10 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
-    print(&request::request_change(
+pub(super) fn run(args: &Args) -> CommandResult {
+    Ok(Completed::text(request::request_change(
         &args.connection,
         &Request::Expel { host: args.host.clone() },
         args.json,
-    )?)
+    )?))
 }

@@ -3,8 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
+use super::{CommandError, EXIT_CODES, ask, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use quorate_cluster::leader::explanation::{self, Explanation};
 use quorate_cluster::requests::{Answer, Request};
 
@@ -33,7 +34,7 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let explanation = match &args.file {
         Some(file) => read(file)?,
         None => match ask(&args.connection, &Request::Explain)?.1 {
@@ -41,7 +42,11 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
             _ => return Err(unexpected()),
         },
     };
-    if args.json { print_json(&explanation) } else { print(&explanation::render(&explanation)) }
+    if args.json {
+        Completed::json(&explanation)
+    } else {
+        Ok(Completed::text(explanation::render(&explanation)))
+    }
 }
 
 /// Reads the saved output of `explain --json`, and recomputes the membership decision from the

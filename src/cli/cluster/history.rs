@@ -1,7 +1,8 @@
 //! `quorate cluster history` lists the latest changes of the membership.
 
-use super::{CommandError, EXIT_CODES, ask, print, print_json, unexpected};
+use super::{EXIT_CODES, ask, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use quorate_cluster::records::keys::HistoryRecord;
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::time;
@@ -26,18 +27,18 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let Answer::History(all) = ask(&args.connection, &Request::History)?.1 else {
         return Err(unexpected());
     };
     let kept = &all[all.len().saturating_sub(args.limit)..];
     if args.json {
-        return print_json(&serde_json::json!({"v": 1, "changes": kept}));
+        return Completed::json(&serde_json::json!({"v": 1, "changes": kept}));
     }
     if kept.is_empty() {
-        return print("no membership change has finished yet\n");
+        return Ok(Completed::text("no membership change has finished yet\n"));
     }
-    print(&kept.iter().map(line).collect::<String>())
+    Ok(Completed::text(kept.iter().map(line).collect::<String>()))
 }
 
 fn line(one: &HistoryRecord) -> String {

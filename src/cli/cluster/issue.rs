@@ -1,7 +1,8 @@
 //! `quorate cluster auth issue` makes a login for a CI job.
 
-use super::{CommandError, EXIT_CODES, print, print_json, token};
+use super::{CommandError, EXIT_CODES, token};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::ask::plain;
 use crate::fleet::connection::block_on;
 use crate::fleet::connection::portable::PortableLogin;
@@ -49,7 +50,7 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let (seeds, deployer) = block_on(async {
         let connected = args.connection.open().await?;
         connected.announce();
@@ -75,9 +76,9 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     if args.json {
         let name = args.name.as_str();
         let login = login.expose();
-        return print_json(
+        return Completed::json(
             &serde_json::json!({"v": 1, "name": name, "login": login, "expires": expires}),
         );
     }
-    print(&format!("{}\n", login.expose()))
+    Ok(Completed::text(format!("{}\n", login.expose())))
 }

@@ -1,16 +1,13 @@
 //! `quorate cluster …`: commands that show or change the cluster. The agent of this host or a
 //! voter handles the requests, and the commands print the results.
 
-use std::process::ExitCode;
-
 use clap::Subcommand;
-use serde::Serialize;
 
 use super::connection::Connection;
 use super::request::CommandError;
+use crate::cli::outcome::CommandResult;
 use crate::fleet::connection::block_on;
 use crate::fleet::recipient::{Recipient, ask_agent as ask_in};
-use crate::protocol::EXIT_DONE;
 use quorate_cluster::requests::{Answer, Request};
 
 mod auth;
@@ -116,7 +113,7 @@ enum Verb {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
+pub(super) fn run(args: &Args) -> CommandResult {
     let done = match &args.verb {
         Verb::Status(args) => status::run(args),
         Verb::Size(args) => change::size(args),
@@ -137,13 +134,7 @@ pub(super) fn run(args: &Args) -> ExitCode {
         Verb::Use(args) => choose::run(args),
         Verb::Expel(args) => expel::run(args),
     };
-    match done {
-        Ok(code) => ExitCode::from(code),
-        Err(end) => {
-            super::print_error(plain(&end.sentence));
-            ExitCode::from(end.code)
-        }
-    }
+    done.map_err(|error| CommandError { sentence: plain(&error.sentence), ..error })
 }
 
 /// Sends a request about the cluster to the local agent, or else to a voter. Fails if the agent is
@@ -169,21 +160,4 @@ fn plain(line: &str) -> String {
 /// Writes one line to stderr.
 fn tell_line(line: &str) {
     crate::stderr::tell(format_args!("{}\n", plain(line)));
-}
-
-/// Writes `text` to stdout. Ignores a broken pipe.
-fn print(text: &str) -> Result<u8, CommandError> {
-    match crate::cli::write_stdout(text) {
-        Err(why) if why.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(CommandError::failed(format!("cannot write the output: {why}")))
-        }
-        _ => Ok(EXIT_DONE),
-    }
-}
-
-/// Prints a document as one line of JSON.
-fn print_json(document: &impl Serialize) -> Result<u8, CommandError> {
-    let text =
-        serde_json::to_string(document).map_err(|why| CommandError::failed(why.to_string()))?;
-    print(&(text + "\n"))
 }

@@ -4,8 +4,9 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use super::{CommandError, EXIT_CODES, ask_in, print, print_json};
+use super::{CommandError, EXIT_CODES, ask_in};
 use crate::cli::agents::Which;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::block_on;
 use crate::installation::{self, controls_systemd};
 use crate::protocol::EXIT_TIME;
@@ -93,7 +94,7 @@ pub(super) struct Patience {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let recovery = match &args.wanted.snapshot {
         Some(file) => Recovery::Snapshot { file: absolute(file)? },
         None => Recovery::LostQuorum {
@@ -111,15 +112,15 @@ pub(super) fn absolute(file: &Path) -> Result<PathBuf, CommandError> {
 
 /// Asks the agent to run a recovery. If the agent does not answer, works directly on the state
 /// directory.
-pub(super) fn carry_out(recovery: Recovery, patience: &Patience) -> Result<u8, CommandError> {
+pub(super) fn carry_out(recovery: Recovery, patience: &Patience) -> CommandResult {
     let folder = patience.which.state_folder().map_err(CommandError::failed)?;
     let report = match socket::ask(&folder, Topic::Status) {
         Ok(_) => recover_through_agent(&folder, recovery, patience)?,
         Err(_) => recover_offline(&folder, &recovery)?,
     };
     match patience.json {
-        true => print_json(&serde_json::json!({"v": 1, "done": report})),
-        false => print(&format!("{report}\n")),
+        true => Completed::json(&serde_json::json!({"v": 1, "done": report})),
+        false => Ok(Completed::text(format!("{report}\n"))),
     }
 }
 

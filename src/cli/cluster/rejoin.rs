@@ -1,7 +1,8 @@
 //! `quorate cluster rejoin` makes this host forget its cluster, so that it can join another one.
 
-use super::{CommandError, EXIT_CODES, print, print_json};
+use super::EXIT_CODES;
 use crate::cli::agents::Which;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::state::reset;
 use quorate_cluster::runtime::state_folder::reset::Keep;
 
@@ -30,17 +31,18 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
-    let done = reset(&args.which, "rejoin", KEEP)
-        .map_err(|(code, sentence)| CommandError { code, sentence })?;
+pub(super) fn run(args: &Args) -> CommandResult {
+    let done = reset(&args.which, "rejoin", KEEP)?;
     let archive = done.archive.display().to_string();
     if args.json {
         let cluster = done.cluster;
-        return print_json(&serde_json::json!({"v": 1, "archive": archive, "cluster": cluster}));
+        return Completed::json(
+            &serde_json::json!({"v": 1, "archive": archive, "cluster": cluster}),
+        );
     }
     let from = done.cluster.map_or("no cluster".to_owned(), |uuid| format!("cluster {uuid}"));
-    print(&format!(
+    Ok(Completed::text(format!(
         "this host is not in a cluster now (previously: {from}); the old data is in {archive}; \
          start the agent with --seeds\n"
-    ))
+    )))
 }

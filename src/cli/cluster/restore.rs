@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::{CommandError, print, print_json};
+use super::CommandError;
+use crate::cli::outcome::{CommandResult, Completed};
+use crate::cli::request;
 use crate::fleet::EXIT_HOSTS;
 use crate::fleet::connection::{block_on, parse_name};
 use crate::fleet::progress::{confirm, interruptible, line, numbered, say, warn};
@@ -90,7 +92,7 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     block_on(interruptible("to go on, run the command again", args.restore()))
 }
 
@@ -107,7 +109,7 @@ impl Args {
         })
     }
 
-    async fn restore(&self) -> Result<u8, CommandError> {
+    async fn restore(&self) -> CommandResult {
         let mut restore = Restore::check(self.options()?, &self.servers).await?;
         let steps = restore.steps();
         if let Some(warning) = restore.warning() {
@@ -118,7 +120,11 @@ impl Args {
         }
         self.show(&numbered(&steps));
         if self.dry_run {
-            return if self.json { print_json(&json!({"v": 1, "steps": steps})) } else { Ok(0) };
+            return if self.json {
+                Completed::json(&json!({"v": 1, "steps": steps}))
+            } else {
+                Ok(Completed::default())
+            };
         }
         if !self.yes && !steps.is_empty() {
             confirm("Restore the cluster?", "nothing was changed").await?;
@@ -141,7 +147,7 @@ impl Args {
         if self.json || !(self.yes || self.dry_run) {
             tell(text);
         } else {
-            drop(print(text));
+            request::print(text);
         }
     }
 
@@ -164,12 +170,7 @@ impl Args {
         confirm("Let the hosts go back?", &otherwise).await
     }
 
-    fn conclude(
-        &self,
-        steps: &[String],
-        review: &Review,
-        result: RestoreResult,
-    ) -> Result<u8, CommandError> {
+    fn conclude(&self, steps: &[String], review: &Review, result: RestoreResult) -> CommandResult {
         let RestoreResult { cluster, mut hosts, absent } = result;
         for host in &mut hosts {
             if !review.waiting.iter().any(|name| name.as_str() == host.host) {
@@ -191,16 +192,17 @@ impl Args {
             ));
         }
 
-        if self.json {
-            print_json(&json!({
+        let output = if self.json {
+            Completed::json(&json!({
                 "v": 1, "steps": steps, "changes": review.changes, "accepted": !self.no_accept,
                 "cluster": cluster.uuid, "voters": cluster.voters, "hosts": hosts,
                 "absent": Vec::from_iter(absent.iter().map(|host| host.as_str())),
-            }))?;
+            }))?
         } else {
             let lines: String = hosts.iter().map(|host| line(&host.host, &host.text)).collect();
-            print(&(lines + &line("voters", &format!("{} of {} up", cluster.up, cluster.voters))))?;
-        }
-        Ok(if hosts.iter().all(|host| host.code == 0) { 0 } else { EXIT_HOSTS })
+            let voters = format!("{} of {} up", cluster.up, cluster.voters);
+            Completed::text(lines + &line("voters", &voters))
+        };
+        Ok(output.with_code(if hosts.iter().all(|host| host.code == 0) { 0 } else { EXIT_HOSTS }))
     }
 }

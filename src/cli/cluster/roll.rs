@@ -5,8 +5,9 @@ use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::{CommandError, EXIT_CODES, plain, print, print_json, tell_line};
+use super::{CommandError, EXIT_CODES, plain, tell_line};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::block_on;
 use crate::fleet::lock;
 use crate::fleet::progress::interruptible;
@@ -75,7 +76,7 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let recipient = args.connection.recipient()?;
     may_begin(&recipient, &args.pace)?;
     if args.dry_run {
@@ -121,9 +122,9 @@ pub(super) fn restart_all(
     })
 }
 
-fn print_hosts(args: &Args, hosts: &[String], what: &str) -> Result<u8, CommandError> {
+fn print_hosts(args: &Args, hosts: &[String], what: &str) -> CommandResult {
     match args.json {
-        true => print_json(&serde_json::json!({"v": 1, "hosts": hosts})),
-        false => print(&format!("{what}: {}\n", plain(&hosts.join(", ")))),
+        true => Completed::json(&serde_json::json!({"v": 1, "hosts": hosts})),
+        false => Ok(Completed::text(format!("{what}: {}\n", plain(&hosts.join(", "))))),
     }
 }

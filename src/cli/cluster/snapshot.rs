@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use super::recover::{self, Patience};
-use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
+use super::{CommandError, EXIT_CODES, ask_in, unexpected};
 use crate::cli::agents::Which;
+use crate::cli::outcome::{CommandResult, Completed};
 use quorate_cluster::etcd::snapshot::{ASKED, Snapshot};
 use quorate_cluster::recovery::Recovery;
 use quorate_cluster::report::text::bytes;
@@ -66,7 +67,7 @@ struct Restore {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     match &args.verb {
         Verb::Save(args) => save(args),
         Verb::List(args) => list(args),
@@ -77,28 +78,28 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
     }
 }
 
-fn save(args: &Common) -> Result<u8, CommandError> {
+fn save(args: &Common) -> CommandResult {
     let folder = args.which.folder().map_err(CommandError::failed)?;
     let Answer::Saved(saved) = ask_in(&folder, &Request::SnapshotSave)? else {
         return Err(unexpected());
     };
     match args.json {
-        true => print_json(&saved),
-        false => print(&format!("{} ({})\n", saved.file, bytes(saved.bytes))),
+        true => Completed::json(&saved),
+        false => Ok(Completed::text(format!("{} ({})\n", saved.file, bytes(saved.bytes)))),
     }
 }
 
-fn list(args: &Common) -> Result<u8, CommandError> {
+fn list(args: &Common) -> CommandResult {
     let folder = args.which.state_folder().map_err(CommandError::failed)?;
     let found = snapshots::list(&folder)
         .map_err(|why| CommandError::failed(format!("{}: {why}", folder.display())))?;
     if args.json {
-        return print_json(&serde_json::json!({"v": 1, "snapshots": found}));
+        return Completed::json(&serde_json::json!({"v": 1, "snapshots": found}));
     }
     if found.is_empty() {
-        return print("this host has no snapshots yet\n");
+        return Ok(Completed::text("this host has no snapshots yet\n"));
     }
-    print(&found.iter().map(line).collect::<String>())
+    Ok(Completed::text(found.iter().map(line).collect::<String>()))
 }
 
 fn line(one: &Snapshot) -> String {

@@ -1,10 +1,10 @@
 //! `quorate cluster status` shows the hosts and members of the cluster.
 
-use super::{CommandError, ask_in, print, print_json, unexpected};
+use super::{ask_in, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
 use crate::fleet::connection::{Target, block_on};
-use crate::protocol::EXIT_FAILED;
 use quorate_cluster::report::{Report, text};
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::store_access;
@@ -85,7 +85,7 @@ pub(super) struct Args {
 }
 
 /// Runs the command. The exit code tells whether the cluster has a quorum.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let report = match args.connection.target()? {
         Target::Agent(folder) => match ask_in(&folder, &Request::Status)? {
             Answer::Status(report) => *report,
@@ -98,8 +98,9 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
             store_access::report(access).await.ok_or_else(|| request::CommandError::failed(silent))
         })?,
     };
-    let written = if args.json { print_json(&report)? } else { print(&text::render(&report))? };
-    Ok(if well(&report) { written } else { EXIT_FAILED })
+    let output =
+        if args.json { Completed::json(&report)? } else { Completed::text(text::render(&report)) };
+    Ok(output.failed_if(!well(&report)))
 }
 
 fn well(report: &Report) -> bool {

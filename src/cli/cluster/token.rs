@@ -5,8 +5,9 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use super::{CommandError, EXIT_CODES, ask_in, print, print_json, unexpected};
+use super::{CommandError, EXIT_CODES, ask_in, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
 use quorate_base::store::host_settings::check_label;
@@ -176,10 +177,10 @@ async fn create(args: &Args) -> Result<NewToken, CommandError> {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
+pub(super) fn run(args: &Args) -> CommandResult {
     let made = block_on(create(args))?;
     if args.json {
-        return print_json(&serde_json::json!({
+        return Completed::json(&serde_json::json!({
             "v": 1,
             "token": made.token.expose(),
             "expires": time::date_to_minute(made.until),
@@ -187,7 +188,7 @@ pub(super) fn run(args: &Args) -> Result<u8, CommandError> {
             "uses": args.uses,
         }));
     }
-    print(&format!("{}\n", made.token.expose()))
+    Ok(Completed::text(format!("{}\n", made.token.expose())))
 }
 
 pub(in crate::cli) fn parse_label(text: &str) -> Result<(String, String), String> {

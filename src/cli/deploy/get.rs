@@ -4,7 +4,8 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-use super::{Answer, show};
+use super::show;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::failed;
@@ -18,7 +19,7 @@ use quorate_exchange::deploy::sealed::Sealed;
 /// Linux's limit on the length of a file name, in bytes.
 const NAME_BYTES_MAX: usize = 255;
 
-pub(super) async fn run(id: u64, path: &Path, json: bool, connected: &Connected) -> Answer {
+pub(super) async fn run(id: u64, path: &Path, json: bool, connected: &Connected) -> CommandResult {
     let store = &*connected.store;
     let files = read_directory(store, &read_deploys(store).await?, id).await?;
     let files = files.map_err(|why| failed(format!("deploy {id}: {why}")))?;
@@ -35,7 +36,7 @@ pub(super) async fn run(id: u64, path: &Path, json: bool, connected: &Connected)
             format!("deploy {id}  {files} written to {}, except for {count}\n", path.display())
         }
     };
-    Ok((text, 0))
+    Ok(Completed::text(text))
 }
 
 /// Writes the files, and returns those that it skipped, each with the reason. Whoever stored the

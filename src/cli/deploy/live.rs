@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Answer, show};
+use super::show;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::{EXIT_FAILED, remote};
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::failed;
@@ -19,7 +20,7 @@ pub(super) async fn add_to(
     (directory, limit): (&Directory, Duration),
     hosts: BTreeMap<HostName, KnownHost>,
     connected: &Connected,
-) -> Answer {
+) -> CommandResult {
     let query = Query::DryRun { sha256: directory.sha256().to_owned(), diff };
     let answers = remote::ask::<Vec<Difference>>(connected, &hosts, &query, Some(directory), limit);
     let answers = answers.await?;
@@ -27,7 +28,7 @@ pub(super) async fn add_to(
     if json {
         let mut document: serde_json::Value = serde_json::from_str(&plan).map_err(failed)?;
         document["live"] = remote::entries(&answers, "differences");
-        return Ok((show::document(&document), code));
+        return Ok(Completed::text(show::document(&document)).with_code(code));
     }
     let mut lines = Vec::new();
     for (host, all) in answers.iter().filter_map(|(host, it)| Some((host, it.as_ref().ok()?))) {
@@ -44,7 +45,7 @@ pub(super) async fn add_to(
     if !changes.is_empty() {
         text += &format!("\nlines that the hosts would lose and gain:\n{changes}");
     }
-    Ok((text, code))
+    Ok(Completed::text(text).with_code(code))
 }
 
 fn sentence(Difference { resource, text, failed, overwrites, .. }: &Difference) -> String {

@@ -14,7 +14,6 @@ mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Subcommand;
@@ -22,7 +21,9 @@ use clap::Subcommand;
 use super::agents::Which;
 use super::request::CommandError;
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::Connected;
+use crate::fleet::connection::block_on;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check, host_named, returning_changes};
 use crate::fleet::deploy::secrets::Secrets;
 use crate::fleet::deploy::source::{self, Source};
@@ -292,15 +293,8 @@ enum Verb {
 
 /// Runs the command. Ctrl-C ends it at once. The interrupted command releases the deploy lock, but
 /// does not undo a deploy that is already stored.
-pub(super) fn run(args: Args) -> ExitCode {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(why) => {
-            super::print_error(why);
-            return ExitCode::from(super::EXIT_FAILED);
-        }
-    };
-    let done = runtime.block_on(async {
+pub(super) fn run(args: Args) -> CommandResult {
+    block_on(async {
         tokio::select! {
             done = answer(args) => done,
             _ = tokio::signal::ctrl_c() => {
@@ -309,10 +303,7 @@ pub(super) fn run(args: Args) -> ExitCode {
                 Err(CommandError { code: EXIT_INTERRUPTED, sentence: next.to_owned() })
             }
         }
-    });
-    let code = super::request::finish_with(done);
-    runtime.shutdown_background();
-    code
+    })
 }
 
 /// The numbers of all deploys, for shell completion. The set is empty if the store does not answer.
@@ -326,10 +317,7 @@ pub(super) fn numbers(which: Which) -> BTreeSet<String> {
     runtime.ok().and_then(|runtime| runtime.block_on(read)).unwrap_or_default()
 }
 
-/// The output and the exit code of a command.
-type Answer = Result<(String, u8), CommandError>;
-
-async fn answer(args: Args) -> Answer {
+async fn answer(args: Args) -> CommandResult {
     let Args { verb, directory, submit, output, connection } = args;
     match verb {
         None => {
@@ -356,11 +344,15 @@ async fn answer(args: Args) -> Answer {
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
             let fails = check && !known.states().values().all(HostState::is_healthy);
-            Ok((show::status(&known, json), if fails { EXIT_HOSTS } else { 0 }))
+            Ok(Completed::text(show::status(&known, json)).with_code(if fails {
+                EXIT_HOSTS
+            } else {
+                0
+            }))
         }
         Some(Verb::List { json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
-            Ok((show::list(&known, json), 0))
+            Ok(Completed::text(show::list(&known, json)))
         }
         Some(Verb::Get { id, directory, json, connection }) => {
             get::run(id, &directory, json, &connection.open().await?).await
@@ -477,7 +469,7 @@ async fn plan(
     (json, diff): (bool, bool),
     live: Option<(Duration, Option<&Path>)>,
     connected: &Connected,
-) -> Answer {
+) -> CommandResult {
     let known = Known::read(&*connected.store).await?;
     let source = read_source(path, on, allow_incomplete, &known)?;
     some_host_follows(&known, connected)?;
@@ -509,7 +501,7 @@ async fn plan(
     let readers = secrets.new_readers();
     flags += if readers.is_empty() { "" } else { " --age-identity FILE" };
     let plan = show::plan(&known, &checked, path, &flags, &readers, (json, diff));
-    let Some((limit, identity)) = live else { return Ok((plan, 0)) };
+    let Some((limit, identity)) = live else { return Ok(Completed::text(plan)) };
     identity.iter().try_for_each(|identity| source.must_lack(identity))?;
     let sealed = secrets.seal(&source.directory, identity, &[]).await.inspect_err(|error| {
         tell(format_args!("warning: the dry runs get no secrets: {}\n", error.sentence));

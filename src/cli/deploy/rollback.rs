@@ -9,7 +9,8 @@ use super::consent::{self, Consent};
 use super::undone::Undos;
 use super::wait::wait;
 use super::writer::{Writer, note_failures};
-use super::{Answer, Output, exit_code, now_seconds, show};
+use super::{Output, exit_code, now_seconds, show};
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check};
@@ -48,7 +49,11 @@ pub(super) struct Options {
     consent: Consent,
 }
 
-pub(super) async fn run(options: &Options, output: &Output, connected: &Connected) -> Answer {
+pub(super) async fn run(
+    options: &Options,
+    output: &Output,
+    connected: &Connected,
+) -> CommandResult {
     connected.announce();
     // First choose which deploys to undo. Take the deploy lock only afterwards. Suppose two people
     // run a rollback at the same time, both to undo deploy 7. Both commands choose 7, and the
@@ -62,14 +67,14 @@ pub(super) async fn run(options: &Options, output: &Output, connected: &Connecte
     };
     let ids = ids.map_err(failed)?;
     if let Some(from) = options.from.filter(|_| ids.is_empty()) {
-        return Ok((already_done(from, &known, options, output), 0));
+        return Ok(Completed::text(already_done(from, &known, options, output)));
     }
 
     let rollback = Rollback::check(known, ids, connected).await?;
     rollback.must_be_exact(options.to)?;
     let Rollback { ids, checked, .. } = &rollback;
     if options.plan {
-        return Ok((show::rollback_plan(checked, ids, options, output.json), 0));
+        return Ok(Completed::text(show::rollback_plan(checked, ids, options, output.json)));
     }
     let seen = options.consent.obtain(&checked.commands, ShownCommands::default(), output).await?;
 
@@ -83,7 +88,7 @@ pub(super) async fn run(options: &Options, output: &Output, connected: &Connecte
     } else {
         undos.text() + &show::states(&states, None)
     };
-    Ok((text, exit_code(&states)))
+    Ok(Completed::text(text).with_code(exit_code(&states)))
 }
 
 fn document(ids: &[u64], newest: Option<u64>, states: &BTreeMap<HostName, HostState>) -> Json {

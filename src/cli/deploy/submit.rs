@@ -9,9 +9,10 @@ use serde_json::{Value as Json, json};
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
 use super::{
-    Answer, EXIT_HOSTS, Output, Submit, accept, chosen, consent, read_source, rollback, show,
+    EXIT_HOSTS, Output, Submit, accept, chosen, consent, read_source, rollback, show,
     some_host_follows, with_new,
 };
+use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
 use crate::cli::{remote, status};
 use crate::fleet::connection::Connected;
@@ -41,7 +42,7 @@ pub(super) async fn run(
     mut submit: Submit,
     output: &Output,
     connected: &Connected,
-) -> Answer {
+) -> CommandResult {
     if output.wait == 0 && !submit.steps.is_empty() {
         let sentence =
             "--steps cannot be used with --wait 0, because each step must wait for its hosts"
@@ -214,9 +215,9 @@ impl Applied {
         show::states(&self.states, Some(self.id)) + &remote::lines(errors)
     }
 
-    fn answer(&self, output: &Output) -> (String, u8) {
+    fn answer(&self, output: &Output) -> Completed {
         if output.json {
-            return (show::document(&self.json()), self.exit_code());
+            return Completed::text(show::document(&self.json())).with_code(self.exit_code());
         }
         let mut text = self.text();
         let mut judged = self.states.iter().filter(|(host, it)| !self.expected.excuses(host, it));
@@ -224,7 +225,7 @@ impl Applied {
             let next = format!("to undo it, run `quorate deploy rollback --from {}`", self.id);
             text += &format!("deploy {} stays active; {next}\n", self.id);
         }
-        (text, self.exit_code())
+        Completed::text(text).with_code(self.exit_code())
     }
 }
 
@@ -416,7 +417,7 @@ impl NewDeploy<'_> {
 
     /// Extends the deploy to more hosts, one stage at a time. If the deploy fails on a host, this
     /// method stops after that stage and undoes the deploy.
-    async fn apply_in_stages(mut self, stages: Vec<Option<Vec<String>>>) -> Answer {
+    async fn apply_in_stages(mut self, stages: Vec<Option<Vec<String>>>) -> CommandResult {
         let (all, count) = (self.on.clone(), u32::try_from(stages.len()).unwrap_or(u32::MAX));
         let mut last: Option<Applied> = None;
         for (number, hosts) in (1..).zip(stages) {
@@ -455,7 +456,7 @@ impl NewDeploy<'_> {
 
     /// Rolls back the deploy after one of its steps (`--steps`) has failed. The parameter `stage`
     /// is the result of that step.
-    async fn undo(&self, stage: &Applied) -> Answer {
+    async fn undo(&self, stage: &Applied) -> CommandResult {
         self.output.progress(stage.text());
         let known = Known::read(&*self.connected.store).await?;
         if !rollout::may_undo(stage.id, &known.deploys) {
@@ -467,13 +468,15 @@ impl NewDeploy<'_> {
         let rollback::Finished { states, undos, .. } =
             checked.apply(reason, self.output, self.connected).await?;
         if !self.output.json {
-            return Ok((undos.text() + &show::states(&states, None), EXIT_HOSTS));
+            return Ok(
+                Completed::text(undos.text() + &show::states(&states, None)).with_code(EXIT_HOSTS)
+            );
         }
         let mut document = stage.json();
         document["rolled_back"] = json!(ids);
         undos.add_to(&mut document);
         document["hosts_after_rollback"] = show::states_json(&states);
-        Ok((show::document(&document), EXIT_HOSTS))
+        Ok(Completed::text(show::document(&document)).with_code(EXIT_HOSTS))
     }
 }
 

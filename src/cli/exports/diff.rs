@@ -34,8 +34,7 @@ struct Difference {
 }
 
 pub(super) fn run(which: &Which, file: &Path, json: bool) -> Result<String, CommandError> {
-    let (program, _) = check::program(file, || Listed::named(which, None))
-        .map_err(|why| why.map_or_else(CommandError::already_printed, CommandError::failed))?;
+    let (program, _) = check::program(file, || Listed::named(which, None))?;
     let status = which.answer(Topic::Status).map_err(CommandError::failed)?;
     let host = Status::parse(&status).unwrap_or_default().host;
     if host.is_empty() {

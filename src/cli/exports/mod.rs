@@ -1,14 +1,14 @@
 //! `quorate exports` shows and removes exports, and manages the export policy.
 
 use std::path::PathBuf;
-use std::process::ExitCode;
 
 use clap::Subcommand;
 
 use super::agents::Which;
 use super::listing::{now_ms, span};
-use super::request::{CommandError, EXIT_CODES, ask, document, finish, table};
+use super::request::{CommandError, EXIT_CODES, ask, document, table};
 use crate::cli::connection::Connection;
+use crate::cli::outcome::{CommandResult, Completed};
 use quorate_base::ident::counted;
 use quorate_exchange::exchange::records::record::{sealed_to, shown};
 use quorate_exchange::exchange::requests::listing::Row;
@@ -118,8 +118,8 @@ pub(super) const NO_EXPORTS: &str =
     "no host exports anything; to export a resource, put `@@` before its name\n";
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    finish(match &args.verb {
+pub(super) fn run(args: &Args) -> CommandResult {
+    let text = match &args.verb {
         Verb::List { from: None, channel: None, kind: None, json: true, connection } => {
             // This output can be passed to `quorate collect explain --exports`.
             super::request::exports(connection).map(|answer| answer + "\n")
@@ -147,7 +147,8 @@ pub(super) fn run(args: &Args) -> ExitCode {
             purge(connection, from.as_deref(), *dry_run, *json)
         }
         Verb::Policy(args) => policy::run(args),
-    })
+    };
+    text.map(Completed::text)
 }
 
 fn request_listing(connection: &Connection, request: &Request) -> Result<Listing, CommandError> {

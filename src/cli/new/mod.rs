@@ -3,12 +3,12 @@
 use std::fs::{self, File};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
-use std::process::ExitCode;
 
 use serde_json::json;
 
-use super::request::{CommandError, document, finish};
+use super::request::CommandError;
 use super::schema::Subject;
+use crate::cli::outcome::{CommandResult, Completed};
 use quorate_base::ident::shown_up_to;
 use quorate_exchange::deploy::SITE_FILE;
 
@@ -52,21 +52,23 @@ pub(super) struct Args {
 }
 
 /// Runs the command.
-pub(super) fn run(args: &Args) -> ExitCode {
-    finish(write_site(&args.directory).and_then(|files| {
-        let steps = next_steps(&args.directory);
-        if args.json {
-            let directory = args.directory.to_string_lossy();
-            let next = steps.map(|(_, command)| command);
-            return document(
-                &json!({"v": 1, "directory": directory, "files": files, "next": next}),
-            );
-        }
-        let files: String = files.iter().map(|file| format!("  {file}\n")).collect();
-        let steps = steps.map(|(purpose, command)| format!("  # {purpose}\n  {command}\n"));
-        let directory = word(&args.directory);
-        Ok(format!("created a site in {directory}:\n{files}\nNext steps:\n{}", steps.concat()))
-    }))
+pub(super) fn run(args: &Args) -> CommandResult {
+    let files = write_site(&args.directory)?;
+    let steps = next_steps(&args.directory);
+    if args.json {
+        let directory = args.directory.to_string_lossy();
+        let next = steps.map(|(_, command)| command);
+        return Completed::json(
+            &json!({"v": 1, "directory": directory, "files": files, "next": next}),
+        );
+    }
+    let files: String = files.iter().map(|file| format!("  {file}\n")).collect();
+    let steps = steps.map(|(purpose, command)| format!("  # {purpose}\n  {command}\n"));
+    let directory = word(&args.directory);
+    Ok(Completed::text(format!(
+        "created a site in {directory}:\n{files}\nNext steps:\n{}",
+        steps.concat()
+    )))
 }
 
 /// Writes all files, and returns their relative paths.
