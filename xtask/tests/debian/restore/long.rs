@@ -10,14 +10,15 @@ resources:
   kv:
   - {name: "of-{{ me.host }}", value: "{{ version }}", export: true, hosts: ["h[3-8]"]}
   exec:
-  - {name: log, shell: /bin/sh, cmd: "xargs </list >>/versions", refreshonly: true, hosts: [h2]}
+  - {name: log, shell: /bin/sh, cmd: "xargs </srv/list >>/versions", refreshonly: true, hosts: [h2]}
 collect:
 - rule: list
   kind: kv
   hosts: [h2]
   gather:
     kind: file
-    name: /list
+    name: list
+    path: /srv/list
     content: "{% for e in exports %}{{ e.host }}={{ e.fields.value }} {% endfor %}"
   notify: ["exec[log]"]
 "#;
@@ -48,7 +49,7 @@ fn cluster_with_snapshot(servers: usize) -> Servers {
 fn interrupt(laptop: &Servers, restore: &str, steps: &[&str]) {
     for step in steps {
         laptop.expect(&format!("bash /stop-at '{step}' {restore} --yes --no-accept"), 0, step);
-        assert_eq!(laptop.on("h2", "cat /versions; xargs </list"), NEWEST_LIST, "{step}");
+        assert_eq!(laptop.on("h2", "cat /versions; xargs </srv/list"), NEWEST_LIST, "{step}");
     }
 }
 
@@ -57,11 +58,11 @@ fn finish(laptop: &Servers, restore: &str, list: &str) {
         laptop.expect(&format!("{restore} --yes --no-accept"), 0, "from deploy 2 to deploy 1");
     assert!(review.contains("h2 would lose the label role=lb"));
     laptop.expect(&format!("echo no | {restore}"), 1, "the old hosts keep what they have");
-    assert_eq!(laptop.on("h2", "cat /versions; xargs </list"), NEWEST_LIST);
+    assert_eq!(laptop.on("h2", "cat /versions; xargs </srv/list"), NEWEST_LIST);
 
     laptop.sh(&format!("bash /stop-at 'uses the restored data' {restore} --yes"));
     laptop.expect(&format!("{restore} --yes"), 0, "3 of 3 up");
-    assert_eq!(laptop.on("h2", "xargs </list"), list);
+    assert_eq!(laptop.on("h2", "xargs </srv/list"), list);
     for version in laptop.on("h2", "cat /versions").lines() {
         assert!(version.split(' ').count() >= 3, "a partial list: {version}");
     }
