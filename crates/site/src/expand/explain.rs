@@ -131,7 +131,7 @@ impl Walk<'_> {
     fn stories(&self, is_wanted: impl Fn(&str, usize) -> bool) -> Vec<ResourceStory> {
         let mut all = Vec::new();
         for placed in &self.placed {
-            for item in &placed.expanded.items {
+            for item in placed.expanded.items.iter() {
                 let rule = if let Made::Rule(rule) = &item.made { Some(&rule.id) } else { None };
                 let by_rule = rule.is_some_and(|id| is_wanted(&format!("rule:{id}"), placed.frame));
                 let id = self.id_of(placed.frame, item);

@@ -12,6 +12,7 @@ use super::evaluate::{Failure, Names, Note, Scope, Taint};
 use super::form::{
     Consumer, Field, Form, Purpose, Shape, Text, Usage, entry, hash, node, scalar, typed,
 };
+use super::item_list::ItemList;
 use super::masks::hides_something;
 use super::read::Role;
 use super::values::brief;
@@ -40,7 +41,7 @@ const FINDINGS_MAX: usize = 5;
 /// The result of a declaration on one host.
 #[derive(Clone, Default)]
 pub(super) struct Expanded {
-    pub(super) items: Vec<Item>,
+    pub(super) items: ItemList,
     pub(super) findings: Vec<Diagnostic>,
     /// Whether `if` has left out an item.
     pub(super) is_partial: bool,
@@ -87,7 +88,7 @@ pub(super) struct Link {
 
 impl Expanded {
     pub(super) fn of(items: Vec<Item>) -> Self {
-        Expanded { items, ..Expanded::default() }
+        Expanded { items: ItemList::new(items), ..Expanded::default() }
     }
 
     pub(super) fn error(&self) -> Option<&Diagnostic> {
@@ -241,7 +242,7 @@ pub(super) fn expand(
     let items: Box<dyn Iterator<Item = Option<LoopItem>>> = match items {
         None => Box::new([None].into_iter()),
         Some(Ok(items)) => {
-            all.items.reserve_exact(items.len());
+            all.items.own.reserve_exact(items.len());
             Box::new(items.into_iter().map(Some))
         }
         Some(Err(found)) => {
@@ -280,7 +281,7 @@ pub(super) fn expand(
         all.secrets.extend(taint.secrets);
         all.is_partial |= made.is_none();
         let item = item.map(LoopItem::into_shown);
-        all.items.extend(made.map(|made| Item { made, links, item }));
+        all.items.own.extend(made.map(|made| Item { made, links, item }));
         work.keep(ITEM_BYTES);
         // The caller reports both limits.
         let is_rule = matches!(declaration.what, What::Rule(_));

@@ -14,6 +14,7 @@
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
+//! | `patch`, `item_list` | update the last program, and share what is unchanged |
 //! | `classes` | the roles that are classes of Puppet |
 //! | `mcl` | the roles that are programs in mcl |
 //! | `undo_keys` | the keys `gone`, `rollback`, `forget` and `undocmd` |
@@ -34,9 +35,11 @@ mod fill;
 mod form;
 mod hosts;
 mod inherited;
+mod item_list;
 mod lint;
 mod masks;
 pub mod mcl;
+mod patch;
 mod read;
 mod undo_keys;
 mod values;

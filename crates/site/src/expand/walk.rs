@@ -9,6 +9,7 @@ use super::ends::rule_id;
 use super::evaluate::{Input, Names, Scope, Taint};
 use super::fill::{self, Context, Expanded, ITEM_BYTES, Made, RESOURCES_MAX};
 use super::form::hash;
+use super::patch::Assembled;
 use super::values::{HostValues, with_defaults};
 use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
 use crate::yaml::program::checks::Passed;
@@ -24,7 +25,10 @@ use quorate_template::{Value, Work};
 pub struct Memo {
     /// For each use of a role, an entry for each of its declarations.
     entries: HashMap<String, Vec<Option<Entry>>>,
-    last: Option<(Vec<Arc<Expanded>>, Expansion)>,
+    last: Option<Assembled>,
+    /// Counts the programs.
+    #[doc(hidden)]
+    pub version: u64,
     passed: Option<Passed>,
     /// What the last expansion says about undoing.
     #[doc(hidden)]
@@ -34,6 +38,35 @@ pub struct Memo {
     /// Terms of `groups` and `hosts` that count as matches, to see what a typo has caused.
     #[doc(hidden)]
     pub assumed_terms: Vec<String>,
+}
+
+impl Memo {
+    /// The indexes of the resources that have changed since `version`, if it is known that nothing
+    /// else has.
+    #[doc(hidden)]
+    pub fn edited_since(&self, version: u64) -> Option<&[usize]> {
+        if version == self.version {
+            return Some(&[]);
+        }
+        let previous = self.last.as_ref()?.previous.as_ref()?;
+        (version + 1 == self.version).then_some(&previous.outdated)
+    }
+
+    fn assemble(&mut self, walk: &Walk<'_>, host: Host<'_>) -> Expansion {
+        if let Some(last) = self.last.as_ref().filter(|last| last.is_of(walk)) {
+            return last.expansion.clone();
+        }
+
+        self.version += 1;
+        // A preview keeps the programs of all hosts, so it has none to update.
+        let last = self.last.take().filter(|_| host.private.is_some());
+        let patched = last.and_then(|last| last.patch(walk, self.passed.as_mut()?));
+        let assembled = patched.unwrap_or_else(|| {
+            self.undo = Arc::new(undo_keys::policy(walk));
+            Assembled::new(walk, assemble::of(walk, &mut self.passed))
+        });
+        self.last.insert(assembled).expansion.clone()
+    }
 }
 
 struct Entry {
@@ -93,18 +126,7 @@ impl Source {
             Ok(walk) => walk,
             Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
         };
-        let results: Vec<Arc<Expanded>> =
-            walk.placed.iter().map(|it| it.expanded.clone()).collect();
-        let is_same = |(before, _): &(Vec<Arc<Expanded>>, Expansion)| {
-            before.iter().map(Arc::as_ptr).eq(results.iter().map(Arc::as_ptr))
-        };
-        let last = memo.last.take().filter(is_same);
-        if last.is_none() {
-            memo.undo = Arc::new(undo_keys::policy(&walk));
-        }
-        let last = last.unwrap_or_else(|| (results, assemble::of(&walk, &mut memo.passed)));
-        let (_, expansion) = memo.last.insert(last);
-        let mut expansion = expansion.clone();
+        let mut expansion = memo.assemble(&walk, host);
         let waits = host.private.is_some() && !memo.mcl.awaited().is_empty();
         if !waits && !expansion.findings.iter().any(Diagnostic::is_error) {
             expansion.findings.extend(walk.warnings());
@@ -120,7 +142,7 @@ impl Source {
         for placed in walk.placed.iter().filter(|placed| !placed.expanded.secrets.is_empty()) {
             let holds =
                 |id: &ResourceId| placed.expanded.holders.as_ref().is_none_or(|it| it.contains(id));
-            for item in &placed.expanded.items {
+            for item in placed.expanded.items.iter() {
                 match &item.made {
                     Made::Resource(spec) if holds(&spec.id) => {
                         holders.resources.insert(spec.id.clone());

@@ -24,9 +24,15 @@ pub(super) type Built = HashMap<(usize, Arc<str>), (Arc<[Entry]>, ResourceSpec)>
 /// The results of the fixed statements. They hold until an input changes.
 pub(super) type Kept = HashMap<Place, Part>;
 
+/// A shorter list of items is cheaper to copy than to share.
+const SHARED_ITEMS_MIN: usize = 8;
+
 /// What one fixed statement adds to a role.
 pub(super) struct Part {
-    items: Vec<Item>,
+    items: Arc<[Item]>,
+    /// Whether the results share the items. They copy packages and stand-ins, because each
+    /// evaluation must look at those.
+    is_shared: bool,
     secrets: BTreeSet<String>,
     /// The resources with these secrets.
     holders: BTreeSet<ResourceId>,
@@ -168,12 +174,21 @@ impl Maker<'_, '_> {
         let others = std::mem::take(&mut self.result);
         declared.into_iter().for_each(|one| self.declare(one));
         let Expanded { items, secrets, holders, .. } = std::mem::replace(&mut self.result, others);
-        Part { items, secrets, holders: holders.unwrap_or_default() }
+        let needs_copy = |item: &Item| match &item.made {
+            Made::Resource(spec) => spec.id.kind() == "pkg" || spec.is_stand_in(),
+            _ => false,
+        };
+        let is_shared = items.len() >= SHARED_ITEMS_MIN && !items.iter().any(needs_copy);
+        Part { items: items.own.into(), is_shared, secrets, holders: holders.unwrap_or_default() }
     }
 
     fn add_part(&mut self, part: &Part) {
         self.result.secrets.extend(part.secrets.iter().cloned());
-        self.result.items.extend_from_slice(&part.items);
+        if part.is_shared {
+            self.result.items.share(part.items.clone());
+        } else {
+            self.result.items.own.extend_from_slice(&part.items);
+        }
         self.result.holders.get_or_insert_default().extend(part.holders.iter().cloned());
     }
 
@@ -205,6 +220,7 @@ impl Maker<'_, '_> {
             };
             self.result
                 .items
+                .own
                 .extend(later.iter().cloned().map(edge).map(Made::Edge).map(Item::new));
         }
     }
@@ -254,7 +270,7 @@ impl Maker<'_, '_> {
     }
 
     fn specs(&mut self) -> impl Iterator<Item = &mut ResourceSpec> {
-        self.result.items.iter_mut().filter_map(|item| {
+        self.result.items.own.iter_mut().filter_map(|item| {
             if let Made::Resource(spec) = &mut item.made { Some(spec) } else { None }
         })
     }

@@ -139,7 +139,7 @@ impl Uses {
         for one in self.all.values_mut() {
             let waits = |it: &Item| matches!(&it.made, Made::Resource(spec) if spec.is_stand_in());
             if let Some(new) =
-                one.candidate().filter(|it| has_program && !it.items.iter().any(waits))
+                one.candidate().filter(|it| has_program && !it.items.own.iter().any(waits))
             {
                 let commands =
                     one.seen.queries.iter().filter(|(query, _)| matches!(query, Query::Command(_)));

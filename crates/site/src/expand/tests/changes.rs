@@ -85,6 +85,40 @@ resources:
 }
 
 #[test]
+fn patched_program_equals_an_assembled_one() {
+    let source = site(
+        "
+resources:
+  file:
+  - {name: /a, content: '{{ me.labels.a }}'}
+  - {name: /b, content: '{{ me.labels.b }}'}
+  - {name: /twice, content: '{{ me.labels.twice }}'}
+  - {name: /twice, content: x}
+",
+    );
+    let steps: [(&str, Option<&[usize]>); 7] = [
+        ("a=1 b=1 twice=x", None),
+        ("a=2 b=1 twice=x", Some(&[0])),
+        ("a=2 b=2 twice=x", Some(&[1])),
+        ("a=2 b=3 twice=x", Some(&[1])),
+        ("a=1 b=1 twice=x", Some(&[0, 1])),
+        ("a=1 b=1 twice=y", None),
+        ("a=3 b=1 twice=x", None),
+    ];
+    let private = Private::default();
+    let memo = &mut Memo::default();
+    for (labels, edited) in steps {
+        let host = Machine::new(&format!("h1 {labels}"));
+        let version = memo.version;
+        let patched = source.for_host(host.with(&private), memo);
+        let assembled = source.for_host(host.with(&private), &mut Memo::default());
+        assert_eq!(patched.program, assembled.program, "{labels}");
+        assert_eq!(patched.findings, assembled.findings, "{labels}");
+        assert_eq!(memo.edited_since(version), edited, "{labels}");
+    }
+}
+
+#[test]
 fn failed_declaration_keeps_its_last_result() {
     let (source, memo, private) = (site(TEXT), &mut Memo::default(), private(Some("ssh A")));
     let good = source.for_host(Machine::new("h1 env=a list=a").with(&private), memo);

@@ -464,6 +464,25 @@ fn change_of_a_live_value_skips_the_fixed_statements() {
 }
 
 #[test]
+fn live_value_between_loops_patches_only_its_resource() {
+    let text = r#"import "os"
+        import "iter"
+        import "convert"
+        for $i, $n in iter.range(10) { noop "a" + convert.int_to_str($n) {} }
+        noop "live" { comment => os.readfile("/a") }
+        for $i, $n in iter.range(10) { noop "b" + convert.int_to_str($n) {} }
+    "#;
+    let mut host = Running::new(text);
+    host.with_file("/a", "first");
+    for content in ["second", "third", "first"] {
+        let version = host.memo.version;
+        let patched = host.with_file("/a", content).program;
+        assert_eq!(patched, Running::new(text).with_file("/a", content).program);
+        assert_eq!(host.memo.edited_since(version), Some(&[10][..]));
+    }
+}
+
+#[test]
 fn secret_value_follows_the_rules_of_secrets() {
     let expand = |statement: &str| {
         let mut host = Running::new(&format!(

@@ -45,7 +45,7 @@ impl Passed {
             && zip(&old.resources, &new.resources).all(|(old, new)| self.is_alike(kinds, old, new))
     }
 
-    fn is_alike(&self, kinds: &[&Kind], old: &ResourceSpec, new: &ResourceSpec) -> bool {
+    pub(crate) fn is_alike(&self, kinds: &[&Kind], old: &ResourceSpec, new: &ResourceSpec) -> bool {
         let ResourceSpec { id, fields, meta, receives, export, hosts, .. } = new;
         if (id, meta, receives, export, hosts)
             != (&old.id, &old.meta, &old.receives, &old.export, &old.hosts)
