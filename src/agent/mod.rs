@@ -1,11 +1,11 @@
 //! Runs the agent on one host: starts it, runs its event loop, and restarts or ends it.
 //!
-//! The modules here do the input and output. The libraries decide when a resource runs, which
-//! exports a host collects, and which hosts are members.
+//! [`desired`] decides which graph runs, and the libraries decide when a resource runs and which
+//! hosts are members. The other modules do the input and output.
 
 mod copies;
-pub(crate) mod deploys;
-mod desired;
+pub mod deploys;
+pub mod desired;
 mod event_loop;
 pub mod exchange;
 pub(crate) mod executor;
@@ -23,6 +23,7 @@ mod restart;
 mod secret_files;
 mod settings;
 mod shutdown;
+mod state_files;
 mod systemd;
 pub(crate) mod temporary_state;
 #[cfg(test)]

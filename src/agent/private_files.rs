@@ -34,7 +34,10 @@ pub(super) fn of(graph: &Graph, program: &Program, holders: &SecretHolders) -> B
             || vertex.receives.values().any(|receive| sends_secret(graph, &receive.from))
             || text.is_some_and(|text| secrets::hide(text) != text)
     };
-    let edits = graph.vertices.values().filter(|it| matches!(it.id.kind(), "line" | "setting"));
+    let edits = ["line", "setting"].into_iter().flat_map(|kind| {
+        let from_first = graph.vertices.range(ResourceId::new(kind, "")..).map(|(_, it)| it);
+        from_first.take_while(move |vertex| vertex.id.kind() == kind)
+    });
     let path = |edit: &Vertex| str_field(&edit.fields, "file").unwrap_or(edit.id.name()).into();
     edits.filter(|edit| has_secret(edit)).map(|edit| path(edit)).collect()
 }

@@ -34,7 +34,7 @@ impl Spliced {
         self.catalog.as_ref().is_some_and(|(_, inputs)| *inputs == self.splice.inputs)
     }
 
-    pub(super) fn worker(&self) -> &Worker {
+    pub(super) fn worker(&self) -> &Arc<Worker> {
         &self.splice.worker
     }
 }
@@ -56,7 +56,13 @@ pub(super) fn exports_for(host: &HostName, collected: &[Collected]) -> Exports {
 
 impl ParsedFile {
     /// Puts the last catalog into the program, if the program is new. `follows` watches the code.
-    pub(super) fn splice(&mut self, me: &ThisHost, installation: &Installation, follows: bool) {
+    /// Returns whether the program has changed.
+    pub(super) fn splice(
+        &mut self,
+        me: &ThisHost,
+        installation: &Installation,
+        follows: bool,
+    ) -> bool {
         let before = self.puppet.take();
         let same = before.as_ref().filter(|it| Arc::ptr_eq(&it.result, &self.program));
         let declared = same.map_or(&self.program, |it| &it.splice.declared).clone();
@@ -72,12 +78,11 @@ impl ParsedFile {
             ..Setup::default()
         };
         let Some(inputs) = catalog::inputs(&declared, setup) else {
-            // A compilation that waits for exports must end.
-            before.map(|it| it.worker().offer(Some(Exports::default())));
-            return;
+            return false;
         };
         if same.is_some_and(|it| it.splice.inputs == inputs) {
-            return self.puppet = before;
+            self.puppet = before;
+            return false;
         }
         let same_inputs = before.as_ref().filter(|it| it.splice.inputs == inputs);
         let compilation = same_inputs.map_or(Compilation::Pending, |it| it.splice.compilation);
@@ -92,6 +97,7 @@ impl ParsedFile {
         catalog.take_if(|_| program.is_none());
         self.program = Arc::new(program.unwrap_or_else(|| splice.without_catalog()));
         self.puppet = Some(Box::new(Spliced { splice, catalog, result: self.program.clone() }));
+        true
     }
 
     /// Lets the old catalog go on after a compilation has failed.
@@ -116,10 +122,10 @@ impl ParsedFile {
         let holder = splice.worker.take_candidate().filter(|it| it.inputs == splice.inputs);
         let Some(holder) = holder else { return Ok(Vec::new()) };
         let done = Splice { compilation: Compilation::Done, ..splice.clone() };
-        *result = Arc::new(done.with(&holder.catalog).map_err(|found| match &self.site {
-            Some(site) => site.describe(&[found]).0,
-            None => found.message,
-        })?);
+        *result = match done.with(&holder.catalog) {
+            Ok(program) => Arc::new(program),
+            Err(found) => return Err(self.refusal(&[found]).summary),
+        };
         self.program = result.clone();
         *splice = done;
         let old = catalog.replace((holder.catalog.clone(), splice.inputs.clone()));

@@ -17,6 +17,7 @@ use crate::agent::executor::outcome::describe;
 use crate::agent::executor::received::ReceivedValues;
 use crate::agent::executor::runs::Runs;
 use crate::agent::graph_file::read::ParsedFile;
+use crate::agent::graph_file::site::SiteInputs;
 use crate::agent::puppet::exports_for;
 use crate::agent::secret_files::{paths_with_secret, sealing_hosts};
 use crate::agent::undo::{Preview, in_source, owners};
@@ -116,12 +117,13 @@ impl DryRun {
         let compiler = quorate_resources::graph::catalog::compiler();
         let mut uncompiled = Vec::new();
         for _ in 0..EXPANSIONS {
-            source
-                .expand((&self.me, &self.facts), &mut outputs, (self.answers.clone(), Mode::DryRun))
-                .map_err(first_error)?;
+            let DryRun { me, facts, answers, .. } = self;
+            let inputs = SiteInputs { me, facts, outputs: &outputs, answers, mode: Mode::DryRun };
+            source.expand(inputs).map_err(first_error)?;
             source.splice(&self.me, &self.puppet, false);
             let input = Input {
                 program: &source.program,
+                version: 0,
                 me: &self.me,
                 site: &self.site,
                 exports: &exports,

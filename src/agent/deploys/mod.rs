@@ -122,9 +122,6 @@ pub(super) struct DeployFollower {
     activity: watch::Sender<Activity>,
     saved: watch::Receiver<Option<RunningDeploy>>,
     trouble: watch::Receiver<Option<String>>,
-    /// True until the agent knows which deploy to run. During this time, it runs no graph and
-    /// withdraws no exports.
-    pub(super) is_undecided: bool,
     /// If this host has rejected the newest deploy, this field holds the deploy's ID and the error.
     pub(super) rejected: Option<RejectedDeploy>,
     /// The ID of the newest rolled-back deploy. This field is set after the agent has handled the
@@ -184,7 +181,6 @@ impl DeployFollower {
             activity,
             saved,
             trouble,
-            is_undecided: true,
             rejected,
             tried,
             reader,
@@ -236,39 +232,36 @@ impl DeployFollower {
         prepared: Prepared,
     ) -> Option<Result<(ParsedFile, String), FileRefused>> {
         let Prepared { deploy, inputs, loaded, is_substitute, step, .. } = prepared;
-        if is_substitute && !self.is_undecided {
+        if is_substitute && *self.in_force.borrow() != InForce::Nothing {
             return None;
         }
         self.tried = Some(Tried { deploy, inputs, is_substitute, step });
         Some(loaded)
     }
 
-    /// Records the result of the last attempt to apply a deploy. `error` is the reason why the
-    /// attempt failed.
-    pub(super) fn settle(&mut self, running: Option<&RunningDeploy>, error: Option<&str>) {
+    /// Records why the last deploy does not run.
+    pub(super) fn reject(&mut self, why: &str) {
+        let Some(Tried { deploy, is_substitute, step, .. }) = &self.tried else { return };
+        let id = deploy.as_ref().map_or(0, |one| one.id);
+        let rejected = Some(RejectedDeploy::new(id, why));
+        if self.rejected != rejected && !is_substitute {
+            tracing::error!(id, error = why, "deploy rejected");
+            record(Action::Rejected, (id, *step), &format!("rejected: {why}"));
+            self.rejected = rejected;
+        }
+        if *self.in_force.borrow() == InForce::Nothing {
+            // The agent has no graph to run, so ask the background task for the deploy that is
+            // saved in the state directory. The channel already holds `InForce::Nothing`, but
+            // every send wakes the task. When the task wakes up and finds this value, it loads
+            // the saved deploy, unless it has already tried that.
+            self.in_force.send_replace(InForce::Nothing);
+        }
+    }
+
+    /// Records that the last deploy runs.
+    pub(super) fn accept(&mut self) {
         let Some(Tried { deploy, inputs, is_substitute, step }) = &self.tried else { return };
-        if let Some(why) = error {
-            let id = deploy.as_ref().map_or(0, |one| one.id);
-            let rejected = Some(RejectedDeploy::new(id, why));
-            if self.rejected != rejected && !is_substitute {
-                tracing::error!(id, error = why, "deploy rejected");
-                record(Action::Rejected, (id, *step), &format!("rejected: {why}"));
-                self.rejected = rejected;
-            }
-            if self.is_undecided {
-                // The agent has no graph to run, so ask the background task for the deploy that is
-                // saved in the state directory. The channel already holds `InForce::Nothing`, but
-                // every send wakes the task. When the task wakes up and finds this value, it loads
-                // the saved deploy, unless it has already tried that.
-                self.in_force.send_replace(InForce::Nothing);
-            }
-            return;
-        }
-        if deploy.as_ref() != running {
-            return;
-        }
         fault::point("deploy-swapped");
-        self.is_undecided = false;
         if !is_substitute {
             self.rejected = None;
         }
@@ -278,7 +271,7 @@ impl DeployFollower {
             InForce::Nothing => None,
         };
         match deploy {
-            _ if was == running => {}
+            _ if was == deploy.as_ref() => {}
             Some(deploy) => {
                 tracing::info!(id = deploy.id, "deploy applied");
                 record(Action::Applied, (deploy.id, *step), "applied");

@@ -125,7 +125,7 @@ impl Reader {
                 let accepted = site::accept(reading, read::Destination::Log);
                 let loaded = accepted.map(|(source, warnings)| {
                     let secrets = Secrets::Sealed(Arc::new(Sealed::of(data)));
-                    let site = LoadedSite::new(source, secrets, self.rules.to_vec());
+                    let site = LoadedSite::new(source.into(), secrets, self.rules.to_vec());
                     (ParsedFile::of_site(site), warnings)
                 });
                 (loaded, data.addresses())

@@ -1,81 +1,161 @@
-//! Tracks whether this host has read all exports that its collect rules could match. Two kinds of
-//! resources need the complete set before they can run: a directory with `purge`, and a resource
-//! that combines many exports.
+//! Decides whether the graph has all exports that the rules could select. A `purge`, an undo and
+//! the report of convergence wait for that.
 
-use tokio::time::{Duration, Instant};
+use std::time::Duration;
 
-use crate::agent::exchange::ExportsView;
+use super::prepare::{Inputs, Omissions};
+use super::{Desired, Effect, Message, Report};
+use crate::agent::exchange::site::depends_on_labels;
 use crate::protocol::status::StoreState;
-use quorate_exchange::exchange::roster::interest::Interest;
-use quorate_resources::graph::Program;
+use quorate_base::spec::CollectRule;
 
-/// How long the agent waits for more exports to arrive from the store. The wait begins when the
-/// agent starts, loads a new graph file, or reconnects to the store.
-///
-/// A host may collect its own exports, so it needs time to publish them and read them back. The
-/// host also needs time to learn which other hosts are authenticated. That matters because a
-/// collect rule can reject the exports of unauthenticated hosts.
-const SETTLING: Duration = Duration::from_secs(5);
+/// How long more exports may arrive after a start, a new graph file or an outage. A host must read
+/// its own exports back, and learn which hosts are authenticated.
+const SETTLING_TIME: Duration = Duration::from_secs(5);
 
-/// Tracks whether the graph may be incomplete because this host is still reading exports from the
-/// store.
 #[derive(Default)]
-pub(in crate::agent) struct Completeness {
-    /// The time when the graph file was loaded or when the store became available, whichever was
-    /// later.
-    pub(in crate::agent) taken: Option<Instant>,
-    /// Whether the agent was receiving updates from the store when it last checked the exports.
-    is_live: bool,
-    /// The time at which the agent stops waiting for more exports. `None` once that time has
-    /// passed.
-    pub(in crate::agent) settles_at: Option<Instant>,
-    /// True if the graph might lack some exports of other hosts.
-    pub(in crate::agent) is_lacking: bool,
-    /// Whether the graph has a directory with `purge`. The purge must wait until all exports have
-    /// arrived. Otherwise, it would remove the files of the missing exports. This field is
-    /// meaningful only while `is_lacking` is true.
-    pub(in crate::agent) has_waiting_purge: bool,
+pub(super) struct Completeness {
+    /// The start of the [`SETTLING_TIME`].
+    since: Option<Duration>,
+    /// Its end, unless that has passed.
+    pub(super) settles_at: Option<Duration>,
+    is_store_live: bool,
+    state: GraphState,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+enum GraphState {
+    #[default]
+    Whole,
+    /// The graph is whole, but the resources that have waited for that do not know it yet.
+    JustCompleted,
+    Lacking {
+        has_purge: bool,
+    },
 }
 
 impl Completeness {
-    /// Records whether the store is available, and computes when the agent stops waiting for more
-    /// exports (see `SETTLING`).
-    pub(in crate::agent) fn look(&mut self, view: &ExportsView, start: Instant) {
-        let live = view.state == StoreState::Live;
-        if live && !self.is_live {
-            // No exports could arrive while the store was unavailable. So restart the wait for more
-            // exports (see `SETTLING`).
-            self.taken = Some(Instant::now());
+    pub(super) fn restart_wait(&mut self) {
+        self.since = None;
+    }
+
+    pub(super) fn observe(&mut self, inputs: &Inputs) {
+        let is_live = inputs.usable_exports().state == StoreState::Live;
+        if is_live && !self.is_store_live {
+            self.restart_wait();
         }
-        self.is_live = live;
-        let until = self.taken.unwrap_or(start) + SETTLING;
-        self.settles_at = Some(until).filter(|until| Instant::now() < *until);
-    }
-
-    /// Whether this host has finished reading the exports that its rules select. Until then, a
-    /// graph may lack some exports, because `view` may be incomplete.
-    pub(in crate::agent) fn is_whole(
-        &self,
-        view: &ExportsView,
-        interest: Option<&Interest>,
-        hears_itself: impl FnOnce() -> bool,
-    ) -> bool {
-        let settled = view.known && self.settles_at.is_none();
-        settled && view.covers(interest) && (self.is_live || hears_itself())
-    }
-
-    /// Whether the agent is delaying the `purge` of a directory to give missing exports time to
-    /// arrive.
-    pub(in crate::agent) fn holds_up_a_purge(&self) -> bool {
-        self.settles_at.is_some() && self.is_lacking && self.has_waiting_purge
+        self.is_store_live = is_live;
+        let end = *self.since.get_or_insert(inputs.now) + SETTLING_TIME;
+        self.settles_at = (inputs.now < end).then_some(end);
     }
 }
 
-/// Whether a rule of the program makes one resource from many exports.
-pub(in crate::agent) fn gathers(program: &Program) -> bool {
-    let gathers = |rule: &quorate_base::spec::CollectRule| match rule {
-        quorate_base::spec::CollectRule::Full(rule) => rule.gather.is_some(),
-        quorate_base::spec::CollectRule::Legacy { .. } => false,
-    };
-    program.collect.iter().any(gathers)
+impl Desired {
+    /// Updates the report after the engine has got the graph.
+    pub(super) fn review(&mut self) {
+        let view = self.inputs.usable_exports();
+        let Omissions { mut messages, mut problems, .. } =
+            self.active.omissions.clone().unwrap_or_default();
+        if self.collects() {
+            for failure in view.unsaved.iter().chain(self.memory.unsaved.values().flatten()) {
+                messages.push(failure.clone());
+                problems.count += 1;
+            }
+        }
+        for message in messages.iter().filter(|new| !self.report.messages.contains(new)) {
+            self.effects.push_back(Effect::Log(Message::Collecting(message.clone())));
+        }
+        self.report =
+            Report { store_state: view.state, digest: view.digest.clone(), messages, problems };
+
+        // The host may collect the exports that it has just published.
+        if !self.completeness.is_store_live || !self.collects() {
+            self.check_wholeness();
+        }
+        let has_become_whole = self.completeness.state == GraphState::JustCompleted;
+        if has_become_whole {
+            self.completeness.state = GraphState::Whole;
+        }
+        self.effects.push_back(Effect::Reviewed { has_become_whole });
+    }
+
+    pub(super) fn check_wholeness(&mut self) {
+        let has_inputs = if self.collects() { self.has_all_exports() } else { self.knows_labels() };
+        if !has_inputs || !self.source().is_whole() {
+            // Only the settling time delays the convergence for a purge.
+            let mut vertices = self.planner().graph().vertices.values();
+            let has_purge = self.completeness.settles_at.is_some()
+                && vertices.any(|vertex| vertex.resource.depends_on_managed_paths());
+            self.completeness.state = GraphState::Lacking { has_purge };
+        } else if !self.is_whole() {
+            self.completeness.state = GraphState::JustCompleted;
+        }
+    }
+
+    fn has_all_exports(&self) -> bool {
+        self.active.omissions.as_ref().is_some_and(|omissions| !omissions.prevents_purge)
+            && self.inputs.usable_exports().known
+            && self.completeness.settles_at.is_none()
+            && self.has_read_topics()
+            && (self.completeness.is_store_live || self.has_read_own_exports())
+    }
+
+    fn has_read_topics(&self) -> bool {
+        self.interest.as_ref().is_some_and(|interest| self.inputs.exports.covers(interest))
+    }
+
+    fn knows_labels(&self) -> bool {
+        self.inputs.site.complete || !depends_on_labels(self.program())
+    }
+
+    /// Whether the graph has the real fields of all resources, and all selected exports.
+    pub fn is_whole(&self) -> bool {
+        !matches!(self.completeness.state, GraphState::Lacking { .. })
+    }
+
+    /// Whether a `purge` may also remove the files that were there before its first run.
+    pub fn is_sure(&self) -> bool {
+        self.memory.knows_collected_files(self.collects(), self.inputs.options.has_rules_file)
+    }
+
+    /// Whether this host still has to learn which deploy it runs, or to expand its site.
+    pub(super) fn lacks_program(&self) -> bool {
+        !self.active.has_graph()
+            && (self.inputs.options.follows_deploys || self.source().is_unexpanded())
+    }
+
+    /// Whether this host has neither a program nor an error in its place.
+    pub fn is_undecided(&self) -> bool {
+        self.lacks_program() && self.failure.is_none()
+    }
+
+    /// Whether the graph has all exports of other hosts, and the store has those of this host.
+    /// `undo_waits` says that an undo will be decided once the graph is whole.
+    pub fn has_exchanged(&self, undo_waits: bool) -> bool {
+        if self.is_undecided() || !self.knows_labels() {
+            return false;
+        }
+        if self.publication.count == 0 && !self.collects() {
+            return true;
+        }
+
+        let gathers =
+            |rule: &CollectRule| matches!(rule, CollectRule::Full(it) if it.gather.is_some());
+        let rule_waits = self.planner().is_waiting()
+            || (self.planner().is_unread() && self.program().collect.iter().any(gathers));
+        let is_settling = match self.completeness.state {
+            GraphState::Lacking { has_purge } => {
+                (has_purge || undo_waits) && self.completeness.settles_at.is_some()
+            }
+            GraphState::Whole | GraphState::JustCompleted => false,
+        };
+        let view = self.inputs.usable_exports();
+        view.state == StoreState::Live
+            && self.has_read_topics()
+            && !view.partial
+            && view.waits_for.is_none()
+            && (!rule_waits || self.failure.is_some())
+            && !is_settling
+            && self.has_published()
+    }
 }

@@ -1,92 +1,365 @@
-//! Tracks which resources should run on this host. Also tracks whether the host has read all the
-//! exports that it needs.
+//! Decides which version of the site runs, with which exports. This folder is pure.
+//!
+//! The methods here only note a new input. [`Desired::next_effect`] then prepares a candidate,
+//! commits it, and returns what the caller must do. The event loop carries these effects out on the
+//! machine, and the simulation on its own disks and store.
 
-pub(crate) mod collected_before;
+mod commit;
 mod completeness;
-mod guards_file;
-pub(crate) mod removals_file;
+mod effect;
+mod memory;
+mod prepare;
+mod publication;
+#[cfg(test)]
+mod tests;
 
-use std::path::Path;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::Instant;
-
-use self::collected_before::CollectedBefore;
 use self::completeness::Completeness;
-use self::guards_file::GuardsFile;
+pub use self::effect::{Effect, Message, Run};
+pub use self::memory::{Memory, StateFile};
+pub use self::prepare::{Inputs, Options};
+use self::prepare::{Version, prepare_edit};
+use self::publication::Publication;
+use super::exchange::site::depends_on_labels;
+use super::exchange::{ExportsView, PublishView};
+use super::graph_file::read::{FileChange, FileRefused, ParsedFile};
 use crate::protocol::status::StoreState;
+use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
-use quorate_base::store::Store;
 use quorate_exchange::desired::Planner;
-use quorate_exchange::desired::own_exports::OwnExports;
-use quorate_exchange::exchange::collector::{Problems, SavedGuards};
-use quorate_resources::graph::{Collected, Program};
+use quorate_exchange::desired::own_exports::OwnExport;
+use quorate_exchange::exchange::Site;
+use quorate_exchange::exchange::collector::Problems;
+use quorate_exchange::exchange::roster::interest::Interest;
+use quorate_resources::engine::{Engine, State};
+use quorate_resources::graph::Program;
+use quorate_site::expand::mcl::Answers;
 
-/// The data that the running graph was made from.
-pub(super) struct DesiredState {
-    /// Makes the next graph.
-    pub(super) planner: Planner,
-    /// Messages that explain why the collect rules do not apply certain exports.
-    pub(super) messages: Vec<String>,
-    /// The problems that `messages` reports.
-    pub(super) problems: Problems,
-    /// All resources that were collected with `gone: remove`, as saved in the state directory.
-    /// Suppose an export is withdrawn while the agent is stopped. After the restart, the agent uses
-    /// this list to find the resource that it must remove.
-    pub(super) pending_removals: Vec<Collected>,
-    pub(super) guards: GuardsFile,
-    pub(super) own_exports: OwnExports,
-    /// The state of the connection to the store (syncing, live or stale) when the exports were
-    /// read.
-    pub(super) store_state: StoreState,
-    /// The value of `ExportsView::digest` when the exports were read.
-    pub(super) exports_digest: String,
-    pub(super) completeness: Completeness,
-    pub(super) collected_before: CollectedBefore,
+/// The desired state of one host. Its times count from the start of the agent.
+pub struct Desired {
+    inputs: Inputs,
+    active: Version,
+    /// Why the active version has no graph for the present inputs.
+    failure: Option<String>,
+    newest: Newest,
+    /// The last error in the log. Retries do not repeat it.
+    logged_error: Option<String>,
+    /// The exports that this host follows.
+    interest: Option<Interest>,
+    completeness: Completeness,
+    report: Report,
+    memory: Memory,
+    publication: Publication,
+    tasks: BTreeSet<Task>,
+    effects: VecDeque<Effect>,
 }
 
-impl DesiredState {
-    /// Creates the initial state from the data that the previous agent saved in the state
-    /// directory. `start` is the Unix time at which the planner's clock is zero.
-    pub(super) fn recall(
-        store: &dyn Store,
-        state_dir: &Path,
-        has_rules_option: bool,
-        start: Duration,
-    ) -> Self {
-        let mut guards = GuardsFile::new(state_dir, start);
-        // The store of a standalone agent is empty after a restart.
-        let saved = if store.leases_expire() { guards.recall() } else { SavedGuards::default() };
-        let pending_removals = removals_file::recall(store, state_dir);
-        DesiredState {
-            planner: Planner::new(pending_removals.clone(), saved),
-            guards,
-            own_exports: OwnExports::default(),
-            messages: Vec::new(),
-            problems: Problems::default(),
-            pending_removals,
-            store_state: StoreState::default(),
-            exports_digest: String::new(),
+/// The state of the newest file or deploy.
+enum Newest {
+    Active,
+    /// It is about to be tried, or waits for the labels, or until `deadline` for live values.
+    Pending {
+        source: Arc<ParsedFile>,
+        deadline: Option<Duration>,
+    },
+    /// It has no graph on this host, but may have one with other labels, facts or exports.
+    Rejected {
+        source: Arc<ParsedFile>,
+        error: String,
+    },
+    Unreadable {
+        error: String,
+    },
+}
+
+/// The work that new inputs cause, in the order in which it is done.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Task {
+    TryNewest,
+    Expand,
+    Plan,
+    Publish,
+    Review,
+}
+
+/// What the status says about the exports in the running graph.
+#[derive(Default)]
+pub struct Report {
+    pub store_state: StoreState,
+    pub digest: String,
+    /// Why certain exports are not applied.
+    pub messages: Vec<String>,
+    pub problems: Problems,
+}
+
+impl Desired {
+    pub fn new(source: ParsedFile, inputs: Inputs, memory: Memory) -> Self {
+        Desired {
+            active: Version::new(source, memory.planner()),
+            failure: None,
+            newest: Newest::Active,
+            logged_error: None,
+            interest: None,
             completeness: Completeness::default(),
-            collected_before: CollectedBefore::recall(state_dir, has_rules_option),
+            report: Report::default(),
+            publication: Publication::default(),
+            tasks: BTreeSet::from([Task::Plan]),
+            effects: VecDeque::new(),
+            inputs,
+            memory,
         }
     }
 
-    /// Whether the agent is waiting for exports that it has not read from the store yet. It waits
-    /// only if the graph has a directory with `purge`, or if a collect rule uses `gather`.
-    pub(super) fn waits_for_more(&self, program: &Program) -> bool {
-        let gathers = self.planner.is_unread() && completeness::gathers(program);
-        self.completeness.holds_up_a_purge() || gathers
+    /// Takes a new version of the graph file, or a deploy. An edit must refer to [`Self::source`].
+    pub fn offer(&mut self, change: FileChange) {
+        let had_error = self.error().is_some();
+        self.newest = Newest::Active;
+        let source = match change {
+            FileChange::Same => {
+                if had_error {
+                    self.log(Message::Loading(self.program().name.clone()));
+                    self.accept_newest();
+                    self.tasks.extend([Task::Expand, Task::Plan]);
+                }
+                return self.follow_queries(None);
+            }
+            FileChange::Edited(edit, text) => {
+                if !had_error
+                    && let Some(amendment) = prepare_edit(&self.active, &edit, &self.inputs)
+                {
+                    return self.commit_edit(edit, text, amendment);
+                }
+                let mut edited = ParsedFile::clone(&self.active.source);
+                edited.apply(edit, text);
+                edited
+            }
+            FileChange::Whole(source, warnings) => {
+                self.log(Message::Findings(warnings));
+                source
+            }
+        };
+        self.newest = Newest::Pending { source: Arc::new(source), deadline: None };
+        self.tasks.insert(Task::TryNewest);
     }
 
-    /// The time at which the exports must be checked again, even if none has changed.
-    pub(super) fn next_look(&self, start: Instant) -> Option<Instant> {
-        let rules = self.planner.next_look().and_then(|at| start.checked_add(at));
+    /// Notes that the newest file or deploy cannot be parsed.
+    pub fn refuse(&mut self, refused: FileRefused) {
+        if self.log_once(&refused) && !self.inputs.options.follows_deploys {
+            self.log(Message::ReloadFailed(refused.summary.clone()));
+        }
+        self.effects.push_back(Effect::Rejected(refused.summary.clone()));
+        self.newest = Newest::Unreadable { error: refused.summary };
+        self.follow_queries(None);
+    }
+
+    /// Takes the labels of all hosts, and the export policy.
+    pub fn set_site(&mut self, site: Arc<Site>) {
+        let labels = site.labels(&self.inputs.me.host);
+        let is_relabelled = labels != self.inputs.me.labels;
+        self.inputs.me.labels = labels;
+        self.inputs.site = site;
+
+        let source = &self.active.source;
+        let reads_labels = || source.puppet.is_some() || depends_on_labels(&source.program);
+        self.tasks.insert(Task::TryNewest);
+        if is_relabelled || source.is_unexpanded() {
+            self.tasks.insert(Task::Expand);
+        }
+        if self.collects() || (is_relabelled && reads_labels()) {
+            self.tasks.insert(Task::Plan);
+        } else {
+            // Even an empty list is published, to withdraw the exports from before a restart.
+            self.tasks.extend([Task::Publish, Task::Review]);
+        }
+    }
+
+    pub fn set_exports(&mut self, exports: ExportsView) {
+        if exports.digest != self.inputs.exports.digest {
+            self.retry_rejected();
+        }
+        self.inputs.exports = exports;
+        self.look_at_exports();
+    }
+
+    pub fn set_facts(&mut self, facts: Arc<Facts>) {
+        self.inputs.facts = facts;
+        self.retry_rejected();
+        self.tasks.insert(Task::Expand);
+    }
+
+    /// Takes the live values of mcl.
+    pub fn set_answers(&mut self, answers: Arc<Answers>) {
+        if let Newest::Pending { source, .. } = &self.newest
+            && source.queries().keys().all(|query| answers.contains_key(query))
+        {
+            self.tasks.insert(Task::TryNewest);
+        }
+        self.inputs.answers = answers;
+        self.tasks.insert(Task::Expand);
+    }
+
+    /// Takes the value of an `output`. Returns whether it has replaced another value.
+    pub fn set_output(&mut self, id: ResourceId, value: &str) -> bool {
+        let before = self.inputs.outputs.insert(id, value.to_owned());
+        if before.as_deref() == Some(value) {
+            return false;
+        }
+        self.tasks.insert(Task::Expand);
+        before.is_some()
+    }
+
+    pub fn set_published(&mut self, published: PublishView) {
+        self.publication.published = published;
+    }
+
+    /// Lets the result of Puppet's compiler change the active program.
+    pub(super) fn revise_catalog<T>(&mut self, revise: impl FnOnce(&mut ParsedFile) -> T) -> T {
+        self.active.number += 1;
+        revise(Arc::make_mut(&mut self.active.source))
+    }
+
+    pub(super) fn plan_again(&mut self) {
+        self.tasks.insert(Task::Plan);
+    }
+
+    pub(super) fn retry_rejected(&mut self) {
+        if matches!(self.newest, Newest::Rejected { .. }) {
+            self.tasks.insert(Task::TryNewest);
+        }
+    }
+
+    /// Ends the hold of a rule. Returns false if it has none.
+    pub fn accept_rule(&mut self, rule: &str) -> bool {
+        let was_held = self.active.planner.accept(rule);
+        if was_held {
+            self.plan_again();
+        }
+        was_held
+    }
+
+    /// Notes that one of [`Run::removals`] has succeeded.
+    pub fn note_removed(&mut self, id: &ResourceId) {
+        self.active.planner.removed(id);
+        self.plan_again();
+    }
+
+    /// Notes that an [`Effect::Save`] has failed. `message` is for the status.
+    pub fn note_unsaved(&mut self, file: StateFile, message: Option<String>) {
+        self.memory.unsaved.insert(file, message);
+    }
+
+    /// Notes that a resource has started to run. Returns the index of the export that has waited
+    /// for this, in the last [`Effect::Publish`].
+    pub fn note_started(&mut self, id: &ResourceId) -> Option<usize> {
+        self.publication.release(id)
+    }
+
+    /// Lets the rules with `gather` go on without the exports of this host that will not come.
+    pub fn review_own_exports(&mut self, engine: &Engine) {
+        let is_stuck = engine.is_quiescent() && self.awaited_answers().next().is_none();
+        let will_not_come = |own: &OwnExport| {
+            let state = engine.state_of(&own.resource);
+            let has_failed = is_stuck || matches!(state, Some(State::Failed | State::Blocked));
+            self.publication.has_refused(own) || (self.publication.delays(own) && has_failed)
+        };
+        if self.active.own_exports.excuse(will_not_come) {
+            self.plan_again();
+        }
+    }
+
+    /// When to call [`Self::time_came`].
+    pub fn next_due(&self) -> Option<Duration> {
+        self.next_look().into_iter().chain(self.reload_deadline()).min()
+    }
+
+    pub fn time_came(&mut self, now: Duration) {
+        if self.next_look().is_some_and(|at| at <= now) {
+            self.look_at_exports();
+        }
+        if self.reload_deadline().is_some_and(|at| at <= now) {
+            self.tasks.insert(Task::TryNewest);
+        }
+    }
+
+    fn next_look(&self) -> Option<Duration> {
+        // A plan that fails cannot advance the timers of the rules.
+        let rules = self.active.planner.next_look().filter(|_| self.failure.is_none());
         rules.into_iter().chain(self.completeness.settles_at).min()
     }
 
-    /// Notifies the planner that these collected resources have been removed from this host.
-    pub(super) fn removed(&mut self, ids: &[ResourceId]) {
-        ids.iter().for_each(|id| self.planner.removed(id));
+    fn reload_deadline(&self) -> Option<Duration> {
+        match self.newest {
+            Newest::Pending { deadline, .. } => deadline,
+            _ => None,
+        }
+    }
+
+    fn look_at_exports(&mut self) {
+        let needs_plan = self.collects() || self.failure.is_some();
+        self.tasks.insert(if needs_plan { Task::Plan } else { Task::Review });
+    }
+
+    fn collects(&self) -> bool {
+        !self.program().collect.is_empty()
+    }
+
+    /// Whether [`Self::next_effect`] has anything to do.
+    pub fn has_work(&self) -> bool {
+        !self.tasks.is_empty() || !self.effects.is_empty()
+    }
+
+    /// Whether that work may include a whole expansion or compilation.
+    pub(super) fn has_long_work(&self) -> bool {
+        self.tasks.first().is_some_and(|task| match task {
+            Task::TryNewest | Task::Expand => true,
+            Task::Plan => !self.planner().is_of(self.active.number, &self.inputs.me),
+            Task::Publish | Task::Review => false,
+        })
+    }
+
+    /// The file or deploy that runs.
+    pub fn source(&self) -> &Arc<ParsedFile> {
+        &self.active.source
+    }
+
+    pub fn program(&self) -> &Arc<Program> {
+        &self.active.source.program
+    }
+
+    pub fn planner(&self) -> &Planner {
+        &self.active.planner
+    }
+
+    pub fn inputs(&self) -> &Inputs {
+        &self.inputs
+    }
+
+    pub fn report(&self) -> &Report {
+        &self.report
+    }
+
+    /// Why the running graph is not that of the newest file or deploy.
+    pub fn error(&self) -> Option<&String> {
+        match &self.newest {
+            Newest::Rejected { error, .. } | Newest::Unreadable { error } => Some(error),
+            Newest::Active | Newest::Pending { .. } => self.failure.as_ref(),
+        }
+    }
+
+    /// The newer version that waits for the labels, or for live values.
+    pub(super) fn pending(&self) -> Option<&Arc<ParsedFile>> {
+        match &self.newest {
+            Newest::Pending { source, .. } => Some(source),
+            _ => None,
+        }
+    }
+
+    /// The names of the queries that have no answer yet.
+    pub(super) fn awaited_answers(&self) -> impl Iterator<Item = &String> {
+        let pending = self.pending().map_or(&[][..], |source| source.awaited());
+        self.source().awaited().iter().chain(pending)
     }
 }

@@ -62,7 +62,7 @@ impl Agent {
 
         let generation = self.executor.running.generation;
         for input in self.inputs.waiting.take().into_iter().flat_map(|(_, inputs)| inputs) {
-            if generation > 0 && self.graph_file.waiting.is_none() {
+            if generation > 0 && self.desired.pending().is_none() {
                 let cause = if input == Input::Answers { Cause::Fact } else { Cause::Export };
                 self.executor.causes.input = cause;
             }

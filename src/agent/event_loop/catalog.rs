@@ -1,10 +1,8 @@
-//! Gives exports to Puppet's compiler, and runs the graph of each new catalog.
-
-use std::sync::Arc;
+//! Runs the graph of each new catalog of Puppet.
 
 use super::Agent;
 use crate::agent::executor::runs::RunEnd;
-use crate::agent::puppet::exports_for;
+use crate::agent::graph_file::read::ParsedFile;
 use crate::agent::settings::Input;
 use crate::protocol::EXIT_FAILED;
 use quorate_base::events::Cause;
@@ -14,36 +12,8 @@ use quorate_resources::kind::Outcome;
 use quorate_resources::kind::puppet::{PUPPET, Recheck};
 
 impl Agent {
-    pub(super) fn splice_catalog(&mut self) {
-        let source = &mut self.graph_file.source;
-        if source.puppet.is_some()
-            || matches!(self.settings.input, Input::Puppet(_))
-            || source.site.as_ref().is_some_and(|site| site.source.uses_puppet())
-        {
-            Arc::make_mut(source).splice(
-                &self.exchange.me,
-                &self.settings.puppet,
-                self.settings.follow,
-            );
-        }
-    }
-
-    /// Gives the collected exports to the compiler. Without them, a restart would empty a load
-    /// balancer.
-    pub(super) fn offer_exports(&self, are_read: bool) -> bool {
-        let Some(spliced) = &self.graph_file.source.puppet else { return false };
-        let planner = &self.desired.planner;
-        let count = planner.collected().iter().filter(|it| it.id.kind() == PUPPET).count();
-        let are_enough = count >= catalog::expected(&spliced.result)
-            && !planner.is_waiting()
-            && self.exchange.site.policy.judge().is_ok();
-        let are_known = are_read && (are_enough || spliced.catalog.is_some());
-        let exports = || exports_for(&self.settings.host, self.desired.planner.collected());
-        spliced.worker().offer((are_known || !catalog::collects(&spliced.result)).then(exports))
-    }
-
     pub(super) async fn compile_catalog_again(&mut self) {
-        if self.graph_file.source.puppet.is_some() {
+        if self.desired.source().puppet.is_some() {
             let compiler = catalog::compiler();
             self.executor.touch_all(|vertex| vertex.id == compiler).await;
         }
@@ -51,9 +21,10 @@ impl Agent {
 
     /// Applies the program. Nothing starts before all that is due has queued in Puppet's order.
     async fn run_catalog(&mut self, has_compiled: bool) {
-        let spliced = self.graph_file.source.puppet.as_ref();
+        let spliced = self.desired.source().puppet.as_ref();
         let recheck = spliced.and_then(|it| it.worker().recheck(has_compiled));
         self.executor.feed(Event::Pause).await;
+        self.desired.plan_again();
         self.apply_desired().await;
         if let Some(recheck) = recheck {
             let failed = self.executor.engine.summary().failed;
@@ -74,7 +45,7 @@ impl Agent {
     /// Runs the graph of a new catalog. Call this before the engine learns that the compilation has
     /// ended. It would otherwise start the successors of the uses.
     pub(super) async fn take_catalog(&mut self, ended: &mut [RunEnd]) {
-        let Some(spliced) = &self.graph_file.source.puppet else { return };
+        let Some(spliced) = &self.desired.source().puppet else { return };
         let had_catalog = spliced.catalog.is_some();
         let was_current = spliced.is_current();
         let compiler = catalog::compiler();
@@ -89,7 +60,7 @@ impl Agent {
             return self.run_catalog(false).await;
         }
         let watches = run.resource.watches();
-        let adopt = |_| Arc::make_mut(&mut self.graph_file.source).adopt_catalog();
+        let adopt = |_| self.desired.revise_catalog(ParsedFile::adopt_catalog);
         match run.result.clone().and_then(adopt) {
             Ok(warnings) => {
                 warnings.iter().for_each(|text| tracing::warn!("{text}"));
@@ -106,7 +77,7 @@ impl Agent {
             }
             Err(why) if had_catalog => {
                 run.result = Err(format!("not updated, so the old catalog keeps running: {why}"));
-                Arc::make_mut(&mut self.graph_file.source).keep_catalog();
+                self.desired.revise_catalog(ParsedFile::keep_catalog);
                 self.run_catalog(false).await;
             }
             Err(why) => {

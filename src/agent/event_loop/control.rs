@@ -76,7 +76,7 @@ impl Agent {
         let unsettled = self.executor.engine.vertices().filter(|it| it.state != State::Ok);
         let running = &self.executor.running.graph;
         let sealing = sealing_hosts(&self.exchange.tasks.exports.borrow().exports);
-        let holders = self.graph_file.source.secret_holders();
+        let holders = self.desired.source().secret_holders();
         DryRun {
             reader: self.deploys.as_ref().map(|deploys| deploys.reader.clone()),
             own_site: match &self.settings.input {
@@ -84,17 +84,17 @@ impl Agent {
                 _ => None,
             },
             with_secret: paths_with_secret(running, holders, &sealing),
-            me: self.exchange.me.clone(),
+            me: self.desired.inputs().me.clone(),
             puppet: self.settings.puppet.clone(),
             ledger: self.executor.safeguards.ledger.clone(),
             facts: self.facts.borrow().clone(),
             answers: self.live.answers(),
-            site: self.exchange.site.clone(),
+            site: self.desired.inputs().site.clone(),
             running: self.executor.running.graph.clone(),
             unsettled: unsettled.map(|it| it.id.resource.clone()).collect(),
             around: RunSurroundings {
                 store: Arc::new(store),
-                labels: Some(Arc::new(self.exchange.me.labels.clone())),
+                labels: Some(Arc::new(self.desired.inputs().me.labels.clone())),
                 ..self.executor.surroundings.clone()
             },
         }

@@ -78,7 +78,7 @@ impl Agent {
     pub(super) async fn report_completeness(&mut self) {
         let complete = self.has_exchanged()
             && self.is_on_disk()
-            && self.graph_file.awaited().next().is_none()
+            && self.desired.awaited_answers().next().is_none()
             && self.is_deploy_saved()
             && self.deploys.as_ref().is_none_or(|deploys| deploys.trouble().is_none());
         if complete != self.convergence.is_complete {
@@ -88,7 +88,7 @@ impl Agent {
     }
 
     fn is_deploy_saved(&self) -> bool {
-        let running = self.graph_file.source.deploy.as_ref();
+        let running = self.desired.source().deploy.as_ref();
         self.deploys.as_ref().is_none_or(|deploys| deploys.has_saved(running))
     }
 
@@ -98,34 +98,15 @@ impl Agent {
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent() && self.has_exchanged();
-        deploys.report_activity(self.graph_file.source.deploy.as_ref(), is_idle);
+        deploys.report_activity(self.desired.source().deploy.as_ref(), is_idle);
     }
 
     fn is_on_disk(&self) -> bool {
         self.executor.disk_sync.as_ref().is_none_or(DiskSync::is_done)
     }
 
-    /// Whether both sides of the exchange are complete: the graph includes all exports of other
-    /// hosts, and the store has this host's own exports. If an export cannot be published, the
-    /// agent logs the error and does not wait for that export.
     fn has_exchanged(&self) -> bool {
-        if self.is_undecided() {
-            return false;
-        }
-        let program = self.graph_file.program();
-        if !self.exchange.knows_site_for(program) {
-            return false;
-        }
-        if self.exchange.wanted == 0 && program.collect.is_empty() {
-            return true;
-        }
-        self.desired.store_state == StoreState::Live
-            && self.exchange.hears_all()
-            && self.exchange.waits_for().is_none()
-            && !self.desired.planner.is_waiting()
-            && !self.desired.waits_for_more(program)
-            && !self.undos_wait_for_exports()
-            && self.exchange.has_published(program)
+        self.desired.has_exchanged(self.undos.is_undecided)
     }
 
     /// Lists the reasons why the agent has not converged. The list is empty after convergence.
@@ -136,7 +117,7 @@ impl Agent {
         }
         let trouble = self.deploys.as_ref().and_then(|deploys| deploys.trouble());
         all.extend(trouble.map(|why| format!("cannot get the newest deploy, retrying: {why}")));
-        all.extend(self.graph_file.awaited().map(|it| format!("{it} has no answer yet")));
+        all.extend(self.desired.awaited_answers().map(|it| format!("{it} has no answer yet")));
         let retried = |one: &VertexView<'_>| one.retry.is_some_and(|next| next.left.is_some());
         let open = (self.executor.engine.vertices())
             .filter(|one| matches!(one.state, State::Pending | State::Running) || retried(one));
@@ -159,11 +140,11 @@ impl Agent {
         if self.inputs.is_waiting() {
             all.push("new exports or live values are waiting for their turn".to_owned());
         }
-        if self.is_undecided() {
+        if self.desired.is_undecided() {
             all.push("the newest deploy is being read from the store".to_owned());
         } else if !self.has_exchanged() {
-            let unpublished = self.exchange.unpublished();
-            all.push(match self.desired.store_state {
+            let unpublished = self.desired.unpublished();
+            all.push(match self.desired.report().store_state {
                 _ if unpublished > 0 => {
                     format!("{} not published yet", counted(unpublished, "export"))
                 }
@@ -201,12 +182,13 @@ impl Agent {
         // A restarted agent keeps its old status in the store until it knows which deploy to run.
         // But if the agent rejects a deploy, it publishes a new status immediately.
         let rejects = self.deploys.as_ref().is_some_and(|deploys| deploys.rejected.is_some());
-        if self.cluster.is_none() || (self.is_undecided() && !rejects) {
+        if self.cluster.is_none() || (self.desired.is_undecided() && !rejects) {
             self.convergence.waits_due = None;
             return;
         }
         self.update_wait();
-        let (generation, digest) = (self.executor.running.generation, &self.desired.exports_digest);
+        let (generation, digest) =
+            (self.executor.running.generation, &self.desired.report().digest);
         let mut record = if digest.is_empty() && !self.exchange.distrusts_store() {
             ConvergenceRecord::without_digest(generation, self.has_settled())
         } else {
@@ -233,7 +215,7 @@ impl Agent {
     /// The number of failed and blocked resources, without the borders of a catalog.
     fn bad(&self) -> usize {
         let (engine, graph) = (&self.executor.engine, &self.executor.running.graph);
-        if engine.bad() == 0 || self.graph_file.source.puppet.is_none() {
+        if engine.bad() == 0 || self.desired.source().puppet.is_none() {
             return engine.bad();
         }
         let blocked = engine.vertices().filter(|view| view.state == State::Blocked);
@@ -243,15 +225,15 @@ impl Agent {
 
     /// The number of exports that are not applied or not published.
     pub(super) fn export_problems(&self) -> usize {
-        self.desired.problems.count + self.exchange.tasks.published.borrow().problems
+        self.desired.report().problems.count + self.exchange.tasks.published.borrow().problems
     }
 
     /// The most important reason why `quorate status` fails on this host.
     fn problem(&self) -> Option<Problem> {
         match () {
             () if self.exchange.distrusts_store() => Some(Problem::Store),
-            () if self.graph_file.error.is_some() => Some(Problem::Graph),
-            () if self.graph_file.source.stale().next().is_some() => Some(Problem::Stale),
+            () if self.desired.error().is_some() => Some(Problem::Graph),
+            () if self.desired.source().stale().next().is_some() => Some(Problem::Stale),
             () if self.executor.engine.bad() > 0 || fallback::error().is_some() => {
                 Some(Problem::Resources)
             }
@@ -264,7 +246,7 @@ impl Agent {
     /// once the host has converged. Until then, a failure may be temporary.
     pub(super) fn deploy_status(&self) -> DeployStatus {
         let (engine, follows) = (&self.executor.engine, self.deploys.is_some());
-        let unrendered = &self.desired.problems.template_failures;
+        let unrendered = &self.desired.report().problems.template_failures;
         let is_final = follows && self.has_settled();
         let settings = fallback::error().map(|_| fallback::RESOURCE.to_owned());
         let others: Vec<String> = settings.into_iter().chain(unrendered.iter().cloned()).collect();
@@ -277,7 +259,7 @@ impl Agent {
                 failed.into_iter().chain(others).take(FAILED_MAX).collect()
             }
         };
-        let running = self.graph_file.source.deploy.as_ref();
+        let running = self.desired.source().deploy.as_ref();
         DeployStatus {
             follows,
             id: running.map(|one| one.id),
@@ -310,8 +292,8 @@ impl Agent {
         if !quiet {
             return None;
         }
-        let (bad, unpublished) = (self.bad(), self.exchange.unpublished());
-        let stale = self.graph_file.source.stale().next();
+        let (bad, unpublished) = (self.bad(), self.desired.unpublished());
+        let stale = self.desired.source().stale().next();
         let is_clean = bad + unpublished == 0 && stale.is_none();
         if is_clean {
             tracing::info!("converged");

@@ -25,7 +25,7 @@ use tokio::time::Instant;
 use self::busy_inputs::{BusyInputs, Input};
 use self::convergence::Convergence;
 use super::deploys::{DeployEvent, DeployFollower};
-use super::desired::DesiredState;
+use super::desired::Desired;
 use super::exchange::{Exchange, ExchangeEvent};
 use super::executor::{Executor, ExecutorEvent, ExecutorNews};
 use super::graph_file::{GraphFile, Loaded};
@@ -77,7 +77,7 @@ struct Agent {
     /// file of its own.
     deploys: Option<DeployFollower>,
     inputs: BusyInputs,
-    desired: DesiredState,
+    desired: Desired,
     undos: Undos,
     own_service: Arc<OwnService>,
     executor: Executor,
@@ -111,7 +111,7 @@ impl Agent {
     /// `Killed`.
     async fn run(&mut self) {
         self.executor.set_paused(self.pause.ends.is_some()).await;
-        if self.exchange.knows_site_within(self.graph_file.program(), SITE_PATIENCE).await {
+        if self.exchange.knows_site_within(self.desired.program(), SITE_PATIENCE).await {
             self.site_changed().await;
         }
         self.apply_desired().await;
@@ -139,8 +139,10 @@ impl Agent {
             };
             let only_reads = matches!(event, LoopEvent::Request(_));
             self.handle(event).await;
+            self.apply_desired().await;
             self.take_inputs().await;
-            self.review_own_exports().await;
+            self.desired.review_own_exports(&self.executor.engine);
+            self.apply_desired().await;
             self.review_undos().await;
             self.executor.sync_at_rest();
             self.report_deploy_activity();
@@ -167,7 +169,7 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(new)) if new.is_resumed => Some(Cause::Start),
             LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
             // A site that has to wait for the labels keeps its cause.
-            _ if self.executor.running.generation == 0 || self.graph_file.waiting.is_some() => None,
+            _ if self.executor.running.generation == 0 || self.desired.pending().is_some() => None,
             LoopEvent::FileRead(_) => Some(Cause::Edit),
             LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
             LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
@@ -180,7 +182,11 @@ impl Agent {
         self.undos.plan_again();
         self.live.retry_failed();
         self.compile_catalog_again().await;
-        self.graph_file.read_again();
+        if self.deploys.is_some() {
+            self.desired.retry_rejected();
+            self.apply_desired().await;
+        }
+        self.graph_file.read_again(self.desired.source());
         if !self.graph_file.revives_after_read() {
             self.feed(Event::Revive).await;
         }
@@ -201,19 +207,21 @@ impl Agent {
                 self.follow_up().await;
             }
             LoopEvent::FileRead(loaded) => self.take_file(*loaded).await,
-            LoopEvent::Facts => self.facts_changed().await,
+            LoopEvent::Facts => self.desired.set_facts(self.facts.borrow_and_update().clone()),
             LoopEvent::Answers => self.input_changed(Input::Answers),
             LoopEvent::Deploy(DeployEvent::Prepared(prepared)) => self.take_deploy(*prepared).await,
             LoopEvent::Exchange(ExchangeEvent::Exports) => self.input_changed(Input::Exports),
             LoopEvent::Exchange(ExchangeEvent::Site) => self.site_changed().await,
+            LoopEvent::Exchange(ExchangeEvent::Published) => {
+                self.desired.set_published(self.exchange.tasks.published.borrow().clone());
+            }
             // These events need no handler. They only affect whether the agent has converged, and
             // the loop checks for convergence after every event.
-            LoopEvent::Exchange(ExchangeEvent::Published)
-            | LoopEvent::Cluster
+            LoopEvent::Cluster
             | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
             LoopEvent::Request(request) => {
-                if !request.answer.is_closed() && status::answer(self, request) {
-                    self.exports_changed().await;
+                if !request.answer.is_closed() {
+                    status::answer(self, request);
                 }
             }
             LoopEvent::Control(control) => self.take_control(control).await,
@@ -240,12 +248,12 @@ impl Agent {
 
     /// The time when the next timer of any component expires.
     fn next_due(&self) -> Option<Instant> {
-        let look = self.desired.next_look(self.executor.clock.start);
+        let look =
+            self.desired.next_due().and_then(|due| self.executor.clock.start.checked_add(due));
         let waits = self.convergence.waits_due;
-        let reload = self.graph_file.waits_until.filter(|_| self.exchange.site.complete);
         let (runs, turn) =
             (self.executor.next_due(), self.inputs.next_due(self.executor.clock.start));
-        [runs, turn, look, waits, reload, self.shutdown.deadline(), self.pause.ends]
+        [runs, turn, look, waits, self.shutdown.deadline(), self.pause.ends]
             .into_iter()
             .flatten()
             .min()
@@ -266,11 +274,9 @@ impl Agent {
             Some(TimeLimit::Runs) => self.executor.abandon(),
             None => {}
         }
-        if self.desired.next_look(self.executor.clock.start).is_some_and(|at| at <= now) {
+        if self.desired.next_due().is_some_and(|due| due <= now - self.executor.clock.start) {
+            self.desired.time_came(now - self.executor.clock.start);
             self.exports_changed().await;
-        }
-        if self.graph_file.waits_until.is_some_and(|at| at <= now) {
-            self.take_waiting().await;
         }
         if self.pause.ends.is_some_and(|at| at <= now) {
             drop(self.set_pause(None).await);
@@ -298,7 +304,7 @@ impl Agent {
         let news = self.executor.take_news();
         let ExecutorNews { removed, is_graph_file_touched, .. } = &news;
         if *is_graph_file_touched {
-            self.graph_file.read_again();
+            self.graph_file.read_again(self.desired.source());
         }
         // Suppose the agent is set to exit once it has converged. After a failed disk sync, it
         // never converges and would run for ever. So exit with an error now.
@@ -309,8 +315,7 @@ impl Agent {
         }
         if !removed.is_empty() {
             self.executor.causes.input = Cause::Export;
-            self.desired.removed(removed);
-            self.apply_desired().await;
+            removed.iter().for_each(|id| self.desired.note_removed(id));
         }
     }
 
@@ -327,15 +332,12 @@ impl Agent {
     }
 
     /// Publishes each waiting export whose resource has now started to run on this host.
-    ///
-    /// A resource with `export: true` is both exported and run on this host. The export must wait
-    /// until the resource's dependencies have succeeded. The resource waits for the same
-    /// dependencies before it runs. So the start of the run is the signal to publish the export.
     fn publish_turns(&mut self) {
         let turns = self.executor.take_turns();
         if !turns.is_empty() {
-            self.exchange.turns_came(&turns);
-            self.executor.report_turns(self.exchange.awaited() > 0);
+            let ready = turns.iter().filter_map(|id| self.desired.note_started(id));
+            self.exchange.release(&Vec::from_iter(ready));
+            self.executor.report_turns(self.desired.has_delayed_exports());
         }
     }
 }

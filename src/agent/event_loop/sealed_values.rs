@@ -16,7 +16,7 @@ fn keep(owner: &impl std::fmt::Debug, field: &str, value: Option<&Value>) {
 impl Agent {
     /// Call this before a new graph runs.
     pub(super) fn keep_sealed_values(&mut self) {
-        for spec in &self.graph_file.program().resources {
+        for spec in &self.desired.program().resources {
             let Some(terms) = spec.export.as_ref().map(|export| &export.terms) else { continue };
             for field in &terms.seal {
                 keep(&spec.id, field, terms.set.get(field).or(spec.fields.get(field)));
@@ -33,14 +33,14 @@ impl Agent {
             self.executor.opened_exports.insert(export.address.clone(), Arc::clone(export));
         }
         // After a restart, only a guard may still have these versions.
-        for export in self.desired.planner.kept_exports() {
+        for export in self.desired.planner().kept_exports() {
             self.keep_opened(&("kept", &export.address), export);
         }
     }
 
     fn keep_opened(&self, owner: &impl std::fmt::Debug, export: &Export) {
         if let Content::Sealed(sealed) = &export.content
-            && let Ok(fields) = sealing::open(export, sealed, &self.exchange.me)
+            && let Ok(fields) = sealing::open(export, sealed, &self.desired.inputs().me)
         {
             sealed.seal.fields.iter().for_each(|it| keep(owner, it, fields.get(it)));
         }

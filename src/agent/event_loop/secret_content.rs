@@ -60,6 +60,6 @@ impl Agent {
         {
             *sealing = sealing_hosts(&self.exchange.tasks.exports.borrow().exports);
         }
-        may_hold_secret(vertex, self.graph_file.source.secret_holders(), sealing)
+        may_hold_secret(vertex, self.desired.source().secret_holders(), sealing)
     }
 }

@@ -11,7 +11,7 @@ use tokio::sync::{mpsc, watch};
 use super::Agent;
 use super::convergence::Convergence;
 use crate::agent::deploys::DeployFollower;
-use crate::agent::desired::DesiredState;
+use crate::agent::desired::{Desired, Inputs, Options};
 use crate::agent::exchange::convergence::Reports;
 use crate::agent::exchange::{self, Exchange, ExchangeTasks, site};
 use crate::agent::executor::threads::relay::Relay;
@@ -33,7 +33,7 @@ use crate::agent::shutdown::{Shutdown, third_signal};
 use crate::agent::temporary_state::TemporaryState;
 use crate::agent::watch::vertices::Watches;
 use crate::agent::watch::{CommandEvents, Commands, FileWatcher, WatchEvent};
-use crate::agent::{FULL_DISK_RETRY, systemd};
+use crate::agent::{FULL_DISK_RETRY, state_files, systemd};
 use crate::protocol::{EXIT_DONE, EXIT_FAILED, EXIT_REFUSED};
 use crate::stderr::tell;
 use quorate_base::events::journal;
@@ -48,6 +48,7 @@ use quorate_cluster::{ClusterStatus, Role, runtime as cluster};
 use quorate_exchange::exchange::Site;
 use quorate_resources::kind::ledger::Ledger;
 use quorate_resources::kind::process::environment;
+use quorate_template::matching::ThisHost;
 
 /// How an agent ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -356,7 +357,10 @@ impl RunningAgent {
         });
         let executor = Executor::new(&settings, watches, sources, surroundings, ledger);
         let start = executor.clock.start_unix;
-        let desired = DesiredState::recall(&*store, &state_dir, settings.rules.is_some(), start);
+        let memory = state_files::recall(&state_dir, store.leases_expire(), start);
+        let me = ThisHost { key: tasks.key.clone(), ..ThisHost::new(host.clone()) };
+        let options = options(&settings, &*store, deploys.is_some());
+        let inputs = Inputs::new(options, me, facts.borrow().clone());
         let own = (host.clone(), store.clone());
         let own_service = OwnService::start(own, membership.operator(), membership.status(), trial);
         executor.notes.set_own_restart(own_service.clone());
@@ -367,11 +371,11 @@ impl RunningAgent {
             cluster: membership.status(),
             facts,
             live,
-            graph_file: GraphFile::new(&settings, source, extras),
-            exchange: Exchange::new(tasks, host, noop, granted, heard),
+            graph_file: GraphFile::new(&settings, extras),
+            exchange: Exchange { tasks, sites: granted, heard },
             deploys,
             inputs: Default::default(),
-            desired,
+            desired: Desired::new(source, inputs, memory),
             shutdown: Shutdown::new(&settings, executor.clock.start),
             executor,
             convergence: Convergence::default(),
@@ -456,7 +460,7 @@ impl RunningAgent {
         }
         journal::close();
         // The process ends soon, so its memory need not be freed.
-        std::mem::forget((executor.engine, executor.running, agent.graph_file));
+        std::mem::forget((executor.engine, executor.running, agent.desired));
         match (stage, shutdown.restart()) {
             // A signal during the shutdown cancels the restart.
             (ShutdownStage::Stopping { leave: false }, Some(order)) => {
@@ -490,6 +494,18 @@ async fn stop_services(
     }
     if let Membership::Cluster(handle) = membership {
         handle.stop(wanted).await;
+    }
+}
+
+fn options(settings: &Settings, store: &dyn Store, follows_deploys: bool) -> Options {
+    Options {
+        overrides: settings.everywhere(),
+        follows_deploys,
+        has_lasting_store: store.leases_expire(),
+        has_rules_file: settings.rules.is_some(),
+        runs_manifest: matches!(settings.input, Input::Puppet(_)),
+        watches_files: settings.follow,
+        puppet: settings.puppet.clone(),
     }
 }
 

@@ -36,17 +36,12 @@ const READ: Duration = Duration::from_secs(3);
 
 /// Answers a client's request. For [`Topic::Exports`] and [`Topic::Collect`], all exports must
 /// first be read from the store. A separate task does that and replies later.
-///
-/// Returns true if the caller must rebuild the graph. Only [`Topic::AcceptRule`] can cause a
-/// rebuild. If too many exports disappear at once, a collect rule with `max_drop` keeps its
-/// previous exports. An operator sends `AcceptRule` to let the rule drop the missing exports.
-pub(super) fn answer(agent: &mut Agent, request: Request) -> bool {
+pub(super) fn answer(agent: &mut Agent, request: Request) {
     let Request { topic, name, answer } = request;
     match topic {
         Topic::AcceptRule => {
-            let held = name.is_some_and(|rule| agent.desired.planner.accept(&rule));
+            let held = name.is_some_and(|rule| agent.desired.accept_rule(&rule));
             reply(answer, json!(Accepted { doubted: held, v: 1 }).to_string());
-            return held;
         }
         Topic::AcceptStore => {
             let doubted = agent.exchange.tasks.exports.borrow().doubt.is_some();
@@ -58,14 +53,14 @@ pub(super) fn answer(agent: &mut Agent, request: Request) -> bool {
         Topic::Metrics => reply(answer, agent.metrics()),
         Topic::Status => reply(answer, agent.status().to_json().to_string()),
     }
-    false
 }
 
 fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<String>) {
-    let (store, source) = (agent.store.clone(), Arc::clone(&agent.graph_file.source));
-    let (me, grants) = (agent.exchange.me.clone(), Arc::clone(&agent.exchange.site));
+    let (store, source) = (agent.store.clone(), Arc::clone(agent.desired.source()));
+    let (me, grants) =
+        (agent.desired.inputs().me.clone(), Arc::clone(&agent.desired.inputs().site));
     let known = agent.exchange.tasks.exports.borrow().exports.clone();
-    let collected = agent.desired.planner.collected().to_vec();
+    let collected = agent.desired.planner().collected().to_vec();
     tokio::spawn(async move {
         // If the store does not answer, use the exports that this host knows.
         let exports = match timeout(READ, exchange::read_all(&*store)).await {
@@ -100,7 +95,7 @@ impl Agent {
         let mut status = if exports.digest.is_empty() {
             status.with_reports(&present, &reports, &digest)
         } else {
-            status.with_reports(&exports.hosts, &reports, &self.desired.exports_digest)
+            status.with_reports(&exports.hosts, &reports, &self.desired.report().digest)
         };
         if exports.state != StoreState::Live {
             status.cluster_converged = Some(false);
@@ -116,13 +111,13 @@ impl Agent {
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let deploy = self.cluster.is_some().then(|| self.deploy_status());
         let held = self.export_problems();
-        let unpublished = Some(self.exchange.unpublished()).filter(|count| *count > 0);
+        let unpublished = Some(self.desired.unpublished()).filter(|count| *count > 0);
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
         let lost = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
         let undos = self.undos.message();
         let delay = self.undos.delay();
-        let messages: Vec<&String> = (self.desired.messages)
+        let messages: Vec<&String> = (self.desired.report().messages)
             .iter()
             .chain(&published.messages)
             .chain(lost)
@@ -130,7 +125,7 @@ impl Agent {
             .chain(&undos)
             .chain(&delay)
             .collect();
-        let is_stale = self.graph_file.source.stale().next().is_some();
+        let is_stale = self.desired.source().stale().next().is_some();
         let degraded = held > 0 || exports.doubt.is_some() || is_stale || undos.is_some();
         let mode = if self.settings.cluster.is_some() { Mode::Cluster } else { Mode::Standalone };
         let resources = self.executor.engine.vertices().map(|view| self.resource(&view));
@@ -158,8 +153,8 @@ impl Agent {
                     Input::Empty => None,
                 },
                 generation: self.executor.running.generation,
-                error: self.graph_file.error.clone(),
-                stale: self.graph_file.source.stale().cloned().collect(),
+                error: self.desired.error().cloned(),
+                stale: self.desired.source().stale().cloned().collect(),
             },
             converged,
             paused: self.pause.current.borrow().clone(),
@@ -168,8 +163,8 @@ impl Agent {
             resources: settings.into_iter().chain(resources).collect(),
             exports: published.exports,
             unpublished,
-            collected: self.desired.planner.collected().len(),
-            judged: self.desired.planner.judged(),
+            collected: self.desired.planner().collected().len(),
+            judged: self.desired.planner().judged(),
             messages: messages.into_iter().map(|text| secrets::hide(text).into()).collect(),
             health: if degraded { Health::Degraded } else { Health::Ok }.into(),
             held,
@@ -230,7 +225,7 @@ impl Agent {
             .map(|one| (&one.id.resource, one.state.as_str()))
             .collect();
         let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
-        let picture = picture::of(self.graph_file.program(), &self.executor.running.graph, state);
+        let picture = picture::of(self.desired.program(), &self.executor.running.graph, state);
         serde_json::to_value(picture).unwrap_or_else(|why| json!({"error": why.to_string()}))
     }
 
@@ -247,13 +242,13 @@ impl Agent {
         let mut now = Reading {
             generation: self.executor.running.generation,
             graph_since: self.executor.running.since,
-            refused: self.graph_file.error.is_some(),
+            refused: self.desired.error().is_some(),
             converged: self.has_settled(),
             paused: self.pause.ends.is_some(),
             drift: self.executor.engine.count(quorate_resources::engine::State::WouldChange),
             exports: self.exchange.tasks.published.borrow().exports,
-            collected: self.desired.planner.collected().len(),
-            held_rules: self.desired.problems.held_rules,
+            collected: self.desired.planner().collected().len(),
+            held_rules: self.desired.report().problems.held_rules,
             ..Reading::default()
         };
         for one in self.executor.engine.vertices() {

@@ -26,15 +26,9 @@ impl Agent {
         &self.executor.safeguards.owners.graph
     }
 
-    /// Whether an undo will be decided as soon as the exports have had their time to arrive.
-    pub(super) fn undos_wait_for_exports(&self) -> bool {
-        let completeness = &self.desired.completeness;
-        self.undos.is_undecided && completeness.is_lacking && completeness.settles_at.is_some()
-    }
-
     fn uses_ledger(&self) -> bool {
         let has_terms =
-            self.graph_file.source.undo_policy().is_some_and(|it| !it.resources.is_empty());
+            self.desired.source().undo_policy().is_some_and(|it| !it.resources.is_empty());
         let has_entries = || self.executor.safeguards.ledger.with(|entries| !entries.is_empty());
         !self.settings.noop && (has_terms || self.undos.message().is_some() || has_entries())
     }
@@ -55,16 +49,14 @@ impl Agent {
 
     /// `leaving` adds to the runs of earlier graphs.
     fn look(&self, leaving: Vec<ResourceId>) -> Seen {
-        let source = &self.graph_file.source;
+        let source = self.desired.source();
         let running: BTreeSet<_> =
             self.executor.engine.old_runs().cloned().chain(leaving).collect();
         let running = Vec::from_iter(running);
         let certainty = match () {
             () if !source.is_whole() || source.stale().next().is_some() => Certainty::None,
             () if self.pause.ends.is_some() => Certainty::None,
-            () if self.graph_file.error.is_some() || self.desired.completeness.is_lacking => {
-                Certainty::Rollback
-            }
+            () if self.desired.error().is_some() || !self.desired.is_whole() => Certainty::Rollback,
             () if !running.is_empty() => Certainty::Rollback,
             () => Certainty::Full,
         };
@@ -73,7 +65,7 @@ impl Agent {
             history: source.history.clone(),
             certainty,
             running,
-            labels: self.exchange.me.labels.clone(),
+            labels: self.desired.inputs().me.labels.clone(),
             facts: source.facts(),
         }
     }
@@ -82,12 +74,12 @@ impl Agent {
     /// of `now`. `None` if the site cannot be expanded with both.
     fn deselected(&self, last: &Basis, now: &Basis) -> Option<BTreeSet<String>> {
         let differs = (&last.labels, &last.facts) != (&now.labels, &now.facts);
-        let site = self.graph_file.source.site.as_ref();
+        let site = self.desired.source().site.as_ref();
         let Some(site) = site.filter(|_| differs && last.site != now.site) else {
             return Some(BTreeSet::new());
         };
         let [old, new] = [last, now].map(|basis| {
-            let me = &ThisHost { labels: basis.labels.clone(), ..self.exchange.me.clone() };
+            let me = &ThisHost { labels: basis.labels.clone(), ..self.desired.inputs().me.clone() };
             let host = Host { me, facts: &Facts::from_json(&basis.facts), private: None };
             site.source.for_host(host, &mut Memo::default()).program
         });
@@ -103,9 +95,9 @@ impl Agent {
             return Some(Hold::LostDeploy);
         }
         // The package starts an agent with such a file, also on the state of `quorate apply`.
-        let program = self.graph_file.program();
+        let program = self.desired.program();
         let is_empty = program.resources.is_empty() && program.collect.is_empty();
-        if is_empty && self.deploys.is_none() && self.graph_file.source.site.is_none() {
+        if is_empty && self.deploys.is_none() && self.desired.source().site.is_none() {
             return Some(Hold::EmptyFile);
         }
         let cause = if last.labels == now.labels { Hold::Input } else { Hold::Label };
@@ -214,9 +206,10 @@ impl Agent {
         Arc::new(graph)
     }
 
-    /// Runs a graph, together with the undos that are due.
-    pub(super) async fn run_with_undos(&mut self, base: Arc<Graph>) {
-        let source = &self.graph_file.source;
+    /// Runs a graph, together with the undos that are due. With `has_same_ids`, the graph has the
+    /// same resources as the last one.
+    pub(super) async fn run_with_undos(&mut self, base: Arc<Graph>, has_same_ids: bool) {
+        let source = self.desired.source();
         let new = Arc::new(owners(base.clone(), source));
         let safeguards = &mut self.executor.safeguards;
         let old = std::mem::replace(&mut safeguards.owners, new.clone());
@@ -241,7 +234,11 @@ impl Agent {
         }
         let running = &self.executor.running.graph;
         if is_new || graph != *running {
-            self.executor.notes.set_private_files(self.graph_file.source.private_files(&graph));
+            let has_steps = !Arc::ptr_eq(&old.graph, running) || !Arc::ptr_eq(&new.graph, &graph);
+            if has_steps || !has_same_ids {
+                self.executor.pass_on_refreshes(&graph);
+            }
+            self.executor.notes.set_private_files(self.desired.source().private_files(&graph));
             self.executor.run_graph(graph).await;
         }
         // A resource that is applied already must run once more to enter the ledger.
@@ -262,6 +259,10 @@ impl Agent {
         }
     }
 
+    async fn update_undos(&mut self) {
+        self.run_with_undos(self.base_graph().clone(), true).await;
+    }
+
     /// Plans again if anything but the graph has changed, and clears away the finished steps.
     pub(super) async fn review_undos(&mut self) {
         let has_steps = !Arc::ptr_eq(self.base_graph(), &self.executor.running.graph);
@@ -277,7 +278,7 @@ impl Agent {
             return;
         }
         if self.undos.seen.as_ref() != Some(&self.look(Vec::new())) {
-            self.run_with_undos(self.base_graph().clone()).await;
+            self.update_undos().await;
         }
         if !self.executor.engine.is_quiescent() || self.pause.ends.is_some() {
             return;
@@ -293,7 +294,7 @@ impl Agent {
                     ..swept(entries, &self.executor)
                 });
                 self.revise_ledger(|_| sweep);
-                self.run_with_undos(self.base_graph().clone()).await;
+                self.update_undos().await;
             }
         }
         if self.executor.engine.is_quiescent()
@@ -305,7 +306,7 @@ impl Agent {
             let lifted = ledger.with(|all| released(all.values(), Reason::Gone, is_lockout));
             self.undos.lifted = lifted.changed.iter().map(|entry| entry.n).collect();
             self.revise_ledger(|_| lifted);
-            self.run_with_undos(self.base_graph().clone()).await;
+            self.update_undos().await;
         }
     }
 
@@ -390,7 +391,7 @@ impl Agent {
             });
         }
         self.undos.held = 0;
-        self.run_with_undos(self.base_graph().clone()).await;
+        self.update_undos().await;
         let steps = self.executor.engine.vertices().filter(|it| it.id.resource.kind() == UNDO);
         for step in steps
             .filter(|it| it.error.is_some() || it.outcome.is_some())

@@ -89,8 +89,8 @@ pub struct ExportsView {
 impl ExportsView {
     /// Whether this host has read all exports that these rules could match, now or before a
     /// restart.
-    pub(super) fn covers(&self, interest: Option<&Interest>) -> bool {
-        interest.is_none_or(|interest| interest.slots().is_subset(&self.slots))
+    pub(super) fn covers(&self, interest: &Interest) -> bool {
+        interest.slots().is_subset(&self.slots)
     }
 }
 
@@ -150,7 +150,7 @@ impl Default for Refused {
 }
 
 impl Refused {
-    fn contains(&self, address: &Address) -> bool {
+    pub(super) fn contains(&self, address: &Address) -> bool {
         match self {
             Refused::These(addresses) => addresses.contains(address),
             Refused::All => true,

@@ -398,9 +398,8 @@ impl Executor {
         }
     }
 
-    /// Replaces the running graph.
+    /// Replaces the running graph. If resources may leave, call `pass_on_refreshes` first.
     pub(super) async fn run_graph(&mut self, graph: Arc<Graph>) {
-        self.pass_on_refreshes(&graph);
         // Freeing a large graph takes time. Keep the old graph until this function returns, so that
         // the changed resources start first.
         let _old = std::mem::replace(&mut self.running.graph, graph.clone());
@@ -413,12 +412,6 @@ impl Executor {
         self.causes.graph(self.running.generation);
         self.running.since = since_1970();
         self.feed(Event::Graph(graph)).await;
-    }
-
-    /// Whether any resource depends on the set of managed paths, as a directory with `purge` does.
-    pub(super) fn depends_on_managed_paths(&self) -> bool {
-        let mut vertices = self.running.graph.vertices.values();
-        vertices.any(|one| one.resource.depends_on_managed_paths())
     }
 
     /// Reruns the resources that need to know which paths the graph manages, such as a directory

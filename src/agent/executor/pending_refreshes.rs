@@ -77,7 +77,7 @@ impl Executor {
     /// Gives the refreshes of a resource that is about to leave to its successor: a new one of its
     /// kind that the same resource notifies. The name of a command is often its text, so a
     /// correction of the command renames it.
-    pub(super) fn pass_on_refreshes(&mut self, new: &Graph) {
+    pub(in crate::agent) fn pass_on_refreshes(&mut self, new: &Graph) {
         let old = &self.running.graph;
         let mut orphans = self.pending_refreshes();
         orphans.retain(|(_, to)| old.vertices.contains_key(to) && !new.vertices.contains_key(to));

@@ -1,52 +1,27 @@
-//! Holds the parsed graph file of a running agent, and reloads the file when it changes.
+//! Reads the graph file of a running agent again when it changes.
 //!
 //! A separate thread reads the file, so that a large file does not block the event loop.
 
 pub(crate) mod directory;
 mod parallel;
 pub mod read;
-pub(crate) mod site;
+pub mod site;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tokio::task::JoinHandle;
-use tokio::time::Instant;
 
 use self::read::{Extras, FileChange, FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
-use quorate_base::diag::{self, Diagnostic};
-use quorate_base::ident::ResourceId;
-use quorate_resources::graph::Program;
-use quorate_site::yaml::Edit;
 
 /// The result of reading the graph file again.
 pub(super) type Loaded = Result<FileChange, FileRefused>;
 
-/// The state of the graph file in a running agent.
+/// The reader of the graph file.
 pub(super) struct GraphFile {
     input: Input,
     pub(super) extras: Extras,
-    pub(super) source: Arc<ParsedFile>,
     read: PendingRead,
-    /// Why the newest version of the file is rejected. The previous graph keeps running.
-    pub(super) error: Option<String>,
-    /// Set if the graph file failed to compile. The value is a hash of the exports at that time. An
-    /// export may have caused the failure, so the agent tries the file again when the hash changes.
-    pub(super) refused_with: Option<String>,
-    /// The newest version of the file was rejected, and the previous version is active again.
-    pub(super) is_reverted: bool,
-    /// Whether the agent is reading a rejected file again, to see if it compiles now.
-    retries: bool,
-    /// The most recently rejected deploy. An export from another host may have caused the
-    /// rejection. So the agent tries this deploy again when the exports change.
-    pub(super) candidate: Option<ParsedFile>,
-    /// A new site that waits until the agent knows its labels, or its live values.
-    pub(super) waiting: Option<ParsedFile>,
-    /// When that site stops waiting for live values.
-    pub(super) waits_until: Option<Instant>,
-    /// The last value of each `output` resource of a site.
-    pub(super) outputs: BTreeMap<ResourceId, String>,
 }
 
 /// Tracks a read of the graph file while the read is in progress.
@@ -57,25 +32,6 @@ struct PendingRead {
     again: bool,
     /// Whether to retry failed resources after the read.
     revive: bool,
-}
-
-/// How the newly read graph file differs from the version that the agent runs.
-pub(super) enum Change {
-    /// The file is the same as the version that the agent runs, for example after a bad edit was
-    /// undone.
-    None,
-    /// Some resources of the file have changed.
-    Edit(Edit, String),
-    /// The whole file was parsed again.
-    Whole(ParsedFile),
-}
-
-/// The previous version of the graph file.
-pub(super) enum Before {
-    /// The previous version in parsed form, ready to be restored.
-    Source(Arc<ParsedFile>),
-    /// The text of the previous version. It must be parsed again to be restored.
-    Text(String),
 }
 
 /// The next step after a read.
@@ -123,36 +79,8 @@ impl PendingRead {
 }
 
 impl GraphFile {
-    pub(super) fn new(settings: &Settings, source: ParsedFile, extras: Extras) -> Self {
-        GraphFile {
-            input: settings.input.clone(),
-            extras,
-            source: Arc::new(source),
-            read: PendingRead::default(),
-            error: None,
-            refused_with: None,
-            is_reverted: false,
-            retries: false,
-            candidate: None,
-            waiting: None,
-            waits_until: None,
-            outputs: BTreeMap::new(),
-        }
-    }
-
-    /// The parsed contents of the graph file that the agent runs.
-    pub(super) fn program(&self) -> &Arc<Program> {
-        &self.source.program
-    }
-
-    /// The running version, and the one that waits.
-    pub(super) fn versions(&self) -> impl Iterator<Item = &ParsedFile> {
-        [&*self.source].into_iter().chain(&self.waiting)
-    }
-
-    /// The names of the queries that either version has no answer for.
-    pub(super) fn awaited(&self) -> impl Iterator<Item = &String> {
-        self.versions().flat_map(ParsedFile::awaited)
+    pub(super) fn new(settings: &Settings, extras: Extras) -> Self {
+        GraphFile { input: settings.input.clone(), extras, read: PendingRead::default() }
     }
 
     /// Waits until the file has been read, and returns the result. If no read is running, waits for
@@ -162,17 +90,15 @@ impl GraphFile {
     }
 
     /// Starts to read the file again. Call this when the file may have changed.
-    pub(super) fn read_again(&mut self) {
+    pub(super) fn read_again(&mut self, active: &Arc<ParsedFile>) {
         let (Input::Yaml(path) | Input::Mcl(path)) = &self.input else {
-            if let Some(candidate) = self.candidate.clone() {
-                self.read.begin(move || Ok(FileChange::Whole(candidate, String::new())));
-            }
             return;
         };
         if read::is_stream(path) {
             return;
         }
-        let (path, before) = (path.clone(), Arc::clone(&self.source));
+        let path = path.clone();
+        let before = active.clone();
         let extras = self.extras.clone();
         let load = if matches!(self.input, Input::Mcl(_)) {
             read::load_mcl_again
@@ -180,6 +106,13 @@ impl GraphFile {
             read::load_again
         };
         self.read.begin(move || load(&path, &extras, &before));
+    }
+
+    /// Starts a running read again, because it compares the file with a replaced version.
+    pub(super) fn restart_read(&mut self, active: &Arc<ParsedFile>) {
+        if self.read.task.take().is_some() {
+            self.read_again(active);
+        }
     }
 
     /// Schedules a retry of the failed resources. The retry starts after the agent has finished
@@ -197,109 +130,16 @@ impl GraphFile {
         self.read.ended()
     }
 
-    /// Whether the last read of the file was a retry. A retry is logged only if it succeeds.
-    pub(super) fn take_retry(&mut self) -> bool {
-        std::mem::take(&mut self.retries)
-    }
-
-    /// Switches to the newly read version of the graph file, and returns the previous version.
-    pub(super) fn apply(&mut self, change: Change) -> Option<Before> {
-        (self.refused_with, self.is_reverted) = (None, false);
-        match change {
-            Change::None => None,
-            Change::Whole(mut new) => {
-                new.puppet.clone_from(&self.source.puppet);
-                if let Some((new, old)) = new.site.as_ref().zip(self.source.site.as_ref()) {
-                    new.inherit(old);
-                }
-                Some(Before::Source(std::mem::replace(&mut self.source, Arc::new(new))))
-            }
-            Change::Edit(edit, text) => {
-                let before = self.source.text.clone();
-                Arc::make_mut(&mut self.source).apply(edit, text);
-                Some(Before::Text(before))
-            }
-        }
-    }
-
-    /// Restores the previous version of the graph file after the new version was rejected. Returns
-    /// false if no previous version can be restored.
-    pub(super) fn revert(&mut self, before: Option<Before>) -> bool {
-        let source = match (before, &self.input) {
-            (Some(Before::Source(source)), _) => Some(source),
-            (Some(Before::Text(text)), Input::Yaml(path)) => {
-                read::of_text(path, text).map(Arc::new)
-            }
-            _ => None,
-        };
-        let Some(source) = source else { return false };
-        (self.source, self.is_reverted) = (source, true);
-        true
-    }
-
-    /// Records that the graph does not compile. Logs the reason if it differs from the previous
-    /// reason. `exports` is the digest of the current exports.
-    pub(super) fn refuse(&mut self, findings: &[Diagnostic], exports: String) {
-        let (why, report) = match self.source.site.as_ref().map(|site| site.describe(findings)) {
-            Some((summary, report)) => (Some(summary), report),
-            None => (
-                findings.first().map(|one| one.message.clone()),
-                diag::render_for_log("graph", &self.source.text, findings),
-            ),
-        };
-        if self.error != why {
-            warn_each(&report);
-        }
-        self.error = why;
-        self.refused_with = Some(exports);
-    }
-
-    /// Records that the file cannot be read or parsed. Logs the reason if it differs from the
-    /// previous reason.
-    pub(super) fn refuse_text(&mut self, refused: FileRefused) {
-        self.retries = false;
-        if self.error.as_ref() != Some(&refused.summary) {
-            warn_each(&refused.report);
-            tracing::error!(
-                "the reload failed, so the previous graph keeps running. Cause: {}",
-                refused.summary
-            );
-        }
-        self.error = Some(refused.summary);
-    }
-
-    /// Tries a rejected graph file again if the exports have changed. An export may have caused the
-    /// rejection. The parameter `exports` is the digest of the current exports.
-    pub(super) fn retry_with(&mut self, exports: &str) {
-        let news = self.refused_with.as_ref().is_some_and(|with| with != exports);
-        if self.is_reverted && news {
-            self.refused_with = Some(exports.to_owned());
-            self.retry();
-        }
-    }
-
-    /// Reads the graph file again if its newest version failed to compile.
-    pub(super) fn retry(&mut self) {
-        if self.is_reverted {
-            self.retries = true;
-            self.read_again();
-        }
-    }
-
-    /// Forgets a rejected deploy. If a retry of that deploy is in progress, the retry's result is
-    /// discarded.
-    pub(super) fn forget_rejected(&mut self) {
-        (self.candidate, self.waiting, self.refused_with) = (None, None, None);
-        (self.is_reverted, self.retries) = (false, false);
-        self.read = PendingRead::default();
-    }
-
     /// Logs that the file was changed.
-    pub(super) fn log_change(&self) {
+    pub(super) fn log_change(&self, graph: &str) {
         if let Input::Yaml(path) | Input::Mcl(path) = &self.input {
-            tracing::info!("{} changed, loading graph `{}`", path.display(), self.program().name);
+            tracing::info!("{} changed, loading graph `{graph}`", path.display());
         }
     }
+}
+
+pub(super) fn log_failed_reload(why: &str) {
+    tracing::error!("the reload failed, so the previous graph keeps running. Cause: {why}");
 }
 
 /// Logs a report of several lines.

@@ -4,6 +4,7 @@
 //! could block the agent for ever. However, a stream such as standard input is allowed if the user
 //! passes it explicitly.
 
+use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::{ErrorKind, IsTerminal, Read};
 use std::os::unix::fs::{FileTypeExt, OpenOptionsExt};
@@ -17,6 +18,7 @@ use super::parallel;
 use super::site::{self, LoadedSite, Secrets};
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::ident::HostName;
+use quorate_base::secrets::age;
 use quorate_base::spec::CollectRule;
 use quorate_exchange::deploy::{Directory, RunningDeploy};
 use quorate_resources::graph::{PathOf, Program, ResourceSpec};
@@ -25,7 +27,7 @@ use quorate_site::yaml::{self, Edit, Seams, TEXT_BYTES_MAX};
 
 /// A parsed graph file.
 #[derive(Clone, Debug)]
-pub(crate) struct ParsedFile {
+pub struct ParsedFile {
     /// The file's content, kept to detect changes.
     pub(crate) text: String,
     /// The parsed program.
@@ -33,11 +35,11 @@ pub(crate) struct ParsedFile {
     /// The places where the text can be split. They allow a reload to parse only the edited parts.
     seams: Seams,
     /// The deploy that the file comes from.
-    pub(crate) deploy: Option<RunningDeploy>,
+    pub deploy: Option<RunningDeploy>,
     /// What the host knew about its deploys when it took the file.
     pub(crate) history: Arc<quorate_resources::undo::History>,
     /// Set if the file is a site. The program is then the site's last expansion.
-    pub(crate) site: Option<LoadedSite>,
+    pub(crate) site: Option<Box<LoadedSite>>,
     /// Set once the program has a place for a catalog of Puppet.
     pub(crate) puppet: Option<Box<crate::agent::puppet::Spliced>>,
 }
@@ -50,7 +52,7 @@ pub(crate) struct Extras {
     /// The private key for the age files of a site.
     pub(crate) identity: Option<PathBuf>,
     /// The texts of age files that need no key, by path.
-    pub(crate) secrets: std::collections::BTreeMap<String, quorate_cluster::tls::Secret>,
+    pub(crate) secrets: BTreeMap<String, quorate_cluster::tls::Secret>,
     /// Gets the paths that a site reads.
     pub(crate) asked: AskedPaths,
 }
@@ -77,7 +79,7 @@ impl Destination {
 
 impl ParsedFile {
     /// Returns a graph without resources, for an agent that has no graph file.
-    pub(crate) fn empty() -> Self {
+    pub fn empty() -> Self {
         let program = Program { name: "empty".to_owned(), ..Program::default() };
         ParsedFile::new(String::new(), program, Seams::default())
     }
@@ -95,8 +97,8 @@ impl ParsedFile {
     }
 
     /// Returns a site that is not expanded yet.
-    pub(crate) fn of_site(site: LoadedSite) -> Self {
-        ParsedFile { site: Some(site), ..ParsedFile::empty() }
+    pub fn of_site(site: LoadedSite) -> Self {
+        ParsedFile { site: Some(Box::new(site)), ..ParsedFile::empty() }
     }
 
     /// Frees the data that is only needed to reload the file quickly. The next reload then has to
@@ -114,7 +116,7 @@ impl ParsedFile {
 }
 
 /// The result of reading the graph file again.
-pub(crate) enum FileChange {
+pub enum FileChange {
     /// The content is the same.
     Same,
     /// A few resources have changed. The string holds the file's new text.
@@ -125,7 +127,7 @@ pub(crate) enum FileChange {
 
 /// Why a graph file was rejected.
 #[derive(Clone, Debug)]
-pub(crate) struct FileRefused {
+pub struct FileRefused {
     /// One line for `quorate status`: the first error and the number of further ones.
     pub(crate) summary: String,
     /// All errors, formatted for the user.
@@ -134,7 +136,7 @@ pub(crate) struct FileRefused {
 
 impl FileRefused {
     /// Creates an error that has no position in a file.
-    pub(crate) fn new(summary: String) -> Self {
+    pub fn new(summary: String) -> Self {
         FileRefused { report: format!("error: {summary}\n"), summary }
     }
 }
@@ -205,10 +207,26 @@ pub(crate) fn load_mcl_again(
     next_site(read_mcl(path, extras.asked.clone()).map_err(FileRefused::new)?, extras, before)
 }
 
+impl Secrets {
+    /// Decrypts all age files of a site. A failure matters only where the secret is read.
+    fn decrypt(source: &expand::Source, extras: &Extras) -> Self {
+        let given =
+            extras.secrets.iter().map(|(path, text)| (path.clone(), Ok(text.expose().into())));
+        let mut all: BTreeMap<_, _> = given.collect();
+        for secret in source.secrets() {
+            all.entry(secret.path.clone()).or_insert_with(|| match &extras.identity {
+                Some(identity) => age::decrypt(&secret.encrypted, identity),
+                None => Err("start the agent with `--age-identity FILE`".to_owned()),
+            });
+        }
+        Secrets::Decrypted(Arc::new(all))
+    }
+}
+
 fn first_site(reading: Reading, extras: &Extras) -> Result<(ParsedFile, String), FileRefused> {
     let (source, rules, warnings) = accept_site(reading, extras, Destination::Stderr)?;
     let secrets = Secrets::decrypt(&source, extras);
-    Ok((ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings))
+    Ok((ParsedFile::of_site(LoadedSite::new(source.into(), secrets, rules)), warnings))
 }
 
 fn next_site(
@@ -221,7 +239,10 @@ fn next_site(
         return Ok(FileChange::Same);
     }
     let secrets = Secrets::decrypt(&source, extras);
-    Ok(FileChange::Whole(ParsedFile::of_site(LoadedSite::new(source, secrets, rules)), warnings))
+    Ok(FileChange::Whole(
+        ParsedFile::of_site(LoadedSite::new(source.into(), secrets, rules)),
+        warnings,
+    ))
 }
 
 /// Returns a site without errors, the additional collect rules, and the formatted warnings.
@@ -307,6 +328,15 @@ pub(crate) fn load_again(
         let is_same = before.site.is_none() && source.program == before.program;
         return Ok(if is_same { FileChange::Same } else { FileChange::Whole(source, warnings) });
     }
+    change_to(path, text, before)
+}
+
+/// Compares the new text of a graph file without `language` with `before`.
+pub fn change_to(
+    path: &Path,
+    text: String,
+    before: &ParsedFile,
+) -> Result<FileChange, FileRefused> {
     if text == before.text {
         return Ok(FileChange::Same);
     }
@@ -315,7 +345,7 @@ pub(crate) fn load_again(
     {
         return Ok(FileChange::Edited(edit, text));
     }
-    let (source, warnings) = parse(path, text, to)?;
+    let (source, warnings) = parse(path, text, Destination::Log)?;
     // If the previous text was not kept, compare the parsed programs instead.
     let is_same = before.text.is_empty() && source.program == before.program;
     Ok(if is_same { FileChange::Same } else { FileChange::Whole(source, warnings) })
@@ -352,11 +382,6 @@ fn parse_with(
         }
         None => Err(FileRefused { summary: summary(&name, &findings), report }),
     }
-}
-
-/// Parses an earlier, valid version of the graph file, in order to restore it.
-pub(crate) fn of_text(path: &Path, text: String) -> Option<ParsedFile> {
-    parse(path, text, Destination::Log).ok().map(|(source, _)| source)
 }
 
 /// Resolves the relative paths of input files, and returns any errors. Also drops the source

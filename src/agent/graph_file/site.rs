@@ -6,26 +6,22 @@ use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
-use super::read::{Destination, Extras, FileRefused, ParsedFile, duplicate_name};
-use super::warn_each;
+use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use crate::agent::private_files;
-use quorate_base::diag::{Diagnostic, Sources, Span};
+use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
-use quorate_base::secrets::age;
 use quorate_base::spec::{CollectRule, UndoPolicy};
 use quorate_exchange::deploy::sealed::Sealed;
-use quorate_resources::graph::{Graph, Program};
+use quorate_resources::graph::{Graph, Program, ResourceSpec};
 use quorate_resources::kind::ledger::digest;
 use quorate_site::expand::mcl::{Answers, Mode, Queries};
-use quorate_site::expand::{
-    Expansion, Host, Memo, OUTPUT, Private, Reading, SecretHolders, Source,
-};
+use quorate_site::expand::{Expansion, Host, Memo, Private, Reading, SecretHolders, Source};
 use quorate_template::matching::ThisHost;
 
 /// A compiled site, and the result of its last expansion. Clones share the site.
 #[derive(Clone)]
-pub(crate) struct LoadedSite {
+pub struct LoadedSite {
     pub(in crate::agent) source: Arc<Source>,
     /// A digest of the files. Only a host with a ledger needs it.
     digest: OnceLock<Arc<str>>,
@@ -34,44 +30,48 @@ pub(crate) struct LoadedSite {
     pub(super) rules: Vec<CollectRule>,
     memo: Arc<Mutex<Memo>>,
     /// The last expansion that had a program.
-    last: Option<Box<Expansion>>,
+    last: Option<Arc<Expansion>>,
+    /// Its number in the memo.
+    version: u64,
     /// What that expansion says about undoing, and the facts that it has read.
     undo: Arc<UndoPolicy>,
     facts: Arc<Facts>,
     /// Why the newest expansion had no program.
-    error: Option<String>,
+    error: Option<FileRefused>,
     /// The queries of mcl that had no answer in the newest expansion.
     awaited: Vec<String>,
 }
 
 #[derive(Clone)]
-pub(crate) enum Secrets {
+pub enum Secrets {
     /// The secrets of a deploy.
     Sealed(Arc<Sealed>),
     /// The text of each age file, or why the host cannot decrypt it.
     Decrypted(Arc<BTreeMap<String, Result<String, String>>>),
 }
 
+/// The values of a host that a site can read.
+#[derive(Clone, Copy)]
+pub(crate) struct SiteInputs<'a> {
+    pub(crate) me: &'a ThisHost,
+    pub(crate) facts: &'a Arc<Facts>,
+    pub(crate) outputs: &'a BTreeMap<ResourceId, String>,
+    pub(crate) answers: &'a Arc<Answers>,
+    pub(crate) mode: Mode,
+}
+
+/// How an expansion differs from the one before.
+pub(crate) enum ProgramChange {
+    None,
+    /// Only these resources differ, and they have kept their names and the terms of their exports.
+    Edited(Vec<ResourceSpec>),
+    Whole,
+}
+
 impl fmt::Debug for LoadedSite {
     /// Omits the secrets.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.source.fmt(f)
-    }
-}
-
-impl Secrets {
-    /// Decrypts all age files of a site. A failure matters only where the secret is read.
-    pub(super) fn decrypt(source: &Source, extras: &Extras) -> Self {
-        let given =
-            extras.secrets.iter().map(|(path, text)| (path.clone(), Ok(text.expose().into())));
-        let mut all: BTreeMap<_, _> = given.collect();
-        for secret in source.secrets() {
-            all.entry(secret.path.clone()).or_insert_with(|| match &extras.identity {
-                Some(identity) => age::decrypt(&secret.encrypted, identity),
-                None => Err("start the agent with `--age-identity FILE`".to_owned()),
-            });
-        }
-        Secrets::Decrypted(Arc::new(all))
     }
 }
 
@@ -99,31 +99,24 @@ pub(crate) fn accept(reading: Reading, to: Destination) -> Result<(Source, Strin
 }
 
 impl LoadedSite {
-    pub(crate) fn new(source: Source, secrets: Secrets, rules: Vec<CollectRule>) -> Self {
-        let (digest, memo, last, undo, facts, error) = Default::default();
+    pub fn new(source: Arc<Source>, secrets: Secrets, rules: Vec<CollectRule>) -> Self {
         LoadedSite {
-            source: Arc::new(source),
+            source,
             secrets,
             rules,
-            digest,
-            memo,
-            last,
-            undo,
-            facts,
-            error,
+            digest: OnceLock::new(),
+            memo: Arc::default(),
+            last: None,
+            version: 0,
+            undo: Arc::default(),
+            facts: Arc::default(),
+            error: None,
             awaited: Vec::new(),
         }
     }
 
     fn memo(&self) -> MutexGuard<'_, Memo> {
         self.memo.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Tells the mcl roles their results in `old`.
-    pub(super) fn inherit(&self, old: &LoadedSite) {
-        if !Arc::ptr_eq(&self.memo, &old.memo) {
-            self.memo().mcl.inherit(&old.memo().mcl);
-        }
     }
 
     /// Whether a site that was just read would give the same result as this one.
@@ -137,21 +130,41 @@ impl LoadedSite {
             && !self.last.as_deref().is_some_and(has_error)
     }
 
-    /// The summary and the report of errors in this site.
-    pub(in crate::agent) fn describe(&self, findings: &[Diagnostic]) -> (String, String) {
-        let sources = self.source.sources();
-        (summary(sources, findings), sources.render_for_log(findings))
+    /// Decrypts the secrets, and hides them in all later messages.
+    fn open_secrets(&self, me: &ThisHost) -> BTreeMap<String, Result<String, String>> {
+        let secrets = match (&self.secrets, &me.key) {
+            (Secrets::Decrypted(all), _) => BTreeMap::clone(all),
+            (Secrets::Sealed(sealed), Some(key)) => sealed
+                .open(&me.host, key)
+                .into_iter()
+                .map(|(path, text)| (path, Ok(text)))
+                .collect(),
+            (Secrets::Sealed(_), None) => BTreeMap::new(),
+        };
+        for (secret, text) in
+            self.source.secrets().filter_map(|it| Some((it, secrets.get(&it.path)?.as_ref().ok()?)))
+        {
+            // Each version of the file is its own owner, so that previews cannot push one out.
+            quorate_base::secrets::keep(&String::from_utf8_lossy(&secret.encrypted), text);
+        }
+        secrets
     }
 
-    /// Logs what an expansion has found, unless the one before had found it too. A failed resource
-    /// reports its error itself.
-    fn log(&self, new: &Expansion) {
-        let last = self.last.as_ref();
-        let is_new = |found: &&Diagnostic| !last.is_some_and(|last| last.findings.contains(found));
-        let warnings = new.findings.iter().filter(|found| !found.is_error()).filter(is_new);
-        warn_each(&self.describe(&warnings.cloned().collect::<Vec<_>>()).1);
-        for why in new.kept.iter().filter(|why| !last.is_some_and(|last| last.kept.contains(why))) {
-            tracing::error!("a declaration keeps its last result. Cause: {why}");
+    /// Compares the newest program of the memo with that of the last expansion.
+    fn change_to(&self, program: &Program) -> ProgramChange {
+        let Some(before) = self.last.as_ref().and_then(|last| last.program.as_ref()) else {
+            return ProgramChange::Whole;
+        };
+        match self.memo().edited_since(self.version) {
+            Some([]) => ProgramChange::None,
+            Some(indexes) => {
+                let edited = indexes.iter().map(|index| program.resources[*index].clone());
+                ProgramChange::Edited(edited.collect())
+            }
+            None if **before == *program => ProgramChange::None,
+            None => {
+                program.edited_since(before).map_or(ProgramChange::Whole, ProgramChange::Edited)
+            }
         }
     }
 
@@ -254,65 +267,97 @@ impl ParsedFile {
     /// The errors because of which the program, or a part of it, is that of an earlier expansion.
     pub(crate) fn stale(&self) -> impl Iterator<Item = &String> {
         let kept = self.site.iter().flat_map(|site| &site.last).flat_map(|last| &last.kept);
-        self.site.iter().flat_map(|site| &site.error).chain(kept)
+        self.site.iter().flat_map(|site| &site.error).map(|error| &error.summary).chain(kept)
     }
 
-    /// Expands the site, and returns whether the program has changed. Forgets the outputs that the
-    /// new program lacks.
+    pub(crate) fn uses_puppet(&self) -> bool {
+        self.puppet.is_some() || self.site.as_ref().is_some_and(|site| site.source.uses_puppet())
+    }
+
+    /// A copy that can fall back on the catalog of `old`, and on the results of its mcl roles.
+    pub(crate) fn as_successor_of(&self, old: &ParsedFile) -> ParsedFile {
+        if let Some((new, old)) = self.site.as_ref().zip(old.site.as_ref())
+            && !Arc::ptr_eq(&new.memo, &old.memo)
+        {
+            new.memo().mcl.inherit(&old.memo().mcl);
+        }
+        let mut successor = self.clone();
+        successor.puppet.clone_from(&old.puppet);
+        successor
+    }
+
+    /// Expands the site. After an error, it keeps its program and counts as stale.
     pub(crate) fn expand(
         &mut self,
-        (me, facts): (&ThisHost, &Facts),
-        outputs: &mut BTreeMap<ResourceId, String>,
-        (answers, mode): (Arc<Answers>, Mode),
-    ) -> Result<bool, Vec<Diagnostic>> {
-        let Some(site) = &mut self.site else { return Ok(false) };
-        let secrets = match (&site.secrets, &me.key) {
-            (Secrets::Decrypted(all), _) => BTreeMap::clone(all),
-            (Secrets::Sealed(sealed), Some(key)) => sealed
-                .open(&me.host, key)
-                .into_iter()
-                .map(|(path, text)| (path, Ok(text)))
-                .collect(),
-            (Secrets::Sealed(_), None) => BTreeMap::new(),
-        };
-        for (secret, text) in
-            site.source.secrets().filter_map(|it| Some((it, secrets.get(&it.path)?.as_ref().ok()?)))
-        {
-            // Each version of the file is its own owner, so that previews cannot push one out.
-            quorate_base::secrets::keep(&String::from_utf8_lossy(&secret.encrypted), text);
+        inputs: SiteInputs<'_>,
+    ) -> Result<ProgramChange, Vec<Diagnostic>> {
+        let expanded = self.try_to_expand(inputs);
+        let error = expanded.as_ref().err().map(|findings| self.refusal(findings));
+        if let Some(site) = &mut self.site {
+            site.error = error;
         }
-        let private = Private { secrets, outputs: outputs.clone() };
-        let host = Host { me, facts, private: Some(&private) };
-        let mut memo = site.memo();
-        memo.mcl.answers = answers;
-        memo.mcl.mode = mode;
-        let new = site.source.for_host(host, &mut memo);
-        let awaited = memo.mcl.awaited();
-        let undo = memo.undo.clone();
-        drop(memo);
-        site.awaited = awaited;
-        let Some(program) = new.program.clone() else { return Err(new.findings) };
-        let before = site.last.as_ref().and_then(|last| last.program.as_ref());
-        let is_new = before.is_none_or(|before| *before != program);
-        if is_new {
-            self.program = site.with_rules(&program)?;
-            let own = program.resources.iter().filter(|spec| spec.id.kind() == OUTPUT);
-            *outputs = own.filter_map(|spec| outputs.remove_entry(&spec.id)).collect();
-        }
-        site.log(&new);
-        site.undo = undo;
-        site.facts = Arc::new(facts.clone());
-        (site.last, site.error) = (Some(Box::new(new)), None);
-        Ok(is_new)
+        expanded
     }
 
-    /// Records that an expansion has failed, and logs a new reason.
-    pub(crate) fn keep_program(&mut self, findings: &[Diagnostic]) {
-        let Some(site) = &mut self.site else { return };
-        let (summary, report) = site.describe(findings);
-        if site.error.as_ref() != Some(&summary) {
-            warn_each(&report);
+    fn try_to_expand(&mut self, inputs: SiteInputs<'_>) -> Result<ProgramChange, Vec<Diagnostic>> {
+        let Some(site) = &mut self.site else { return Ok(ProgramChange::None) };
+        let SiteInputs { me, facts, outputs, answers, mode } = inputs;
+        let private = Private { secrets: site.open_secrets(me), outputs: outputs.clone() };
+
+        let mut memo = site.memo.lock().unwrap_or_else(PoisonError::into_inner);
+        memo.mcl.answers = answers.clone();
+        memo.mcl.mode = mode;
+        let new = site.source.for_host(Host { me, facts, private: Some(&private) }, &mut memo);
+        site.awaited = memo.mcl.awaited();
+        let undo = memo.undo.clone();
+        let version = memo.version;
+        drop(memo);
+
+        let Some(program) = &new.program else { return Err(new.findings) };
+        let change = site.change_to(program);
+        if !matches!(change, ProgramChange::None) {
+            self.program = site.with_rules(program)?;
         }
-        site.error = Some(summary);
+        site.undo = undo;
+        site.version = version;
+        site.facts = facts.clone();
+        site.last = Some(Arc::new(new));
+        Ok(change)
+    }
+
+    /// Formats the errors that keep this file from running.
+    pub(crate) fn refusal(&self, findings: &[Diagnostic]) -> FileRefused {
+        match self.site.as_ref().map(|site| site.source.sources()) {
+            Some(sources) => FileRefused {
+                summary: summary(sources, findings),
+                report: sources.render_for_log(findings),
+            },
+            None => FileRefused {
+                summary: findings.first().map(|first| first.message.clone()).unwrap_or_default(),
+                report: diag::render_for_log("graph", &self.text, findings),
+            },
+        }
+    }
+
+    /// Formats what the newest expansion has found, unless `old` had found it in the same files. A
+    /// failed resource reports its error itself.
+    pub(crate) fn findings_since(&self, old: &ParsedFile) -> String {
+        let Some(site) = &self.site else { return String::new() };
+        let old = old.site.as_ref().filter(|old| Arc::ptr_eq(&old.source, &site.source));
+        if let Some(error) = &site.error {
+            let old = old.and_then(|old| old.error.as_ref());
+            let is_new = old.is_none_or(|old| old.summary != error.summary);
+            return if is_new { error.report.clone() } else { String::new() };
+        }
+
+        let old = old.and_then(|old| old.last.clone()).unwrap_or_default();
+        let new = site.last.clone().unwrap_or_default();
+        let warnings =
+            new.findings.iter().filter(|it| !it.is_error() && !old.findings.contains(it));
+        let mut report = site.source.sources().render_for_log(&Vec::from_iter(warnings.cloned()));
+        for why in new.kept.iter().filter(|why| !old.kept.contains(why)) {
+            report += &format!("\nerror: a declaration keeps its last result. Cause: {why}");
+        }
+        report
     }
 }

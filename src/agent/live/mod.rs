@@ -135,11 +135,6 @@ impl Live {
         self.is_used() && self.reader.has_changed().unwrap_or(false)
     }
 
-    /// Makes the answers news again, because the expansion that took them was discarded.
-    pub(super) fn offer_again(&mut self) {
-        self.reader.mark_changed();
-    }
-
     /// Waits until new answers are due. Dropping the future loses none.
     pub(super) async fn next(&self) {
         drop(self.reader.clone().changed().await);
@@ -157,9 +152,8 @@ impl Live {
         self.rests_until = Instant::now() + (took * REST_FACTOR).max(REST_MIN);
     }
 
-    /// Follows these queries too. Returns whether any of them is new.
-    pub(super) fn start(&mut self, queries: &Queries) -> bool {
-        let before = self.followed.len();
+    /// Follows these queries too.
+    pub(super) fn start(&mut self, queries: &Queries) {
         for query in queries.keys() {
             if self.followed.contains_key(query) {
                 continue;
@@ -173,7 +167,6 @@ impl Live {
                 self.tasks.spawn(async { _ = task.await });
             }
         }
-        self.followed.len() > before
     }
 
     /// Starts the queries again that have failed, such as a command whose program was missing.
@@ -195,14 +188,6 @@ impl Live {
                 false
             });
         }
-    }
-
-    /// The kinds whose exports a query lists.
-    pub(super) fn listed_kinds(&self) -> Vec<&'static str> {
-        self.followed
-            .keys()
-            .filter_map(|query| if let Query::Exports(kind) = query { Some(*kind) } else { None })
-            .collect()
     }
 
     /// Notes what a `value` resource has sent.

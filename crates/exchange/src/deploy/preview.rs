@@ -321,7 +321,9 @@ fn settled(
     let me = this_host(&scene.site, host);
     let (site, overrides) = (&scene.site, &Overrides::default());
     let known = KnownExports { now: true, once: true };
-    let input = Input { program, me: &me, site, exports, known, overrides };
+    // A preview plans each of its programs at another time.
+    let version = now.as_secs();
+    let input = Input { program, version, me: &me, site, exports, known, overrides };
     let mut plan = planner.step(now, input)?;
     for _ in 0..WAITS_MAX {
         let Some(next) = planner.next_look().filter(|_| planner.is_waiting()) else { break };

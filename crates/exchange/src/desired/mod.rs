@@ -2,7 +2,7 @@
 //! The planner has no side effects and reads no clock: callers pass the time to [`Planner::step`].
 
 use std::collections::BTreeSet;
-use std::sync::{Arc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 
 use crate::exchange::collector::{
@@ -13,7 +13,9 @@ use crate::exchange::{Collection, Export, Policy, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{CollectRule, Meta, Semaphore};
-use quorate_resources::graph::{self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec};
+use quorate_resources::graph::{
+    self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec, Vertex,
+};
 use quorate_template::matching::ThisHost;
 
 pub mod own_exports;
@@ -47,6 +49,8 @@ impl Overrides {
 pub struct Input<'a> {
     /// The graph file.
     pub program: &'a Arc<Program>,
+    /// The number of `program`. Another program must have another number.
+    pub version: u64,
     /// This host, with its labels.
     pub me: &'a ThisHost,
     /// The site data: host labels, decommissioned hosts and the export policy.
@@ -92,11 +96,12 @@ pub struct Planner {
     collector: Collector,
     made_of: Option<MadeOf>,
     graph: Arc<Graph>,
+    previous: Option<PreviousGraph>,
     /// The warning to show if a `hosts` list names this host in the wrong case, such as `Web1` for
     /// `web1`.
     misnamed: Option<String>,
     /// The resources that this host has collected from other hosts and now applies.
-    collected: Vec<Collected>,
+    collected: Arc<Vec<Collected>>,
     /// The collected resources that the agent has removed from this host since the last call to
     /// [`Planner::step`].
     removed: Vec<ResourceId>,
@@ -113,12 +118,19 @@ pub struct Planner {
     judged: usize,
 }
 
+/// The graph before the last [`Planner::amend`]. The engine has usually dropped it by the next
+/// call, which then updates it in place. So two graphs take turns, and neither is copied.
+#[derive(Clone)]
+struct PreviousGraph {
+    graph: Arc<Graph>,
+    /// The vertices that it lacks.
+    missed: Vec<Arc<Vertex>>,
+}
+
 /// The input from which the last graph was computed. The exports are not stored here.
 #[derive(Clone)]
 struct MadeOf {
-    /// The parsed graph file. The pointer is weak, so that the agent can update the `Program` in
-    /// place when the file is edited. A second `Arc` would force the agent to copy the `Program`.
-    program: Weak<Program>,
+    version: u64,
     me: ThisHost,
     site: Arc<Site>,
     overrides: Overrides,
@@ -127,7 +139,7 @@ struct MadeOf {
 impl MadeOf {
     fn new(input: &Input<'_>) -> Self {
         MadeOf {
-            program: Arc::downgrade(input.program),
+            version: input.version,
             me: input.me.clone(),
             site: Arc::clone(input.site),
             overrides: input.overrides.clone(),
@@ -135,7 +147,7 @@ impl MadeOf {
     }
 
     fn is(&self, input: &Input<'_>) -> bool {
-        std::ptr::eq(self.program.as_ptr(), Arc::as_ptr(input.program))
+        self.version == input.version
             && Arc::ptr_eq(&self.site, input.site)
             && self.me == *input.me
             && self.overrides == *input.overrides
@@ -160,7 +172,7 @@ impl Planner {
     /// Plans the graph that should run now. If the program has mistakes, the planner returns them
     /// and keeps its previous graph and collected resources.
     pub fn step(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {
-        let Input { program, me, site, exports, known, overrides } = input;
+        let Input { program, version, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
             // Reject duplicate resources before evaluating the collect rules. Evaluation changes
@@ -174,6 +186,7 @@ impl Planner {
             now,
             collector::Input {
                 program,
+                version,
                 me,
                 site,
                 exports,
@@ -213,7 +226,8 @@ impl Planner {
         messages.extend(self.misnamed.clone());
         self.made_of = Some(MadeOf::new(&input));
         self.graph = Arc::clone(&graph);
-        self.collected = collection.resources;
+        self.previous = None;
+        self.collected = Arc::new(collection.resources);
         let (is_whole, pending_removals) = (!collection.is_withheld, collection.pending_removals);
         Ok(Plan {
             graph,
@@ -253,55 +267,56 @@ impl Planner {
         graph::amend_collected(&self.graph, &applied)
     }
 
-    /// Replaces local resources in the current graph by their edited versions. Returns `None` if
-    /// the edit may affect other resources; the caller must then use [`Planner::step`]. Do not call
-    /// this method if the graph file has collect rules. Editing a local resource can change what
-    /// those rules collect.
-    pub fn amend(
-        &mut self,
-        resources: &[ResourceSpec],
+    /// The vertices that edited resources change. Returns `None` if the edit may affect other
+    /// resources; the caller must then use [`Planner::step`]. So must a program with collect rules,
+    /// because a local resource can change what those collect.
+    pub fn edited_vertices(
+        &self,
+        mut resources: Vec<ResourceSpec>,
         overrides: &Overrides,
-    ) -> Option<Arc<Graph>> {
-        let amended = if overrides.is_usual() {
-            graph::amend(&self.graph, resources)
-        } else {
-            let mut resources = resources.to_vec();
-            resources
-                .iter_mut()
-                .for_each(|one| overrides.apply(one.id.kind(), Arc::make_mut(&mut one.meta)));
-            graph::amend(&self.graph, &resources)
-        };
-        self.graph = amended?;
-        Some(Arc::clone(&self.graph))
+    ) -> Option<Vec<Vertex>> {
+        if !overrides.is_usual() {
+            for spec in &mut resources {
+                overrides.apply(spec.id.kind(), Arc::make_mut(&mut spec.meta));
+            }
+        }
+        graph::edited_vertices(&self.graph, &resources)
+    }
+
+    /// Puts the result of [`Planner::edited_vertices`] into the graph.
+    pub fn amend(&mut self, vertices: Vec<Vertex>) {
+        if vertices.is_empty() {
+            return;
+        }
+        let first = || PreviousGraph { graph: self.graph.clone(), missed: Vec::new() };
+        let PreviousGraph { mut graph, missed } = self.previous.take().unwrap_or_else(first);
+        let vertices: Vec<_> = vertices.into_iter().map(Arc::new).collect();
+        for vertex in missed.iter().chain(&vertices) {
+            Arc::make_mut(&mut graph).vertices.insert(vertex.id.clone(), vertex.clone());
+        }
+
+        let graph = std::mem::replace(&mut self.graph, graph);
+        self.previous = Some(PreviousGraph { graph, missed: vertices });
+    }
+
+    /// The newest graph.
+    pub fn graph(&self) -> &Arc<Graph> {
+        &self.graph
     }
 
     /// Records that the agent has removed a collected resource because no host exports it any more.
     /// The next plan then does not remove the resource again.
     pub fn removed(&mut self, id: &ResourceId) {
-        self.collected.retain(|one| one.id != *id);
+        Arc::make_mut(&mut self.collected).retain(|one| one.id != *id);
         self.removed.push(id.clone());
         // The resource is gone from `collected`, but is still in the graph. Force the next call to
         // `step` to compile a new graph.
         self.made_of = None;
     }
 
-    /// Whether the last plan was computed from `program` and `me`. `program` is compared by
-    /// pointer, and `me` by value.
-    pub fn is_of(&self, program: &Arc<Program>, me: &ThisHost) -> bool {
-        let same = |of: &MadeOf| std::ptr::eq(of.program.as_ptr(), Arc::as_ptr(program));
-        self.made_of.as_ref().is_some_and(|of| same(of) && of.me == *me)
-    }
-
-    /// Replaces the planner's pointer to the parsed graph file with `program`. The old and the new
-    /// program must have the same content.
-    ///
-    /// Call this after parsing an unchanged graph file into a new `Arc`. The planner compares
-    /// programs by pointer, so the new `Arc` would otherwise count as a change.
-    pub fn is_now(&mut self, program: &Arc<Program>) {
-        self.collector.program_is_now(program);
-        if let Some(of) = &mut self.made_of {
-            of.program = Arc::downgrade(program);
-        }
+    /// Whether the last plan was computed from this version of the program, and for `me`.
+    pub fn is_of(&self, version: u64, me: &ThisHost) -> bool {
+        self.made_of.as_ref().is_some_and(|of| of.version == version && of.me == *me)
     }
 
     /// Makes the next plan ignore the `max_drop` limit of a collect rule.

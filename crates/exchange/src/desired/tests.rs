@@ -2,6 +2,7 @@
 //! tests check that both ways give the same graph.
 
 use std::fmt::Debug;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -54,21 +55,25 @@ fn export(from: &str, name: &str, content: &str) -> Arc<Export> {
 /// A parsed graph file, and the host h1 that runs it. There are no labels and no policy.
 struct Place {
     program: Arc<Program>,
+    version: u64,
     me: ThisHost,
     site: Arc<Site>,
 }
+
+static VERSIONS: AtomicU64 = AtomicU64::new(0);
 
 impl Place {
     fn new(text: &str) -> Self {
         let program = Arc::new(yaml::parse(text).0.expect("the file is good"));
         let me = ThisHost::new(HostName::parse("h1").expect("a host name"));
-        Place { program, me, site: Arc::default() }
+        let version = VERSIONS.fetch_add(1, Ordering::Relaxed);
+        Place { program, version, me, site: Arc::default() }
     }
 
     fn step(&self, planner: &mut Planner, exports: &[Arc<Export>], overrides: &Overrides) -> Plan {
-        let Place { program, me, site } = self;
+        let Place { program, version, me, site } = self;
         let known = KnownExports { now: true, once: true };
-        let input = Input { program, me, site, exports, known, overrides };
+        let input = Input { program, version: *version, me, site, exports, known, overrides };
         planner.step(Duration::ZERO, input).expect("it compiles")
     }
 }
@@ -143,8 +148,7 @@ fn step_gives_the_same_as_compiling_everything() {
         for (what, exports, amends) in &table {
             let mut planner = before.clone();
             let next = place.step(&mut planner, exports, &overrides);
-            let mut fresh =
-                Planner { collected: before.collected().to_vec(), ..Planner::default() };
+            let mut fresh = Planner { collected: before.collected.clone(), ..Planner::default() };
             let whole = place.step(&mut fresh, exports, &overrides);
             assert_eq!(next.graph, whole.graph, "{what}");
             assert_eq!(next.messages, whole.messages, "{what}");
@@ -164,9 +168,10 @@ fn refused_graph_leaves_collected_resources_as_they_are() {
     let (mut planner, overrides) = (Planner::default(), Overrides::default());
     let exports = [export("h2", "a", "x")];
     let first = good.step(&mut planner, &exports, &overrides);
-    let Place { program, me, site } = &bad;
+    let Place { program, version, me, site } = &bad;
     let known = KnownExports { now: true, once: true };
-    let input = Input { program, me, site, exports: &[], known, overrides: &overrides };
+    let input =
+        Input { program, version: *version, me, site, exports: &[], known, overrides: &overrides };
     let found = planner.step(Duration::ZERO, input).err().expect("it is declared twice");
     assert_eq!(found[0].message, "file[/d] is declared twice for this host");
     assert_eq!(planner.collected().len(), 1);
@@ -183,12 +188,30 @@ fn edited_resource_amends_the_graph_of_the_last_step() {
     let (old, new) = (Place::new(&text("x")), Place::new(&text("y")));
     let (mut planner, overrides) = (Planner::default(), Overrides::default());
     old.step(&mut planner, &[], &overrides);
-    let edited = &new.program.resources[..1];
-    let amended = planner.amend(edited, &overrides).expect("the edit is isolated");
+    let edited = planner.edited_vertices(new.program.resources[..1].to_vec(), &overrides);
+    planner.amend(edited.expect("the edit is isolated"));
+    let amended = planner.graph().clone();
     let next = new.step(&mut planner, &[], &overrides);
     assert!(Arc::ptr_eq(&next.graph, &amended), "a step finds nothing left to do");
     let whole = new.step(&mut Planner::default(), &[], &overrides);
     assert_eq!(whole.graph, amended);
+}
+
+#[test]
+fn amended_graph_keeps_earlier_edits() {
+    let place = |[a, b]: [u8; 2]| {
+        let files = format!("[{{name: /a, content: a{a}}}, {{name: /b, content: b{b}}}]");
+        Place::new(&format!("graph: g\nresources:\n  file: {files}\n"))
+    };
+    let overrides = Overrides::default();
+    let mut planner = Planner::default();
+    place([0, 0]).step(&mut planner, &[], &overrides);
+    for contents in [[1, 0], [1, 1], [1, 2], [0, 2]] {
+        let new = place(contents);
+        let edited = planner.edited_vertices(new.program.resources.clone(), &overrides);
+        planner.amend(edited.unwrap());
+        assert_eq!(*planner.graph(), new.step(&mut Planner::default(), &[], &overrides).graph);
+    }
 }
 
 #[test]

@@ -13,8 +13,13 @@ use crate::kind;
 /// `None` if the update may affect other resources, for example because it adds a resource or
 /// changes a path or a `recv`.
 pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
+    Some(replace(old, edited_vertices(old, specs)?))
+}
+
+/// The vertices that [`amend`] would replace in `old`.
+pub fn edited_vertices(old: &Graph, specs: &[ResourceSpec]) -> Option<Vec<Vertex>> {
     let here = specs.iter().filter(|spec| !spec.export.as_ref().is_some_and(|one| one.hidden));
-    replace(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))
+    differing(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))
 }
 
 /// Copies the graph `old`, and updates the field values of the collected resources. `collected`
@@ -30,11 +35,11 @@ pub fn amend_collected(old: &Arc<Graph>, collected: &[Collected]) -> Option<Arc<
         })
     };
     let changed = collected.iter().filter(|one| !same(one));
-    replace(old, changed.map(|one| collected_vertex(kind::all(), one).ok()))
+    let vertices = changed.map(|one| collected_vertex(kind::all(), one).ok());
+    Some(replace(old, differing(old, vertices)?))
 }
 
-/// Returns a copy of `old` in which `vertices` replace the vertices with the same IDs.
-fn replace(old: &Arc<Graph>, vertices: impl Iterator<Item = Option<Vertex>>) -> Option<Arc<Graph>> {
+fn differing(old: &Graph, vertices: impl Iterator<Item = Option<Vertex>>) -> Option<Vec<Vertex>> {
     let mut changed = Vec::new();
     for after in vertices {
         let after = after?;
@@ -43,12 +48,17 @@ fn replace(old: &Arc<Graph>, vertices: impl Iterator<Item = Option<Vertex>>) -> 
             changed.push(concerns_only_itself(before, &after).then_some(after)?);
         }
     }
+    Some(changed)
+}
+
+/// Returns a copy of `old` in which `changed` replace the vertices with the same IDs.
+fn replace(old: &Arc<Graph>, changed: Vec<Vertex>) -> Arc<Graph> {
     if changed.is_empty() {
-        return Some(Arc::clone(old));
+        return Arc::clone(old);
     }
     let mut new = Graph::clone(old);
     new.vertices.extend(changed.into_iter().map(|one| (one.id.clone(), Arc::new(one))));
-    Some(Arc::new(new))
+    Arc::new(new)
 }
 
 fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {

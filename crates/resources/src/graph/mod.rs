@@ -20,7 +20,7 @@ mod rank;
 mod related;
 mod sets;
 
-pub use amend::{amend, amend_collected};
+pub use amend::{amend, amend_collected, edited_vertices};
 pub(crate) use automatic_edges::add_unless_cyclic;
 pub use compile::compile_counting;
 pub use compile::{Compiled, compile, compile_with, stated_edges};

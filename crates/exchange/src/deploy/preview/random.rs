@@ -139,6 +139,7 @@ fn program(directory: &Directory, host: &HostName) -> Arc<Program> {
 struct SimulatedHost {
     me: ThisHost,
     program: Arc<Program>,
+    version: u64,
     roster: Roster,
     planner: Planner,
     now: Duration,
@@ -150,11 +151,17 @@ impl SimulatedHost {
         SimulatedHost {
             me: this_host(site, host),
             program,
+            version: 0,
             roster: Roster::default(),
             planner: Planner::default(),
             now: Duration::ZERO,
             graph: Ok(Arc::default()),
         }
+    }
+
+    fn deploy(&mut self, programs: &Programs) {
+        self.program = programs.after.clone();
+        self.version = 1;
     }
 
     async fn read(&mut self, store: &MemoryStore) {
@@ -194,8 +201,15 @@ impl SimulatedHost {
             self.now += Duration::from_millis(10);
             let known = KnownExports { now: true, once: true };
             let (program, me) = (&self.program, &self.me);
-            let input =
-                Input { program, me, site, exports: &exports, known, overrides: &overrides };
+            let input = Input {
+                program,
+                version: self.version,
+                me,
+                site,
+                exports: &exports,
+                known,
+                overrides: &overrides,
+            };
             self.graph = self.planner.step(self.now, input).map(|plan| plan.graph);
             let gone = self.planner.collected().iter().filter(|one| one.gone);
             let gone: Vec<ResourceId> = gone.map(|one| one.id.clone()).collect();
@@ -256,12 +270,12 @@ async fn play(seed: u64) -> (usize, bool) {
             0 => host.publish(&store, &site).await,
             1 => host.read(&store).await,
             2 => host.compile(&site),
-            _ if round > 8 => host.program = Arc::clone(&hosts[&host.me.host].after),
+            _ if round > 8 => host.deploy(&hosts[&host.me.host]),
             _ => {}
         }
     }
     for host in &mut simulated {
-        host.program = Arc::clone(&hosts[&host.me.host].after);
+        host.deploy(&hosts[&host.me.host]);
         host.publish(&store, &site).await;
     }
     let scene = Scene { site: Arc::clone(&site), hosts, ..Scene::default() };

@@ -19,7 +19,7 @@
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, LazyLock, OnceLock, Weak};
+use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use super::site::policy::{Judge, Policy};
@@ -66,9 +66,10 @@ use self::trace::Trace;
 /// The input for one call of [`Collector::step`].
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
-    /// The graph file. If this is the same pointer as in the previous step, the file has not
-    /// changed.
+    /// The graph file.
     pub program: &'a Arc<Program>,
+    /// The number of `program`. Another program must have another number.
+    pub version: u64,
     /// This host.
     pub me: &'a ThisHost,
     /// The site settings: host labels, decommissioned hosts and the export policy.
@@ -104,6 +105,7 @@ impl<'a> Input<'a> {
         let known = KnownExports::default();
         Input {
             program,
+            version: 0,
             me,
             site,
             exports,
@@ -138,8 +140,8 @@ impl Default for KnownExports {
 /// [`Collector::step`], so the cost of a call depends only on what has changed.
 #[derive(Clone, Default)]
 pub struct Collector {
-    /// The parsed graph file from the previous call of [`Collector::step`].
-    program: Weak<Program>,
+    /// [`Input::version`] in the previous call of [`Collector::step`].
+    version: Option<u64>,
     /// The values of [`Input::me`] and [`Input::site`] in the previous call of [`Collector::step`].
     place: Option<(ThisHost, Arc<Site>)>,
     /// The part of the graph file that applies on this host. `None` if the whole file applies.
@@ -216,18 +218,11 @@ impl Collector {
         Arc::clone(self.program_here.as_ref().unwrap_or(program))
     }
 
-    /// Call this function when the graph file was parsed again but has not changed. The collector
-    /// detects changes by comparing `Program` pointers. This function stores the new pointer, so
-    /// that the cached results stay valid. The caller must ensure that the content is the same.
-    pub(crate) fn program_is_now(&mut self, program: &Arc<Program>) {
-        self.program = Arc::downgrade(program);
-    }
-
     /// Compiles the rules that have changed. If the graph file or the site settings have changed,
     /// also discards the cached results that depend on them.
     fn compile(&mut self, input: &Input<'_>) {
         let Input { program, me, site, .. } = *input;
-        let same_program = std::ptr::eq(self.program.as_ptr(), Arc::as_ptr(program));
+        let same_program = self.version.replace(input.version) == Some(input.version);
         let before = self.place.replace((me.clone(), Arc::clone(site)));
         let same_host = before.as_ref().is_some_and(|(before, _)| before == me);
         let same = |is_same: fn(&Site, &Site) -> bool| {
@@ -241,10 +236,6 @@ impl Collector {
             return;
         }
         if !(same_program && same_host) {
-            // Keep only a weak pointer. A reload of the graph file edits the `Program` through
-            // `Arc::make_mut`. With a second strong pointer, that call would copy the whole
-            // `Program`.
-            self.program = Arc::downgrade(program);
             self.program_here = match program.on_host(me) {
                 Cow::Borrowed(_) => None,
                 Cow::Owned(here) => Some(Arc::new(here)),

@@ -30,6 +30,14 @@ pub struct Header {
     pub topics: BTreeSet<ExportTopic>,
 }
 
+impl Header {
+    /// Whether a file with this header need not be written for `new`. A newer revision alone is no
+    /// change.
+    pub fn covers(&self, new: &Header) -> bool {
+        self.store == new.store && self.revision <= new.revision && self.topics == new.topics
+    }
+}
+
 /// The content of a file.
 #[derive(Debug, Default)]
 pub struct SavedExports {

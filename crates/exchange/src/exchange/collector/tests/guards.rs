@@ -48,7 +48,7 @@ impl Host {
             applied: &self.last.resources,
             awaited: &self.awaited,
             accepted: &accepted,
-            ..Input::new(&self.site.program, &self.site.me, &site, &exports)
+            ..self.site.input(&site, &exports)
         };
         self.last = self.collector.step(Duration::from_secs(second), input);
         &self.last
@@ -131,9 +131,9 @@ fn guard_that_returns_brings_back_no_older_exports() {
     let rule = |expect: &str| Host::new(&format!("rule: r, {expect}{GATHER}"));
     let mut host = rule("expect: {min: 2}, ");
     host.sees(0, &["a", "b"]);
-    host.site.program = rule("").site.program;
+    host.site.edit(rule("").site.program);
     host.sees(1, &["c"]);
-    host.site.program = rule("expect: {min: 2}, ").site.program;
+    host.site.edit(rule("expect: {min: 2}, ").site.program);
     assert_eq!(host.list(2, &["c"]), Some("c "));
 }
 
@@ -167,7 +167,7 @@ fn template_that_fails_for_all_exports_drops_none() {
     let mut host = Host::new(&format!("rule: r, {GATHER}"));
     host.sees(0, &["a", "b"]);
     let edited = format!("rule: r, {}", GATHER.replace("e.host", "e.labels.port"));
-    host.site.program = Host::new(&edited).site.program;
+    host.site.edit(Host::new(&edited).site.program);
     assert_eq!(host.list(1, &["a", "b", "c=3"]), Some("a b "));
 }
 

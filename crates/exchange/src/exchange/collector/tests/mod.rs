@@ -81,6 +81,7 @@ fn file(from: &str, name: &str, path: &str) -> Export {
 struct Try {
     exports: Vec<Export>,
     program: Arc<Program>,
+    version: u64,
     previous: Vec<Collected>,
     me: ThisHost,
     hosts: BTreeMap<HostName, HostInfo>,
@@ -113,6 +114,7 @@ fn site(exports: Vec<Export>, rest: &str) -> Try {
     Try {
         exports,
         program: Arc::new(program(rest)),
+        version: 0,
         previous: Vec::new(),
         me: ThisHost::new(host("lb1")),
         hosts: BTreeMap::new(),
@@ -122,6 +124,15 @@ fn site(exports: Vec<Export>, rest: &str) -> Try {
 }
 
 impl Try {
+    fn edit(&mut self, program: Arc<Program>) {
+        self.program = program;
+        self.version += 1;
+    }
+
+    fn input<'a>(&'a self, site: &'a Arc<Site>, exports: &'a [Arc<Export>]) -> Input<'a> {
+        Input { version: self.version, ..Input::new(&self.program, &self.me, site, exports) }
+    }
+
     fn site(&self) -> Arc<Site> {
         let (hosts, policy) = (self.hosts.clone(), self.policy.clone());
         Arc::new(Site { complete: true, hosts, policy, proved: self.proved })
@@ -138,7 +149,7 @@ impl Try {
     fn step(&self, collector: &mut Collector, millis: u64, exports: &[Arc<Export>]) -> Collection {
         let site = self.site();
         let known = KnownExports { now: true, once: true };
-        let input = Input::new(&self.program, &self.me, &site, exports);
+        let input = self.input(&site, exports);
         let input = Input { known, applied: &self.previous, ..input };
         collector.step(Duration::from_millis(millis), input)
     }
@@ -146,7 +157,7 @@ impl Try {
     fn explain(&self, name: &str) -> trace::Explained {
         let exports: Vec<Arc<Export>> = self.exports.iter().cloned().map(Arc::new).collect();
         let site = self.site();
-        let input = Input::new(&self.program, &self.me, &site, &exports);
+        let input = self.input(&site, &exports);
         let all = trace::explain(Input { applied: &self.previous, ..input });
         all.into_iter().find(|one| one.name == name).unwrap()
     }

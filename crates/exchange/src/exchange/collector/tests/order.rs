@@ -293,7 +293,7 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     let mut step = |count: usize, second: u64, accepted: &[Arc<str>]| {
         let exports: Vec<Arc<Export>> = (0..count).map(one).map(Arc::new).collect();
         let place = site.site();
-        let input = Input::new(&site.program, &site.me, &place, &exports);
+        let input = site.input(&place, &exports);
         let input = Input { applied: &site.previous, accepted, ..input };
         let found = collector.step(Duration::from_secs(second), input);
         site.previous.clone_from(&found.resources);

@@ -44,13 +44,13 @@ impl Agent {
     /// rule.
     fn edits(&mut self, beside: &str, rule: &str) {
         let rest = format!("{beside}collect:\n- {{kind: file, within: /, {rule}}}\n");
-        self.site.program = Arc::new(program(&rest));
+        self.site.edit(Arc::new(program(&rest)));
     }
 
     /// Calls [`Collector::step`] with the clock set to `millis`, and returns the result.
     fn at(&mut self, millis: u64) -> Collection {
         let place = self.site.site();
-        let input = Input::new(&self.site.program, &self.site.me, &place, &self.exports);
+        let input = self.site.input(&place, &self.exports);
         let known = KnownExports { now: self.complete, once: true };
         let (applied, removed) = (&self.site.previous, &self.removed);
         let input = Input { known, applied, removed, ..input };
@@ -220,7 +220,7 @@ fn held_export_is_not_removed_after_its_rule_stops_renaming() {
     let mut site = files(vec![file("web1", "a", "/srv/a")], &[&renames]);
     site.previous = site.run().resources;
     let faulty = format!("{REMOVES}, set: {{mode: \"{{{{ labels.mode }}}}\"}}");
-    site.program = files(Vec::new(), &[&faulty]).program;
+    site.edit(files(Vec::new(), &[&faulty]).program);
     let found = site.run();
     assert!(found.messages[0].starts_with("XC05 file[a]"), "{:?}", found.messages);
     assert_eq!(found.resources, site.previous);
@@ -233,7 +233,7 @@ fn resource_outside_edited_rule_is_not_removed() {
     site.exports.clear();
     for rest in ["within: /other/, gone: remove, allow: [remove]", "within: /"] {
         let rest = format!("collect:\n- {{rule: r, kind: file, {rest}}}\n");
-        site.program = Arc::new(program(&rest));
+        site.edit(Arc::new(program(&rest)));
         assert!(site.run().resources.is_empty(), "{rest}");
     }
 }

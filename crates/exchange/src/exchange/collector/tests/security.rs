@@ -284,7 +284,7 @@ fn frozen_resource_outside_edited_rule_is_dropped() {
     site.previous = site.run().resources;
     site.exports.clear();
     assert_eq!(ids(&site.run()), ["file[a]"], "the resource is frozen");
-    site.program = Arc::new(program(&rule("/srv/")));
+    site.edit(Arc::new(program(&rule("/srv/"))));
     assert_eq!(ids(&site.run()), [""; 0], "the rule no longer allows this path");
     let unnamed = rule("/").replace("rule: r, ", "");
     assert!(mistakes(&unnamed)[0].contains("add `rule: NAME`"));

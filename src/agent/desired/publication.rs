@@ -1,0 +1,124 @@
+//! Decides which exports this host publishes, and whether the store has them.
+//!
+//! With `export: true`, an export waits for the same dependencies as its resource. So it is delayed
+//! until that resource starts to run.
+
+use std::collections::{BTreeSet, HashMap};
+
+use super::{Desired, Effect, Inputs, Message, Task};
+use crate::agent::exchange::PublishView;
+use quorate_base::ident::ResourceId;
+use quorate_exchange::desired::{self, own_exports::OwnExport};
+use quorate_exchange::exchange::publish::plan::WantedExport;
+use quorate_resources::engine::Engine;
+
+#[derive(Default)]
+pub(super) struct Publication {
+    /// The list that the publisher has.
+    wanted: Option<Vec<WantedExport>>,
+    /// The number of different exports.
+    pub(super) count: usize,
+    /// The index of the export that waits for each resource.
+    delayed: HashMap<ResourceId, usize>,
+    pub(super) published: PublishView,
+}
+
+impl Publication {
+    pub(super) fn release(&mut self, id: &ResourceId) -> Option<usize> {
+        let index = self.delayed.remove(id)?;
+        self.wanted.as_mut()?.get_mut(index)?.awaits = None;
+        Some(index)
+    }
+
+    pub(super) fn delays(&self, own: &OwnExport) -> bool {
+        own.awaits.as_ref().is_some_and(|id| self.delayed.contains_key(id))
+    }
+
+    pub(super) fn has_refused(&self, own: &OwnExport) -> bool {
+        self.published.refused.contains(&own.export.address)
+    }
+}
+
+impl Desired {
+    pub(super) fn publish_after_run(&mut self) {
+        // A run of the new graph must not release an old export, which may lack a new `seal`.
+        self.publication.delayed.clear();
+        self.tasks.insert(Task::Publish);
+    }
+
+    pub(super) fn publish(&mut self, engine: &Engine) {
+        // An empty list would withdraw the exports from before the restart.
+        if self.lacks_program() {
+            return;
+        }
+        let Inputs { me, site, .. } = &self.inputs;
+        let source = &self.active.source;
+        let mut wanted = desired::exports(&source.program, me, &site.policy);
+        if !wanted.is_empty() {
+            for spec in &source.program.resources {
+                if let Some(text) = spec.export_surprises(me).into_iter().next() {
+                    self.effects.push_back(Effect::Log(Message::Surprise(spec.id.clone(), text)));
+                }
+            }
+        }
+
+        let publication = &mut self.publication;
+        let names = wanted.iter().map(|export| (&export.channel, &export.kind, &export.name));
+        publication.count = names.collect::<BTreeSet<_>>().len();
+        publication.delayed.clear();
+        for (index, export) in wanted.iter_mut().enumerate() {
+            export.awaits.take_if(|id| engine.was_run(id));
+            if let Some(id) = &export.awaits {
+                publication.delayed.insert(id.clone(), index);
+            }
+        }
+        if source.lacks_a_result() {
+            wanted.push(WantedExport::all_others());
+        }
+
+        // Before the policy is known, a forbidden export could reach the store.
+        if site.complete && publication.wanted.as_ref() != Some(&wanted) {
+            publication.wanted = Some(wanted.clone());
+            self.effects.push_back(Effect::Publish(wanted));
+        }
+        self.subscribe(self.program().collect.clone());
+    }
+
+    pub fn has_delayed_exports(&self) -> bool {
+        !self.publication.delayed.is_empty()
+    }
+
+    /// How many exports of this host are neither in the store nor delayed.
+    pub fn unpublished(&self) -> usize {
+        if self.inputs.options.overrides.noop {
+            return 0;
+        }
+        let Publication { count, delayed, published, .. } = &self.publication;
+        count.saturating_sub(published.settled(delayed.len()))
+    }
+
+    /// Whether this host has read its own exports back, as far as it follows their topics.
+    pub(super) fn has_read_own_exports(&self) -> bool {
+        if self.inputs.options.overrides.noop {
+            return true;
+        }
+        let Some(wanted) = &self.publication.wanted else {
+            return self.program().resources.iter().all(|spec| spec.export.is_none());
+        };
+        let view = &self.inputs.exports;
+        let mut ready = wanted.iter().filter(|it| it.problem.is_none() && it.awaits.is_none());
+        ready.all(|export| {
+            let address = export.address(&self.inputs.me.host);
+            view.exports.binary_search_by(|read| read.address.cmp(&address)).is_ok()
+                || !view.slots.contains(&export.slot())
+        })
+    }
+
+    /// The agent does not wait for an export after an error that no retry can fix.
+    pub(super) fn has_published(&self) -> bool {
+        let published = &self.publication.published;
+        let has_given_up = !published.messages.is_empty() && !published.retrying;
+        has_given_up
+            || (self.unpublished() == 0 && (!self.collects() || self.has_read_own_exports()))
+    }
+}
