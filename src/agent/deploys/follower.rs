@@ -1,5 +1,5 @@
-//! Follows the deploys in the store, and selects the deploy for this host. Sends the selected
-//! deploy to the agent's loop.
+//! Follows the deploys in the store, and sends the one that [`Selection`] chooses to
+//! the agent's loop.
 //!
 //! A new deploy starts with a trial: after applying it, the host must still reach its cluster. The
 //! new deploy replaces the previous one in the state directory only after it passes the trial. If
@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::reader::Reader;
+use super::selection::{Choice, Selection};
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
 use quorate_base::deadline::until;
 use quorate_base::events::Action;
@@ -22,10 +23,8 @@ use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::retry::Backoff;
 use quorate_cluster::runtime::fault;
 use quorate_cluster::{ClusterStatus, Role};
-use quorate_exchange::deploy::{self, DeployRecord, Deploys, Next, RunningDeploy, consent};
+use quorate_exchange::deploy::{self, DeployRecord, Deploys, RunningDeploy, consent};
 use quorate_exchange::exchange::convergence::Pause;
-use quorate_resources::kind::ledger::Deploy;
-use quorate_resources::undo::History;
 
 /// How long a starting agent waits for the store to deliver the newest deploy. After that, the
 /// agent falls back to the deploy that it saved on disk earlier.
@@ -56,29 +55,11 @@ pub(super) struct Follower {
 
 #[derive(Default)]
 struct FollowerState {
-    /// The list of deploys in the store. `None` until this task has read the list.
-    known: Option<Deploys>,
-    /// True if an operator has run `quorate collect accept --store`. The agent then trusts the
-    /// store, even if the store does not contain the deploy that this host runs.
-    accepts: bool,
-    running: Option<RunningDeploy>,
+    selection: Selection,
     /// The hashes of the running deploy's input files.
     inputs: BTreeSet<String>,
-    /// The deploys that this host must not apply again, because it lost contact with its cluster
-    /// after applying them.
-    abandoned: Vec<RunningDeploy>,
-    /// The host's first deploy, if the last agent has stopped during its trial.
-    first_on_trial: Option<RunningDeploy>,
-    /// The deploys whose `undocmd`s no longer count as seen, because of a rollback.
-    revoked: Vec<RunningDeploy>,
-    /// The deploys that were rolled back before the store was replaced. A backup may still have
-    /// them as active.
-    undone: Vec<(u64, DeployRecord)>,
     /// The deploy ID in the last `RolledBack` event that this task sent.
     rolled_back: Option<u64>,
-    /// The last deploy that was sent to the agent's loop. `Some(None)` means that no deploy is
-    /// meant for this host.
-    sent: Option<Option<RunningDeploy>>,
     /// The deploy that the `loading` future is fetching.
     wanted: Option<RunningDeploy>,
     loading: Option<BoxFuture<'static, Result<Prepared, String>>>,
@@ -95,48 +76,11 @@ struct FollowerState {
 }
 
 impl FollowerState {
-    fn replace(&mut self, deploys: Deploys) {
-        let before = self.known.replace(deploys).unwrap_or_default();
-        let undone = before.iter().filter(|(_, record)| record.rolled_back.is_some());
-        self.undone.extend(undone.map(|(id, record)| (id, record.clone())));
-    }
-
     /// Whether the running deploy is saved, and no other is on its way.
     fn is_settled(&self) -> bool {
-        self.sent.as_ref() == Some(&self.running) && self.loading.is_none() && self.trial.is_none()
-    }
-
-    /// The deploys that were rolled back, or that this host has abandoned.
-    fn rolled_back_deploys(&self) -> BTreeSet<Deploy> {
-        let stored =
-            self.known.iter().flat_map(Deploys::iter).filter(|(_, it)| it.rolled_back.is_some());
-        stored
-            .map(|(id, record)| Deploy::new(id, &record.sha256))
-            .chain(self.cut_off_by())
-            .collect()
-    }
-
-    /// The deploys that a failed step has rolled back, or that this host has abandoned.
-    fn failed_deploys(&self) -> BTreeSet<Deploy> {
-        let mut failed: BTreeSet<Deploy> = self.cut_off_by().collect();
-        for (id, record) in self.known.iter().flat_map(Deploys::iter) {
-            if record.rolled_back.as_ref().is_some_and(|back| back.automatic) {
-                failed.insert(Deploy::new(id, &record.sha256));
-            }
-        }
-        failed
-    }
-
-    /// The deploys after which this host could not reach the store.
-    fn cut_off_by(&self) -> impl Iterator<Item = Deploy> {
-        let first = self.first_on_trial.as_ref().filter(|_| self.known.is_none());
-        self.abandoned.iter().chain(first).map(|it| Deploy::new(it.id, &it.sha256))
-    }
-
-    /// Whether the store would give the host a deploy whose rollback it has forgotten.
-    fn revives(&self, (id, record): (u64, &DeployRecord)) -> bool {
-        let is_same = |old: &DeployRecord| (&old.sha256, old.at) == (&record.sha256, record.at);
-        self.undone.iter().any(|(undone, old)| *undone == id && is_same(old))
+        self.selection.sent.as_ref() == Some(&self.selection.running)
+            && self.loading.is_none()
+            && self.trial.is_none()
     }
 }
 
@@ -144,11 +88,15 @@ impl Follower {
     /// Runs until the agent ends.
     pub(super) async fn run(mut self, mut cluster: watch::Receiver<ClusterStatus>) {
         let mut events = follow(self.reader.store.clone(), &deploy::prefix());
-        let mut state = FollowerState {
+        let selection = Selection {
             running: self.saved.borrow().clone(),
             abandoned: self.reader.storage.abandoned(),
             first_on_trial: self.reader.storage.first_on_trial(),
             revoked: self.reader.storage.revoked(),
+            ..Selection::default()
+        };
+        let mut state = FollowerState {
+            selection,
             fallback: Some(Instant::now() + PATIENCE),
             ..FollowerState::default()
         };
@@ -160,10 +108,7 @@ impl Follower {
                 // based on the result for deploy 4.
                 biased;
                 Ok(()) = self.in_force.changed() => self.graph_changed(&mut state).await,
-                Ok(()) = self.accepted.changed() => {
-                    state.accepts = true;
-                    state.undone.clear();
-                }
+                Ok(()) = self.accepted.changed() => state.selection.accept_store(),
                 Ok(()) = self.pause.changed() => {}
                 loaded = finished(&mut state.loading) => self.loaded(&mut state, loaded).await,
                 passed = finished(&mut state.trial) => match passed {
@@ -178,14 +123,16 @@ impl Follower {
                 () = until(state.retry) => state.retry = None,
                 () = until(state.clean), if state.is_settled() => {
                     state.clean = None;
-                    let running = state.running.clone();
+                    let running = state.selection.running.clone();
                     self.reader.save(move |disk| disk.clean(running.as_ref())).await;
                 }
                 event = events.recv() => match event {
                     None => return,
-                    Some(FollowEvent::Reset(all)) => state.replace(Deploys::new(&all.entries)),
+                    Some(FollowEvent::Reset(all)) => {
+                        state.selection.replace(Deploys::new(&all.entries));
+                    }
                     Some(FollowEvent::Changes(batch)) => {
-                        let known = state.known.get_or_insert_default();
+                        let known = state.selection.known.get_or_insert_default();
                         for change in &batch.changes {
                             record_change(known, change);
                             known.change(change);
@@ -204,9 +151,9 @@ impl Follower {
     }
 
     async fn remember_revoked(&self, state: &mut FollowerState) {
-        for deploy in state.known.as_ref().map(consent::revoked).unwrap_or_default() {
-            if !state.revoked.contains(&deploy) {
-                state.revoked.push(deploy.clone());
+        for deploy in state.selection.known.as_ref().map(consent::revoked).unwrap_or_default() {
+            if !state.selection.revoked.contains(&deploy) {
+                state.selection.revoked.push(deploy.clone());
                 self.reader.save(move |disk| disk.revoke(deploy)).await;
             }
         }
@@ -216,7 +163,11 @@ impl Follower {
     /// older deploy. In that case, the report waits until the older deploy has been loaded and sent
     /// to the event loop.
     async fn report_rollback(&self, state: &mut FollowerState) {
-        let newest = state.known.as_ref().and_then(|all| all.newest_rolled_back(&self.reader.host));
+        let newest = state
+            .selection
+            .known
+            .as_ref()
+            .and_then(|all| all.newest_rolled_back(&self.reader.host));
         if newest != state.rolled_back && state.loading.is_none() && state.retry.is_none() {
             state.rolled_back = newest;
             drop(self.events.send(DeployEvent::RolledBack(newest)).await);
@@ -225,29 +176,23 @@ impl Follower {
 
     /// Starts to load the deploy that this host should run, unless the agent already has it.
     fn load_next(&self, state: &mut FollowerState) {
-        let (Some(known), None) = (&state.known, state.retry) else { return };
-        let revives = known.of_host(&self.reader.host).is_some_and(|it| state.revives(it));
-        let next = match revives || self.pause.borrow().is_some() {
-            true => Next::Keep,
-            false => known.next_for(&self.reader.host, state.running.as_ref(), state.accepts),
-        };
-        let wanted = match next {
-            Next::Keep if state.sent.is_none() => state.running.clone(),
-            Next::Keep => return,
-            Next::Nothing => None,
-            Next::Run(deploy) => Some(deploy),
-        };
-        if state.sent.as_ref() == Some(&wanted) {
-            (state.accepts, state.loading) = (false, None);
-        } else if state.loading.is_none() || state.wanted != wanted {
-            let record = wanted.as_ref().and_then(|one| known.get(one.id)).cloned();
-            state.loading = Some(match &wanted {
-                Some(deploy) if state.abandoned.contains(deploy) => {
-                    Box::pin(std::future::ready(Ok(Prepared::rejected(deploy, CUT_OFF.to_owned()))))
-                }
-                _ => Box::pin(self.reader.clone().prepare(wanted.clone(), record)),
-            });
-            state.wanted = wanted;
+        if state.retry.is_some() {
+            return;
+        }
+        match state.selection.choose(&self.reader.host, self.pause.borrow().is_some()) {
+            Choice::Keep => {}
+            Choice::Sent => state.loading = None,
+            Choice::Load(wanted) if state.loading.is_some() && state.wanted == wanted => {}
+            Choice::Load(wanted) => {
+                let record = state.selection.record(wanted.as_ref()).cloned();
+                state.loading = Some(Box::pin(self.reader.clone().prepare(wanted.clone(), record)));
+                state.wanted = wanted;
+            }
+            Choice::Abandoned(deploy) => {
+                let rejected = Prepared::rejected(&deploy, CUT_OFF.to_owned());
+                state.loading = Some(Box::pin(std::future::ready(Ok(rejected))));
+                state.wanted = Some(deploy);
+            }
         }
     }
 
@@ -267,26 +212,16 @@ impl Follower {
     }
 
     async fn send(&self, state: &mut FollowerState, mut prepared: Prepared) {
-        let record = prepared.deploy.as_ref().and_then(|one| state.known.as_ref()?.get(one.id));
+        let record = state.selection.record(prepared.deploy.as_ref());
         prepared.step = record.and_then(|record| record.step.zip(record.steps));
         if let Ok((file, _)) = &mut prepared.loaded {
-            let id = prepared.deploy.as_ref().map(|deploy| deploy.id);
-            let notices = state
-                .known
-                .as_ref()
-                .map(|all| consent::notices(all, &self.reader.host, id, &state.revoked));
-            file.history = Arc::new(History {
-                running: prepared.deploy.as_ref().map(|it| Deploy::new(it.id, &it.sha256)),
-                rolled_back: state.rolled_back_deploys(),
-                failed: state.failed_deploys(),
-                notices: Some(notices.unwrap_or_default()),
-                is_fallback: state.known.is_none(),
-                allowed: record.and_then(|record| record.allow_undo).unwrap_or_default(),
-            });
+            file.history =
+                Arc::new(state.selection.history(&self.reader.host, prepared.deploy.as_ref()));
         }
-        prepared.is_resumed = state.sent.is_none() && prepared.deploy == state.running;
+        prepared.is_resumed =
+            state.selection.sent.is_none() && prepared.deploy == state.selection.running;
         if !prepared.is_substitute {
-            state.sent = Some(prepared.deploy.clone());
+            state.selection.sent = Some(prepared.deploy.clone());
         }
         // Sending fails only if the agent has ended. In that case, this task's loop ends too.
         drop(self.events.send(DeployEvent::Prepared(Box::new(prepared))).await);
@@ -302,40 +237,33 @@ impl Follower {
             state.fallback = state.fallback.map(|_| Instant::now());
             return;
         };
-        (state.fallback, state.running, state.inputs) = (None, deploy.clone(), inputs);
-        // A trial checks that the host still reaches its cluster. If the trial fails, the host
-        // returns to the deploy that is saved on disk. Only a deploy that is newer than the saved
-        // deploy gets a trial. To see why, suppose that an operator rolls back from deploy 5 to
-        // deploy 4. If deploy 4 then failed a trial, the host would return to deploy 5, against the
-        // operator's wish.
-        let saved = self.saved.borrow().as_ref().map(|saved| saved.id);
-        let newer = deploy.filter(|new| Some(new.id) > saved);
-        state.trial = newer.and_then(|deploy| -> Option<BoxFuture<'static, bool>> {
-            let limit = state.known.as_ref()?.get(deploy.id)?.return_limit()?;
-            let (store, activity) = (self.reader.store.clone(), self.activity.clone());
-            Some(Box::pin(trial::passes(store, deploy, activity, limit)))
+        (state.fallback, state.selection.running, state.inputs) = (None, deploy.clone(), inputs);
+        let saved = self.saved.borrow().clone();
+        let limit = state.selection.trial_limit(saved.as_ref());
+        state.trial = deploy.zip(limit).map(|(deploy, limit)| {
+            trial::passes(self.reader.store.clone(), deploy, self.activity.clone(), limit).boxed()
         });
         if state.trial.is_none() {
             self.save(state).await;
-        } else if let Some(first) = state.running.clone().filter(|_| saved.is_none()) {
+        } else if let Some(first) = state.selection.running.clone().filter(|_| saved.is_none()) {
             self.reader.save(move |disk| disk.start_first_trial(first)).await;
         }
     }
 
     /// Saves the running deploy for the next start of the agent.
     async fn save(&self, state: &mut FollowerState) {
-        let (deploy, inputs) = (state.running.clone(), state.inputs.clone());
+        let (deploy, inputs) = (state.selection.running.clone(), state.inputs.clone());
         state.clean.get_or_insert_with(|| Instant::now() + CLEAN_DELAY);
         self.reader.save(move |disk| disk.record(deploy.as_ref(), &inputs)).await;
         fault::point("deploy-recorded");
-        self.saved.send_replace(state.running.clone());
+        self.saved.send_replace(state.selection.running.clone());
     }
 
     /// Reverts to the previous deploy. The running deploy has failed its trial: the host could not
     /// reach the cluster after applying that deploy. The state directory still holds the previous
     /// deploy. This host will not apply the failed deploy again.
     async fn abandon(&self, state: &mut FollowerState) {
-        let Some(deploy) = state.running.clone() else { return };
+        let Some(deploy) = state.selection.running.clone() else { return };
         let (id, saved) = (deploy.id, self.saved.borrow().clone());
         let previous = match saved {
             Some(_) => self.reader.stored(saved).await,
@@ -353,7 +281,7 @@ impl Follower {
             id,
             "lost contact with the cluster after deploy {id}; reverting to the previous deploy"
         );
-        state.abandoned.push(deploy.clone());
+        state.selection.abandoned.push(deploy.clone());
         record(Action::Abandoned, (id, None), "abandoned: the host lost contact with the cluster");
         // The revert below can fail, because the previous deploy may no longer compile. In that
         // case, the new deploy keeps running. The agent must then save the new deploy to disk once
@@ -370,11 +298,10 @@ impl Follower {
     /// the state directory, and sends it to the event loop.
     async fn fall_back(&self, state: &mut FollowerState) {
         state.fallback = None;
-        let saved = state.running.clone().filter(|one| state.sent != Some(Some(one.clone())));
-        let substitute = match state.running.is_none() && state.known.is_none() {
-            // This host never had a deploy and cannot reach the store, so it runs an empty graph.
-            true => self.reader.load(None, None).await.ok(),
-            false => self.reader.stored(saved).await,
+        let substitute = match state.selection.substitute() {
+            Choice::Load(None) => self.reader.load(None, None).await.ok(),
+            Choice::Load(saved) => self.reader.stored(saved).await,
+            _ => None,
         };
         if let Some(prepared) = substitute {
             self.send(state, prepared.into_substitute()).await;

@@ -6,6 +6,7 @@ mod dry_run;
 mod follower;
 mod lines;
 mod reader;
+pub mod selection;
 pub(crate) mod storage;
 mod trial;
 

@@ -13,9 +13,10 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use self::follower::{Follower, FollowerChannels, OwnRecords};
-use self::publisher::Publisher;
-use self::sealer::Sealer;
+use self::follower::Follower;
+pub use self::publisher::{Publisher, PublisherState};
+pub use self::sealer::Sealer;
+pub use self::tracker::{OwnRecords, Tracker};
 use quorate_base::ident::HostName;
 use quorate_base::seal::PrivateKey;
 use quorate_base::store::{Store, StoreError};
@@ -42,6 +43,7 @@ mod seal_keys;
 mod sealer;
 pub(crate) mod site;
 mod store_clock;
+mod tracker;
 mod trust;
 
 pub(super) use self::here::{Exchange, ExchangeEvent};
@@ -50,7 +52,7 @@ use crate::protocol::status::StoreState;
 use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
 
 /// The exports of all hosts, as this host sees them.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct ExportsView {
     /// Whether these exports are up to date, outdated, or still being read.
     pub state: StoreState,
@@ -91,26 +93,6 @@ impl ExportsView {
     /// restart.
     pub(super) fn covers(&self, interest: &Interest) -> bool {
         interest.slots().is_subset(&self.slots)
-    }
-}
-
-impl Default for ExportsView {
-    fn default() -> Self {
-        ExportsView {
-            state: StoreState::Syncing,
-            revision: 0,
-            exports: Arc::default(),
-            awaited: Vec::new(),
-            hosts: Arc::default(),
-            slots: BTreeSet::new(),
-            digest: String::new(),
-            since: None,
-            doubt: None,
-            known: false,
-            partial: false,
-            waits_for: None,
-            unsaved: None,
-        }
     }
 }
 
@@ -244,7 +226,8 @@ pub fn start(
     let (seals, sealing) = watch::channel(false);
     let key = private_key::key(&state_dir);
     let following = {
-        let channels = FollowerChannels {
+        let follower = Follower {
+            store: store.clone(),
             interest: interests,
             wanted: wanted.clone(),
             views,
@@ -255,12 +238,9 @@ pub fn start(
             granted: granted.clone(),
         };
         let me = ThisHost { key: key.clone(), ..ThisHost::new(host.clone()) };
-        let (store, cancel, state_dir) = (store.clone(), cancel.clone(), state_dir.clone());
-        async move {
-            let (follower, messages) =
-                Follower::start(store, &me, &state_dir, noop, channels).await;
-            follower.run(messages, cancel).await;
-        }
+        let cancel = cancel.clone();
+        let state_dir = state_dir.clone();
+        async move { follower.run(me, &state_dir, noop, cancel).await }
     };
     let shown =
         seal_keys::run(store.clone(), host.clone(), seal_key_views, sealing, cancel.clone());

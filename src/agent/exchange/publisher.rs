@@ -14,14 +14,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
-use super::follower::OwnRecords;
 use super::leases::{Leases, renew};
 use super::sealer::Sealer;
+use super::tracker::OwnRecords;
 use super::{PublishView, Refused, unix_now};
+use quorate_base::deadline::until;
 use quorate_base::events::{Action, Event, Kind, word};
 use quorate_base::ident::{HostName, counted};
 use quorate_base::store::retry::Backoff;
@@ -56,22 +57,22 @@ const PATIENCE: Duration = Duration::from_secs(5);
 /// The first and the longest pause after the store has rejected a write because it is full.
 const FULL_STORE_PAUSES: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
 
-pub(super) struct Publisher {
-    pub(super) store: Arc<dyn Store>,
-    pub(super) host: HostName,
-    pub(super) me: AgentInstance,
-    pub(super) name_claim: watch::Receiver<Option<NameClaim>>,
-    pub(super) noop: bool,
-    pub(super) wanted: watch::Receiver<Option<Vec<WantedExport>>>,
-    pub(super) own: watch::Receiver<OwnRecords>,
-    pub(super) own_convergence: watch::Receiver<Option<ConvergenceRecord>>,
-    pub(super) granted: watch::Receiver<Arc<Site>>,
-    pub(super) view: watch::Sender<PublishView>,
+pub struct Publisher {
+    pub store: Arc<dyn Store>,
+    pub host: HostName,
+    pub me: AgentInstance,
+    pub name_claim: watch::Receiver<Option<NameClaim>>,
+    pub noop: bool,
+    pub wanted: watch::Receiver<Option<Vec<WantedExport>>>,
+    pub own: watch::Receiver<OwnRecords>,
+    pub own_convergence: watch::Receiver<Option<ConvergenceRecord>>,
+    pub granted: watch::Receiver<Arc<Site>>,
+    pub view: watch::Sender<PublishView>,
 }
 
 /// The publisher's in-memory state.
 #[derive(Default)]
-struct PublisherState {
+pub struct PublisherState {
     /// The store's cluster ID and revision, as last seen. The publisher uses these values to detect
     /// that the store was replaced or restored.
     seen: (Option<u64>, i64),
@@ -218,39 +219,10 @@ impl Publisher {
         cancel: &CancellationToken,
     ) {
         loop {
-            self.me.named_at = self.name_claim.borrow_and_update().map(|claim| claim.revision);
-            let mut own = latest(&mut self.own, &mut state.clean);
-            let since = latest(&mut self.granted, &mut state.clean).proved;
-            if let Some(since) = since {
-                own.own.doubt_before(since);
-            }
-            let wanted = latest(&mut self.wanted, &mut state.clean);
-            let wanted = wanted.map(|wanted| own.own.resolve(&self.host, wanted));
-            let sealed = wanted.map(|wanted| sealer.seal(wanted, since, &mut state.clean));
-            if let Some(None) = sealed {
-                state.exported_at = Some(Instant::now());
-            }
-            let wanted = sealed.flatten();
-            let own_convergence = self.own_convergence.borrow_and_update().clone();
-            let step = async {
-                match self.step(state, sealer, &own, wanted.as_deref(), own_convergence).await {
-                    Ok(next) => next,
-                    Err(error) => {
-                        (state.bodies, state.clean) = (None, false);
-                        Some(self.failed(state, &error))
-                    }
-                }
+            let Some(looked) = cancel.run_until_cancelled(self.look(state, sealer)).await else {
+                return;
             };
-            let next = tokio::select! {
-                () = cancel.cancelled() => return,
-                next = step => next,
-            };
-            let until = async {
-                match next {
-                    Some(at) => sleep_until(at).await,
-                    None => std::future::pending().await,
-                }
-            };
+            let next = looked.unwrap_or_else(|error| Some(self.failed(state, &error)));
             tokio::select! {
                 () = cancel.cancelled() => return,
                 changed = self.own.changed() => match changed {
@@ -265,9 +237,38 @@ impl Publisher {
                 Ok(()) = self.granted.changed() => state.start_over(),
                 Ok(()) = self.name_claim.changed() => {}
                 () = sealer.changed() => {}
-                () = until => {}
+                () = until(next) => {}
             }
         }
+    }
+
+    /// Makes one step with the newest values of the channels.
+    pub async fn look(
+        &mut self,
+        state: &mut PublisherState,
+        sealer: &mut Sealer,
+    ) -> Result<NextLook, StoreError> {
+        self.me.named_at = self.name_claim.borrow_and_update().map(|claim| claim.revision);
+        let mut own = latest(&mut self.own, &mut state.clean);
+        let since = latest(&mut self.granted, &mut state.clean).proved;
+        if let Some(since) = since {
+            own.own.doubt_before(since);
+        }
+        let wanted = latest(&mut self.wanted, &mut state.clean);
+        let wanted = wanted.map(|wanted| own.own.resolve(&self.host, wanted));
+        let sealed = wanted.map(|wanted| sealer.seal(wanted, since, &mut state.clean));
+        if let Some(None) = sealed {
+            state.exported_at = Some(Instant::now());
+        }
+        let wanted = sealed.flatten();
+        let own_convergence = self.own_convergence.borrow_and_update().clone();
+
+        let next = self.step(state, sealer, &own, wanted.as_deref(), own_convergence).await;
+        if next.is_err() {
+            state.bodies = None;
+            state.clean = false;
+        }
+        next
     }
 
     /// Compares this host's records in the store with the wanted state. If there is a difference,

@@ -76,19 +76,14 @@ impl ExportsFile {
         (writer, Some(saved))
     }
 
-    /// Brings the file up to date, and waits for the disk. A newer revision alone is no change.
+    /// Brings the file up to date, and waits for the disk.
     pub(super) async fn save(
         &mut self,
         set: &WorkingSet,
         changed: &BTreeSet<Address>,
         header: Header,
     ) {
-        let is_covered = |saved: &Header| {
-            saved.store == header.store
-                && saved.revision <= header.revision
-                && saved.topics == header.topics
-        };
-        if changed.is_empty() && self.saved.as_ref().is_some_and(is_covered) {
+        if changed.is_empty() && self.saved.as_ref().is_some_and(|saved| saved.covers(&header)) {
             return;
         }
         // A file that could not be discarded must not wait for the pause.

@@ -18,7 +18,7 @@ use quorate_exchange::exchange::sealing::Keys;
 /// The public encryption keys that this host has read from the store. Each field is `None` until
 /// its keys have been read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct SealKeys {
+pub struct SealKeys {
     /// The agent looks here to check that its own public key is in the store. At first, this field
     /// holds at most the agent's own key. Once `all` has been read, this field holds the same keys
     /// as `all`.

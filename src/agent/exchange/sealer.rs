@@ -25,7 +25,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 /// The hosts that may decrypt this host's exports, each with its public key if it has one.
 type Recipients = BTreeMap<HostName, Option<PublicKey>>;
 
-pub(super) struct Sealer {
+pub struct Sealer {
     host: HostName,
     key: Option<Arc<PrivateKey>>,
     keys: watch::Receiver<SealKeys>,
@@ -39,7 +39,7 @@ pub(super) struct Sealer {
 }
 
 impl Sealer {
-    pub(super) fn new(
+    pub fn new(
         host: HostName,
         key: Option<Arc<PrivateKey>>,
         keys: watch::Receiver<SealKeys>,

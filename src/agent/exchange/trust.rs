@@ -5,28 +5,9 @@ use std::sync::Arc;
 
 use tokio::sync::{mpsc, watch};
 
+use super::tracker::{StoreVersion, doubt};
 use quorate_base::store::Store;
 use quorate_base::store::follow::{FollowEvent, follow};
-
-const NEXT_STEP: &str = "keeping the previously collected exports; to use the store as it is now, \
-     run `quorate collect accept --store`";
-
-/// The identity and revision of a store.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct StoreVersion {
-    pub(super) store: Option<u64>,
-    pub(super) revision: i64,
-}
-
-/// Returns a message if the store seems to have been replaced or rolled back.
-fn doubt(known: StoreVersion, now: StoreVersion) -> Option<String> {
-    if known.store.is_some() && now.store.is_some() && known.store != now.store {
-        return Some(format!("stale: the store was replaced by another one; {NEXT_STEP}"));
-    }
-    let (new, old) = (now.revision, known.revision);
-    (new < old)
-        .then(|| format!("stale: the store went back from revision {old} to {new}; {NEXT_STEP}"))
-}
 
 #[derive(Default)]
 pub(super) struct Verdict {
@@ -42,7 +23,7 @@ pub struct Trust(watch::Sender<Verdict>);
 
 impl Trust {
     /// The version of the store when the exports were last in sync.
-    pub(super) fn known(&self) -> Option<StoreVersion> {
+    fn known(&self) -> Option<StoreVersion> {
         self.0.borrow().known
     }
 
@@ -64,19 +45,14 @@ impl Trust {
     }
 
     /// Compares the result of a read with `since`, which was known before the read began.
-    pub(super) fn check(&self, since: Option<StoreVersion>, store: &dyn Store, revision: i64) {
+    fn check(&self, since: Option<StoreVersion>, store: &dyn Store, revision: i64) {
         let now = StoreVersion { store: store.identity(), revision };
         if let Some(new) = since.and_then(|known| doubt(known, now)) {
             self.raise(new);
         }
     }
 
-    /// Reports a restored store whose revision has caught up again.
-    pub(super) fn has_older_exports(&self) {
-        self.raise(format!("stale: the store has older exports than this host; {NEXT_STEP}"));
-    }
-
-    fn raise(&self, doubt: String) {
+    pub(super) fn raise(&self, doubt: String) {
         self.0.send_modify(|verdict| verdict.doubt = verdict.doubt.take().or(Some(doubt)));
     }
 

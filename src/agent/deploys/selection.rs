@@ -1,0 +1,148 @@
+//! Decides which deploy a host loads, and whether it gets a trial. This file is pure.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate_base::ident::HostName;
+use quorate_exchange::deploy::{DeployRecord, Deploys, Next, RunningDeploy, consent};
+use quorate_resources::kind::ledger::Deploy;
+use quorate_resources::undo::History;
+
+#[derive(Default)]
+pub struct Selection {
+    /// The list of deploys in the store. `None` until this task has read the list.
+    pub known: Option<Deploys>,
+    /// True if an operator has run `quorate collect accept --store`. The agent then trusts the
+    /// store, even if the store does not contain the deploy that this host runs.
+    pub accepts: bool,
+    pub running: Option<RunningDeploy>,
+    /// The deploys that this host must not apply again, because it lost contact with its cluster
+    /// after applying them.
+    pub abandoned: Vec<RunningDeploy>,
+    /// The host's first deploy, if the last agent has stopped during its trial.
+    pub first_on_trial: Option<RunningDeploy>,
+    /// The deploys whose `undocmd`s no longer count as seen, because of a rollback.
+    pub revoked: Vec<RunningDeploy>,
+    /// The deploys that were rolled back before the store was replaced. A backup may still have
+    /// them as active.
+    pub undone: Vec<(u64, DeployRecord)>,
+    /// The last deploy that was sent to the agent's loop. `Some(None)` means that no deploy is
+    /// meant for this host.
+    pub sent: Option<Option<RunningDeploy>>,
+}
+
+pub enum Choice {
+    Keep,
+    /// The agent has got the right deploy.
+    Sent,
+    /// `None` means that no deploy is meant for this host.
+    Load(Option<RunningDeploy>),
+    /// The host must report this deploy as rejected.
+    Abandoned(RunningDeploy),
+}
+
+impl Selection {
+    pub fn choose(&mut self, host: &HostName, is_paused: bool) -> Choice {
+        let Some(known) = &self.known else { return Choice::Keep };
+        let next = if is_paused || known.of_host(host).is_some_and(|deploy| self.revives(deploy)) {
+            Next::Keep
+        } else {
+            known.next_for(host, self.running.as_ref(), self.accepts)
+        };
+        let wanted = match next {
+            Next::Keep if self.sent.is_none() => self.running.clone(),
+            Next::Keep => return Choice::Keep,
+            Next::Nothing => None,
+            Next::Run(deploy) => Some(deploy),
+        };
+
+        if self.sent.as_ref() == Some(&wanted) {
+            self.accepts = false;
+            return Choice::Sent;
+        }
+        match wanted {
+            Some(deploy) if self.abandoned.contains(&deploy) => Choice::Abandoned(deploy),
+            wanted => Choice::Load(wanted),
+        }
+    }
+
+    /// What an agent without a graph runs if the newest deploy is rejected or unavailable.
+    pub fn substitute(&self) -> Choice {
+        match &self.running {
+            None if self.known.is_none() => Choice::Load(None),
+            Some(_) if self.sent.as_ref() != Some(&self.running) => {
+                Choice::Load(self.running.clone())
+            }
+            _ => Choice::Keep,
+        }
+    }
+
+    /// The time within which the store must answer after the running deploy. Only a deploy that is
+    /// newer than the saved one gets a trial, because a failed trial must not undo a rollback.
+    pub fn trial_limit(&self, saved: Option<&RunningDeploy>) -> Option<Duration> {
+        let newer = self.running.as_ref().filter(|new| saved.is_none_or(|old| new.id > old.id));
+        self.record(newer)?.return_limit()
+    }
+
+    pub(super) fn record(&self, deploy: Option<&RunningDeploy>) -> Option<&DeployRecord> {
+        self.known.as_ref()?.get(deploy?.id)
+    }
+
+    /// What the undos of `deploy` must know about the other deploys.
+    pub(super) fn history(&self, host: &HostName, deploy: Option<&RunningDeploy>) -> History {
+        let id = deploy.map(|deploy| deploy.id);
+        let notices = self.known.as_ref().map(|all| consent::notices(all, host, id, &self.revoked));
+        History {
+            running: deploy.map(|deploy| Deploy::new(deploy.id, &deploy.sha256)),
+            rolled_back: self.rolled_back_deploys(),
+            failed: self.failed_deploys(),
+            notices: Some(notices.unwrap_or_default()),
+            is_fallback: self.known.is_none(),
+            allowed: self.record(deploy).and_then(|record| record.allow_undo).unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn accept_store(&mut self) {
+        self.accepts = true;
+        self.undone.clear();
+    }
+
+    pub fn replace(&mut self, deploys: Deploys) {
+        let before = self.known.replace(deploys).unwrap_or_default();
+        let undone = before.iter().filter(|(_, record)| record.rolled_back.is_some());
+        self.undone.extend(undone.map(|(id, record)| (id, record.clone())));
+    }
+
+    /// The deploys that were rolled back, or that this host has abandoned.
+    fn rolled_back_deploys(&self) -> BTreeSet<Deploy> {
+        let stored =
+            self.known.iter().flat_map(Deploys::iter).filter(|(_, it)| it.rolled_back.is_some());
+        stored
+            .map(|(id, record)| Deploy::new(id, &record.sha256))
+            .chain(self.cut_off_by())
+            .collect()
+    }
+
+    /// The deploys that a failed step has rolled back, or that this host has abandoned.
+    fn failed_deploys(&self) -> BTreeSet<Deploy> {
+        let mut failed: BTreeSet<Deploy> = self.cut_off_by().collect();
+        for (id, record) in self.known.iter().flat_map(Deploys::iter) {
+            if record.rolled_back.as_ref().is_some_and(|back| back.automatic) {
+                failed.insert(Deploy::new(id, &record.sha256));
+            }
+        }
+        failed
+    }
+
+    /// The deploys after which this host could not reach the store.
+    fn cut_off_by(&self) -> impl Iterator<Item = Deploy> {
+        let first = self.first_on_trial.as_ref().filter(|_| self.known.is_none());
+        self.abandoned.iter().chain(first).map(|it| Deploy::new(it.id, &it.sha256))
+    }
+
+    /// Whether the store would give the host a deploy whose rollback it has forgotten.
+    fn revives(&self, (id, record): (u64, &DeployRecord)) -> bool {
+        let is_same = |old: &DeployRecord| (&old.sha256, old.at) == (&record.sha256, record.at);
+        self.undone.iter().any(|(undone, old)| *undone == id && is_same(old))
+    }
+}
