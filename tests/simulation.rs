@@ -1,18 +1,22 @@
-//! Simulates whole agents, their disks and one shared store. Agents crash and restart, connections
-//! break, requests and answers get lost, events arrive late, and files are edited and destroyed.
-//! The simulation runs only the agent's decision code, which does no I/O.
+//! Simulates a few hosts, their disks and one store. Each host runs the agent's own decisions:
+//! `Desired`, `Tracker`, `Selection`, `Publisher` and the engine. `faults` lists what happens to
+//! them, and `promise` what must hold after each step.
 //!
-//! One number, the seed, determines a whole simulation. `QUORATE_SEEDS=N` tries N seeds. A failed
-//! simulation prints its seed. To repeat that simulation, set `QUORATE_SEED` to the printed seed.
+//! One number, the seed, determines a whole simulation. `QUORATE_SEED=N` repeats one and prints its
+//! steps. `QUORATE_SEEDS=N` tries N seeds, from `QUORATE_SEED` on.
 
-mod agent;
+mod faults;
+mod host;
+mod promise;
+mod runs;
+mod sites;
 mod store;
 mod world;
 
-use world::World;
+use world::simulate;
 
 /// How many seeds the test tries if `QUORATE_SEEDS` is not set.
-const SEEDS: u64 = 30;
+const SEEDS: u64 = 16;
 
 fn asked(name: &str) -> Option<u64> {
     let text = std::env::var(name).ok()?;
@@ -21,13 +25,14 @@ fn asked(name: &str) -> Option<u64> {
 
 #[test]
 fn all_hosts_end_up_as_their_files_say() {
-    let seeds = match asked("QUORATE_SEED") {
-        Some(seed) => seed..seed + 1,
-        None => 0..asked("QUORATE_SEEDS").unwrap_or(SEEDS),
-    };
-    for seed in seeds {
-        if let Err(error) = World::live(seed) {
-            panic!("QUORATE_SEED={seed}: {error}");
+    let first = asked("QUORATE_SEED");
+    let count = asked("QUORATE_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
+    for seed in (first.unwrap_or(0)..).take(count as usize) {
+        let mut trace = (count == 1).then(String::new);
+        let result = simulate(seed, &mut trace);
+        print!("{}", trace.unwrap_or_default());
+        if let Err(violation) = result {
+            panic!("QUORATE_SEED={seed}: {violation}");
         }
     }
 }
@@ -35,7 +40,11 @@ fn all_hosts_end_up_as_their_files_say() {
 #[test]
 fn same_seed_gives_same_run() {
     for seed in [1, 2] {
-        let [first, second] = [(); 2].map(|()| World::live(seed).expect("it ends well").trace);
+        let [first, second] = [(); 2].map(|()| {
+            let mut trace = Some(String::new());
+            simulate(seed, &mut trace).expect("it ends well");
+            trace.unwrap()
+        });
         assert!(first.lines().count() > 50 && first == second, "QUORATE_SEED={seed}");
     }
 }

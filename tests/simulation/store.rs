@@ -2,20 +2,40 @@
 //! no data. The rest of the simulation decides which messages get lost.
 
 use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
-use quorate::store::{Change, Committed, Compare, Entry, LeaseId, Op, Snapshot, Txn};
-
-/// Lifetime of a lease without a refresh, in milliseconds.
-pub(crate) const TTL: u64 = 60_000;
+use async_trait::async_trait;
+use quorate::store::{
+    Batch, Change, Committed, Compare, Entry, LeaseId, Op, Snapshot, StoreError, Txn, WatchReceiver,
+};
 
 /// The content of the store.
 #[derive(Default)]
 pub(crate) struct Store {
     entries: BTreeMap<String, Entry>,
     revision: i64,
-    /// The time when each lease expires.
-    leases: BTreeMap<i64, u64>,
+    leases: BTreeMap<i64, Lease>,
+    pub(crate) now: Duration,
+    /// The revisions that no watch has got yet.
+    pub(crate) news: Vec<Batch>,
+    /// What happens to the requests of the host whose turn it is.
+    pub(crate) link: Link,
     granted: i64,
+}
+
+struct Lease {
+    ttl: Duration,
+    ends: Duration,
+}
+
+#[derive(Clone, Copy, Default, PartialEq)]
+pub(crate) enum Link {
+    #[default]
+    Works,
+    LosesRequests,
+    /// Transactions are applied, but report an error.
+    LosesAnswers,
 }
 
 impl Store {
@@ -25,8 +45,8 @@ impl Store {
         Snapshot { entries: below.cloned().collect(), revision: self.revision }
     }
 
-    /// Runs a transaction completely or not at all. Returns its changes, which share one revision.
-    pub(crate) fn txn(&mut self, txn: Txn) -> (Committed, Vec<Change>) {
+    /// Runs a transaction completely or not at all.
+    pub(crate) fn txn(&mut self, txn: Txn) -> Committed {
         let holds = |compare: &Compare| match compare {
             Compare::Missing(key) => !self.entries.contains_key(key),
             Compare::Revision(key, revision) => {
@@ -34,10 +54,7 @@ impl Store {
             }
         };
         if !txn.when.iter().all(holds) {
-            return (
-                Committed { applied: false, repeated: false, revision: self.revision },
-                Vec::new(),
-            );
+            return Committed { applied: false, repeated: false, revision: self.revision };
         }
         self.revision += 1;
         let mut changes = Vec::new();
@@ -55,42 +72,86 @@ impl Store {
                 }
             }
         }
-        (Committed { applied: true, repeated: false, revision: self.revision }, changes)
+        self.news.push(Batch { revision: self.revision, changes });
+        Committed { applied: true, repeated: false, revision: self.revision }
     }
 
-    /// A new lease.
-    pub(crate) fn grant(&mut self, now: u64) -> LeaseId {
-        self.granted += 1;
-        self.leases.insert(self.granted, now + TTL);
-        LeaseId(self.granted)
+    pub(crate) fn put(&mut self, key: String, value: Vec<u8>) {
+        self.txn(Txn { when: Vec::new(), then: vec![Op::Put { key, value, lease: None }] });
     }
 
-    /// Refreshes a lease. Returns false if it has expired.
-    pub(crate) fn refresh(&mut self, lease: LeaseId, now: u64) -> bool {
-        self.leases.get_mut(&lease.0).map(|ends| *ends = now + TTL).is_some()
-    }
-
-    /// Removes expired leases, and deletes the keys that are attached to them. Returns these
-    /// deletions.
-    pub(crate) fn expire(&mut self, now: u64) -> Vec<Change> {
-        let ended: Vec<i64> =
-            self.leases.iter().filter(|(_, ends)| **ends <= now).map(|(id, _)| *id).collect();
-        let mut changes = Vec::new();
-        for id in ended {
-            self.leases.remove(&id);
-            let bound = self.entries.values().filter(|entry| entry.lease == Some(LeaseId(id)));
-            let keys: Vec<String> = bound.map(|entry| entry.key.clone()).collect();
-            for key in keys {
-                self.entries.remove(&key);
-                changes.push(Change::Delete { key });
-            }
+    /// Ends the leases whose time is over, and deletes their keys.
+    pub(crate) fn expire(&mut self) {
+        while let Some((&id, _)) = self.leases.iter().find(|(_, lease)| lease.ends <= self.now) {
+            self.revoke(LeaseId(id));
         }
-        self.revision += i64::from(!changes.is_empty());
-        changes
     }
 
-    /// The newest revision.
-    pub(crate) fn revision(&self) -> i64 {
-        self.revision
+    fn revoke(&mut self, lease: LeaseId) {
+        self.leases.remove(&lease.0);
+        let bound = self.entries.values().filter(|entry| entry.lease == Some(lease));
+        let then = bound.map(|entry| Op::Delete { key: entry.key.clone() }).collect();
+        self.txn(Txn { when: Vec::new(), then });
+    }
+}
+
+/// The store as a publisher sees it. Each request ends at once.
+#[derive(Clone, Default)]
+pub(crate) struct SharedStore(Arc<Mutex<Store>>);
+
+fn no_answer() -> StoreError {
+    StoreError::Unavailable("no answer".to_owned())
+}
+
+impl SharedStore {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, Store> {
+        self.0.lock().expect("one thread uses the store")
+    }
+
+    fn reach(&self) -> Result<MutexGuard<'_, Store>, StoreError> {
+        Some(self.lock()).filter(|store| store.link != Link::LosesRequests).ok_or_else(no_answer)
+    }
+}
+
+#[async_trait]
+impl quorate::store::Store for SharedStore {
+    async fn range(&self, prefix: &str) -> Result<Snapshot, StoreError> {
+        Ok(self.reach()?.range(prefix))
+    }
+
+    async fn watch(&self, _: &str, _: i64) -> Result<WatchReceiver, StoreError> {
+        unreachable!("the simulation delivers the events of all watches itself")
+    }
+
+    async fn txn(&self, txn: Txn) -> Result<Committed, StoreError> {
+        let mut store = self.reach()?;
+        let committed = store.txn(txn);
+        if store.link == Link::LosesAnswers { Err(no_answer()) } else { Ok(committed) }
+    }
+
+    async fn grant(&self, ttl: Duration) -> Result<LeaseId, StoreError> {
+        let store = &mut *self.reach()?;
+        store.granted += 1;
+        store.leases.insert(store.granted, Lease { ttl, ends: store.now + ttl });
+        Ok(LeaseId(store.granted))
+    }
+
+    async fn refresh(&self, lease: LeaseId) -> Result<(), StoreError> {
+        let store = &mut *self.reach()?;
+        let lease = store.leases.get_mut(&lease.0).ok_or(StoreError::LeaseGone)?;
+        lease.ends = store.now + lease.ttl;
+        Ok(())
+    }
+
+    async fn revoke(&self, lease: LeaseId) -> Result<(), StoreError> {
+        self.reach()?.revoke(lease);
+        Ok(())
+    }
+}
+
+pub(crate) fn key_of(change: &Change) -> &str {
+    match change {
+        Change::Put(entry) => &entry.key,
+        Change::Delete { key } => key,
     }
 }
