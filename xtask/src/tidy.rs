@@ -7,6 +7,7 @@ mod finding;
 mod packages;
 mod pure;
 mod source;
+mod test_filters;
 mod words;
 
 use std::collections::BTreeSet;
@@ -101,6 +102,8 @@ fn check_texts(texts: &[Text], files: &[String], pure: &Pure) -> Vec<Finding> {
         texts.iter().find(|text| text.path == path).map_or("", |found| found.text.as_str())
     };
     let mut found = Vec::new();
+    let sources = parse(texts, &mut found);
+    let tests = Vec::from_iter(sources.iter().flat_map(test_filters::test_names));
     let known = Paths::of(files);
     let here = [paths::root().display().to_string()];
     for Text { path, text } in texts {
@@ -108,11 +111,12 @@ fn check_texts(texts: &[Text], files: &[String], pure: &Pure) -> Vec<Finding> {
         // Skip the changelog, because it mentions files that no longer exist.
         if path.ends_with(".md") && path != "CHANGELOG.md" {
             found.extend(documents::check_paths(path, text, &known));
+            found.extend(test_filters::check(path, text, &tests));
         }
     }
     found.extend(documents::check_rust_version(text_of("Cargo.toml"), text_of("README.md")));
     found.extend(pure.check_paths(files));
-    for source in parse(texts, &mut found) {
+    for source in sources {
         found.extend(words::check(&source));
         if pure.has(&source.path) {
             found.extend(pure::check(&source));
