@@ -94,7 +94,7 @@ fn next_start_removes_temporary_files_but_a_dry_run_does_not() {
     left.iter().for_each(|path| put(&site, path, "half"));
     put(&site, "a/.quorate-notes", "mine");
 
-    site.agent(&[&["--noop"], &ONCE[..]].concat()).exit_code();
+    assert_eq!(site.agent(&[&["--noop"], &ONCE[..]].concat()).exit_code(), 0);
     assert!(site.path(&left[0]).exists() && site.path(&left[1]).exists());
     once(&site);
     assert_eq!(left.iter().find(|path| site.path(path).exists()), None);

@@ -356,8 +356,10 @@ pub(super) mod tests {
             let at = at % data.len();
             prop_assume!(data[at] != to);
             data[at] = to;
-            // If the modified data can still be decoded, its digest must differ from the original.
+            // Only the digest of the whole deploy covers the list of files.
+            let is_in_list = !whole.data()[..=at].contains(&b'\n');
             if let Ok(other) = Directory::decode(data) {
+                prop_assert!(is_in_list, "a file with other content was accepted");
                 prop_assert_ne!(other.sha256(), whole.sha256());
             }
         }

@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn long_chain_with_an_edge_to_each_is_placed_quickly() {
+    fn edges_are_straight_if_they_need_too_many_bends() {
         let ranks: Vec<usize> = (0..2_000).collect();
         let mut edges: Vec<(usize, usize)> = (1..2_000).map(|to| (to - 1, to)).collect();
         edges.extend((2..2_000).map(|to| (0, to)));

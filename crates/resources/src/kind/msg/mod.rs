@@ -200,9 +200,11 @@ mod tests {
 
     #[test]
     fn priority_defaults_to_info() {
-        assert!(PRIORITIES.contains(&("Info", INFO)));
-        assert!(build("msg", "m", &[("body", "x")]).is_ok());
-        assert!(build("msg", "m", &[("body", "x"), ("priority", "")]).is_ok());
+        let built = |fields: &[(&str, &str)]| format!("{:?}", build("msg", "m", fields).unwrap());
+        let with = |priority| built(&[("body", "x"), ("priority", priority)]);
+        assert_eq!(built(&[("body", "x")]), with("Info"));
+        assert_eq!(with(""), with("Info"));
+        assert_ne!(with("Notice"), with("Info"));
     }
 
     #[test]
