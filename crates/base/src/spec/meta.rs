@@ -32,7 +32,7 @@ pub struct Meta {
     pub timeout: Option<Duration>,
     /// Whether automatic edges may be added to or from this resource.
     pub autoedge: bool,
-    /// Whether the resource may be grouped with similar ones. No kind supports this yet.
+    /// Whether the resource may be grouped with similar ones. Only `pkg` does that.
     pub autogroup: bool,
 }
 
