@@ -405,7 +405,7 @@ impl Host<'_> {
 
     fn start_trial(&mut self) {
         let Process { selection, timers, desired, .. } = &mut *self.process;
-        selection.running.clone_from(&desired.source().deploy);
+        selection.set_running(desired.source().deploy.clone());
         for timer in [Timer::Fallback, Timer::TrialAnswer, Timer::TrialLimit] {
             timers.remove(&timer);
         }

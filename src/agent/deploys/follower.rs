@@ -237,7 +237,9 @@ impl Follower {
             state.fallback = state.fallback.map(|_| Instant::now());
             return;
         };
-        (state.fallback, state.selection.running, state.inputs) = (None, deploy.clone(), inputs);
+        state.fallback = None;
+        state.inputs = inputs;
+        state.selection.set_running(deploy.clone());
         let saved = self.saved.borrow().clone();
         let limit = state.selection.trial_limit(saved.as_ref());
         state.trial = deploy.zip(limit).map(|(deploy, limit)| {

@@ -16,6 +16,8 @@ pub struct Selection {
     /// store, even if the store does not contain the deploy that this host runs.
     pub accepts: bool,
     pub running: Option<RunningDeploy>,
+    /// Whether the agent has applied a deploy since it started.
+    pub has_applied: bool,
     /// The deploys that this host must not apply again, because it lost contact with its cluster
     /// after applying them.
     pub abandoned: Vec<RunningDeploy>,
@@ -64,6 +66,17 @@ impl Selection {
             Some(deploy) if self.abandoned.contains(&deploy) => Choice::Abandoned(deploy),
             wanted => Choice::Load(wanted),
         }
+    }
+
+    /// Notes the deploy that the agent has applied.
+    pub fn set_running(&mut self, deploy: Option<RunningDeploy>) {
+        // A substitute makes the agent forget the deploy that it has rejected. It must get that
+        // deploy again, to retry it with other labels, facts or exports.
+        if !self.has_applied && self.sent.is_some() {
+            self.sent = Some(deploy.clone());
+        }
+        self.has_applied = true;
+        self.running = deploy;
     }
 
     /// What an agent without a graph runs if the newest deploy is rejected or unavailable.
@@ -144,5 +157,26 @@ impl Selection {
     fn revives(&self, (id, record): (u64, &DeployRecord)) -> bool {
         let is_same = |old: &DeployRecord| (&old.sha256, old.at) == (&record.sha256, record.at);
         self.undone.iter().any(|(undone, old)| *undone == id && is_same(old))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_base::store::Entry;
+    use quorate_exchange::deploy::key;
+
+    #[test]
+    fn rejected_deploy_is_loaded_again_after_its_substitute() {
+        let deploy = |id| Some(RunningDeploy { id, sha256: "ab".to_owned() });
+        let value = DeployRecord::new("ab", 0, 1, "ann", 0).encode();
+        let entries =
+            [1, 2].map(|id| Entry { key: key(id), value: value.clone(), revision: 1, lease: None });
+        let mut selection = Selection { sent: Some(deploy(2)), ..Selection::default() };
+        selection.replace(Deploys::new(&entries));
+
+        selection.set_running(deploy(1));
+        let choice = selection.choose(&HostName::parse("h1").unwrap(), false);
+        assert!(matches!(choice, Choice::Load(wanted) if wanted == deploy(2)));
     }
 }
