@@ -22,6 +22,12 @@ pub struct Fields(Arc<Vec<Field>>);
 /// An empty list of fields. All resources without fields share this one allocation.
 static NONE: LazyLock<Arc<Vec<Field>>> = LazyLock::new(Arc::default);
 
+#[cfg(debug_assertions)]
+thread_local! {
+    /// The names that were looked up, while [`Fields::names_read_by`] is running.
+    static READ: std::cell::RefCell<Option<Vec<String>>> = const { std::cell::RefCell::new(None) };
+}
+
 impl Default for Fields {
     fn default() -> Self {
         Fields(Arc::clone(&NONE))
@@ -56,7 +62,23 @@ impl Fields {
 
     /// Returns the value of the field called `name`.
     pub fn get(&self, name: &str) -> Option<&Value> {
+        #[cfg(debug_assertions)]
+        READ.with_borrow_mut(|read| {
+            if let Some(read) = read {
+                read.push(name.to_owned());
+            }
+        });
+
         self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value)
+    }
+
+    /// The names of all fields that `work` looks up. A test finds misspelt names with this.
+    #[cfg(debug_assertions)]
+    #[doc(hidden)]
+    pub fn names_read_by(work: impl FnOnce()) -> Vec<String> {
+        READ.set(Some(Vec::new()));
+        work();
+        READ.take().unwrap_or_default()
     }
 
     /// Whether a field with this name exists.

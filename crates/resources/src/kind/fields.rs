@@ -101,7 +101,7 @@ impl<'a> Reader<'a> {
 
     /// Checks the field `validate` of a resource that edits a file.
     pub(super) fn validate(&mut self) {
-        self.errors.extend(super::validate::check(self.fields, true));
+        self.errors.extend(super::validate::check(self.fields, super::validate::Changes::Content));
     }
 
     /// Returns the resource, or the mistakes if there were any.

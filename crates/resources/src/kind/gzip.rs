@@ -41,13 +41,12 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["input"],
-    // Collecting a `gzip` resource from another host is dangerous, because the resource can read
-    // every file that the agent can read.
-    power: Power::Powerful,
     managed_object,
     aspects,
     undo: Some(&ledger::Stays("an archive stays")),
-    ..Kind::new("gzip", FIELDS, build)
+    // Collecting a `gzip` resource from another host is dangerous, because the resource can read
+    // every file that the agent can read.
+    ..Kind::new("gzip", Power::Powerful, FIELDS, build)
 };
 
 fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {

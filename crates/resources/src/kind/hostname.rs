@@ -46,13 +46,12 @@ const FIELDS: &[FieldDef] = &[
 
 /// The kind `hostname`.
 pub(super) static KIND: Kind = Kind {
-    power: Power::Powerful,
     subject: |_, _| Some(String::new()),
     managed_object: |_, _| Some(OBJECT.to_owned()),
     aspects,
     flapping_cause: |_| Some("another program, such as a DHCP client, also sets the name"),
     undo: Some(&OldNames),
-    ..Kind::new("hostname", FIELDS, build)
+    ..Kind::new("hostname", Power::Powerful, FIELDS, build)
 };
 
 static AGENT_HAS_MACHINE_NAME: AtomicBool = AtomicBool::new(false);

@@ -49,7 +49,6 @@ const FIELDS: &[FieldDef] = &[
 
 /// The kind `kv`.
 pub(super) static KIND: Kind = Kind {
-    power: Power::Content,
     inverse,
     subject,
     managed_object,
@@ -57,7 +56,7 @@ pub(super) static KIND: Kind = Kind {
     flapping_cause,
     consents,
     undo: Some(&ledger::Stays("a key in the store stays")),
-    ..Kind::new("kv", FIELDS, build)
+    ..Kind::new("kv", Power::Content, FIELDS, build)
 };
 
 fn consents(_: &Fields, whole: &Fields) -> super::Consents {

@@ -67,6 +67,8 @@ mod tar;
 mod test;
 #[cfg(test)]
 pub(crate) mod test_run;
+#[cfg(test)]
+mod tests;
 mod timer;
 mod unfilled;
 pub mod validate;
@@ -225,9 +227,14 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// Creates a kind with default properties: it changes nothing on the machine and sends no
-    /// values.
-    pub const fn new(name: &'static str, fields: &'static [FieldDef], build: Build) -> Self {
+    /// Creates a kind that sends no values and has no undo. `power` has no default, because it
+    /// decides whether any host may make this one apply such a resource.
+    pub const fn new(
+        name: &'static str,
+        power: Power,
+        fields: &'static [FieldDef],
+        build: Build,
+    ) -> Self {
         Kind {
             name,
             fields,
@@ -235,7 +242,7 @@ impl Kind {
             places: &[],
             inputs: |_| &[],
             sealable: &[],
-            power: Power::Inert,
+            power,
             inverse: |_| None,
             subject: |_, _| None,
             managed_object: |_, _| None,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
+use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -15,7 +15,7 @@ const FIELDS: &[FieldDef] = &[FieldDef {
 }];
 
 /// The kind `noop`.
-pub(super) static KIND: Kind = Kind::new("noop", FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("noop", Power::Inert, FIELDS, build);
 
 fn build(id: &ResourceId, _: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     Ok(idle(id))

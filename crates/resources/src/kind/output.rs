@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use nix::fcntl::OFlag;
+use nix::sys::signal::Signal;
 
 use super::atomic_write::blocking;
 use super::fields::Reader;
@@ -41,22 +42,19 @@ const FIELDS: &[FieldDef] = &[
 /// The kind `output`.
 pub(super) static KIND: Kind = Kind {
     sends: &[FieldDef::text("value", "the text, without its last line break")],
-    power: Power::Powerful,
-    warnings: |id, fields| match super::fields::text(fields, "cmd") {
-        Some(_) => (exec::KIND.warnings)(id, fields),
-        None => Vec::new(),
-    },
-    ..Kind::new("output", FIELDS, build)
+    warnings: |_, fields| exec::command_warnings(fields),
+    ..Kind::new("output", Power::Powerful, FIELDS, build)
 };
 
-fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     reader.no_nul(&["cmd", "shell", "user"]);
     reader.need(&["shell", "user", "timeout", "watchfiles"], "cmd");
     let file = reader.absolute("file").map(|path| Output::File { path });
-    let command = reader.text("cmd").map(|_| Output::Command {
-        line: Box::new(Line { user: reader.owned("user"), ..exec::main_line(id, &mut reader) }),
-        limits: exec::limits(&mut reader),
+    let line = exec::command(["cmd", "shell"], &Line::default(), &mut reader);
+    let command = line.map(|line| Output::Command {
+        line: Box::new(Line { user: reader.owned("user"), ..line }),
+        limits: Limits { time: exec::timeout(&mut reader), signal: Signal::SIGTERM },
         watch_files: reader.absolutes("watchfiles"),
     });
     let sources =

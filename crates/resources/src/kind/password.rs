@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use super::atomic_write::{blocking, open, reason, state_file, write_state};
 use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
+use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
 use crate::kind::ledger;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
@@ -56,7 +56,7 @@ pub(super) static KIND: Kind = Kind {
         "to share one secret, export a `value` with `seal`",
     )),
     undo: Some(&ledger::Stays("a password stays")),
-    ..Kind::new("password", FIELDS, build)
+    ..Kind::new("password", Power::Inert, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

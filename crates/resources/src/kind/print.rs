@@ -9,7 +9,9 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::fields::flag;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch, str_field};
+use super::{
+    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch, str_field,
+};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -23,7 +25,7 @@ const FIELDS: &[FieldDef] = &[
 ];
 
 /// The kind `print`.
-pub(super) static KIND: Kind = Kind::new("print", FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("print", Power::Inert, FIELDS, build);
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let message = match str_field(fields, "msg") {

@@ -61,12 +61,11 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["inputs"],
-    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
-    power: Power::Powerful,
     managed_object,
     aspects,
     undo: Some(&ledger::Stays("an archive stays")),
-    ..Kind::new("tar", FIELDS, build)
+    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
+    ..Kind::new("tar", Power::Powerful, FIELDS, build)
 };
 
 fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {

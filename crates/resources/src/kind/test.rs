@@ -8,7 +8,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
+use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -62,7 +62,7 @@ const RANGES: [(&str, i64, i64); 8] = [
 
 /// The kind `test`.
 pub(super) static KIND: Kind =
-    Kind { checks_first: false, sends: SENDS, ..Kind::new("test", FIELDS, build) };
+    Kind { checks_first: false, sends: SENDS, ..Kind::new("test", Power::Inert, FIELDS, build) };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

@@ -10,7 +10,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::fields::{int, mistake};
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
+use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -24,7 +24,7 @@ const FIELDS: &[FieldDef] = &[FieldDef {
 }];
 
 /// The kind `timer`.
-pub(super) static KIND: Kind = Kind::new("timer", FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("timer", Power::Inert, FIELDS, build);
 
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     match int(fields, "interval") {

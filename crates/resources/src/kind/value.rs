@@ -13,7 +13,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
+use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
@@ -39,7 +39,7 @@ const SENDS: &[FieldDef] = &[
 
 /// The kind `value`.
 pub(super) static KIND: Kind =
-    Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, FIELDS, build) };
+    Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, Power::Inert, FIELDS, build) };
 
 /// Marks the fields of a `value` as secret. Other kinds pass on no field, and so need no mark.
 pub fn mark_secret(kind: &Kind, fields: &mut Fields) {

@@ -21,13 +21,12 @@ const FIELDS: &[FieldDef] = &[
 
 /// The kind `group`.
 pub(in crate::kind) static KIND: Kind = Kind {
-    power: Power::Powerful,
     inverse: super::inverse,
     subject: super::subject,
     consents: super::consents,
     unblocks: true,
     undo: Some(&ledger::Stays("a group keeps its ID")),
-    ..Kind::new("group", FIELDS, build)
+    ..Kind::new("group", Power::Powerful, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -40,13 +40,12 @@ const FIELDS: &[FieldDef] = &[
 /// The kind `user`.
 pub(in crate::kind) static KIND: Kind = Kind {
     sealable: &["password"],
-    power: Power::Powerful,
     inverse: super::inverse,
     subject: super::subject,
     consents: super::consents,
     unblocks: true,
     undo: Some(&super::undo::Users),
-    ..Kind::new("user", FIELDS, build)
+    ..Kind::new("user", Power::Powerful, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -55,14 +55,13 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["user", "file"],
     sealable: &["content", "key"],
-    power: Power::Powerful,
     inverse: super::fields::with_state_absent,
     subject,
     managed_object,
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Keys),
-    ..Kind::new("ssh:authorized_key", FIELDS, build)
+    ..Kind::new("ssh:authorized_key", Power::Powerful, FIELDS, build)
 };
 
 fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {

@@ -34,14 +34,13 @@ const OFF: Wanted =
 
 /// The kind `cron`.
 pub(super) static KIND: Kind = Kind {
-    power: Power::Powerful,
     inverse,
     subject: managed_object,
     managed_object,
     aspects,
     flapping_cause: |_| Some("another program stops the timer or changes its files"),
     undo: Some(&undo::Jobs),
-    ..Kind::new("cron", FIELDS, build)
+    ..Kind::new("cron", Power::Powerful, FIELDS, build)
 };
 
 fn inverse(fields: &Fields) -> Option<Fields> {

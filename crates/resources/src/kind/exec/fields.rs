@@ -140,7 +140,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
         .collect();
     reader.no_nul(&texts);
     let main = main_line(id, &mut reader);
-    let limits = limits(&mut reader);
+    let limits = Limits { time: timeout(&mut reader), signal: signal(&mut reader) };
     let (user, group) = (reader.owned("user"), reader.owned("group"));
     let settings = Line { env: env(&mut reader), user, group, ..Line::default() };
     let guard = line(&IF, &settings, &mut reader);
@@ -178,15 +178,14 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     })
 }
 
-/// Reads `timeout` and `sig`.
-pub(in crate::kind) fn limits(reader: &mut Reader) -> Limits {
+/// Reads `timeout`.
+pub(in crate::kind) fn timeout(reader: &mut Reader) -> Option<Duration> {
     let seconds = reader.number("timeout", 0..=TIMEOUT_MAX, " seconds").unwrap_or(0);
-    let time = (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs()));
-    Limits { time, signal: signal(reader) }
+    (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs()))
 }
 
 /// Reads the main command (`cmd`) of an `exec`: its program, arguments and working directory.
-pub(in crate::kind) fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
+fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     let cmd = reader.text("cmd").unwrap_or(id.name());
     let cwd = reader.absolute("cwd");
     if let Some(script) = reader.text("script") {
@@ -231,7 +230,11 @@ fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
 }
 
 /// Reads the command in the field `name`, with the shell in the field `shell`.
-fn command([name, shell]: [&'static str; 2], settings: &Line, reader: &mut Reader) -> Option<Line> {
+pub(in crate::kind) fn command(
+    [name, shell]: [&'static str; 2],
+    settings: &Line,
+    reader: &mut Reader,
+) -> Option<Line> {
     let cmd = reader.text(name)?;
     let line = match reader.text(shell) {
         Some(shell) => Line::shell(shell, cmd),

@@ -22,7 +22,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use async_trait::async_trait;
 use guard::{Equals, Times, allows, allows_not, is_newer};
 
-pub(super) use self::fields::{limits, main_line};
+pub(super) use self::fields::{command, timeout};
+pub(super) use self::warnings::command_warnings;
 use super::atomic_write::{blocking, state_file};
 use super::process::{self, Ended, Limits, Line};
 use super::{Context, FieldError, Kind, Outcome, Power, Relations, Resource, Watch};
@@ -33,11 +34,10 @@ use quorate_base::spec::{Fields, Value};
 pub(super) static KIND: Kind = Kind {
     sends: fields::SENDS,
     inputs: |_| &["script"],
-    power: Power::Powerful,
     warnings: warnings::all,
     checks_first: false,
     undo: Some(&undo::Commands),
-    ..Kind::new("exec", fields::FIELDS, build)
+    ..Kind::new("exec", Power::Powerful, fields::FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -26,13 +26,9 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
             warnings.extend(command.and_then(relative_program));
         }
         let split = reader.text(shell).is_none() && (field != "cmd" || !reader.has("args"));
-        if let Some(word) = command.filter(|_| split).and_then(for_a_shell) {
-            let message = format!("`{word}` in `{field}` is passed to the program as an argument");
-            let help = format!("to run the command in a shell, add `{shell}: /bin/sh`");
-            warnings.push(FieldError { field: Some(field), message, help: Some(help) });
+        if let Some(command) = command.filter(|_| split) {
+            warnings.extend(without_shell(field, shell, command));
         }
-        warnings
-            .extend(command.filter(|_| split).and_then(|text| not_a_program(field, shell, text)));
         warnings.extend(reader.text(shell).and_then(|text| not_a_shell(shell, text)));
     }
     if reader.has("args")
@@ -56,6 +52,32 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
             warnings.push(mistake("env", message, help));
         }
     }
+    warnings
+}
+
+/// The warnings for a kind that has only the fields `cmd` and `shell` of an `exec`.
+pub(in crate::kind) fn command_warnings(fields: &Fields) -> Vec<FieldError> {
+    let reader = Reader::new(fields);
+    let Some(command) = reader.text("cmd") else { return Vec::new() };
+
+    let mut warnings = Vec::from_iter(relative_program(command));
+    match reader.text("shell") {
+        Some(shell) => warnings.extend(not_a_shell("shell", shell)),
+        None => warnings.extend(without_shell("cmd", "shell", command)),
+    }
+    warnings
+}
+
+/// Warns about the syntax of a shell in a command that is only split at white space.
+fn without_shell(field: &'static str, shell: &str, command: &str) -> Vec<FieldError> {
+    let mut warnings = Vec::new();
+    let help = format!("to run the command in a shell, add `{shell}: /bin/sh`");
+    if let Some(word) = for_a_shell(command) {
+        let message = format!("`{word}` in `{field}` is passed to the program as an argument");
+        warnings.push(mistake(field, message, &help));
+    }
+
+    warnings.extend(not_a_program(field, shell, command));
     warnings
 }
 

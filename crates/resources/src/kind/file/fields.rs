@@ -43,7 +43,14 @@ pub(super) fn wanted(
         let sources = ["content", "source", "fragments", "template", "url"];
         let writes =
             sources.iter().any(|name| fields.contains_key(name)) && !flag(fields, "symlink");
-        errors.extend(validate::check(fields, writes));
+        let changes = if flag(fields, "recurse") || flag(fields, "purge") {
+            validate::Changes::Tree
+        } else if writes {
+            validate::Changes::Content
+        } else {
+            validate::Changes::Path
+        };
+        errors.extend(validate::check(fields, changes));
     }
     if !errors.is_empty() {
         return Err(errors);

@@ -144,7 +144,6 @@ pub(super) static KIND: Kind = Kind {
     places: &["path", "dirname", "basename"],
     inputs,
     sealable: &["content", "url"],
-    power: Power::Content,
     inverse,
     managed_object,
     aspects,
@@ -152,7 +151,7 @@ pub(super) static KIND: Kind = Kind {
     flapping_cause,
     consents: consents::needed,
     undo: Some(&undo::Files),
-    ..Kind::new("file", FIELDS, build)
+    ..Kind::new("file", Power::Content, FIELDS, build)
 };
 
 /// Returns the fields that hold the paths of input files. If `symlink` is set, `source` is the

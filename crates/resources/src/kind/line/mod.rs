@@ -50,15 +50,14 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["content"],
-    // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
-    power: Power::Powerful,
     inverse: with_state_absent,
     subject,
     managed_object,
     aspects,
     flapping_cause,
     undo: Some(&undo::Lines),
-    ..Kind::new("line", FIELDS, build)
+    // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
+    ..Kind::new("line", Power::Powerful, FIELDS, build)
 };
 
 /// A `line` resource manages only one line, so several `line` resources can share a file.

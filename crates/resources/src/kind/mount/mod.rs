@@ -44,14 +44,13 @@ const FIELDS: &[FieldDef] = &[
 /// The kind `mount`.
 pub(super) static KIND: Kind = Kind {
     places: &["device", "state"],
-    power: Power::Powerful,
     inverse: with_state_absent,
     subject: |id, _| Some(clean(id.name())),
     managed_object: |id, _| Some(format!("the mount at {}", clean(id.name()))),
     aspects,
     flapping_cause: |_| Some("another program unmounts this file system or writes to /etc/fstab"),
     undo: Some(&undo::Mounts),
-    ..Kind::new("mount", FIELDS, build)
+    ..Kind::new("mount", Power::Powerful, FIELDS, build)
 };
 
 fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {

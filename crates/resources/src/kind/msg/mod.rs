@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use super::atomic_write::blocking;
 use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Resource, Watch};
+use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -58,7 +58,7 @@ const PRIORITIES: [(&str, Priority); 8] = [
 const INFO: Priority = Priority(6);
 
 /// The kind `msg`.
-pub(super) static KIND: Kind = Kind::new("msg", FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("msg", Power::Inert, FIELDS, build);
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

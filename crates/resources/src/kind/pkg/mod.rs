@@ -54,7 +54,6 @@ const FIELDS: &[FieldDef] = &[
 
 /// The kind `pkg`.
 pub(super) static KIND: Kind = Kind {
-    power: Power::Powerful,
     unblocks: true,
     inverse: |_| {
         Some(Fields::from_iter([("state".to_owned(), Value::Str("uninstalled".to_owned()))]))
@@ -63,7 +62,7 @@ pub(super) static KIND: Kind = Kind {
     flapping_cause: |_| Some("another program may be changing this package"),
     warnings,
     undo: Some(&undo::Packages),
-    ..Kind::new("pkg", FIELDS, build)
+    ..Kind::new("pkg", Power::Powerful, FIELDS, build)
 };
 
 fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {

@@ -34,10 +34,9 @@ const MESSAGE_MAX: usize = 1_500;
 
 /// Only exports are built from their fields. They go to the compiler, and never run.
 pub static KIND: Kind = Kind {
-    power: Power::Powerful,
     sealable: &[DATA],
     flapping_cause: |_| Some("it does not keep its state, or another program changes it"),
-    ..Kind::new(PUPPET, &[FieldDef::text(DATA, "the attributes and tags")], build)
+    ..Kind::new(PUPPET, Power::Powerful, &[FieldDef::text(DATA, "the attributes and tags")], build)
 };
 
 /// Rules and the policy see only the name of an export, so its data must have no other.

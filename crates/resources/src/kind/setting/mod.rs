@@ -50,14 +50,13 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["value"],
-    power: Power::Powerful,
     inverse: super::fields::with_state_absent,
     subject: |id, fields| Some(subject(id, fields)),
     managed_object: |_, fields| text(fields, "file").map(clean),
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Settings),
-    ..Kind::new("setting", FIELDS, build)
+    ..Kind::new("setting", Power::Powerful, FIELDS, build)
 };
 
 const ADDED: &str = "setting added";

@@ -50,12 +50,11 @@ const FIELDS: &[FieldDef] = &[
 
 /// The kind `svc`.
 pub(super) static KIND: Kind = Kind {
-    power: Power::Powerful,
     managed_object,
     aspects,
     flapping_cause: |_| Some("the service keeps ending, or another program starts or stops it"),
     undo: Some(&undo::Units),
-    ..Kind::new("svc", FIELDS, build)
+    ..Kind::new("svc", Power::Powerful, FIELDS, build)
 };
 
 fn unit_name(id: &ResourceId, fields: &Fields) -> Result<UnitName, FieldError> {

@@ -38,14 +38,13 @@ const FIELDS: &[FieldDef] = &[
 /// The kind `sysctl`.
 pub(super) static KIND: Kind = Kind {
     places: &["path", "persist"],
-    power: Power::Powerful,
     inverse: with_state_absent,
     subject: |id, _| Some(dotted(id.name())),
     managed_object: |id, _| Some(format!("the kernel parameter {}", dotted(id.name()))),
     aspects,
     flapping_cause: |_| Some("another program also sets this parameter or writes to its file"),
     undo: Some(&undo::Parameters),
-    ..Kind::new("sysctl", FIELDS, build)
+    ..Kind::new("sysctl", Power::Powerful, FIELDS, build)
 };
 
 fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {

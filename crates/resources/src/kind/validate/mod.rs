@@ -28,7 +28,7 @@ pub use self::set::Sets;
 use super::atomic_write::blocking;
 use super::confine::ConfinedPath;
 use super::directory::OpenDirectory;
-use super::fields::{flag, mistake, text};
+use super::fields::{mistake, text};
 use super::process::{self, Limits, Line};
 use super::{Context, FieldDef, FieldError, Hints, Outcome, Resource, VALIDATE, Watch};
 use quorate_base::disk::TEMPORARY;
@@ -54,8 +54,18 @@ fn words(command: &str) -> Option<Vec<String>> {
     shlex::split(command).filter(|words| !words.is_empty() && !command.contains('\0'))
 }
 
-/// Finds the mistake in the field. `has_content` says whether the resource writes a file.
-pub(super) fn check(fields: &Fields, has_content: bool) -> Option<FieldError> {
+/// What a resource with the field changes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Changes {
+    /// The content of one file.
+    Content,
+    /// One path, but not its content.
+    Path,
+    Tree,
+}
+
+/// Finds the mistake in the field.
+pub(super) fn check(fields: &Fields, changes: Changes) -> Option<FieldError> {
     let command = text(fields, VALIDATE)?;
     let is_operator = |word: &String| {
         ["|", "||", "&&", ";", "<"].contains(&&**word)
@@ -66,10 +76,10 @@ pub(super) fn check(fields: &Fields, has_content: bool) -> Option<FieldError> {
         Some(words) if words.iter().any(is_operator) => {
             ("runs without a shell", "write `sh -c 'COMMANDS'`, or name a script")
         }
-        _ if flag(fields, "recurse") || flag(fields, "purge") => {
+        _ if changes == Changes::Tree => {
             ("cannot be used with `recurse` or `purge`", "declare the files with `for_each`")
         }
-        _ if command.contains(PLACE) && !has_content => {
+        _ if command.contains(PLACE) && changes == Changes::Path => {
             ("has `%s`, but the resource writes no content", "name the file instead of `%s`")
         }
         _ => return None,

@@ -1,0 +1,101 @@
+//! Tests what must hold for every kind.
+
+use super::*;
+
+/// A new kind fails this test until somebody has decided what a hostile host could do with it.
+#[test]
+fn each_kind_has_its_listed_power() {
+    let with = |power| {
+        let kinds = exportable().filter(|kind| kind.power == power);
+        Vec::from_iter(kinds.map(Kind::name)).join(" ")
+    };
+
+    assert_eq!(with(Power::Inert), "msg noop password print test timer value");
+    assert_eq!(with(Power::Content), "file kv");
+    assert_eq!(
+        with(Power::Powerful),
+        "cron exec group gzip hostname line mount output pkg setting \
+         ssh:authorized_key svc sysctl tar user puppet"
+    );
+}
+
+/// Only a debug build records which fields are read.
+#[cfg(debug_assertions)]
+mod declared_fields {
+    use super::*;
+
+    const SAMPLE_TEXT: &str = "/a";
+
+    fn sample(field: &FieldDef) -> (&'static str, Value) {
+        let text = Value::Str(SAMPLE_TEXT.to_owned());
+        let value = match field.ty {
+            FieldType::Str => text,
+            FieldType::Bool => Value::Bool(true),
+            FieldType::Int => Value::Int(1),
+            FieldType::StrList => Value::List(vec![text]),
+            FieldType::StrMap => Value::Map([("a".to_owned(), text)].into()),
+        };
+        (field.name, value)
+    }
+
+    fn call_each_function(kind: &Kind, id: &ResourceId, fields: &Fields) {
+        drop(kind.build(id, fields));
+        kind.warnings(id, fields);
+        kind.inverse(fields);
+        kind.subject(id, fields);
+        kind.managed_object(id, fields);
+        kind.aspects(id, fields);
+        kind.flapping_cause(fields);
+        (kind.consents)(fields, fields);
+        for name in kind.inputs(fields).iter().chain(kind.places).chain(kind.sealable) {
+            fields.get(name);
+        }
+        if let Some(undo) = kind.undo {
+            undo.claims(id, fields);
+            undo.acts(fields);
+            undo.wants(id, fields);
+            undo.unit(id, fields);
+        }
+    }
+
+    /// Tries the kind without fields, with all of them, and with each pair.
+    fn undeclared_reads(kind: &Kind) -> BTreeSet<String> {
+        let mut samples = vec![Fields::new(), kind.fields.iter().map(sample).collect()];
+        for (at, first) in kind.fields.iter().enumerate() {
+            for second in &kind.fields[at..] {
+                samples.push(Fields::from([sample(first), sample(second)]));
+            }
+        }
+
+        let mut read = Fields::names_read_by(|| {
+            for name in ["a", "/b/"] {
+                for fields in &samples {
+                    call_each_function(kind, &ResourceId::new(kind.name, name), fields);
+                }
+            }
+        });
+        // The agent adds marks in parentheses, which no file can set.
+        read.retain(|name| !name.starts_with('(') && kind.fields.iter().all(|it| it.name != name));
+        // The kind `test` looks up the names that `expect_recv` lists.
+        read.retain(|name| name != SAMPLE_TEXT);
+        read.into_iter().collect()
+    }
+
+    #[test]
+    fn kinds_read_only_the_fields_that_they_declare() {
+        let mut reads =
+            Vec::from_iter(all().iter().map(|kind| (kind.name, undeclared_reads(kind))));
+        reads.retain(|(_, names)| !names.is_empty());
+        assert_eq!(reads, []);
+    }
+
+    #[test]
+    fn misspelt_read_is_found() {
+        const FIELDS: &[FieldDef] = &[FieldDef::text("colour", "")];
+        let kind = Kind::new("paint", Power::Inert, FIELDS, |id, fields| {
+            str_field(fields, "color");
+            Ok(idle(id))
+        });
+        assert_eq!(undeclared_reads(&kind), ["color".to_owned()].into());
+    }
+}
