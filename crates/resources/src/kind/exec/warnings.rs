@@ -7,11 +7,12 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 /// Each pair names two fields: a command, and the shell for that command.
-const COMMANDS: [(&str, &str); 5] = [
+const COMMANDS: [(&str, &str); 6] = [
     ("cmd", "shell"),
     ("ifcmd", "ifshell"),
     ("nifcmd", "nifshell"),
     ("donecmd", "doneshell"),
+    ("undocmd", "undoshell"),
     ("watchcmd", "watchshell"),
 ];
 
@@ -72,8 +73,15 @@ pub(in crate::kind) fn command_warnings(fields: &Fields) -> Vec<FieldError> {
 fn without_shell(field: &'static str, shell: &str, command: &str) -> Vec<FieldError> {
     let mut warnings = Vec::new();
     let help = format!("to run the command in a shell, add `{shell}: /bin/sh`");
-    if let Some(word) = for_a_shell(command) {
+    if command.trim().contains(['\n', '\r']) {
+        let message =
+            format!("`{field}` has several lines, which all become arguments of its first program");
+        warnings.push(mistake(field, message, &format!("{help}; otherwise write one line")));
+    } else if let Some(word) = for_a_shell(command) {
         let message = format!("`{word}` in `{field}` is passed to the program as an argument");
+        warnings.push(mistake(field, message, &help));
+    } else if command.contains(['"', '\'']) {
+        let message = format!("the quotes in `{field}` are passed to the program as they are");
         warnings.push(mistake(field, message, &help));
     }
 
@@ -95,7 +103,9 @@ fn not_a_program(field: &'static str, shell: &str, command: &str) -> Option<Fiel
     let (start, instead) = match assigned_variable(word) {
         // Do not show the value, which may be secret.
         Some(name) => (format!("{name}="), "env".to_owned()),
-        None if word == "cd" => (word.to_owned(), field.replace("cmd", "cwd")),
+        None if word == "cd" => {
+            (word.to_owned(), field.trim_start_matches("undo").replace("cmd", "cwd"))
+        }
         None => return None,
     };
     let message = format!("`{field}` starts with `{start}`, which works only in a shell");
@@ -140,6 +150,7 @@ fn for_a_shell(command: &str) -> Option<&str> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_base::spec::Value;
 
     #[test]
     fn only_shell_syntax_causes_a_warning() {
@@ -158,6 +169,20 @@ mod tests {
             (">", None),
         ] {
             assert_eq!(for_a_shell(command), word, "{command}");
+        }
+    }
+
+    #[test]
+    fn lines_and_quotes_need_a_shell_in_every_command() {
+        let id = ResourceId::new("exec", "true");
+        for (field, shell) in COMMANDS {
+            for (command, count) in [("rm a\ncp b c\n", 1), ("grep 'a b' f", 1), ("rm a\n", 0)] {
+                let mut fields = Fields::from([(field, Value::Str(command.to_owned()))]);
+                assert_eq!(all(&id, &fields).len(), count, "{field}: {command}");
+
+                fields.insert(shell, Value::Str("/bin/sh".to_owned()));
+                assert_eq!(all(&id, &fields), []);
+            }
         }
     }
 }
