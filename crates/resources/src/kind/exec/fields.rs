@@ -55,10 +55,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
              no limit",
     },
     text("sig", "the signal that a command gets before it is killed; default: `SIGTERM`"),
-    text(
-        "user",
-        "run all commands as this user (name or ID), without supplementary groups; needs root",
-    ),
+    text("user", "run all commands as this user (name or ID); needs root"),
+    FieldDef::flag("supplementary_groups", "also give the commands the other groups of `user`"),
     text("group", "run all commands with this group (name or ID); needs root"),
     FieldDef {
         name: "refreshonly",
@@ -142,7 +140,12 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     let main = main_line(id, &mut reader);
     let limits = Limits { time: timeout(&mut reader), signal: signal(&mut reader) };
     let (user, group) = (reader.owned("user"), reader.owned("group"));
-    let settings = Line { env: env(&mut reader), user, group, ..Line::default() };
+    let supplementary_groups = reader.flag("supplementary_groups");
+    if supplementary_groups {
+        reader.need(&["supplementary_groups"], "user");
+    }
+    let settings =
+        Line { env: env(&mut reader), user, group, supplementary_groups, ..Line::default() };
     let guard = line(&IF, &settings, &mut reader);
     let equals = equals(&mut reader);
     let nif = line(&NIF, &settings, &mut reader);
@@ -162,7 +165,13 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     let refresh_only = reader.flag("refreshonly");
     reader.done(Settings {
         id: id.clone(),
-        command: Line { env: settings.env, user: settings.user, group: settings.group, ..main },
+        command: Line {
+            env: settings.env,
+            user: settings.user,
+            group: settings.group,
+            supplementary_groups,
+            ..main
+        },
         limits,
         refresh_only,
         guard,

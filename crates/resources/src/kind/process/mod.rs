@@ -25,6 +25,7 @@ use tokio_util::sync::CancellationToken;
 use self::identity::Identity;
 
 pub mod environment;
+mod groups;
 pub(super) mod identity;
 
 /// How many bytes of output an error message shows. The message shows the last lines, because most
@@ -77,6 +78,8 @@ pub struct Line {
     pub user: Option<String>,
     /// The group to run as, by name or number. By default, the group of the user.
     pub group: Option<String>,
+    /// Whether the process also gets the other groups of `user`.
+    pub supplementary_groups: bool,
     /// The text for the standard input. Unlike an argument, it appears in no process list.
     pub input: Option<String>,
     /// Has no effect, and remains only for backward compatibility. Messages never show a command's
@@ -415,6 +418,20 @@ fn script_fault(line: &Line, error: &std::io::Error) -> Option<&'static str> {
     })
 }
 
+/// The command for a program whose user gets only one group.
+fn plain_command(program: &str, identity: &Identity, env: &BTreeMap<String, String>) -> Command {
+    let mut command = Command::new(program);
+    environment::apply(&mut command);
+    command.envs(identity.variables.iter().cloned()).envs(env);
+    if let Some(gid) = identity.gid {
+        command.gid(gid);
+    }
+    if let Some(uid) = identity.uid {
+        command.uid(uid);
+    }
+    command
+}
+
 /// A started process in its own process group. If this value is dropped before the process has
 /// ended, the whole group is killed.
 pub struct Running {
@@ -447,15 +464,15 @@ impl Running {
                 stdin = file.into();
             }
         }
-        let mut command = Command::new(words[0]);
-        environment::apply(&mut command);
-        command.envs(identity.variables.iter().cloned()).envs(&line.env);
-        identity.gid.iter().for_each(|gid| {
-            command.gid(*gid);
-        });
-        identity.uid.iter().for_each(|uid| {
-            command.uid(*uid);
-        });
+        let uid = line.user.as_ref().map(|_| identity.uid.unwrap_or_default());
+        let mut command = match uid {
+            Some(uid) if line.supplementary_groups && nix::unistd::geteuid().is_root() => {
+                groups::command(words[0], uid, &identity, &line.env).ok_or_else(|| {
+                    format!("cannot run `{line}` with the user's groups; install util-linux")
+                })?
+            }
+            _ => plain_command(words[0], &identity, &line.env),
+        };
         command.args(&words[1..]).process_group(0).kill_on_drop(true);
         command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped());
         let fallback = || (!identity.may_enter(Path::new("."))).then_some(Path::new("/"));
