@@ -188,6 +188,32 @@ fn each_of_many_lines_in_one_file_is_written_once() {
 }
 
 #[test]
+fn lines_are_written_and_repaired_in_their_order() {
+    let site = Site::new();
+    let graph = "\
+language: 3
+graph: g
+resources:
+  setting: [{name: z, file: DIR/out, value: 1}]
+  line:
+  - {name: rejected, file: DIR/out, content: x, validate: false %s}
+  - {name: '{{ item }}', file: DIR/out, content: '#{{ item }}', for_each: [e, b, d, a]}
+  - {name: c, file: DIR/out, content: '#c', before: 'line[d]'}
+";
+    site.write("site.yaml", graph);
+    let agent = site.agent(&["yaml", "DIR/site.yaml"]);
+
+    for _ in 0..2 {
+        let is_whole = |text: &String| text.lines().count() == 6;
+        let text = wait_for("all lines are there", || site.read("out").filter(is_whole));
+        assert_eq!(text.replace(' ', ""), "z=1\n#e\n#b\n#c\n#d\n#a\n");
+
+        agent.until(|status| status.converged);
+        std::fs::remove_file(site.path("out")).unwrap();
+    }
+}
+
+#[test]
 fn debug_log_names_each_entry_that_a_purge_removes() {
     let site = Site::new();
     let graph = "graph: g\nresources:\n  file:\n  - {name: DIR/d/, recurse: true, purge: true}\n";

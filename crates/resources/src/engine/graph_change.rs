@@ -19,7 +19,11 @@ impl Engine {
         }
         self.generation += 1;
         if let Some(changed) = self.changed_slots(&new) {
+            let had_edits = self.has_edits(&changed);
             self.replace_changed_slots(now, &new, &changed);
+            if had_edits || self.has_edits(&changed) {
+                self.seat_edits();
+            }
             self.place(&new);
             self.graph = Some(new);
             return;
@@ -30,11 +34,16 @@ impl Engine {
             self.keep_removed_run(slot);
         }
         self.build_slots(now, &new, kept, removed);
-        self.link(&new);
-        self.rank();
+        let written_order = self.link(&new);
+        self.rank(&written_order);
         self.place(&new);
         self.graph = Some(new);
         self.recount_states();
+        self.seat_edits();
+    }
+
+    fn has_edits(&self, slots: &[usize]) -> bool {
+        slots.iter().any(|at| self.slots[*at].vertex.edited_file().is_some())
     }
 
     fn place(&mut self, new: &Graph) {
@@ -106,7 +115,10 @@ impl Engine {
 
     /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. If
     /// vertex A no longer notifies vertex B, any pending refresh from A to B is discarded.
-    fn link(&mut self, new: &Graph) {
+    ///
+    /// Returns the edges of the written order, which count only for the ranks.
+    fn link(&mut self, new: &Graph) -> Vec<(usize, usize)> {
+        let mut written_order = Vec::new();
         for slot in &mut self.slots {
             slot.unlink();
         }
@@ -115,6 +127,10 @@ impl Engine {
             // graph has such an edge anyway, ignore the edge.
             let (from, to) = (self.position_near(from), self.position_near(to));
             let (Some(from), Some(to)) = (from, to) else { continue };
+            if edge.is_written_order() {
+                written_order.push((from, to));
+                continue;
+            }
             let notify = edge.notify || self.slots[from].events_are_changes;
             self.slots[from].successors.push(Successor { to, notify });
             let gate = self.slots[from].gate;
@@ -129,6 +145,7 @@ impl Engine {
             self.slots[at].refreshes = refreshes;
         }
         self.apply_inherited_refreshes();
+        written_order
     }
 
     /// Delivers the refreshes that were still pending when the agent restarted. Each refresh has a
@@ -152,11 +169,11 @@ impl Engine {
     /// Numbers the vertices in topological order: each gets a higher rank than its predecessors.
     /// The graph has no cycles, because quorate checks for cycles when it builds the graph. If
     /// there were a cycle, its vertices would wait for each other forever.
-    fn rank(&mut self) {
+    fn rank(&mut self, written_order: &[(usize, usize)]) {
         let edges = self.slots.iter().enumerate().flat_map(|(from, slot)| {
             slot.successors.iter().map(move |successor| (from, successor.to))
         });
-        let ranks = graph::ranks(self.slots.len(), edges);
+        let ranks = graph::ranks(self.slots.len(), edges.chain(written_order.iter().copied()));
         for (slot, rank) in self.slots.iter_mut().zip(ranks) {
             slot.rank = rank;
         }

@@ -24,6 +24,7 @@ mod run_end;
 mod tests;
 mod timeouts;
 mod timers;
+mod turns;
 mod vertex;
 mod view;
 
@@ -36,6 +37,7 @@ use self::locks::Locks;
 pub use self::run_end::timeout_message;
 use self::run_end::{RemovedVertex, RunEnd};
 use self::timers::Timers;
+use self::turns::Turns;
 use self::vertex::{Successor, VertexState, Watch};
 use self::view::Tally;
 pub use self::view::{Attempt, Blockage, Failure, Past, State, Summary, VertexView};
@@ -75,6 +77,7 @@ pub struct Engine {
     /// resource waits for the old run, so that a resource never has two runs at once.
     removed_runs: BTreeMap<ResourceId, RemovedVertex>,
     locks: Locks,
+    turns: Turns,
     timers: Timers,
     /// Number of vertices in each state.
     tally: Tally,
@@ -112,6 +115,7 @@ impl Engine {
             marked: BTreeSet::new(),
             removed_runs: BTreeMap::new(),
             locks: Locks::default(),
+            turns: Turns::default(),
             timers: Timers::default(),
             tally: Tally::default(),
             limited_retries: 0,
@@ -177,6 +181,7 @@ impl Engine {
             Event::Hurry => self.hurry(),
         }
         self.update_states(now);
+        self.pass_turns();
         let open = matches!(self.mode, Mode::Going | Mode::Paused);
         if open {
             if std::mem::take(&mut self.check_found_work) {
@@ -251,14 +256,18 @@ impl Engine {
 
     fn touched(&mut self, now: Timestamp, vertex: &VertexId) {
         let Some(at) = self.find(vertex) else { return };
-        self.slots[at].handle_event(now);
-        self.mark(at);
+        for at in self.edits_woken_with(at).into_iter().chain([at]) {
+            self.slots[at].handle_event(now);
+            self.mark(at);
+        }
     }
 
     fn written(&mut self, now: Timestamp, vertex: &VertexId) {
         let Some(at) = self.find(vertex) else { return };
-        self.slots[at].start_routine_check(now);
-        self.mark(at);
+        for at in self.edits_woken_with(at).into_iter().chain([at]) {
+            self.slots[at].start_routine_check(now);
+            self.mark(at);
+        }
     }
 
     /// Updates the state of all marked slots and of the slots that depend on them.
@@ -271,6 +280,9 @@ impl Engine {
                 slot.enter(new, now);
                 self.tally.shift(old, new);
             }
+            self.update_seat(at);
+
+            let slot = &mut self.slots[at];
             let (old, new) = (slot.gate, slot.derive_gate());
             if old == new {
                 continue;
@@ -343,6 +355,7 @@ impl Engine {
         self.timers.set_timer(at, &mut slot.timer, next);
         let (vertex, refresh) = (slot.id.clone(), !slot.refreshes.is_empty());
         self.commands.push(Command::Run { vertex, run, refresh, received });
+        self.update_seat(at);
     }
 
     fn is_anything_running(&self) -> bool {

@@ -53,6 +53,8 @@ pub(super) struct VertexState {
     pub(super) phase: Phase,
     /// The vertex must wait, because an earlier version of its resource is still running.
     pub(super) awaits_old_run: bool,
+    /// The vertex must wait, because another edit of its file has the turn.
+    pub(super) awaits_turn: bool,
     /// Counts the triggers that this vertex has received, such as watch events and refreshes. A
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
@@ -118,7 +120,7 @@ pub(super) struct VertexState {
     pub(super) predecessors: Vec<usize>,
     /// How many predecessors this vertex has to wait for. These are the pending and running
     /// predecessors, plus any finished predecessor that may still receive a refresh and run again.
-    unfinished_predecessors: usize,
+    pub(super) unfinished_predecessors: usize,
     /// Number of predecessors that failed or are blocked.
     failed_predecessors: usize,
     /// How many of the unfinished predecessors may refresh this vertex.
@@ -140,6 +142,7 @@ impl VertexState {
             watch: Watch::Arming,
             phase: Phase::Idle,
             awaits_old_run: false,
+            awaits_turn: false,
             reasons: 1,
             covered_reasons: 0,
             refreshes: BTreeMap::new(),
@@ -377,6 +380,7 @@ impl VertexState {
         matches!(self.phase, Phase::Idle)
             && self.is_dirty()
             && !self.awaits_old_run
+            && !self.awaits_turn
             && self.unfinished_predecessors == 0
             && self.failed_predecessors == 0
     }

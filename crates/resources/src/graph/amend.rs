@@ -67,6 +67,7 @@ fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
     before.receives == after.receives
         && before.fields.get(kind::VALIDATE) == after.fields.get(kind::VALIDATE)
         && before.origin == after.origin
+        && before.edited_file() == after.edited_file()
         && before.meta.autoedge == after.meta.autoedge
         && before.resource.hints() == after.resource.hints()
         && before.resource.relations() == after.resource.relations()

@@ -72,8 +72,12 @@ pub(crate) fn add_unless_cyclic(
         wanted.iter().cloned().partition(|(from, to)| from == to || tangles.share(from, to));
     for ends in others {
         let edge = Edge { notify, origin: EdgeOrigin::Automatic, name: None };
+        if graph.edges.get(&ends).is_some_and(Edge::is_written_order) {
+            graph.edges.remove(&ends);
+        }
         graph.edges.entry(ends).or_insert(edge).notify |= notify;
     }
+    super::written_order::give_way(graph);
     cyclic
 }
 
@@ -146,16 +150,16 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
 /// components does not need the slow search for a cycle. Without this shortcut, adding the edges
 /// would take quadratic time when many files depend on a long chain of resources.
 #[derive(Default)]
-struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
+pub(super) struct Tangles<'a>(BTreeMap<&'a ResourceId, usize>);
 
 type Ends<'a> = (&'a ResourceId, &'a ResourceId);
 
 impl<'a> Tangles<'a> {
-    fn of(graph: &'a Graph, wanted: impl Iterator<Item = Ends<'a>>) -> Self {
+    pub(super) fn of(graph: &'a Graph, wanted: impl Iterator<Item = Ends<'a>>) -> Self {
         let mut all: DiGraph<&ResourceId, ()> = DiGraph::new();
         let nodes: BTreeMap<&ResourceId, NodeIndex> =
             graph.vertices.keys().map(|id| (id, all.add_node(id))).collect();
-        for (from, to) in graph.edges.keys().map(|(from, to)| (from, to)).chain(wanted) {
+        for (from, to) in graph.dependencies().chain(wanted) {
             if let (Some(from), Some(to)) = (nodes.get(from), nodes.get(to)) {
                 all.add_edge(*from, *to, ());
             }
@@ -171,7 +175,7 @@ impl<'a> Tangles<'a> {
     }
 
     /// Whether both resources are in the same strongly connected component.
-    fn share(&self, one: &ResourceId, other: &ResourceId) -> bool {
+    pub(super) fn share(&self, one: &ResourceId, other: &ResourceId) -> bool {
         self.0.get(one).is_some_and(|number| self.0.get(other) == Some(number))
     }
 }

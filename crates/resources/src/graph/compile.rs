@@ -83,6 +83,7 @@ fn compile_kinds(
     }
     compiled.graph.edges = declared_edges(&stated, &compiled.graph.vertices);
     compiled.notes = automatic_edges::add(&mut compiled.graph);
+    super::written_order::add(&mut compiled.graph, program.resources.iter().map(|spec| &spec.id));
     let between = sets::add_sets(&mut compiled.graph);
     let mistakes = sets::errors(program, &compiled.graph, &between);
     if mistakes.is_empty() { Ok((compiled, invalid)) } else { Err(mistakes) }

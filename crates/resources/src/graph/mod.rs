@@ -19,6 +19,7 @@ mod program;
 mod rank;
 mod related;
 mod sets;
+mod written_order;
 
 pub use amend::{amend, amend_collected, edited_vertices};
 pub(crate) use automatic_edges::add_unless_cyclic;

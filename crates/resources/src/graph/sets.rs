@@ -23,13 +23,18 @@ pub(crate) fn add_sets(graph: &mut Graph) -> Vec<(ResourceId, ResourceId)> {
         return Vec::new();
     }
     graph.edges.retain(|(from, to), _| from.kind() != VALIDATE && to.kind() != VALIDATE);
-    let leaving = graph.edges.keys().filter(|(from, to)| sets.get(from) != sets.get(to));
+    let leaving = graph.dependencies().filter(|(from, to)| sets.get(from) != sets.get(to));
     let later = leaving.filter_map(|(from, to)| Some((sets.get(from)?.clone(), to.clone())));
     let later: BTreeSet<_> = later.collect();
-    let ids: Vec<&ResourceId> = sets.keys().collect();
+    // The written order of two members can lead through an edit that is no member.
+    let ordered = graph.edges.iter().filter(|(_, edge)| edge.is_written_order());
+    let ordered = ordered.flat_map(|((from, to), _)| [from, to]);
+    let ids = Vec::from_iter(BTreeSet::from_iter(sets.keys().chain(ordered)));
     let at = |id| ids.binary_search(&id).ok();
     let inner = graph.edges.keys().filter_map(|(from, to)| at(from).zip(at(to)));
-    let ranked: BTreeSet<_> = ranks(ids.len(), inner).into_iter().zip(&sets).collect();
+    let ranked = ranks(ids.len(), inner).into_iter().zip(&ids);
+    let ranked: BTreeSet<_> =
+        ranked.filter_map(|(rank, id)| Some((rank, sets.get_key_value(*id)?))).collect();
     let mut members: BTreeMap<&ResourceId, Vec<Value>> = BTreeMap::new();
     for (_, (member, set)) in ranked {
         members.entry(set).or_default().push(Value::Str(member.to_string()));

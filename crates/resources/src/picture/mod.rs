@@ -110,7 +110,7 @@ pub fn of(
         }
     }
     let mut edges: BTreeMap<(ResourceId, ResourceId), Link> = BTreeMap::new();
-    for ((from, to), edge) in &graph.edges {
+    for ((from, to), edge) in graph.edges.iter().filter(|(_, edge)| !edge.is_written_order()) {
         let automatic = edge.origin == EdgeOrigin::Automatic;
         let link = Link { automatic, notify: edge.notify, ..link(from, to, edge.name.clone()) };
         edges.insert((from.clone(), to.clone()), link);

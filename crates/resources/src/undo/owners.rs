@@ -50,9 +50,10 @@ impl Owners {
     fn neighbours(&self, id: &ResourceId) -> Option<&Neighbours> {
         let index = || {
             let mut all: HashMap<ResourceId, Neighbours> = HashMap::new();
-            for ((from, to), edge) in
-                self.graph.edges.iter().filter(|((_, to), _)| to.kind() != VALIDATE)
-            {
+            for ((from, to), edge) in &self.graph.edges {
+                if to.kind() == VALIDATE || edge.is_written_order() {
+                    continue;
+                }
                 all.entry(to.clone()).or_default().after.push(from.clone());
                 if edge.notify {
                     all.entry(from.clone()).or_default().notifies.push(to.to_string());

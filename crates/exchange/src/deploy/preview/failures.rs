@@ -23,8 +23,8 @@ impl Preview<'_> {
         let me = this_host(&scene.site, host);
         let changes = differences([&old, &new], &BTreeSet::new(), &me, &scene.inputs);
         let changed = Vec::from_iter(changes.iter().map(|change| &change.id));
-        let forwards = old.edges.keys().chain(new.edges.keys()).map(|(from, to)| (from, to));
-        let backwards = new.edges.keys().map(|(from, to)| (to, from));
+        let forwards = old.dependencies().chain(new.dependencies());
+        let backwards = new.dependencies().map(|(from, to)| (to, from));
         let related = &reached(&changed, forwards) | &reached(&changed, backwards);
 
         let name = |id: &ResourceId| shown(&id.to_string());

@@ -225,9 +225,9 @@ fn reached<'g>(
 }
 
 fn forwards(graph: &Graph) -> impl Iterator<Item = (&ResourceId, &ResourceId)> {
-    graph.edges.keys().map(|(from, to)| (from, to))
+    graph.dependencies()
 }
 
 fn backwards(graph: &Graph) -> impl Iterator<Item = (&ResourceId, &ResourceId)> {
-    graph.edges.keys().map(|(from, to)| (to, from))
+    graph.dependencies().map(|(from, to)| (to, from))
 }

@@ -181,8 +181,9 @@ impl<'a> Order<'a> {
             }
         }
         let failed = &self.work.progress.failed;
-        let firm = self.graph.edges.keys().filter(|ends| !loose.contains(*ends));
-        let blocked = reached(firm.map(|(from, to)| (from, to)), failed);
+        let edges = self.graph.edges.iter();
+        let firm = edges.filter(|(ends, edge)| !loose.contains(*ends) && !edge.is_written_order());
+        let blocked = reached(firm.map(|((from, to), _)| (from, to)), failed);
         for ends in loose {
             if failed.contains(&ends.0) || blocked.contains(&ends.0) {
                 self.graph.edges.remove(&ends);

@@ -1,0 +1,135 @@
+//! Lets the edits of one file take turns, in the order of their ranks.
+//!
+//! Each edit causes an event for all others. If the first pending edit always went next, a file
+//! with n new lines would need n² runs. So the turn moves on to the end before it starts over.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::{Engine, State};
+
+/// The queues of all files with several edits. Vertices are given by their slots.
+#[derive(Debug, Default)]
+pub(super) struct Turns {
+    queues: Vec<FileQueue>,
+    seats: BTreeMap<usize, Seat>,
+    /// The queues whose turn may have to move.
+    changed: BTreeSet<usize>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Seat {
+    queue: usize,
+    place: usize,
+}
+
+#[derive(Debug, Default)]
+struct FileQueue {
+    /// The slots of the edits, in their order.
+    members: Vec<usize>,
+    /// The places of the edits that have to run. A failed or blocked edit is not among them.
+    pending: BTreeSet<usize>,
+    running: BTreeSet<usize>,
+    /// The place after that of the last run.
+    next_place: usize,
+    /// The slot that may start.
+    holder: Option<usize>,
+}
+
+impl FileQueue {
+    fn is_idle(&self) -> bool {
+        self.pending.is_empty() && self.running.is_empty()
+    }
+}
+
+impl Turns {
+    /// The edit that follows this one in its file.
+    pub(super) fn follower(&self, slot: usize) -> Option<usize> {
+        let seat = self.seats.get(&slot)?;
+        self.queues[seat.queue].members.get(seat.place + 1).copied()
+    }
+}
+
+impl Engine {
+    /// Builds the queues for a new graph. Ranks follow all edges, so no turn contradicts an edge.
+    pub(super) fn seat_edits(&mut self) {
+        let mut files: BTreeMap<String, Vec<usize>> = BTreeMap::new();
+        for (at, slot) in self.slots.iter_mut().enumerate() {
+            if std::mem::take(&mut slot.awaits_turn) {
+                self.marked.insert((slot.rank, at));
+            }
+            if let Some(file) = slot.vertex.edited_file() {
+                files.entry(file).or_default().push(at);
+            }
+        }
+
+        self.turns = Turns::default();
+        for mut members in files.into_values().filter(|members| members.len() > 1) {
+            members.sort_by_key(|at| self.slots[*at].rank);
+            let queue = self.turns.queues.len();
+            for (place, &at) in members.iter().enumerate() {
+                self.turns.seats.insert(at, Seat { queue, place });
+                self.slots[at].awaits_turn = true;
+                self.mark(at);
+            }
+            self.turns.queues.push(FileQueue { members, ..FileQueue::default() });
+        }
+    }
+
+    /// The edits that get an event together with this one. Their own events arrive in any order,
+    /// which must not decide the order in which a file gets its lines back.
+    pub(super) fn edits_woken_with(&self, at: usize) -> Vec<usize> {
+        let Some(seat) = self.turns.seats.get(&at) else { return Vec::new() };
+        let queue = &self.turns.queues[seat.queue];
+        if !queue.is_idle() {
+            return Vec::new();
+        }
+
+        let is_woken = |other: &usize| {
+            let slot = &self.slots[*other];
+            *other != at && slot.state == self.slots[at].state && slot.meta().poll.is_none()
+        };
+        queue.members.iter().copied().filter(is_woken).collect()
+    }
+
+    /// Tells the queue of a vertex about its state.
+    pub(super) fn update_seat(&mut self, at: usize) {
+        let Some(seat) = self.turns.seats.get(&at) else { return };
+        let queue = &mut self.turns.queues[seat.queue];
+        queue.pending.remove(&seat.place);
+        queue.running.remove(&seat.place);
+
+        let slot = &self.slots[at];
+        if slot.state == State::Running {
+            queue.running.insert(seat.place);
+            if queue.holder == Some(at) {
+                queue.next_place = seat.place + 1;
+            }
+        } else if slot.state == State::Pending && (slot.is_dirty() || !slot.awaits_token) {
+            queue.pending.insert(seat.place);
+        }
+        self.turns.changed.insert(seat.queue);
+    }
+
+    /// Gives the turn to the next edit in each queue that has changed.
+    pub(super) fn pass_turns(&mut self) {
+        while let Some(changed) = self.turns.changed.pop_first() {
+            let queue = &mut self.turns.queues[changed];
+            if queue.is_idle() {
+                queue.next_place = 0;
+            }
+
+            // An edit that waits for a predecessor may wait for an earlier edit.
+            let is_free =
+                |place: &&usize| self.slots[queue.members[**place]].unfinished_predecessors == 0;
+            let next = queue.pending.range(queue.next_place..).next().filter(is_free);
+            let next = next.or(queue.pending.first()).filter(|_| queue.running.is_empty());
+            let holder = next.map(|place| queue.members[*place]);
+
+            let previous = std::mem::replace(&mut queue.holder, holder);
+            for at in previous.into_iter().chain(holder) {
+                self.slots[at].awaits_turn = Some(at) != holder;
+                self.update_queues(at);
+            }
+        }
+    }
+}

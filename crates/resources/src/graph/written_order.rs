@@ -1,0 +1,125 @@
+//! Orders the lines and settings of one file as they are written.
+//!
+//! The edges of this order are no dependencies: a failure does not block their targets, and they
+//! give way to all other edges. The engine lets the edits of a file take turns along them.
+
+use std::collections::{HashMap, HashSet};
+
+use super::automatic_edges::Tangles;
+use super::{Edge, EdgeOrigin, Graph, Origin, Vertex};
+use crate::kind;
+use quorate_base::ident::ResourceId;
+
+/// The name of such an edge. No other automatic edge has a name.
+const NAME: &str = "written order";
+
+type Successors<'g> = HashMap<&'g ResourceId, Vec<&'g ResourceId>>;
+
+impl Edge {
+    /// Whether the edge only says which of two edits of a file is written first.
+    #[doc(hidden)]
+    pub fn is_written_order(&self) -> bool {
+        self.origin == EdgeOrigin::Automatic && self.name.as_deref() == Some(NAME)
+    }
+}
+
+impl Graph {
+    /// The ends of the edges along which a failure blocks.
+    #[doc(hidden)]
+    pub fn dependencies(&self) -> impl Iterator<Item = (&ResourceId, &ResourceId)> {
+        let edges = self.edges.iter().filter(|(_, edge)| !edge.is_written_order());
+        edges.map(|((from, to), _)| (from, to))
+    }
+}
+
+impl Vertex {
+    /// The file in which this resource takes turns with other edits.
+    pub(crate) fn edited_file(&self) -> Option<String> {
+        if !is_edit(&self.id) || self.origin != Origin::Local || !self.meta.autoedge {
+            return None;
+        }
+        kind::find(self.id.kind())?.managed_object(&self.id, &self.fields)
+    }
+}
+
+fn is_edit(id: &ResourceId) -> bool {
+    matches!(id.kind(), "line" | "setting")
+}
+
+/// Adds the edges. `written` has the resources in the order of their declarations.
+pub(super) fn add<'p>(graph: &mut Graph, written: impl Iterator<Item = &'p ResourceId>) {
+    let mut edits = Vec::new();
+    let mut seen = HashSet::new();
+    for id in written.filter(|id| is_edit(id) && seen.insert(*id)) {
+        if let Some(file) = graph.vertices.get(id).and_then(|vertex| vertex.edited_file()) {
+            edits.push(Edit { id, file });
+        }
+    }
+    if edits.len() < 2 {
+        return;
+    }
+
+    for ends in edges(graph, &edits) {
+        let name = Some(NAME.to_owned());
+        graph.edges.entry(ends).or_insert(Edge {
+            notify: false,
+            origin: EdgeOrigin::Automatic,
+            name,
+        });
+    }
+}
+
+struct Edit<'p> {
+    id: &'p ResourceId,
+    file: String,
+}
+
+/// Places each edit after the earlier ones of its file, but before the first that must follow it.
+fn edges(graph: &Graph, edits: &[Edit<'_>]) -> Vec<(ResourceId, ResourceId)> {
+    let mut last = HashMap::new();
+    let as_written = edits.iter().filter_map(|it| Some((last.insert(&it.file, it.id)?, it.id)));
+    let tangles = Tangles::of(graph, as_written);
+
+    let mut successors = Successors::new();
+    for (from, to) in graph.dependencies().filter(|(from, to)| tangles.share(from, to)) {
+        successors.entry(from).or_default().push(to);
+    }
+
+    let mut sequences: HashMap<&str, Vec<&ResourceId>> = HashMap::new();
+    let mut edges = Vec::new();
+    for Edit { id, file } in edits {
+        let sequence = sequences.entry(file).or_default();
+        let later = reached(id, &successors);
+        let place = sequence.partition_point(|earlier| !later.contains(earlier));
+        if let Some(&previous) = sequence[..place].last() {
+            successors.entry(previous).or_default().push(id);
+            edges.push((previous.clone(), (*id).clone()));
+        }
+        sequence.insert(place, id);
+    }
+    edges
+}
+
+fn reached<'g>(start: &'g ResourceId, successors: &Successors<'g>) -> HashSet<&'g ResourceId> {
+    let mut all = HashSet::new();
+    let mut open = vec![start];
+    while let Some(id) = open.pop() {
+        open.extend(successors.get(id).into_iter().flatten().filter(|next| all.insert(**next)));
+    }
+    all
+}
+
+/// Removes the edges of the written order that newer edges have made part of a cycle.
+pub(super) fn give_way(graph: &mut Graph) {
+    let own = graph.edges.iter().filter(|(_, edge)| edge.is_written_order());
+    let own = Vec::from_iter(own.map(|((from, to), _)| (from, to)));
+    if own.is_empty() {
+        return;
+    }
+
+    let tangles = Tangles::of(graph, own.iter().copied());
+    let cyclic = own.into_iter().filter(|(from, to)| tangles.share(from, to));
+    for ends in Vec::from_iter(cyclic.map(|(from, to)| (from.clone(), to.clone()))) {
+        graph.edges.remove(&ends);
+    }
+}
