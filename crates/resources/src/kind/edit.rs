@@ -1,13 +1,14 @@
 //! Edits a part of a file that other resources and programs may edit too.
 //!
-//! An edit does not follow a symbolic link at the end of the path. Just before it replaces the
-//! file, it reads the file again. If another program has changed the file in the meantime, the edit
-//! starts over.
+//! The edit of a resource follows a trusted symbolic link at the end of the path, unless a collect
+//! rule confines it. Just before an edit replaces the file, it reads the file again. If another
+//! program has changed the file in the meantime, the edit starts over.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
 use std::io::{self, Read, Write};
+use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
@@ -15,9 +16,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use super::account::access::Loss;
 use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
 use super::confine::ConfinedPath;
-use super::directory::{OpenDirectory, missing};
+use super::directory::{LINKS_MAX, OpenDirectory, led_to, link_at, missing};
 use super::ledger::{Effect, Job, Notes, Part, Verb, digest};
-use super::{Context, Outcome, Preview, Validation, line_end, lines};
+use super::{Context, Outcome, Preview, Validation, Watch, line_end, lines};
 use quorate_base::disk::CHANGES;
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
@@ -103,7 +104,14 @@ pub(super) fn part(
     plan: impl Fn(&[u8]) -> Plan,
     note: impl Fn(&mut Notes<'_>, &[u8], Option<&[u8]>),
 ) -> Result<Outcome, String> {
-    let at = ConfinedPath { path, within: cx.within.as_deref() };
+    let mut target = path.to_owned();
+    if cx.within.is_none() && path.is_symlink() {
+        target = behind_link(path).map_err(|error| {
+            format!("cannot follow the symbolic link {}: {}", path.display(), reason(&error))
+        })?;
+    }
+
+    let at = ConfinedPath { path: &target, within: cx.within.as_deref() };
     let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
         let can_exist =
             || old.is_some() || (new.is_some() && path.parent().is_some_and(Path::exists));
@@ -126,7 +134,7 @@ pub(super) fn part(
             cx.before_change()?;
         }
         if let Some((previews, new)) = cx.outbox.previews().zip(new) {
-            previews.add(Preview::of(path, new));
+            previews.add(Preview::of(at.path, new));
         }
         let staged = cx.validation.as_ref().zip(new).filter(|_| cx.apply);
         staged.map_or(Ok(()), |(validation, new)| validation.stage(at, Some(&digest(new))))
@@ -136,13 +144,37 @@ pub(super) fn part(
     change(&at, private.unwrap_or(at.new_file()), cx.apply, plan, save, cx.validation.as_deref())
 }
 
+/// The real path of the existing file behind a link. Fails if another user controls a link.
+fn behind_link(path: &Path) -> io::Result<PathBuf> {
+    let mut path = path.to_owned();
+    for _ in 0..LINKS_MAX {
+        let directory = OpenDirectory::to(&path)?;
+        let real = std::fs::read_link(format!("/proc/self/fd/{}", directory.dir().as_raw_fd()))?;
+        match link_at(directory.dir(), directory.name().as_os_str(), &real)? {
+            Some(target) => path = real.join(target),
+            None => return Ok(real.join(directory.name())),
+        }
+    }
+    Err(nix::errno::Errno::ELOOP.into())
+}
+
+/// The watches for an edited file, and for the files behind it if it is a link.
+pub(super) fn watches(path: &Path) -> Vec<Watch> {
+    let mut paths = vec![path.to_owned()];
+    if path.is_symlink() {
+        paths.extend(led_to(path));
+    }
+    paths.into_iter().map(|path| Watch::Path { path: path.into(), children: false }).collect()
+}
+
 /// Undoes a part of the entry's file. `plan` gives the new content, or the effect without a change.
 pub(super) fn undo(
     job: &Job,
     plan: impl Fn(&[u8]) -> Result<(Vec<u8>, Verb), Effect>,
 ) -> Result<Effect, String> {
     let path = Path::new(&job.entry.claim.object);
-    match path.symlink_metadata() {
+    let target = behind_link(path).unwrap_or_else(|_| path.to_owned());
+    match target.symlink_metadata() {
         Err(error) if missing(&error) => return Ok(Effect::Nothing),
         Ok(found) if !found.is_file() => return Ok(Effect::changed_by_others()),
         _ => {}

@@ -143,7 +143,11 @@ struct Line {
 #[async_trait]
 impl Resource for Line {
     fn watches(&self) -> Vec<Watch> {
-        vec![Watch::Path { path: self.path.as_path().into(), children: false }]
+        edit::watches(&self.path)
+    }
+
+    fn watches_vary(&self) -> bool {
+        true
     }
 
     fn hints(&self) -> Hints {

@@ -288,8 +288,7 @@ impl Resource for Setting {
             let path = PathBuf::from(clean(&directory.unwrap_or(pattern).to_string_lossy()));
             Watch::Path { path: path.into(), children: directory.is_some() }
         });
-        let own = Watch::Path { path: self.path.as_path().into(), children: false };
-        [own].into_iter().chain(others).collect()
+        edit::watches(&self.path).into_iter().chain(others).collect()
     }
 
     fn watches_vary(&self) -> bool {

@@ -250,10 +250,11 @@ impl Sysctl {
 #[async_trait]
 impl Resource for Sysctl {
     fn watches(&self) -> Vec<Watch> {
-        let own = self.kernel.iter().chain(&self.file).map(PathBuf::as_path);
+        let own = self.kernel.iter().map(PathBuf::as_path);
         let rivals = self.boot_file().map(|_| [boot::LOCAL, boot::CLASSIC].map(Path::new));
         let watch = |path: &Path| Watch::Path { path: path.into(), children: path == boot::LOCAL };
-        own.chain(rivals.into_iter().flatten()).map(watch).collect()
+        let file = self.file.iter().flat_map(|file| edit::watches(file));
+        own.map(watch).chain(file).chain(rivals.into_iter().flatten().map(watch)).collect()
     }
 
     fn second_path(&self) -> Option<PathBuf> {
