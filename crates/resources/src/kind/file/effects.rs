@@ -35,9 +35,6 @@ use quorate_base::disk::Survives;
 /// meantime.
 const TRIES: usize = 3;
 
-/// The mode for newly created parent directories.
-const PARENT_MODE: u32 = 0o755;
-
 /// Checks the path, and corrects it unless this is a dry run.
 pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome, String> {
     if cx.cancel.is_cancelled() {
@@ -457,7 +454,7 @@ fn make_parents(at: ConfinedPath<'_>) -> io::Result<OwnedFd> {
     let mut here = found?;
     for name in absent.iter().rev() {
         let place = DirEntry::within(here.as_fd(), Path::new(name));
-        match place.make_directory(Ids::default(), Some(PARENT_MODE)) {
+        match place.make_directory(Ids::default(), None) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {}
             result => result?,
         }
