@@ -36,6 +36,7 @@ pub use compiled::{
     AtLine, CompileError, Expression, Finding, Rendered, Scope, Template, TemplateError,
     literal_prefix,
 };
+pub use filters::patterns::python_pattern;
 pub(crate) use lint::Path;
 pub use lint::Use;
 pub use names::{Declared, RAW, Read, known};

@@ -296,11 +296,11 @@ mod tests {
             "cannot use the received `source`. Cause: `content` and `source` cannot be \
              used together; keep only one of them"
         );
-        let lines = error_of("line", &[("file", "/a")], ("content", "hunter2\nhunter3"));
+        let lines = error_of("line", &[("file", "/a")], ("content", "hunter2\rhunter3"));
         assert_eq!(
             lines,
-            "cannot use the received `content`. Cause: `content` has more than one line; \
-             write only one line"
+            "cannot use the received `content`. Cause: `content` has a carriage return inside a \
+             line; remove it"
         );
     }
 

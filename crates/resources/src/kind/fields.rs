@@ -247,6 +247,18 @@ impl<'a> Reader<'a> {
         absent
     }
 
+    /// Rejects all but the first of these text fields. Returns the name of that one.
+    pub(super) fn at_most_one(&mut self, names: &[&'static str]) -> Option<&'static str> {
+        let fields = self.fields;
+        let mut given = names.iter().copied().filter(|name| text(fields, name).is_some());
+        let first = given.next()?;
+        for other in given {
+            let message = format!("`{first}` and `{other}` cannot be used together");
+            self.refuse(other, message, "keep only one of them");
+        }
+        Some(first)
+    }
+
     /// Rejects the fields in `names` if the field `other` is absent. Without `other`, these fields
     /// would have no effect.
     pub(super) fn need(&mut self, names: &[&'static str], other: &str) {

@@ -45,6 +45,11 @@ pub(super) fn put_back(text: &[u8], removed: &[Removed]) -> Vec<u8> {
         let mut nearest = (0..=lines.len()).flat_map(|far| [at + far, at.saturating_sub(far)]);
         lines.insert(nearest.find(fits).unwrap_or(at), &text.0);
     }
+    joined(lines)
+}
+
+/// Joins lines. Only the last one may stay without an ending.
+pub(super) fn joined(lines: Vec<&[u8]>) -> Vec<u8> {
     lines.into_iter().fold(Vec::new(), |mut all, line| {
         all.extend(line_end::missing(&all));
         all.extend(line);

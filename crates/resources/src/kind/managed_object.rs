@@ -1,5 +1,7 @@
 //! Finds conflicts between resources that manage the same object, such as a file.
 
+use super::line::LinePattern;
+
 /// One requirement that a resource places on the file or key that it manages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Aspect {
@@ -13,6 +15,8 @@ pub enum Aspect {
     /// One line of a file. The flag is true if the line must be present, and false if it must be
     /// absent.
     Part(String, bool),
+    /// The lines that match a pattern, with the line that replaces one. `None` removes them all.
+    Matches(LinePattern, Option<String>),
     /// One entry of a file, such as a setting, given as its key and its value. The value is `None`
     /// if the entry must be absent.
     Entry(String, Option<String>),
@@ -38,15 +42,43 @@ pub fn conflict(one: &[Aspect], other: &[Aspect]) -> Option<Conflict> {
     let made = |of: &[Aspect]| of.iter().any(|one| matches!(one, Aspect::Made(_)));
     let part = |of: &[Aspect]| of.iter().any(|one| matches!(one, Aspect::Part(..)));
     let whole = |of: &[Aspect]| of.iter().any(|aspect| matches!(aspect, Aspect::Whole(_)));
-    let entry = |of: &[Aspect]| of.iter().any(|aspect| matches!(aspect, Aspect::Entry(..)));
-    let may_undo = |a, b| made(a) && part(b) || (made(a) || whole(a)) && entry(b);
+    let entry = |of: &[Aspect]| {
+        of.iter().any(|aspect| matches!(aspect, Aspect::Entry(..) | Aspect::Matches(..)))
+    };
+    let may_undo =
+        |a, b| made(a) && part(b) || (made(a) || whole(a)) && entry(b) || may_replace(a, b);
     let maybe = may_undo(one, other) || may_undo(other, one);
     certain.or(maybe.then_some(Conflict { about: "content", certain: false }))
 }
 
+/// Whether the pattern of one resource matches the line of the other.
+fn may_replace(one: &[Aspect], other: &[Aspect]) -> bool {
+    matches!((one, other), ([one], [other]) if matches_line_of(one, other))
+}
+
+fn matches_line_of(one: &Aspect, other: &Aspect) -> bool {
+    let Aspect::Matches(pattern, own) = one else { return false };
+    let (Aspect::Part(line, true) | Aspect::Matches(_, Some(line))) = other else { return false };
+    own.as_ref() != Some(line) && pattern.matches(line.as_bytes())
+}
+
+/// Whether `one` takes away the line of `other`, wherever that line is in the file.
+fn always_replaces(one: &Aspect, other: &Aspect) -> bool {
+    let Aspect::Matches(pattern, own) = one else { return false };
+    let takes_all = own.as_ref().is_none_or(|own| !pattern.matches(own.as_bytes()));
+    matches_line_of(one, other) && (takes_all || matches_line_of(other, one))
+}
+
 fn pair(a: &Aspect, b: &Aspect) -> Option<&'static str> {
-    use Aspect::{Attribute, Entry, Exists, Made, Part, Whole};
+    use Aspect::{Attribute, Entry, Exists, Made, Matches, Part, Whole};
     match (a, b) {
+        _ if always_replaces(a, b) || always_replaces(b, a) => Some("content"),
+        (Matches(_, Some(a)), Part(b, false)) | (Part(b, false), Matches(_, Some(a))) => {
+            (a == b).then_some("`state`")
+        }
+        (Matches(_, Some(_)), Exists(false)) | (Exists(false), Matches(_, Some(_))) => {
+            Some("`state`")
+        }
         (Exists(a), Exists(b)) => (a != b).then_some("`state`"),
         (Whole(a), Whole(b)) | (Made(a), Made(b)) => (a != b).then_some("content"),
         (Whole(_), Made(_)) | (Made(_), Whole(_)) => Some("content"),

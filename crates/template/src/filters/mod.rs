@@ -9,7 +9,7 @@ mod json;
 mod lists;
 mod maps;
 mod numbers;
-mod patterns;
+pub(crate) mod patterns;
 mod plain;
 mod predicates;
 mod site2;

@@ -65,6 +65,12 @@ fn unsupported(what: &str) -> TemplateError {
     wrong(format!("the regular expression cannot be used: {what}; rewrite it with plain groups"))
 }
 
+/// Turns a pattern of Python into one of the `regex` crate, for texts without a line break.
+/// `None` if it repeats a repetition, which that crate would read differently.
+pub fn python_pattern(pattern: &str) -> Option<String> {
+    Some(translate(pattern, false).ok()?.source)
+}
+
 /// Python's `$` also matches before a final line break. `widens_end` says that the text has one.
 fn translate(pattern: &str, widens_end: bool) -> Result<Translation, TemplateError> {
     let mut out = Translation { repeats: 1, ..Translation::default() };

@@ -194,6 +194,13 @@ pub(super) fn consent_to_fields(
     whole: &Fields,
 ) -> Result<(), (ReasonCode, String)> {
     no_command(given)?;
+    if kind.name() == "line"
+        && !whole.contains_key("marker")
+        && matches!(given.get("content"), Some(Value::Str(text)) if text.lines().count() > 1)
+    {
+        let text = "`content` has more than one line; a collected block needs `marker`";
+        return Err((ReasonCode::Xc07, text.to_owned()));
+    }
     for (consent, what) in (kind.consents)(given, whole) {
         if !rule.allow.contains(&consent) {
             return Err((ReasonCode::Xc06, needs_consent(&what, consent)));

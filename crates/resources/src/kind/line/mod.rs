@@ -1,7 +1,11 @@
-//! The kind `line`: makes sure that a file contains an exact line, or does not contain it.
+//! The kind `line`: keeps a line or a block of lines in a file, or out of it.
 //!
 //! The resource watches the file. It does not create missing directories.
 
+mod fields;
+mod pattern;
+mod plan;
+mod spans;
 mod undo;
 
 use std::path::{Path, PathBuf};
@@ -9,18 +13,20 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
+pub(super) use self::pattern::LinePattern;
+use self::plan::{Search, Wanted};
 use super::atomic_write::blocking;
-
-use super::edit::{self, Edit};
+use super::edit;
 use super::fields::{Reader, flag, text, with_state_absent};
 use super::file::clean;
 use super::obstacle::OTHER_WRITER;
 use super::{
-    Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
-    line_end, str_field,
+    Aspect, Consents, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power,
+    Resource, Watch, str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
+use quorate_base::spec::rule::Consent;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef {
@@ -36,13 +42,22 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "content",
         ty: FieldType::Str,
-        doc: "the line; a final line break is ignored",
+        doc: "the line or lines; a final line break is ignored",
     },
     FieldDef {
         name: "trim",
         ty: FieldType::Bool,
         doc: "ignore white space at the start and end of lines",
     },
+    FieldDef::text("regexp", "a pattern; `content` replaces the last matching line"),
+    FieldDef::flag(
+        "backrefs",
+        r"fill `\1` in `content` from `regexp`; add nothing without a match",
+    ),
+    FieldDef::text("insertafter", "a pattern; missing lines go below its last match"),
+    FieldDef::text("insertbefore", "a pattern, or `BOF` for the start; missing lines go above it"),
+    FieldDef::flag("firstmatch", "use the first match of each pattern"),
+    FieldDef::text("marker", "the line around a block; `{mark}` becomes `BEGIN` and `END`"),
     super::validate::FIELD,
 ];
 
@@ -50,7 +65,8 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["content"],
-    inverse: with_state_absent,
+    inverse,
+    consents,
     subject,
     managed_object,
     aspects,
@@ -60,9 +76,27 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("line", Power::Powerful, FIELDS, build)
 };
 
-/// A `line` resource manages only one line, so several `line` resources can share a file.
+/// Removes what the resource has written, but no other line that its pattern matches.
+fn inverse(fields: &Fields) -> Option<Fields> {
+    if flag(fields, "backrefs") {
+        return None;
+    }
+    let mut inverse = with_state_absent(fields)?;
+    if text(fields, "state") != Some("absent") {
+        inverse.remove("regexp");
+    }
+    Some(inverse)
+}
+
+fn consents(given: &Fields, _: &Fields) -> Consents {
+    let searches = ["regexp", "marker"].into_iter().filter(|name| given.contains_key(name));
+    searches.map(|name| (Consent::Remove, format!("`{name}` can remove other lines"))).collect()
+}
+
+/// A `line` resource manages only its own lines, so several `line` resources can share a file.
 fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {
-    Some(str_field(fields, "content")?.trim().to_owned())
+    let own = text(fields, "marker").or(str_field(fields, "content")).or(text(fields, "regexp"));
+    Some(own?.trim().to_owned())
 }
 
 fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
@@ -70,12 +104,16 @@ fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
 }
 
 fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
-    if flag(fields, "trim") {
-        return Vec::new();
+    let Wanted { lines, present, trim, search, .. } = fields::read(&mut Reader::new(fields));
+    let content = present.then(|| lines.join("\n"));
+    match search {
+        Search::Content if trim => Vec::new(),
+        Search::Content if lines.len() == 1 => vec![Aspect::Part(lines.concat(), present)],
+        Search::Content => vec![Aspect::Entry(lines.join("\n"), content)],
+        Search::Markers => vec![Aspect::Entry(lines[0].clone(), content)],
+        Search::Pattern(pattern) => vec![Aspect::Matches(pattern, content)],
+        Search::Rewrite(pattern, _) => vec![Aspect::Entry(pattern.as_str().to_owned(), content)],
     }
-    let present = text(fields, "state") != Some("absent");
-    let line = str_field(fields, "content").unwrap_or_default().trim_end_matches('\n');
-    vec![Aspect::Part(line.to_owned(), present)]
 }
 
 fn flapping_cause(_: &Fields) -> Option<&'static str> {
@@ -85,53 +123,9 @@ fn flapping_cause(_: &Fields) -> Option<&'static str> {
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     let path = reader.path_or_name("file", id.name());
-    let present = reader.present();
+    let wanted = fields::read(&mut reader);
     reader.validate();
-    let mut content = reader.raw("content").unwrap_or_default();
-    // The content may be the output of a command, which usually ends with a line break. Ignore that
-    // line break.
-    if content.ends_with('\n') {
-        content.pop();
-    }
-    if !reader.has("content") {
-        let message = "a `line` resource needs `content`".to_owned();
-        reader.refuse("content", message, "add the line, for instance `content: a=b`");
-    } else if content.contains(['\n', '\r']) {
-        let message = "`content` has more than one line".to_owned();
-        reader.refuse("content", message, "write only one line");
-    }
-    let wanted = Wanted { content, present, trim: reader.flag("trim") };
     reader.done(Arc::new(Line { path, wanted }) as Arc<dyn Resource>)
-}
-
-#[derive(Clone, Debug)]
-struct Wanted {
-    content: String,
-    present: bool,
-    trim: bool,
-}
-
-impl Wanted {
-    /// The new content of the file, or `None` if no change is needed.
-    fn plan(&self, bytes: &[u8]) -> Option<Vec<u8>> {
-        let mut lines = bytes.split_inclusive(|byte| *byte == b'\n');
-        if !self.present {
-            let kept: Vec<u8> =
-                lines.filter(|line| !self.is_ours(line)).flatten().copied().collect();
-            return (kept.len() < bytes.len()).then_some(kept);
-        }
-        if lines.any(|line| self.is_ours(line)) {
-            return None;
-        }
-        let parts = [bytes, line_end::missing(bytes), self.content.as_bytes(), line_end::of(bytes)];
-        Some(parts.concat())
-    }
-
-    fn is_ours(&self, line: &[u8]) -> bool {
-        let line = line_end::without(line);
-        let ours = self.content.as_bytes();
-        if self.trim { line.trim_ascii() == ours.trim_ascii() } else { line == ours }
-    }
 }
 
 #[derive(Debug)]
@@ -163,8 +157,7 @@ impl Resource for Line {
         let wanted = self.wanted.clone();
         let cx = cx.clone();
         blocking(move || {
-            let step = if wanted.present { "line added" } else { "line removed" };
-            let plan = |old: &[u8]| Ok(wanted.plan(old).map(|content| Edit { content, step }));
+            let plan = |old: &[u8]| wanted.plan(old).map_err(|refusal| refusal.to_string());
             edit::part(&path, &cx, plan, |notes, old, new| wanted.note(notes, old, new))
         })
         .await
@@ -204,11 +197,13 @@ mod tests {
             (false, false, Some("a b\n"), Some("")),
         ];
         for (present, trim, old, expected) in cases {
-            let wanted = Wanted { content: "a b".to_owned(), present, trim };
-            let new = wanted.plan(old.unwrap_or_default().as_bytes());
+            let fields = Fields::from([("content", Value::Str("a b".to_owned()))]);
+            let wanted = Wanted { present, trim, ..fields::read(&mut Reader::new(&fields)) };
+            let new =
+                wanted.plan(old.unwrap_or_default().as_bytes()).unwrap().map(|edit| edit.content);
             assert_eq!(new.as_deref(), expected.map(str::as_bytes), "{present} {trim} {old:?}");
             if let Some(new) = new {
-                assert_eq!(wanted.plan(&new), None, "the second run changes nothing");
+                assert_eq!(wanted.plan(&new), Ok(None), "the second run changes nothing");
             }
         }
     }
@@ -217,8 +212,12 @@ mod tests {
     fn every_mistake_is_reported() {
         for (name, fields, wrong) in [
             ("rel", &[][..], &["file", "content"][..]),
-            ("/f", &[("content", "a\nb"), ("state", "gone")], &["state", "content"]),
+            ("/f", &[("content", "a\rb"), ("state", "gone")], &["state", "content"]),
             ("/f", &[("file", "rel"), ("content", "")], &["file"]),
+            ("/f", &[("content", "a\nb"), ("regexp", "a")], &["content"]),
+            ("/f", &[("content", "a"), ("regexp", "(?!a)")], &["regexp"]),
+            ("/f", &[("content", "a"), ("marker", "# mine")], &["marker"]),
+            ("/f", &[("content", "END"), ("marker", "{mark}")], &["content"]),
         ] {
             let errors = build("line", name, fields).unwrap_err();
             let fields: Vec<_> = errors.iter().map(|one| one.field.unwrap_or("-")).collect();

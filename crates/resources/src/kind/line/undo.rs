@@ -1,15 +1,19 @@
 //! Records whether a file had a line, and undoes the edit.
 
+use std::collections::BTreeSet;
+
 use async_trait::async_trait;
 
-use super::Wanted;
-use crate::kind::fields::flag;
+use super::plan::{Search, Wanted};
+use super::spans::{self, Original};
+use crate::kind::fields::Reader;
 use crate::kind::ledger::{
-    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, digest,
+    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, Verb, digest,
     profile_of_edit,
 };
 use crate::kind::lines::{self, Removed};
-use crate::kind::{VALIDATE, edit, line_end, str_field};
+use crate::kind::setting::split_mark;
+use crate::kind::{VALIDATE, edit, line_end};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -20,23 +24,66 @@ enum Before {
     Missing,
     There,
     Removed(Vec<Removed>),
-}
-
-fn part(content: &str, trim: bool) -> Part {
-    Part::Line(digest(if trim { content.trim_ascii() } else { content }))
+    /// What a pattern or a block has replaced, in version 1 of this form.
+    #[serde(rename = "replaced-1")]
+    Replaced(Vec<Original>),
+    /// What a pattern or a block has removed, in version 1 of this form.
+    #[serde(rename = "cut-1")]
+    Cut(Vec<Removed>),
 }
 
 impl Wanted {
+    /// The part stays the same with a new content if the resource still finds its old lines.
+    fn part(&self) -> Part {
+        let content = self.lines.join("\n");
+        let search = match &self.search {
+            Search::Content if self.is_single() => {
+                return Part::Line(digest(if self.trim { content.trim_ascii() } else { &content }));
+            }
+            Search::Content => format!("lines\n{content}"),
+            Search::Markers => format!("marker\n{}", self.lines[0]),
+            Search::Pattern(pattern) if !self.present || pattern.matches(content.as_bytes()) => {
+                format!("regexp\n{}", pattern.as_str())
+            }
+            Search::Pattern(pattern) | Search::Rewrite(pattern, _) => {
+                format!("regexp\n{}\n{content}", pattern.as_str())
+            }
+        };
+        Part::Line(digest(format!("{}\n{search}", self.present)))
+    }
+
     pub(super) fn note(&self, notes: &mut Notes<'_>, old: &[u8], new: Option<&[u8]>) {
-        let part = part(&self.content, self.trim);
+        let old = split_mark(old).1;
+        let new = new.map(|new| split_mark(new).1);
         let before = match (self.present, new) {
+            (false, None) => return,
+            (true, _) if !self.is_single() => return self.note_spans(notes, old, new.is_some()),
             (true, None) => Before::There,
             (true, Some(_)) => Before::Missing,
-            (false, None) => return,
-            (false, Some(new)) => Before::Removed(lines::removed(old, new)),
+            (false, Some(new)) if self.is_single() => Before::Removed(lines::removed(old, new)),
+            (false, Some(new)) => Before::Cut(lines::removed(old, new)),
         };
+
+        let part = self.part();
         if notes.first("line", &part, before) {
-            notes.writes(&part, None, &digest(&self.content));
+            notes.writes(&part, None, &digest(&self.lines[0]));
+        }
+    }
+
+    fn note_spans(&self, notes: &mut Notes<'_>, old: &[u8], has_change: bool) {
+        let lines = lines::of(old);
+        let splices = self.splices(&lines).unwrap_or_default();
+        if splices.is_empty() {
+            return;
+        }
+
+        let part = self.part();
+        let originals = splices.iter().map(|splice| Original::of(splice, &lines)).collect();
+        notes.first("line", &part, Before::Replaced(originals));
+        if has_change {
+            let now = spans::token(splices.iter().map(|splice| &lines[splice.old.clone()]));
+            let new = spans::token(splices.iter().map(|splice| &splice.new[..]));
+            notes.writes(&part, Some(&now), &new);
         }
     }
 }
@@ -47,8 +94,7 @@ pub(super) struct Lines;
 #[async_trait]
 impl Undo for Lines {
     fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
-        let content = str_field(fields, "content").unwrap_or_default();
-        let line = part(content.strip_suffix('\n').unwrap_or(content), flag(fields, "trim"));
+        let line = super::fields::read(&mut Reader::new(fields)).part();
         let path = super::managed_object(id, fields).unwrap_or_default();
         Claim::all(&path, [Part::Existence, Part::LineBreak, line])
     }
@@ -70,23 +116,55 @@ impl Undo for Lines {
 fn undo_line(job: &Job) -> Result<Effect, String> {
     let before: Before = job.entry.before()?;
     edit::undo(job, |old| {
-        let mut lines = lines::of(old);
-        let is_ours = |line: &&[u8]| job.entry.written.contains(&digest(line_end::without(line)));
-        let is_similar =
-            |line: &&[u8]| job.entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
-        match (&before, lines.iter().position(is_ours)) {
-            // The agent has added one line. A second one comes from others.
-            (Before::Missing, Some(at)) => {
-                lines.remove(at);
-                Ok((lines.concat(), REMOVE))
-            }
-            (Before::Removed(removed), None) => Ok((lines::put_back(old, removed), PUT_BACK)),
-            (Before::Missing, None) if lines.iter().any(is_similar) => {
-                Err(Effect::changed_by_others())
-            }
-            _ => Err(Effect::Nothing),
-        }
+        let (mark, body) = split_mark(old);
+        let (new, verb) = undone(body, &before, &job.entry)?;
+        Ok(([mark, &new].concat(), verb))
     })
+}
+
+/// The content without the edit, or the effect of an undo that changes nothing.
+fn undone(old: &[u8], before: &Before, entry: &Entry) -> Result<(Vec<u8>, Verb), Effect> {
+    let mut lines = lines::of(old);
+    let is_ours = |line: &&[u8]| entry.written.contains(&digest(line_end::without(line)));
+    let is_similar = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
+    match (before, lines.iter().position(is_ours)) {
+        // The agent has added one line. A second one comes from others.
+        (Before::Missing, Some(at)) => {
+            lines.remove(at);
+            Ok((lines.concat(), REMOVE))
+        }
+        (Before::Removed(removed), None) => Ok((lines::put_back(old, removed), PUT_BACK)),
+        (Before::Missing, None) if lines.iter().any(is_similar) => Err(Effect::changed_by_others()),
+        (Before::Replaced(originals), _) => with_originals(old, originals, &entry.written),
+        (Before::Cut(removed), _) => {
+            let present = BTreeSet::from_iter(lines.into_iter().map(line_end::without));
+            if removed.iter().all(|line| present.contains(line_end::without(&line.text.0))) {
+                return Err(Effect::Nothing);
+            }
+            Ok((lines::put_back(old, removed), PUT_BACK))
+        }
+        _ => Err(Effect::Nothing),
+    }
+}
+
+fn with_originals(
+    old: &[u8],
+    originals: &[Original],
+    written: &[String],
+) -> Result<(Vec<u8>, Verb), Effect> {
+    let was_added = originals.iter().all(|original| original.text.0.is_empty());
+    if let Some(new) = written.iter().rev().find_map(|token| spans::put_back(old, originals, token))
+    {
+        let verb = if was_added { REMOVE } else { PUT_BACK };
+        return if new == old { Err(Effect::Nothing) } else { Ok((new, verb)) };
+    }
+
+    let is_as_before = if was_added {
+        !written.iter().any(|token| spans::has_start(old, token))
+    } else {
+        written.is_empty() || spans::has_originals(old, originals)
+    };
+    Err(if is_as_before { Effect::Nothing } else { Effect::changed_by_others() })
 }
 
 /// The entry has the digest of the last line that had no ending.
@@ -96,4 +174,18 @@ fn undo_line_break(job: &Job) -> Result<Effect, String> {
         let is_same = lines::of(open).last().is_some_and(|last| job.entry.before == digest(last));
         (is_same && open != old).then(|| (open.to_vec(), REMOVE)).ok_or(Effect::Nothing)
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stored_entries_of_patterns_are_undone() {
+        let restored = include_str!("stored-1.jsonl").lines().map(|line| {
+            let entry: Entry = serde_json::from_str(line).unwrap();
+            undone(b"a=2\n", &entry.before().unwrap(), &entry).unwrap().0
+        });
+        assert_eq!(Vec::from_iter(restored), [&b"a=1\n"[..], b"a=1\na=2\n"]);
+    }
 }

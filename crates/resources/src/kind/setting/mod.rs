@@ -242,7 +242,7 @@ impl Setting {
 }
 
 /// Splits off a byte order mark.
-fn split_mark(text: &[u8]) -> (&[u8], &[u8]) {
+pub(super) fn split_mark(text: &[u8]) -> (&[u8], &[u8]) {
     let mark = "\u{feff}".as_bytes();
     text.split_at(if text.starts_with(mark) { mark.len() } else { 0 })
 }
