@@ -1,5 +1,5 @@
-//! The field `mode` of `file` accepts octal digits up to 7777 and nothing else. The error for any
-//! other value must name the field.
+//! The field `mode` of `file` accepts octal digits up to 7777 and symbolic modes. The error for
+//! any other value must name the field.
 
 #![no_main]
 
@@ -19,8 +19,10 @@ fuzz_target!(|text: &str| {
     let digits = !octal.is_empty() && octal.bytes().all(|byte| matches!(byte, b'0'..=b'7'));
     let significant = octal.trim_start_matches('0');
     let good = text.is_empty() || (digits && significant.len() <= 4);
+    let is_symbolic = text.contains(['=', '+', '-'])
+        && text.chars().all(|sign| sign.is_whitespace() || "ugoa=+-rwxXst,".contains(sign));
     match built {
-        Ok(_) => assert!(good, "{text:?} was taken"),
+        Ok(_) => assert!(good || is_symbolic, "{text:?} was taken"),
         Err(errors) => {
             assert!(!good, "{text:?} was refused: {errors:?}");
             assert!(errors.iter().all(|one| one.field == Some("mode")), "{errors:?}");

@@ -230,6 +230,14 @@ impl GraphView for Graph {
         })
     }
 
+    fn each_path(&self, visit: &mut dyn FnMut(&Path, &ResourceId, &Fields)) {
+        for vertex in self.vertices.values().filter(|vertex| !vertex.meta.noop) {
+            if let Some(path) = vertex.resource.hints().path {
+                visit(&path, &vertex.id, &vertex.fields);
+            }
+        }
+    }
+
     fn autogroup(&self, id: &ResourceId) -> bool {
         self.vertices.get(id).is_none_or(|vertex| vertex.meta.autogroup)
     }

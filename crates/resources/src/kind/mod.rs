@@ -809,7 +809,7 @@ pub fn needs_root(action: &str) -> Result<(), String> {
 
 /// Whether a value of the field `mode` lets all users read.
 pub fn lets_all_read(mode: &str) -> bool {
-    mode.ends_with(['4', '5', '6', '7'])
+    file::Mode::parse(mode).is_some_and(|mode| mode.apply(0o644, false) & 0o004 != 0)
 }
 
 /// The next step after a warning about a secret in a file that all can read.

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::Refreshes;
 use super::authorized_key::KeyEntry;
 use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
 
 /// Something on a host that one resource provides and others need.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -87,6 +88,8 @@ pub trait GraphView: Send + Sync {
     fn mode_of(&self, _path: &Path) -> Option<&str> {
         None
     }
+    /// Calls `visit` for each resource that manages a path, unless it has `noop`.
+    fn each_path(&self, _visit: &mut dyn FnMut(&Path, &ResourceId, &Fields)) {}
     /// The meta parameter `autogroup` of the resource `id`.
     fn autogroup(&self, id: &ResourceId) -> bool;
 }

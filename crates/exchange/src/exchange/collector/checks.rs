@@ -38,7 +38,10 @@ pub(super) fn leaves(path: &str, within: &str) -> bool {
 /// Exports may set these fields only for paths inside that directory.
 pub(super) fn rights(path: &str, within: &str, given: &Fields) -> Result<(), (ReasonCode, String)> {
     let own = clean(path) == clean(within);
-    match ["mode", "owner", "group"].into_iter().find(|name| own && given.contains_key(name)) {
+    match ["mode", "dirmode", "owner", "group"]
+        .into_iter()
+        .find(|name| own && given.contains_key(name))
+    {
         None => Ok(()),
         Some(name) => {
             let text = format!(

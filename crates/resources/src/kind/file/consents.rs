@@ -1,10 +1,12 @@
 //! The consents that a collect rule needs for the risky fields of a `file`.
 
+use super::Mode;
+use super::fields::sets_tree_rights;
 use crate::kind::{Consents, str_field};
 use quorate_base::spec::rule::Consent;
 use quorate_base::spec::{Fields, Value};
 
-pub(super) fn needed(given: &Fields, _: &Fields) -> Consents {
+pub(super) fn needed(given: &Fields, all: &Fields) -> Consents {
     let flag = |name: &str| given.get(name) == Some(&Value::Bool(true));
     let mut needs = Vec::new();
     for name in ["source", "fragments", "template"] {
@@ -21,16 +23,25 @@ pub(super) fn needed(given: &Fields, _: &Fields) -> Consents {
             "a symbolic link could expose files on this host".to_owned(),
         ));
     }
+    let is_tree = sets_tree_rights(all);
+    if is_tree {
+        needs.push((
+            Consent::Power,
+            "`recurse` changes the owner or mode of a whole tree".to_owned(),
+        ));
+    }
     for name in ["recurse", "purge", "force"] {
-        if flag(name) {
+        if flag(name) && !(is_tree && name == "recurse") {
             needs.push((Consent::Remove, format!("`{name}` can remove files on this host")));
         }
     }
     if str_field(given, "state") == Some("absent") {
         needs.push((Consent::Remove, "`state: absent` removes a file on this host".to_owned()));
     }
-    if let Some(mode) = str_field(given, "mode")
-        && is_setid(mode)
+    for mode in ["mode", "dirmode"]
+        .into_iter()
+        .filter_map(|name| str_field(given, name))
+        .filter(|mode| is_setid(mode))
     {
         needs.push((Consent::Setid, format!("mode {mode} sets the setuid or setgid bit")));
     }
@@ -38,6 +49,5 @@ pub(super) fn needed(given: &Fields, _: &Fields) -> Consents {
 }
 
 fn is_setid(mode: &str) -> bool {
-    let digits = mode.strip_prefix("0o").unwrap_or(mode);
-    u32::from_str_radix(digits, 8).is_ok_and(|bits| bits & 0o6000 != 0)
+    Mode::parse(mode).is_some_and(|mode| mode.apply(0, true) & 0o6000 != 0)
 }

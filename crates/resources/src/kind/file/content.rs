@@ -46,7 +46,9 @@ pub(super) enum Material<'a> {
 impl<'a> Material<'a> {
     pub(super) fn gather(body: &'a Body, job: &Job<'_>) -> Result<Self, Trouble> {
         match body {
-            Body::Any | Body::Link(_) | Body::Tree { source: None, .. } => Ok(Material::Any),
+            Body::Any | Body::TreeRights(_) | Body::Link(_) | Body::Tree { source: None, .. } => {
+                Ok(Material::Any)
+            }
             Body::Content(content) => Ok(Material::Bytes(content.bytes())),
             Body::Download(download) => Ok(Material::Download(download)),
             Body::Copy(source) => copy(source),
@@ -149,7 +151,12 @@ pub(super) fn sources(body: &Body) -> Vec<PathBuf> {
                 paths.extend(directory.then(|| files_in(path).ok()).flatten().unwrap_or_default());
             }
         }
-        Body::Any | Body::Content(_) | Body::Link(_) | Body::Tree { .. } | Body::Download(_) => {}
+        Body::Any
+        | Body::TreeRights(_)
+        | Body::Content(_)
+        | Body::Link(_)
+        | Body::Tree { .. }
+        | Body::Download(_) => {}
     }
     paths
 }

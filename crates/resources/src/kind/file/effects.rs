@@ -44,8 +44,11 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
     // If the resource manages a directory tree, bypass the cache of open directories. Such a run
     // can take a long time, and the cache would keep the parent directory locked for all that time.
     let none = OpenDirectories::default();
-    let directories =
-        if matches!(wanted.body, Body::Tree { .. }) { &none } else { &cx.directories };
+    let directories = if matches!(wanted.body, Body::Tree { .. } | Body::TreeRights(_)) {
+        &none
+    } else {
+        &cx.directories
+    };
     let (within, state_dir) = (cx.within.as_deref(), &*cx.state_dir);
     let (host, labels) = (&cx.host, cx.labels.as_deref());
     let job = Job {
@@ -92,7 +95,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     let mut way = find_way(job.at(path), job.directories).map_err(cannot_look)?;
     let kept = way.as_ref().is_some_and(OpenDirectory::is_kept);
     let observed = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
-    let rights = Rights { ids, mode: wanted.mode.or_else(|| material.mode(&observed)) };
+    let rights = Rights { ids, mode: wanted.mode_for(&observed, ids, material.mode(&observed)) };
     let actions = match plan(&observed, wanted, rights) {
         Ok(actions) => actions,
         Err(problem) if matches!(observed, Observed::Missing | Observed::Orphan) => {
@@ -106,7 +109,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let place = way.as_ref().map(DirEntry::of);
         let rights = match wanted.body {
             _ if wanted.state == State::Absent => Rights::default(),
-            Body::Fragments(_) => Rights { ids, mode: wanted.mode },
+            Body::Fragments(_) if wanted.symbolic_mode.is_none() => {
+                Rights { ids, mode: wanted.mode }
+            }
             _ => rights,
         };
         let intent = Intent { path, place, rights, has_content: wanted.has_content(), new };
@@ -180,6 +185,12 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
         let below = mirror.run(job)?;
         let separator = if words.is_empty() || below.is_empty() { "" } else { ", " };
         words = words + separator + &below;
+    }
+    if let (Body::TreeRights(modes), Some(way)) = (&wanted.body, &way)
+        && (job.apply || matches!(observed, Observed::Directory { .. }))
+        && let Some(below) = modes.converge(path, DirEntry::of(way), ids, job)?
+    {
+        words = if words.is_empty() { below } else { format!("{words}, {below}") };
     }
     Ok(match (words.is_empty(), job.apply) {
         (true, _) => Outcome::Unchanged,

@@ -154,6 +154,12 @@ impl<'a> DirEntry<'a> {
         Ok(openat(self.dir, self.name, flags, Mode::empty())?)
     }
 
+    /// Opens this very entry with `O_PATH`, whatever its type.
+    pub(super) fn handle(&self) -> io::Result<File> {
+        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
+        Ok(File::from(openat(self.dir, self.name, flags, Mode::empty())?))
+    }
+
     /// Whether this directory is empty.
     pub(in crate::kind) fn is_empty(&self) -> io::Result<bool> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
@@ -334,8 +340,7 @@ impl<'a> DirEntry<'a> {
     /// which needs no read permission. `fchmod` fails on such a handle, so the mode is set through
     /// `/proc/self/fd`. That path refers to exactly the opened inode.
     pub(in crate::kind) fn set_mode(&self, mode: u32) -> io::Result<()> {
-        let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
-        let handle = File::from(openat(self.dir, self.name, flags, Mode::empty())?);
+        let handle = self.handle()?;
         if handle.metadata()?.is_symlink() {
             return Err(Errno::ELOOP.into());
         }
@@ -379,7 +384,7 @@ pub(super) fn is_ours_alone(rights: Rights) -> bool {
 /// Fails if the file system accepted a new owner or mode, but did not store it. The parameter
 /// `same` says whether the stored value equals the wanted one. Without this check, the resource
 /// would repeat the change forever.
-fn stuck(what: &str, same: bool) -> io::Result<()> {
+pub(super) fn stuck(what: &str, same: bool) -> io::Result<()> {
     if same {
         return Ok(());
     }

@@ -8,8 +8,10 @@ use super::super::fields::{flag, has_nul, list, mistake, no_nul, text, too_long}
 use super::super::{FieldError, VALIDATE, str_field, validate};
 use super::CONTENT_MAX;
 use super::download::Download;
+use super::mode::Mode;
 use super::path::{clean_path, declared_path};
 use super::plan::{Body, Declared, Fragment, State, Wanted};
+use super::tree_rights::TreeModes;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -29,7 +31,8 @@ pub(super) fn wanted(
     let path = clean_path(&shown);
     let directory = shown.ends_with('/');
     let state = check_state(fields, &mut errors);
-    let mode = check_mode(fields, &mut errors);
+    let mut mode = check_mode(fields, "mode", &mut errors);
+    let dirmode = check_mode(fields, "dirmode", &mut errors);
     let content = check_content(fields, directory, state, &mut errors);
     let place = Spot { path: &path, directory, state };
     let fragments = check_fragments(fields, &place, &mut errors);
@@ -67,7 +70,16 @@ pub(super) fn wanted(
         (.., Some(fragments)) => Body::Fragments(fragments),
         _ if template.is_some() => Body::Template(template.unwrap_or_default()),
         _ if purge => Body::Tree { source: None, purge },
+        _ if directory && sets_tree_rights(fields) => {
+            let files = mode.take();
+            mode = dirmode.or(files.as_ref().map(Mode::for_directories));
+            Body::TreeRights(Box::new(TreeModes { files, directories: mode.clone() }))
+        }
         _ => download.map_or(Body::Any, Body::Download),
+    };
+    let (mode, symbolic_mode) = match mode {
+        Some(Mode::Octal(bits)) => (Some(bits), None),
+        mode => (None, mode.map(Box::new)),
     };
     let owned = |name| text(fields, name).map(str::to_owned);
     let wanted = Wanted {
@@ -77,6 +89,7 @@ pub(super) fn wanted(
         owner: owned("owner"),
         group: owned("group"),
         mode,
+        symbolic_mode,
         recurse,
         force: flag(fields, "force"),
         parents: flag(fields, "parents"),
@@ -156,24 +169,37 @@ fn check_state(fields: &Fields, errors: &mut Vec<FieldError>) -> State {
     }
 }
 
-fn check_mode(fields: &Fields, errors: &mut Vec<FieldError>) -> Option<u32> {
-    let mode = text(fields, "mode")?;
-    let octal = mode.strip_prefix("0o").unwrap_or(mode);
-    let digits = !octal.is_empty() && octal.bytes().all(|b| (b'0'..=b'7').contains(&b));
-    match u32::from_str_radix(octal, 8) {
-        Ok(bits) if digits && bits <= 0o7777 => Some(bits),
-        _ => {
-            let message = format!("`mode` is `{mode}`, which is not an octal mode up to 7777");
-            let help = match super::warnings::meant_mode(mode) {
-                Some(meant) => {
-                    format!("decimal {mode} is octal {meant}: write `mode: \"{meant}\"`")
-                }
-                None => "write octal digits, for instance `0644`".to_owned(),
-            };
-            errors.push(mistake("mode", message, &help));
-            None
-        }
+pub(super) fn check_mode(
+    fields: &Fields,
+    name: &'static str,
+    errors: &mut Vec<FieldError>,
+) -> Option<Mode> {
+    let written = text(fields, name)?;
+    let mode = Mode::parse(written);
+    if mode.is_none() {
+        let message = format!("`{name}` is `{written}`, which is not an octal mode up to 7777");
+        let help = match super::warnings::meant_mode(written) {
+            Some(meant) => {
+                format!("decimal {written} is octal {meant}: write `{name}: \"{meant}\"`")
+            }
+            None if written.contains(['=', '+', '-']) => {
+                "write a symbolic mode as for chmod, for instance `u=rw,go=r`".to_owned()
+            }
+            None => "write octal digits, for instance `0644`".to_owned(),
+        };
+        errors.push(mistake(name, message, &help));
     }
+    mode
+}
+
+/// Whether the fields of a directory set the owner, group or mode of all that it contains.
+pub(in crate::kind) fn sets_tree_rights(fields: &Fields) -> bool {
+    let has = |name: &&str| fields.contains_key(name);
+    flag(fields, "recurse")
+        && !flag(fields, "purge")
+        && text(fields, "state") != Some("absent")
+        && !["source", "content", "template", "fragments", "url"].iter().any(has)
+        && ["owner", "group", "mode", "dirmode"].iter().any(has)
 }
 
 fn check_content(
@@ -392,11 +418,19 @@ fn check_recurse(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>)
     if purge && absent {
         refuse("purge", "`purge` contradicts `state: absent`", "remove `purge`");
     }
-    let useful = purge || absent || text(fields, "source").is_some();
+    let sets_rights = spot.directory && sets_tree_rights(fields);
+    if !sets_rights && text(fields, "dirmode").is_some() {
+        refuse(
+            "dirmode",
+            "`dirmode` needs a directory with `recurse`, and without `source` or `purge`",
+            "write `mode` for the directory itself",
+        );
+    }
+    let useful = purge || absent || sets_rights || text(fields, "source").is_some();
     if recurse && spot.directory && !useful {
         refuse(
             "recurse",
-            "`recurse` does nothing without `source`, `purge` or `state: absent`",
+            "`recurse` does nothing without `source`, `purge`, `owner`, `mode` or `state: absent`",
             "add one of them, or remove `recurse`",
         );
     }

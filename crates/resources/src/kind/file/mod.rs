@@ -22,6 +22,8 @@ pub(super) mod entry;
 mod fields;
 mod job;
 mod mirror;
+mod mode;
+mod overrides;
 mod path;
 mod plan;
 pub(super) mod root;
@@ -31,6 +33,7 @@ mod spared;
 pub mod staged;
 pub mod template;
 mod tree;
+mod tree_rights;
 pub(super) mod undo;
 mod warnings;
 
@@ -38,6 +41,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+pub(super) use mode::Mode;
 pub use path::{clean, result_path};
 use plan::{Body, Wanted};
 
@@ -98,7 +102,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "recurse",
         ty: FieldType::Bool,
-        doc: "include everything in the directory when it is copied, purged or removed",
+        doc: "copy, purge or remove everything in the directory, or else set its owner and mode",
     },
     FieldDef {
         name: "purge",
@@ -127,9 +131,13 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "mode",
         ty: FieldType::Str,
-        doc: "permissions in octal, for example `0644`, or `4755` with set-user-id; default for \
-              a new file: 0644, for a new directory: 0755",
+        doc: "permissions such as `0644`, `4755` or `u=rwX,go-w`; default for a new file: 0644, \
+              for a new directory: 0755",
     },
+    FieldDef::text(
+        "dirmode",
+        "the mode of the directories in a tree; default: `mode`, with `x` where it has `r`",
+    ),
     FieldDef::text("url", "an HTTP or HTTPS URL to download the content from; needs `sha256`"),
     FieldDef::text("sha256", "the digest of the download; a file with this digest stays as it is"),
     super::validate::FIELD,
@@ -193,6 +201,9 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
                 Some(Aspect::Made(format!("{name} {value:?}")))
             }
             ("sha256", Value::Str(digest)) => download::parse_digest(digest).map(Aspect::Made),
+            // The result of these depends on the path.
+            ("mode", Value::Str(mode)) if mode.contains(['=', '+', '-']) => None,
+            ("mode", _) if fields::sets_tree_rights(fields) => None,
             ("mode", Value::Str(mode)) => {
                 let digits = mode.trim_start_matches("0o").trim_start_matches('0');
                 Some(Aspect::Attribute("mode", digits.to_owned()))
@@ -208,7 +219,7 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
 fn flapping_cause(fields: &Fields) -> Option<&'static str> {
     let read = ["source", "fragments", "template"];
     let copies = read.iter().any(|field| fields.contains_key(field));
-    (!copies).then_some(OTHER_WRITER)
+    (!copies && !fields::sets_tree_rights(fields)).then_some(OTHER_WRITER)
 }
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
@@ -244,6 +255,7 @@ impl Resource for File {
                 });
                 [entry(self.path.clone())].into_iter().chain(parts).collect()
             }
+            Body::TreeRights(_) => vec![Watch::Tree(self.path.clone())],
             Body::Tree { source, .. } => {
                 let source = source.iter().map(|source| source.as_path().into());
                 [self.path.clone()].into_iter().chain(source).map(Watch::Tree).collect()
@@ -270,9 +282,9 @@ impl Resource for File {
         relations
     }
 
-    /// A download can take long, so it stays out of the small pool that all files share.
+    /// A download or a large tree can take long, so it stays out of the pool that all files share.
     fn blocks(&self) -> bool {
-        !matches!(self.wanted.body, Body::Download(_))
+        !matches!(self.wanted.body, Body::Download(_) | Body::TreeRights(_))
     }
 
     fn depends_on_labels(&self) -> bool {

@@ -10,6 +10,8 @@ use thiserror::Error;
 
 use super::super::str_field;
 use super::download::Download;
+use super::mode::Mode;
+use super::tree_rights::TreeModes;
 use quorate_base::spec::Fields;
 
 /// The bits that count when a file's mode is compared with `mode`: permissions, set-user-id,
@@ -17,7 +19,7 @@ use quorate_base::spec::Fields;
 pub(super) const MODE_MASK: u32 = 0o7777;
 
 /// The set-user-id and set-group-id bits. The kernel clears them when a file gets a new owner.
-const SET_ID_BITS: u32 = 0o6000;
+pub(super) const SET_ID_BITS: u32 = 0o6000;
 
 const READ_BITS: u32 = 0o444;
 
@@ -53,6 +55,8 @@ pub(super) enum Body {
     /// A directory. If `source` is set, the directory gets the content of the source. With `purge`,
     /// extra entries in the directory are removed.
     Tree { source: Option<PathBuf>, purge: bool },
+    /// A directory whose entries get its owner and group, and these modes.
+    TreeRights(Box<TreeModes>),
 }
 
 /// The value of `content`. To avoid a copy of the text, this type holds a shared reference to all
@@ -90,6 +94,8 @@ pub(super) struct Wanted {
     pub(super) owner: Option<String>,
     pub(super) group: Option<String>,
     pub(super) mode: Option<u32>,
+    /// Set in the place of `mode` if that depends on the present mode.
+    pub(super) symbolic_mode: Option<Box<Mode>>,
     /// Whether a directory may be removed with all its content.
     pub(super) recurse: bool,
     /// Whether the resource may replace something of the wrong type. For example, it may replace a
@@ -103,7 +109,7 @@ impl Wanted {
     /// Whether the resource creates its file, link or directory if the path does not exist.
     pub(super) fn makes(&self) -> bool {
         let filled = match &self.body {
-            Body::Any | Body::Tree { source: None, .. } => false,
+            Body::Any | Body::TreeRights(_) | Body::Tree { source: None, .. } => false,
             Body::Content(_) | Body::Copy(_) | Body::Template(_) | Body::Download(_) => true,
             Body::Fragments(_) | Body::Link(_) | Body::Tree { source: Some(_), .. } => true,
         };
@@ -115,11 +121,30 @@ impl Wanted {
         self.state == State::Absent || matches!(self.form(), Form::File | Form::Link)
     }
 
+    /// The mode that the path should get. `copied` is that of its source.
+    pub(super) fn mode_for(
+        &self,
+        observed: &Observed,
+        ids: Ids,
+        copied: Option<u32>,
+    ) -> Option<u32> {
+        let Some(mode) = &self.symbolic_mode else { return self.mode.or(copied) };
+        Some(match (*observed, self.directory) {
+            (Observed::File { attributes, .. }, false)
+            | (Observed::Directory { attributes, .. }, true) => {
+                let old = Attributes { mode: copied.unwrap_or(attributes.mode), ..attributes };
+                mode.apply_to(old, ids, self.directory)
+            }
+            (_, true) => mode.apply(copied.unwrap_or(0o755), true),
+            (_, false) => mode.apply(copied.unwrap_or(0o644), false),
+        })
+    }
+
     fn form(&self) -> Form {
         match &self.body {
             _ if self.directory => Form::Directory,
             Body::Link(_) => Form::Link,
-            Body::Any | Body::Tree { .. } => Form::AnyFile,
+            Body::Any | Body::TreeRights(_) | Body::Tree { .. } => Form::AnyFile,
             Body::Content(_)
             | Body::Copy(_)
             | Body::Template(_)

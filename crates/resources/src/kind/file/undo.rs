@@ -11,6 +11,7 @@ use async_trait::async_trait;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
 use super::snapshot::{DIRECTORY, MISSING, Snapshot};
+use super::tree_rights::undo::{self as tree, Attribute};
 use crate::kind::account::access::{self, Loss};
 use crate::kind::atomic_write::{explain, reason};
 use crate::kind::directory::{OpenDirectory, missing};
@@ -174,14 +175,18 @@ impl Undo for Files {
         let parts = [
             Some(Part::Existence),
             (copies || replaces || has("content") || has("url")).then_some(Part::Content),
-            (copies || has("mode")).then_some(Part::Mode),
+            (copies || has("mode") || has("dirmode")).then_some(Part::Mode),
             has("owner").then_some(Part::Owner),
             has("group").then_some(Part::Group),
             text(fields, "source")
                 .filter(|_| path.ends_with('/'))
                 .map(|it| Part::Tree(it.to_owned())),
         ];
-        Claim::all(&super::clean(&path), parts.into_iter().flatten())
+        let mut parts = Vec::from_iter(parts.into_iter().flatten());
+        if super::fields::sets_tree_rights(fields) {
+            parts.extend(Attribute::declared(fields).map(Attribute::part));
+        }
+        Claim::all(&super::clean(&path), parts)
     }
 
     fn fields(&self) -> &'static [&'static str] {
@@ -211,6 +216,7 @@ impl Undo for Files {
             let undo = match &job.entry.claim.aspect {
                 Part::Existence => undo_creation,
                 Part::Content => undo_content,
+                Part::Field(_) => tree::put_back,
                 _ => undo_attribute,
             };
             edit::alone(path, || undo(path, job)).or_else(|error| match error.kind() {

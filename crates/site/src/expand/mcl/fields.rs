@@ -104,15 +104,7 @@ impl Maker<'_, '_> {
             self.work.keep(value.as_whole().1);
             let tree = match (name, &value.data) {
                 (_, Data::Unknown) => continue,
-                ("mode", Data::Str(mode)) if mode.contains(['=', '+', '-']) => {
-                    let Some(digits) = octal(mode) else {
-                        self.error(
-                            *span,
-                            "this symbolic mode is not supported",
-                            "write \"0644\", or set u, g and o, as in \"u=rw,go=r\"",
-                        );
-                        continue;
-                    };
+                ("mode", Data::Str(mode)) if let Some(digits) = octal(mode) => {
                     scalar(*span, &digits, false)
                 }
                 ("only_show" | "expect_recv", Data::List(names)) => {

@@ -25,7 +25,18 @@ fn wanted(directory: bool, state: State, content: Option<&str>, mode: Option<u32
     let body = declared.map_or(Body::Any, Body::Content);
     let (owner, group) = (None, None);
     let (recurse, force, parents) = (false, false, false);
-    Wanted { directory, state, body, owner, group, mode, recurse, force, parents }
+    Wanted {
+        directory,
+        state,
+        body,
+        owner,
+        group,
+        mode,
+        symbolic_mode: None,
+        recurse,
+        force,
+        parents,
+    }
 }
 
 #[test]
