@@ -11,7 +11,7 @@ use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 
 use super::{Edge, EdgeOrigin, Graph, Origin, related};
-use crate::kind::{Hints, Relations};
+use crate::kind::{ARCHIVE, Hints, Relations};
 use quorate_base::ident::ResourceId;
 
 /// Adds the automatic edges. An edge that would create a cycle is skipped. Returns one message for
@@ -91,6 +91,17 @@ pub(super) struct Managed<'a> {
 }
 
 impl Managed<'_> {
+    /// An archive follows the resource of its own directory. Its relations order the paths in it.
+    fn is_archive(&self) -> bool {
+        self.id.kind() == ARCHIVE
+    }
+
+    /// Whether this is an archive that does not precede `other`, although that has a path in it.
+    pub(super) fn unpacks_beside(&self, other: &Managed<'_>) -> bool {
+        self.is_archive()
+            && (other.id.kind() == "mount" || (other.directory && other.path == self.path))
+    }
+
     /// Whether an automatic edge from this resource to `other` is allowed. If this resource was
     /// collected from another host, `other` must have been collected from the same host. An edge
     /// makes `other` wait for this resource. So without this rule, a failing resource from one
@@ -124,7 +135,9 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
     // The paths are normalised, so they can be compared as text. A comparison of path components
     // takes far longer.
     let mut directories: HashMap<&OsStr, usize> = HashMap::new();
-    for (at, one) in managed.iter().enumerate().filter(|(_, one)| one.directory) {
+    for (at, one) in
+        managed.iter().enumerate().filter(|(_, one)| one.directory && !one.is_archive())
+    {
         if let Some(path) = &one.path {
             directories.entry(path.as_os_str()).or_insert(at);
         }
@@ -133,7 +146,7 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
         return Vec::new();
     }
     let ends = |(at, one): (usize, &Managed<'_>)| {
-        let mut above = one.path.as_ref()?.ancestors().skip(1);
+        let mut above = one.path.as_ref()?.ancestors().skip(usize::from(!one.is_archive()));
         let holds = |at: &&usize| managed[**at].may_hold(one);
         let parent = *above.find_map(|above| directories.get(above.as_os_str()).filter(holds))?;
         let declared = !graph.edges.is_empty()

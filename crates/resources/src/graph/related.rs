@@ -76,6 +76,9 @@ fn by_path(all: &[Managed<'_>], related: &[(usize, &Relations)]) -> Vec<RelatedE
         let claims = above.filter_map(|path| claims.get(path.as_os_str())).flatten();
         found.extend(claims.map(|(order, claimant)| (*order, *claimant, at)));
     }
+    found.retain(|(order, claimant, at)| {
+        *order != Order::Before || !all[*claimant].unpacks_beside(&all[*at])
+    });
     found.sort_unstable();
     let edge = |(order, claimant, path)| RelatedEdge {
         ends: if order == Order::Before { (claimant, path) } else { (path, claimant) },

@@ -82,6 +82,7 @@ pub use self::directory::OpenDirectories;
 pub use self::directory::led_to;
 pub use self::directory::remove_leftovers_from_now_on;
 pub use self::directory_turn::DirectoryTurns;
+pub(crate) use self::file::archive::ARCHIVE;
 pub use self::file::staged;
 pub use self::file::staged::Staged;
 pub use self::file::undo::unrestored_original;
@@ -826,6 +827,7 @@ pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
 /// All kinds, in the order of their names.
 pub fn all() -> &'static [&'static Kind] {
     static ALL: &[&Kind] = &[
+        &file::archive::KIND,
         &cron::KIND,
         &exec::KIND,
         &file::KIND,

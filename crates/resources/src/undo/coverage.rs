@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use crate::graph::{Graph, Program, ResourceSpec};
-use crate::kind::WAITS;
 use crate::kind::ledger::{self, Claim, Part};
+use crate::kind::{ARCHIVE, WAITS};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -165,7 +165,19 @@ impl<'a> Coverage<'a> {
         };
         let in_tree = || claim.path()?.ancestors().find_map(|it| self.trees_of_catalog.get(it));
         let by_catalog = || self.of_catalog.get(&claim.object).or_else(in_tree).copied();
-        if let Some(id) = by(claim).or_else(by_name).or_else(by_whole).or_else(by_catalog) {
+        // Only the host knows the paths of an archive, so that keeps all that it has recorded.
+        let by_archive = || {
+            let path = claim.path().filter(|_| owner.kind() == ARCHIVE)?;
+            let own =
+                |above: &Path| Claim::new(above.to_string_lossy(), Part::Field(owner.to_string()));
+            path.ancestors().skip(1).find_map(|above| by(&own(above)))
+        };
+        if let Some(id) = by_archive()
+            .or_else(|| by(claim))
+            .or_else(by_name)
+            .or_else(by_whole)
+            .or_else(by_catalog)
+        {
             return Some(Cover::Whole(id));
         }
         if let Some((_, id)) = self.below(claim).next().filter(|_| claim.aspect == Part::Existence)

@@ -52,6 +52,7 @@ pub(super) fn harms(part: &Part, fates: &[ResourceChange]) -> BTreeMap<ResourceI
             (_, Some("absent" | "uninstalled")) => continue,
             ("svc", Some("running")) => format!("stops {name}, unless it ran before"),
             ("pkg", _) => format!("uninstalls {name}, unless it was there before"),
+            ("archive", _) => "deletes the files that it has unpacked".to_owned(),
             ("mount", _) => format!("unmounts {name}, unless it was there before"),
             ("user", _) => format!("locks the account {name}, unless it was there before"),
             _ => continue,

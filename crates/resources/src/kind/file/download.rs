@@ -45,7 +45,7 @@ pub(in crate::kind) struct Download {
 
 impl fmt::Debug for Download {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Download({})", self.server())
+        write!(f, "Download({})", server_of(&self.url))
     }
 }
 
@@ -66,11 +66,6 @@ impl Download {
         Some(Download { url: url?, sha256: sha256? })
     }
 
-    fn server(&self) -> String {
-        let port = self.url.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
-        format!("{}{port}", self.url.host().unwrap_or_default())
-    }
-
     /// Whether the file has the wanted digest.
     pub(super) fn is_in(&self, mut file: File, cancel: &CancellationToken) -> io::Result<bool> {
         let mut hasher = Sha256::new();
@@ -86,31 +81,14 @@ impl Download {
 
     /// Writes the download to `file`, and fails unless it has the wanted digest. Call this on the
     /// runtime's pool for blocking work.
-    pub(super) fn write_to(&self, file: &mut File, cancel: &CancellationToken) -> io::Result<()> {
-        // A read from the network cannot be interrupted. So it has its own thread, which ends when
-        // it finds the queue closed.
-        let (queue, mut chunks) = mpsc::channel(QUEUE);
-        let url = self.url.clone();
-        let reader = std::thread::Builder::new().name("download".to_owned());
-        reader.spawn(move || {
-            if let Err(error) = fetch(&url, |chunk| queue.blocking_send(Ok(chunk)).is_ok()) {
-                drop(queue.blocking_send(Err(error)));
-            }
-        })?;
-        let server = self.server();
-        let mut hasher = Sha256::new();
-        while let Some(Some(chunk)) =
-            Handle::current().block_on(cancel.run_until_cancelled(chunks.recv()))
-        {
-            let chunk = chunk.map_err(|error| {
-                io::Error::other(format!("the download from {server} failed: {error}"))
-            })?;
-            hasher.update(&chunk);
-            file.write_all(&chunk)?;
-        }
-        go_on(cancel)?;
-        let found = hex::encode(hasher.finalize());
+    pub(super) fn write_to(
+        &self,
+        file: &mut impl Write,
+        cancel: &CancellationToken,
+    ) -> io::Result<()> {
+        let found = receive(&self.url, file, cancel)?;
         if found != self.sha256 {
+            let server = server_of(&self.url);
             return Err(io::Error::other(format!(
                 "the download from {server} has the digest {found}; check `url` and `sha256`"
             )));
@@ -119,7 +97,66 @@ impl Download {
     }
 }
 
-fn parse_url(text: &str) -> Option<Uri> {
+/// The host and the port of a URL.
+pub(in crate::kind) fn server_of(url: &Uri) -> String {
+    let port = url.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
+    format!("{}{port}", url.host().unwrap_or_default())
+}
+
+/// Writes a download to `file`, and returns its digest. This blocks.
+pub(in crate::kind) fn receive(
+    url: &Uri,
+    file: &mut impl Write,
+    cancel: &CancellationToken,
+) -> io::Result<String> {
+    let server = server_of(url);
+    // A read from the network cannot be interrupted. So it has its own thread, which ends when
+    // it finds the queue closed.
+    let (queue, mut chunks) = mpsc::channel(QUEUE);
+    let url = url.clone();
+    let reader = std::thread::Builder::new().name("download".to_owned());
+    reader.spawn(move || {
+        if let Err(error) = fetch(&url, |chunk| queue.blocking_send(Ok(chunk)).is_ok()) {
+            drop(queue.blocking_send(Err(error)));
+        }
+    })?;
+
+    let mut hasher = Sha256::new();
+    while let Some(Some(chunk)) =
+        Handle::current().block_on(cancel.run_until_cancelled(chunks.recv()))
+    {
+        let chunk = chunk.map_err(|error| {
+            io::Error::other(format!("the download from {server} failed: {error}"))
+        })?;
+        hasher.update(&chunk);
+        file.write_all(&chunk)?;
+    }
+    go_on(cancel)?;
+    Ok(hex::encode(hasher.finalize()))
+}
+
+/// A writer that refuses a download above a size, because its digest is known only at the end.
+pub(in crate::kind) struct Capped<W> {
+    pub(in crate::kind) to: W,
+    /// How many more bytes it takes.
+    pub(in crate::kind) room: u64,
+    /// The error for more.
+    pub(in crate::kind) refusal: &'static str,
+}
+
+impl<W: Write> Write for Capped<W> {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let room = self.room.checked_sub(bytes.len() as u64);
+        self.room = room.ok_or_else(|| io::Error::other(self.refusal))?;
+        self.to.write_all(bytes).map(|()| bytes.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        self.to.flush()
+    }
+}
+
+pub(in crate::kind) fn parse_url(text: &str) -> Option<Uri> {
     let url: Uri = text.trim().parse().ok()?;
     let host = url.host().filter(|host| !host.is_empty())?;
     // A password with a slash ends the authority early, and then looks like a port.
@@ -128,7 +165,7 @@ fn parse_url(text: &str) -> Option<Uri> {
 }
 
 /// Accepts upper case, the prefix `sha256:`, and a whole line of `sha256sum`.
-pub(super) fn parse_digest(text: &str) -> Option<String> {
+pub(in crate::kind) fn parse_digest(text: &str) -> Option<String> {
     let word = text.split_whitespace().next()?.to_ascii_lowercase();
     let digits = word.strip_prefix("sha256:").unwrap_or(&word);
     (digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))

@@ -347,7 +347,7 @@ fn resolve(wanted: &Wanted) -> Result<Ids, String> {
     Ok(Ids { uid, gid })
 }
 
-fn user_id(owner: &str) -> Result<u32, String> {
+pub(super) fn user_id(owner: &str) -> Result<u32, String> {
     // A number is always a user ID, never a user name, so skip the slow lookup.
     if let Ok(uid) = owner.parse() {
         return number("owner", uid);
@@ -370,7 +370,7 @@ fn number(field: &str, id: u32) -> Result<u32, String> {
     }
 }
 
-fn group_id(group: &str) -> Result<u32, String> {
+pub(super) fn group_id(group: &str) -> Result<u32, String> {
     if let Ok(gid) = group.parse() {
         return number("group", gid);
     }

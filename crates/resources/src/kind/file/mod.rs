@@ -14,9 +14,10 @@
 //! user owns it. A link is also trusted if it is in a safe directory. A safe directory belongs to
 //! root or to the agent's user, and is writable only by its owner.
 
+pub(super) mod archive;
 mod consents;
 mod content;
-mod download;
+pub(super) mod download;
 mod effects;
 pub(super) mod entry;
 mod fields;
@@ -225,6 +226,21 @@ fn flapping_cause(fields: &Fields) -> Option<&'static str> {
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let (path, wanted) = fields::wanted(id, fields)?;
     Ok(Arc::new(File { path: path.into(), wanted }))
+}
+
+/// Manages a path on behalf of the running resource, as a `file` with these fields would. This
+/// blocks.
+pub(super) fn run_for(path: &str, fields: &Fields, cx: &Context) -> Result<Outcome, String> {
+    let (path, wanted) =
+        fields::wanted(&ResourceId::new(KIND.name, path), fields).map_err(|errors| {
+            Vec::from_iter(errors.into_iter().map(|error| error.message)).join("; ")
+        })?;
+    let outcome =
+        effects::run(&path, &wanted, &Context { mover: Default::default(), ..cx.clone() })?;
+    if matches!(outcome, Outcome::Changed(_)) {
+        quorate_base::disk::CHANGES.places().add_entry(&path);
+    }
+    Ok(outcome)
 }
 
 #[derive(Debug)]

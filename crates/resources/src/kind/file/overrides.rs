@@ -85,6 +85,15 @@ impl Overrides {
         all
     }
 
+    /// Looks at the resources above, at and below a directory. A link or a copy that leads to the
+    /// directory decides nothing in it.
+    pub(super) fn around(in_graph: &InGraph, directory: &Path) -> Self {
+        let mut all =
+            Overrides::of(in_graph, |it| it.starts_with(directory) || directory.starts_with(it));
+        all.trees.retain(|path, decided| !(decided.content && directory.starts_with(path)));
+        all
+    }
+
     pub(super) fn at(&self, path: &Path) -> Decided {
         let mut decided = self.paths.get(path).copied().unwrap_or_default();
         for tree in path.ancestors().filter_map(|above| self.trees.get(above)) {
