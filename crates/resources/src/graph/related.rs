@@ -30,6 +30,7 @@ pub(super) fn edges(all: &[Managed<'_>]) -> Vec<RelatedEdge> {
     let stops = |at: usize| all[at].relations.as_ref().is_some_and(|it| it.stops);
     let mut edges = by_name(&related);
     edges.retain(|edge| is_absent(edge.ends.0) == is_absent(edge.ends.1) || stops(edge.ends.1));
+    edges.extend(by_package_keys(all, &related));
     edges.extend(by_path(all, &related));
     edges.retain_mut(|edge| {
         let (from, to) = edge.ends;
@@ -52,6 +53,29 @@ fn by_name(related: &[(usize, &Relations)]) -> Vec<RelatedEdge> {
     for (to, relations) in related {
         let found = relations.needs.iter().filter_map(|name| providers.get(name)).flatten();
         edges.extend(found.map(|from| RelatedEdge { ends: (*from, *to), notify: false }));
+    }
+    edges
+}
+
+/// The edges from the keys of package sources to all packages.
+fn by_package_keys(all: &[Managed<'_>], related: &[(usize, &Relations)]) -> Vec<RelatedEdge> {
+    let mut edges = Vec::new();
+    for (source, relations) in related.iter().filter(|(_, it)| !it.package_keys.is_empty()) {
+        let is_package = |it: &Relations| matches!(it.provides[..], [Name::Package(_)]);
+        let packages =
+            related.iter().filter(|(at, it)| is_package(it) && all[*source].may_hold(&all[*at]));
+
+        for (from, resource) in all.iter().enumerate() {
+            let created = resource.relations.as_ref().and_then(|it| it.creates.as_ref());
+            if resource.path.iter().chain(created).any(|path| relations.package_keys.contains(path))
+            {
+                edges.extend(
+                    packages
+                        .clone()
+                        .map(|(to, _)| RelatedEdge { ends: (from, *to), notify: false }),
+                );
+            }
+        }
     }
     edges
 }

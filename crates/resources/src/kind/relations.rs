@@ -46,6 +46,10 @@ pub struct Relations {
     pub after: Vec<PathBuf>,
     /// Like `after`, and a change of such a path refreshes the resource.
     pub refreshed_by: Vec<PathBuf>,
+    /// The keys of a package source. All packages run after the resources that bring these files.
+    pub package_keys: Vec<PathBuf>,
+    /// The file that a command brings.
+    pub creates: Option<PathBuf>,
 }
 
 impl Relations {

@@ -66,3 +66,37 @@ fn output_runs_after_its_file_or_its_sender() {
     let edges: Vec<_> = graph.edges.iter().map(|((from, to), _)| format!("{from} {to}")).collect();
     assert_eq!(edges, ["exec[id] output[b]", "file[/f] output[a]"]);
 }
+
+#[test]
+fn service_follows_its_unit_in_each_place() {
+    for path in [
+        "/lib/systemd/system/a-b@.service",
+        "/usr/local/lib/systemd/system/a-b@c.service",
+        "/run/systemd/system/a-.service.d/x.conf",
+        "/usr/lib/systemd/system/service.d/x.conf",
+    ] {
+        let resources = format!("svc: [{{name: a-b@c}}], file: [{{name: {path}, content: x}}]");
+        assert_eq!(edges(&resources, ""), [format!("file[{path}] ~> svc[a-b@c]")]);
+    }
+}
+
+#[test]
+fn package_waits_for_each_key_that_a_source_names() {
+    let resources = "pkg: [{name: a}], exec: [{name: gpg, creates: /k2}], \
+        file: [{name: /k1, content: x}, {name: /k3, content: x}], \
+        line: [{name: l, file: /etc/apt/sources.list, content: 'deb [signed-by=/k1,/k2] x y'}]";
+    assert_eq!(
+        edges(resources, ""),
+        ["exec[gpg] -> pkg[a]", "file[/k1] -> pkg[a]", "line[l] -> pkg[a]"]
+    );
+}
+
+#[test]
+fn archive_runs_between_its_source_and_its_files() {
+    let resources = "archive: [{name: /d, source: /d/a.zip}], \
+        file: [{name: /d/a.zip, content: x}], line: [{name: /d/f, content: x}]";
+    assert_eq!(
+        edges(resources, ""),
+        ["archive[/d] -> line[/d/f]", "file[/d/a.zip] -> archive[/d]"]
+    );
+}

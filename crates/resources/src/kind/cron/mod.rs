@@ -248,7 +248,7 @@ impl Resource for Cron {
         if self.cmd.is_none() && unit.scope() == Scope::System {
             needs.extend([Name::Unit(unit.to_string()), Name::Package(unit.program().to_owned())]);
         }
-        let after = [unit.files(), self.tracker.name.files()].concat();
+        let after = [unit.possible_files(), self.tracker.name.possible_files()].concat();
         Some(Relations { needs, after, absent: !self.exists, ..Relations::default() })
     }
 

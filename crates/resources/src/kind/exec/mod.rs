@@ -229,7 +229,11 @@ impl Resource for Exec {
 
     fn relations(&self) -> Option<Relations> {
         let Line { user, group, .. } = &self.settings.command;
-        Relations::of_accounts(user.as_deref(), group.as_deref())
+        let mut relations = Relations::of_accounts(user.as_deref(), group.as_deref());
+        if let Some(path) = &self.settings.creates {
+            relations.get_or_insert_default().creates = Some(path.clone());
+        }
+        relations
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {

@@ -48,6 +48,8 @@ use plan::{Body, Wanted};
 
 use super::fields::flag;
 use super::obstacle::OTHER_WRITER;
+use super::pkg::keys;
+use super::setting::disk;
 use super::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
     led_to,
@@ -295,6 +297,10 @@ impl Resource for File {
         if *state == plan::State::Absent {
             return Some(super::Relations { absent: true, ..relations.unwrap_or_default() });
         }
+        if keys::is_source_list(&self.path) {
+            let package_keys = keys::named_in(&String::from_utf8_lossy(&self.known_content()));
+            return Some(super::Relations { package_keys, ..relations.unwrap_or_default() });
+        }
         relations
     }
 
@@ -324,6 +330,18 @@ impl Resource for File {
 }
 
 impl File {
+    /// The declared content, or that of the local files from which it comes.
+    fn known_content(&self) -> Vec<u8> {
+        let mut sources = match &self.wanted.body {
+            Body::Content(content) => return content.bytes().to_vec(),
+            Body::Tree { source, .. } => Vec::from_iter(source.clone()),
+            body => content::sources(body),
+        };
+        let entries = sources.iter().flat_map(std::fs::read_dir).flatten().flatten();
+        sources.extend(Vec::from_iter(entries.map(|entry| entry.path())));
+        Vec::from_iter(sources.iter().map(|source| disk::read(source))).join(&b'\n')
+    }
+
     async fn run_on_own_thread(&self, cx: &Context) -> Result<Outcome, String> {
         let path = self.path.clone();
         let wanted = self.wanted.clone();

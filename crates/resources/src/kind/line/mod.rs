@@ -148,6 +148,10 @@ impl Resource for Line {
         Hints { path: Some(self.path.clone()), directory: false }
     }
 
+    fn relations(&self) -> Option<super::Relations> {
+        super::pkg::keys::relations_of_edit(self.adds_to()?, || self.wanted.lines.join("\n"))
+    }
+
     fn adds_to(&self) -> Option<&Path> {
         self.wanted.present.then_some(&*self.path)
     }

@@ -23,6 +23,7 @@ mod command;
 mod database;
 mod dnf;
 mod goal;
+pub(super) mod keys;
 mod lists;
 mod locks;
 mod manager;
@@ -34,6 +35,10 @@ mod transaction;
 mod undo;
 
 pub(super) use self::undo::{object, owners};
+
+/// Where package managers have their settings, sources and keys.
+const SOURCE_DIRECTORIES: [&str; 5] =
+    ["/etc/apt", "/usr/share/keyrings", "/etc/yum.repos.d", "/etc/dnf", "/etc/pki/rpm-gpg"];
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text(
@@ -188,7 +193,7 @@ impl Resource for Pkg {
         Some(Relations {
             provides: vec![Name::Package(name.to_owned())],
             absent: self.goal.state == State::Uninstalled,
-            after: ["/etc/apt", "/etc/yum.repos.d", "/etc/dnf"].map(PathBuf::from).into(),
+            after: SOURCE_DIRECTORIES.map(PathBuf::from).into(),
             before: configuration_of(name),
             ..Relations::default()
         })

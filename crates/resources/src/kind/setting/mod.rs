@@ -295,6 +295,12 @@ impl Resource for Setting {
         true
     }
 
+    fn relations(&self) -> Option<super::Relations> {
+        let Address::Ini { key, .. } = &self.address else { return None };
+        let value = self.value.as_ref()?;
+        super::pkg::keys::relations_of_edit(&self.path, || format!("{key}={value}"))
+    }
+
     fn adds_to(&self) -> Option<&Path> {
         self.value.as_ref().map(|_| &*self.path)
     }

@@ -91,7 +91,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
     if name.scope() == Scope::System {
         configuration.extend(configuration_of(name.program()));
     }
-    configuration.extend(name.files());
+    configuration.extend(name.possible_files());
     Ok(Arc::new(Svc::new(name, wanted, configuration)))
 }
 
@@ -190,7 +190,14 @@ impl Resource for Svc {
             && (cx.refresh
                 || self.has_missed_refresh(cx).await.map_err(|error| error.to_string())?);
         wanted.refresh = wanted.refresh.filter(|_| is_refresh);
-        let mut control = Control::new(cx, &self.tracker, self.tracker.name.files());
+        let mut unit_files = self.tracker.name.files();
+        if is_refresh {
+            // Elsewhere, only the files of the graph count, and not those that a package upgrades.
+            let places = self.tracker.name.possible_files();
+            let is_of_unit = |path: &PathBuf| places.iter().any(|place| path.starts_with(place));
+            unit_files.extend(cx.in_graph.notifying_paths().into_iter().filter(is_of_unit));
+        }
+        let mut control = Control::new(cx, &self.tracker, unit_files);
         if is_refresh && cx.apply && wanted.state.is_none() {
             self.refresh_as_it_was(&mut control, wanted, cx).await?;
         } else {

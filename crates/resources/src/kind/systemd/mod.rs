@@ -47,6 +47,31 @@ impl Scope {
         absolute_variable("XDG_CONFIG_HOME").unwrap_or_else(home).join("systemd/user")
     }
 
+    /// All directories in which systemd looks for units, apart from those that it fills itself.
+    pub(super) fn search_path(self) -> Vec<PathBuf> {
+        let leaf = if self == Scope::System { "systemd/system" } else { "systemd/user" };
+        let mut roots =
+            Vec::from(["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"].map(PathBuf::from));
+        let mut directories = Vec::new();
+        if self == Scope::System {
+            for root in ["/etc", "/run"] {
+                directories.extend(
+                    ["control", "attached"]
+                        .map(|end| PathBuf::from(format!("{root}/{leaf}.{end}"))),
+                );
+            }
+        } else {
+            let home = || Some(std::env::home_dir()?.join(".local/share"));
+            roots.extend(absolute_variable("XDG_DATA_HOME").or_else(home));
+            roots.extend(absolute_variable("XDG_RUNTIME_DIR"));
+            roots.extend(["/etc/xdg", "/usr/local/share", "/usr/share"].map(PathBuf::from));
+            directories.push(self.directory());
+        }
+
+        directories.extend(roots.iter().map(|root| root.join(leaf)));
+        directories
+    }
+
     /// The directory in which systemd notes the last runs of timers.
     pub(super) fn timer_stamps(self) -> PathBuf {
         if self == Scope::System {

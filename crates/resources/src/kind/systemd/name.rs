@@ -98,6 +98,24 @@ impl UnitName {
         names.flat_map(|name| [directory.join(&name), directory.join(name + ".d")]).collect()
     }
 
+    /// Every place for the unit's file and drop-ins. The drop-ins of `a-b.service` include those
+    /// of `a-.service` and of all services.
+    pub(in crate::kind) fn possible_files(&self) -> Vec<PathBuf> {
+        let suffix = self.suffix;
+        let mut names =
+            Vec::from_iter(self.files().iter().flat_map(|it| it.file_name()).map(PathBuf::from));
+        for (dash, _) in self.program().match_indices('-') {
+            names.push(format!("{}.{suffix}.d", &self.stem[..=dash]).into());
+        }
+        names.push(format!("{suffix}.d").into());
+
+        let directories = self.scope.search_path();
+        directories
+            .iter()
+            .flat_map(|directory| names.iter().map(|name| directory.join(name)))
+            .collect()
+    }
+
     /// A `systemctl` command for this unit, quoted for a message.
     pub(in crate::kind) fn systemctl(&self, verb: &str) -> String {
         format!("`systemctl{} {verb} {self}`", self.scope.option())
