@@ -843,6 +843,7 @@ pub fn all() -> &'static [&'static Kind] {
         &password::KIND,
         &pkg::KIND,
         &print::KIND,
+        &pkg::repository::KIND,
         &setting::KIND,
         &authorized_key::KIND,
         &svc::KIND,

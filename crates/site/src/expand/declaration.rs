@@ -28,7 +28,8 @@ use quorate_template::{Origin, Read, Scope, Value};
 pub const USE_KEYS: [&str; 3] = ["role", "name", "params"];
 
 /// The fields that name input files.
-const INPUTS: [&str; 6] = ["source", "template", "fragments", "input", "inputs", "script"];
+const INPUTS: [&str; 7] =
+    ["source", "template", "fragments", "input", "inputs", "script", "key_file"];
 
 pub(super) struct Declaration {
     pub(super) what: What,

@@ -140,6 +140,7 @@ pub(super) fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
         ("pkg", "present") => "installed",
         ("pkg", "absent") => "uninstalled",
         ("pkg", "latest") => "newest",
+        ("repository", "present") => "exists",
         ("file" | "line" | "setting" | "user" | "group" | "ssh:authorized_key", "present") => {
             "exists"
         }

@@ -284,7 +284,7 @@ impl Parts {
 
     /// Finds a field that takes a deployed file for a directory, or a directory for a file.
     fn wrong_type(&self, resource: &ResourceSpec) -> Option<Diagnostic> {
-        let fields = ["source", "template", "fragments", "input", "script"];
+        let fields = ["source", "template", "fragments", "input", "script", "key_file"];
         paths_in(resource, &fields).find_map(|(field, path)| {
             let name = path.trim_end_matches('/');
             let start = format!("{name}/");

@@ -163,7 +163,7 @@ pub(super) fn record_parents(parents: &[&Path], recorder: &Recorder) -> Result<(
 }
 
 #[derive(Debug)]
-pub(super) struct Files;
+pub(in crate::kind) struct Files;
 
 #[async_trait]
 impl Undo for Files {

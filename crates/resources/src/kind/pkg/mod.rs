@@ -28,6 +28,7 @@ mod lists;
 mod locks;
 mod manager;
 mod queue;
+pub(super) mod repository;
 mod review;
 #[cfg(test)]
 mod tests;

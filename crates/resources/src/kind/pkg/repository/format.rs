@@ -1,0 +1,112 @@
+//! The paths and the text of a package source, for apt and for dnf.
+
+use crate::kind::fields::Reader;
+
+const HEADING: &str = "# quorate manages this file.\n";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Format {
+    Apt,
+    Dnf,
+}
+
+impl Format {
+    pub(super) fn source_path(self, name: &str) -> String {
+        match self {
+            Format::Apt => format!("/etc/apt/sources.list.d/{name}.sources"),
+            Format::Dnf => format!("/etc/yum.repos.d/{name}.repo"),
+        }
+    }
+
+    pub(super) fn key_path(self, name: &str) -> String {
+        match self {
+            Format::Apt => format!("/etc/apt/keyrings/{name}.asc"),
+            Format::Dnf => format!("/etc/pki/rpm-gpg/{name}.asc"),
+        }
+    }
+
+    /// Reads the fields that become the text of the source.
+    pub(super) fn read_text(self, reader: &mut Reader<'_>, name: &str, has_key: bool) -> String {
+        let mut entries = match self {
+            Format::Apt => apt_entries(reader),
+            Format::Dnf => {
+                reader.need(&["components"], "suites");
+                vec![
+                    ("name", name.to_owned()),
+                    ("baseurl", urls(reader)),
+                    ("gpgcheck", "1".to_owned()),
+                ]
+            }
+        };
+        if has_key {
+            entries.push(match self {
+                Format::Apt => ("Signed-By", self.key_path(name)),
+                Format::Dnf => ("gpgkey", format!("file://{}", self.key_path(name))),
+            });
+        }
+
+        let options = reader.map("options");
+        for (option, value) in &options {
+            if !is_name(option) || value.trim().contains(char::is_control) {
+                let message = format!("the option {option:?} is not a name with one line of text");
+                reader.refuse("options", message, "write options such as `Architectures: amd64`");
+            }
+            entries.retain(|(own, _)| !own.eq_ignore_ascii_case(option));
+            entries.push((option, value.trim().to_owned()));
+        }
+        entries.retain(|(_, value)| !value.is_empty());
+        if !entries
+            .iter()
+            .any(|(key, _)| ["URIs", "baseurl", "metalink", "mirrorlist"].contains(key))
+        {
+            let message = "a `repository` resource needs `url`".to_owned();
+            reader.refuse("url", message, "add the address of the packages");
+        }
+
+        let (start, separator) = match self {
+            Format::Apt => (HEADING.to_owned(), ": "),
+            Format::Dnf => (format!("{HEADING}[{name}]\n"), "="),
+        };
+        entries.iter().fold(start, |text, (key, value)| text + key + separator + value + "\n")
+    }
+}
+
+/// apt ignores a file with other signs in its name.
+pub(super) fn is_name(text: &str) -> bool {
+    text.starts_with(|sign: char| sign.is_ascii_alphanumeric())
+        && text.chars().all(|sign| sign.is_ascii_alphanumeric() || "-_.".contains(sign))
+}
+
+/// One malformed source keeps apt from reading all others, so this checks what apt demands.
+fn apt_entries(reader: &mut Reader<'_>) -> Vec<(&'static str, String)> {
+    let suites = words(reader, "suites");
+    let components = words(reader, "components");
+    if suites.is_empty()
+        || suites.split(' ').any(|suite| suite.ends_with('/') != components.is_empty())
+    {
+        let message = "a suite needs `components`, unless it is a path that ends in a slash";
+        let help = "write `suites: stable` with `components: main`, or only `suites: ./`";
+        reader.refuse("suites", message.to_owned(), help);
+    }
+    vec![
+        ("Types", "deb".to_owned()),
+        ("URIs", urls(reader)),
+        ("Suites", suites),
+        ("Components", components),
+    ]
+}
+
+fn urls(reader: &mut Reader<'_>) -> String {
+    let urls = words(reader, "url");
+    if urls.split_whitespace().any(|url| !url.contains(":/")) {
+        let help = "write only `https://HOST/PATH`; the rest of a `deb` line has its own fields";
+        reader.refuse("url", "`url` has a word that is not a URL".to_owned(), help);
+    }
+    urls
+}
+
+/// The words of a field on one line, so that no value can add an entry of its own.
+fn words(reader: &mut Reader<'_>, field: &'static str) -> String {
+    reader.no_nul(&[field]);
+    Vec::from_iter(reader.text(field).unwrap_or_default().split_whitespace()).join(" ")
+}
