@@ -51,6 +51,10 @@ impl Dnf {
 
 /// The argument of dnf for a goal, such as `glibc-2.41.i686`.
 fn argument(goal: &Goal) -> String {
+    if let Some(file) = &goal.file {
+        return file.clone();
+    }
+
     let mut parts = goal.name.split(':');
     let mut argument = parts.next().unwrap_or_default().to_owned();
     if let State::Version(version) = &goal.state {

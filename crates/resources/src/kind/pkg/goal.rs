@@ -73,6 +73,8 @@ pub(super) struct Goal {
     /// The name, which may end in an architecture such as `:i386`.
     pub(super) name: String,
     pub(super) state: State,
+    /// The absolute path of the file to install, if the package comes from no source.
+    pub(super) file: Option<String>,
     /// `None` leaves a hold alone.
     pub(super) hold: Option<bool>,
     pub(super) allow_downgrade: bool,

@@ -9,6 +9,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use async_trait::async_trait;
 
 use self::goal::{Goal, State};
+use self::local::PackageFileError;
 use super::atomic_write::blocking;
 use super::fields::{Reader, flag, mistake};
 use super::{
@@ -25,6 +26,7 @@ mod dnf;
 mod goal;
 pub(super) mod keys;
 mod lists;
+mod local;
 mod locks;
 mod manager;
 mod queue;
@@ -52,6 +54,7 @@ const FIELDS: &[FieldDef] = &[
         "`true` keeps other programs from upgrading the package, and `false` removes a hold; \
          apt only",
     ),
+    FieldDef::text("source", "a local `.deb` or `.rpm` file with this package"),
     FieldDef::flag("allowdowngrade", "allow an older version to replace the installed one"),
     FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
     FieldDef::flag("allownonfree", "has no effect; accepted for graphs of mgmt"),
@@ -61,6 +64,7 @@ const FIELDS: &[FieldDef] = &[
 /// The kind `pkg`.
 pub(super) static KIND: Kind = Kind {
     unblocks: true,
+    inputs: |_| &["source"],
     inverse: |_| {
         Some(Fields::from_iter([("state".to_owned(), Value::Str("uninstalled".to_owned()))]))
     },
@@ -103,6 +107,7 @@ fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
     }
     let goal = Goal {
         name: id.name().to_owned(),
+        file: local::read_source(&mut reader, &state),
         state,
         hold,
         allow_downgrade: reader.flag("allowdowngrade"),
@@ -175,6 +180,10 @@ impl Pkg {
         Pkg { goal, newest_at: Mutex::new(None) }
     }
 
+    fn file(&self) -> Option<PathBuf> {
+        self.goal.file.as_ref().map(PathBuf::from)
+    }
+
     /// Whether the package manager has confirmed the newest version at this digest.
     fn is_newest_at(&self, digest: u64) -> bool {
         *self.newest_at.lock().unwrap_or_else(PoisonError::into_inner) == Some(digest)
@@ -186,7 +195,8 @@ impl Resource for Pkg {
     fn watches(&self) -> Vec<Watch> {
         static ROUNDS: LazyLock<Arc<dyn Source>> = LazyLock::new(|| Arc::new(lists::Rounds));
         let files = manager::of_host().map(|manager| manager.watches()).unwrap_or_default();
-        [files, vec![Watch::Source(ROUNDS.clone())]].concat()
+        let own = self.file().map(|path| super::edit::watches(&path)).unwrap_or_default();
+        [files, own, vec![Watch::Source(ROUNDS.clone())]].concat()
     }
 
     fn relations(&self) -> Option<Relations> {
@@ -194,14 +204,15 @@ impl Resource for Pkg {
         Some(Relations {
             provides: vec![Name::Package(name.to_owned())],
             absent: self.goal.state == State::Uninstalled,
-            after: SOURCE_DIRECTORIES.map(PathBuf::from).into(),
+            after: SOURCE_DIRECTORIES.iter().map(PathBuf::from).chain(self.file()).collect(),
             before: configuration_of(name),
             ..Relations::default()
         })
     }
 
     fn observe(&self) -> Option<u64> {
-        Some(queue::settled_digest(manager::of_host().ok()?) ^ lists::round())
+        let file = database::stamp(self.file().as_slice());
+        Some(queue::settled_digest(manager::of_host().ok()?) ^ lists::round() ^ file)
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
@@ -209,6 +220,22 @@ impl Resource for Pkg {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let Some(path) = &self.goal.file else { return self.converge(cx).await };
+
+        let goal = self.goal.clone();
+        let file = path.clone();
+        match blocking(move || Ok(local::with_version(goal, &file))).await? {
+            Ok(goal) => Pkg::new(goal).converge(cx).await,
+            Err(error @ PackageFileError::Unreadable(_)) if !cx.apply => {
+                Ok(Outcome::NotYet(format!("{path} {error}")))
+            }
+            Err(error) => Err(format!("{path} {error}")),
+        }
+    }
+}
+
+impl Pkg {
+    async fn converge(&self, cx: &Context) -> Result<Outcome, String> {
         let manager = manager::of_host()?;
         manager.supports(&self.goal)?;
         let database = blocking(|| manager.look()).await?;

@@ -55,7 +55,7 @@ pub(super) fn review<'a>(
     }
     let mut known = Vec::new();
     for goal in goals {
-        let is_new = !goal.removes() && !goal.is_met(database);
+        let is_new = goal.file.is_none() && !goal.removes() && !goal.is_met(database);
         let offer = is_new.then(|| manager.offer(&goal.name, dry_run)).transpose()?;
         match offer.and_then(|offer| unavailable(goal, &offer)) {
             Some(rejection) => drop(review.rejected.insert(&goal.name, rejection)),

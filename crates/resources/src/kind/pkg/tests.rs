@@ -9,7 +9,14 @@ use quorate_base::spec::Value;
 
 fn goal(name: &str, state: &str) -> Goal {
     let state = State::parse(state).unwrap();
-    Goal { name: name.into(), state, hold: None, allow_downgrade: false, allow_untrusted: false }
+    Goal {
+        name: name.into(),
+        state,
+        file: None,
+        hold: None,
+        allow_downgrade: false,
+        allow_untrusted: false,
+    }
 }
 
 fn database() -> Database {

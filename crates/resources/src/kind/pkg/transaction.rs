@@ -158,7 +158,11 @@ impl<'a> Transaction<'a> {
             let database = self.manager.look()?;
             let mut review = review(self.manager, &goals, &database, false)?;
             let is_unknown = |rejection| matches!(rejection, &Rejection::Unknown(_));
-            if review.rejected.values().any(is_unknown) && self.update_lists() {
+            // The lists may lack what a package from a file depends on.
+            let has_refused_file =
+                goals.iter().any(|it| it.file.is_some() && review.rejected.contains_key(&*it.name));
+            if (has_refused_file || review.rejected.values().any(is_unknown)) && self.update_lists()
+            {
                 continue;
             }
             let mut changes = std::mem::take(&mut review.accepted);

@@ -76,8 +76,8 @@ pub(super) struct Packages;
 impl Undo for Packages {
     fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
         let hold = fields.get("hold").map(|_| Part::field("hold"));
-        let pins =
-            crate::kind::str_field(fields, "state").is_some_and(|it| !it.ends_with("installed"));
+        let pins = fields.contains_key("source")
+            || crate::kind::str_field(fields, "state").is_some_and(|it| !it.ends_with("installed"));
         let parts = [Some(Part::Existence), pins.then(|| Part::field("version")), hold];
         Claim::all(&object(id.name()), parts.into_iter().flatten())
     }
@@ -167,6 +167,7 @@ fn removal(name: &str) -> Goal {
     Goal {
         name: name.to_owned(),
         state: State::Uninstalled,
+        file: None,
         hold: None,
         allow_downgrade: false,
         allow_untrusted: false,

@@ -42,6 +42,10 @@ impl Apt {
 
 /// The argument of `apt-get install` for a goal. apt reads a final `+` or `-` as the action.
 fn argument(goal: &Goal) -> String {
+    if let Some(file) = &goal.file {
+        return file.clone();
+    }
+
     let argument = match &goal.state {
         State::Uninstalled => return format!("{}-", goal.name),
         State::Version(version) => format!("{}={version}", goal.name),
