@@ -233,3 +233,22 @@ fn debug_log_names_each_entry_that_a_purge_removes() {
         assert_eq!(site.path("d/a").exists(), !flags.is_empty());
     }
 }
+
+#[test]
+fn failed_probe_blocks_its_successor_until_it_recovers() {
+    let site = Site::new();
+    let graph = "\
+language: 3
+graph: g
+resources:
+  probe: [{name: p, path: DIR/ready, timeout: 1}]
+  file: [{name: f, path: DIR/out, content: x, after: 'probe[p]'}]
+";
+    site.write("site.yaml", graph);
+    let agent = site.agent(&["yaml", "DIR/site.yaml"]);
+    let status = agent.status_where("it blocks", |status| status.is("file[f]", State::Blocked));
+    assert!(status.errors().contains("gave up waiting"), "{}", status.errors());
+
+    site.write("ready", "");
+    wait_for("the successor runs", || site.read("out"));
+}

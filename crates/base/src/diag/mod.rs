@@ -143,7 +143,7 @@ pub fn suggest<'a>(
 const MAX_COMPARISON_COST: usize = 4_000_000;
 
 /// The maximum number of names in a hint. They fill about two lines of a terminal.
-const MAX_LISTED: usize = 26;
+const MAX_LISTED: usize = 28;
 
 fn normalised(name: &str) -> String {
     name.chars().filter(|c| !matches!(c, '_' | '-')).flat_map(char::to_lowercase).collect()

@@ -207,7 +207,8 @@ fn declared_edges(
             origin: EdgeOrigin::Declared,
             name: None,
         });
-        edge.notify |= spec.notify;
+        // A probe checks again after each change before it.
+        edge.notify |= spec.notify || spec.to.kind() == kind::PROBE;
         if edge.name.is_none() {
             edge.name.clone_from(&spec.name);
         }

@@ -52,6 +52,7 @@ mod password;
 mod pkg;
 mod preview;
 mod print;
+mod probe;
 pub mod process;
 pub mod puppet;
 mod refreshes;
@@ -97,6 +98,7 @@ pub(crate) use self::noop::idle;
 pub use self::obstacle::OTHER_WRITER;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::preview::{Preview, Previews};
+pub(crate) use self::probe::PROBE;
 pub use self::refreshes::Refreshes;
 pub use self::relations::OwnRestart;
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
@@ -843,6 +845,7 @@ pub fn all() -> &'static [&'static Kind] {
         &password::KIND,
         &pkg::KIND,
         &print::KIND,
+        &probe::KIND,
         &pkg::repository::KIND,
         &setting::KIND,
         &authorized_key::KIND,

@@ -14,7 +14,7 @@ fn each_kind_has_its_listed_power() {
     assert_eq!(with(Power::Content), "file kv");
     assert_eq!(
         with(Power::Powerful),
-        "archive cron exec group gzip hostname line mount output pkg repository setting \
+        "archive cron exec group gzip hostname line mount output pkg probe repository setting \
          ssh:authorized_key svc sysctl tar user puppet"
     );
 }

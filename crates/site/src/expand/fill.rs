@@ -140,7 +140,8 @@ pub(super) fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
         ("pkg", "present") => "installed",
         ("pkg", "absent") => "uninstalled",
         ("pkg", "latest") => "newest",
-        ("repository", "present") => "exists",
+        ("repository" | "probe", "present") | ("probe", "started") => "exists",
+        ("probe", "stopped") => "absent",
         ("file" | "line" | "setting" | "user" | "group" | "ssh:authorized_key", "present") => {
             "exists"
         }

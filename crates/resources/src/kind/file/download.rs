@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use ureq::http::Uri;
+use ureq::http::{Response, Uri};
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Body, Error};
 
@@ -174,7 +174,7 @@ pub(in crate::kind) fn parse_digest(text: &str) -> Option<String> {
 
 /// Passes the body to `take` in chunks, until `take` returns false.
 fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
-    let mut body = request(url)?.into_reader();
+    let mut body = request(&client(), url, None, |status| status < 300)?.into_body().into_reader();
     loop {
         let mut chunk = vec![0; CHUNK];
         let length = body.read(&mut chunk).map_err(|error| explain(&error.into()))?;
@@ -185,21 +185,31 @@ fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
     }
 }
 
-/// Follows the redirects. Each URL has its own choice of a proxy.
-fn request(first: &Uri) -> Result<Body, String> {
-    let client = client();
+/// Follows the redirects until a status `is_wanted`. Each URL has its own choice of a proxy, and
+/// may take as long as `limit`.
+pub(in crate::kind) fn request(
+    client: &Agent,
+    first: &Uri,
+    limit: Option<Duration>,
+    is_wanted: impl Fn(u16) -> bool,
+) -> Result<Response<Body>, String> {
     let mut url = first.clone();
     for _ in 0..=REDIRECTS_MAX {
         let (variable, proxy) = route::proxy(&url, |name| std::env::var(name).ok()).unzip();
-        let response = client.get(&url).config().proxy(proxy).build().call();
+        let response = client.get(&url).config().proxy(proxy).timeout_global(limit).build().call();
+        let response = response.and_then(|response| {
+            let status = response.status();
+            let is_usable = is_wanted(status.as_u16()) || status.is_redirection();
+            if is_usable { Ok(response) } else { Err(Error::StatusCode(status.as_u16())) }
+        });
         let response = response.map_err(|error| match variable {
             Some(name) => {
                 format!("through the proxy in `{name}`, {}, or `no_proxy`", explain(&error))
             }
             None => explain(&error),
         })?;
-        if !response.status().is_redirection() {
-            return Ok(response.into_body());
+        if is_wanted(response.status().as_u16()) {
+            return Ok(response);
         }
         let location = response.headers().get("location");
         match location.and_then(|it| route::redirected(first, &url, it.as_bytes())) {
@@ -211,7 +221,7 @@ fn request(first: &Uri) -> Result<Body, String> {
 }
 
 /// A client that trusts the machine's certificate authorities.
-fn client() -> Agent {
+pub(in crate::kind) fn client() -> Agent {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
     #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
@@ -222,6 +232,7 @@ fn client() -> Agent {
     Agent::config_builder()
         .tls_config(tls.build())
         .max_redirects(0)
+        .http_status_as_error(false)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .timeout_connect(PATIENCE)
         .timeout_per_read(PATIENCE)

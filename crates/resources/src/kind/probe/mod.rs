@@ -1,0 +1,188 @@
+//! The kind `probe`: waits until a port, a URL or a path is there, and changes nothing.
+//!
+//! No event says that a server has become ready, so a probe tries again until it succeeds.
+
+mod target;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use self::target::{HttpClient, Target, Unready};
+use super::fields::Reader;
+use super::{
+    Context, FieldDef, FieldError, Kind, Outcome, Power, Reporter, Resource, Source, Watch,
+};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
+
+/// The name of the kind.
+pub(crate) const PROBE: &str = "probe";
+
+const DEFAULT_TIMEOUT_SECONDS: i64 = 60;
+/// How long one attempt may take, unless `timeout` is shorter.
+const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
+/// The pause between two attempts of a run.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two attempts after a run has failed.
+const RECOVERY_INTERVAL: Duration = Duration::from_secs(3);
+
+const FIELDS: &[FieldDef] = &[
+    FieldDef::int("port", "a TCP port that must accept a connection"),
+    FieldDef::text("host", "the host of `port`; default: `127.0.0.1`"),
+    FieldDef::text("url", "a URL that must answer a GET"),
+    FieldDef::text("status", "the accepted statuses; default: 200 to 299"),
+    FieldDef::text("contains", "a text that the answer must contain"),
+    FieldDef::text("path", "a file or socket that must exist"),
+    FieldDef::text("state", "`absent` waits for the opposite; default: `exists`"),
+    FieldDef::int("timeout", "seconds until the probe fails; default: 60"),
+];
+
+/// The kind `probe`.
+pub(super) static KIND: Kind = Kind {
+    sealable: &["url"],
+    // A failed probe recovers by itself, and one more run would wait for its whole timeout.
+    checks_first: false,
+    // Another host could make this one send requests to services that only it can reach.
+    ..Kind::new(PROBE, Power::Powerful, FIELDS, build)
+};
+
+fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
+    let mut reader = Reader::new(fields);
+    let target = Target::read(&mut reader);
+    let present = reader.present();
+    let seconds =
+        reader.number("timeout", 1..=86_400, " seconds").unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+
+    let target = reader.done(target)?.ok_or_else(Vec::new)?;
+    let timeout = Duration::from_secs(seconds.unsigned_abs());
+    Ok(Arc::new(Probe { target, present, timeout, has_failed: watch::Sender::default() }))
+}
+
+#[derive(Clone, Debug)]
+struct Probe {
+    target: Target,
+    present: bool,
+    timeout: Duration,
+    /// Whether the last run has failed. Clones share it.
+    has_failed: watch::Sender<bool>,
+}
+
+impl Probe {
+    async fn attempt(&self, client: &HttpClient) -> Result<(), Unready> {
+        match self.target.reach(client, self.timeout.min(ATTEMPT_LIMIT)).await {
+            reached if self.present => reached,
+            Ok(()) => Err(Unready::StillThere),
+            Err(_) => Ok(()),
+        }
+    }
+
+    async fn wait(&self, cx: &Context) -> Result<Outcome, String> {
+        let Probe { target, timeout, .. } = self;
+        let client = HttpClient::new();
+        let start = Instant::now();
+        while let Err(why) = self.attempt(&client).await {
+            if !cx.apply {
+                return Ok(Outcome::NotYet(format!("it would wait for {target}: {why}")));
+            }
+            if start.elapsed() >= *timeout {
+                return Err(format!(
+                    "gave up waiting for {target} after {} s: {why}",
+                    timeout.as_secs()
+                ));
+            }
+
+            cx.in_graph.note(&format!("waiting for {target}"));
+            sleep(RETRY_INTERVAL).await;
+        }
+        Ok(Outcome::Unchanged)
+    }
+}
+
+/// Reports when the target of a failed probe has become ready.
+#[async_trait]
+impl Source for Probe {
+    async fn follow(&self, reporter: &dyn Reporter) {
+        let mut has_failed = self.has_failed.subscribe();
+        reporter.watching();
+        while has_failed.wait_for(|has_failed| *has_failed).await.is_ok() {
+            sleep(RECOVERY_INTERVAL).await;
+            if self.attempt(&HttpClient::new()).await.is_ok() && self.has_failed.send_replace(false)
+            {
+                reporter.changed();
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl Resource for Probe {
+    fn watches(&self) -> Vec<Watch> {
+        vec![Watch::Source(Arc::new(self.clone()))]
+    }
+
+    fn fresh(&self) -> Option<Arc<dyn Resource>> {
+        Some(Arc::new(Probe { has_failed: watch::Sender::default(), ..self.clone() }))
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let cancelled = || Err(format!("the wait for {} was cancelled", self.target));
+        let result = tokio::select! {
+            result = self.wait(cx) => result,
+            () = cx.cancel.cancelled() => cancelled(),
+            () = cx.in_graph.agent_stops() => cancelled(),
+        };
+        if cx.apply {
+            self.has_failed.send_replace(result.is_err());
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    use super::*;
+    use crate::kind::test_run::{build, build_values, context, would_change};
+    use quorate_base::spec::Value;
+
+    #[tokio::test]
+    async fn url_is_asked_until_status_and_text_are_right() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/?token=hunter2", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            for (status, body) in [(503, "up"), (200, "up"), (401, "no"), (401, "up")] {
+                let (mut stream, _) = listener.accept().unwrap();
+                BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+                let answer = format!("HTTP/1.0 {status} X\r\nConnection: close\r\n\r\n{body}");
+                stream.write_all(answer.as_bytes()).unwrap();
+            }
+        });
+
+        let probe =
+            build(PROBE, "p", &[("url", &url), ("status", "401"), ("contains", "up")]).unwrap();
+        let planned = would_change(probe.run(&Context { apply: false, ..context() }).await);
+        assert!(planned.contains("status 503") && !planned.contains("hunter2"), "{planned}");
+        assert_eq!(probe.run(&context()).await, Ok(Outcome::Unchanged));
+        server.join().unwrap();
+    }
+
+    #[tokio::test]
+    async fn open_port_passes_unless_it_must_be_absent() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let mut fields = vec![("port", Value::Int(port.into()))];
+        let open = build_values(PROBE, "p", &fields).unwrap();
+        assert_eq!(open.run(&context()).await, Ok(Outcome::Unchanged));
+
+        fields.push(("state", Value::Str("absent".to_owned())));
+        let closed = build_values(PROBE, "p", &fields).unwrap();
+        let planned = would_change(closed.run(&Context { apply: false, ..context() }).await);
+        assert!(planned.ends_with("it is still there"), "{planned}");
+    }
+}
