@@ -118,6 +118,7 @@ fn as_node(me: ThisHost) -> Listed {
     let mut facts = crate::agent::facts::read().to_json();
     facts["os"] = "debian".into();
     facts["os_version"] = "13".into();
+    facts["os_codename"] = "trixie".into();
     facts["os_like"] = json!(["debian"]);
     facts["ip"] = "192.0.2.1".into();
     facts["addresses"] = json!({"eth0": "192.0.2.1"});

@@ -24,13 +24,14 @@ pub(crate) static NAMES: [BuiltIn; 6] = [
 ];
 
 /// The keys of `ansible_facts`. Each is also a name, with `ansible_` before it.
-pub(crate) static FACTS: [BuiltIn; 12] = [
+pub(crate) static FACTS: [BuiltIn; 13] = [
     ("hostname", &["host"], |bound| before_dot(host(bound)?)),
     ("system", &[], |_| Some(Val::Text("Linux"))),
     ("os_family", &["facts.os", "facts.os_like"], family),
     ("distribution", &["facts.os"], |bound| Some(Val::Text(system(&fact(bound, "os")?)?[1]))),
     ("distribution_version", &["facts.os_version"], |bound| fact(bound, "os_version")),
     ("distribution_major_version", &["facts.os_version"], |it| before_dot(fact(it, "os_version")?)),
+    ("distribution_release", &["facts.os_codename"], |bound| fact(bound, "os_codename")),
     ("architecture", &["facts.arch"], |bound| match fact(bound, "arch")? {
         Val::Text("i486" | "i586" | "i686") => Some(Val::Text("i386")),
         other => Some(other),

@@ -28,11 +28,13 @@ pub enum Ability {
     SecretValues,
     /// Holding an `undocmd` that nobody has seen, and recognising an `exec` by its `creates`.
     Consent,
+    /// Archives, package sources, probes, assertions, and the other additions of that version.
+    Tasks,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 8] = [
+    pub const OWN: [Ability; 9] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -41,6 +43,7 @@ impl Ability {
         Ability::Defaults,
         Ability::SecretValues,
         Ability::Consent,
+        Ability::Tasks,
     ];
 
     fn features(self) -> &'static str {
@@ -52,6 +55,9 @@ impl Ability {
             Ability::Puppet => "`puppet`",
             Ability::Removal => "`host remove` and `--etcd`",
             Ability::SecretValues => "a `value` that is sealed or has a secret",
+            Ability::Tasks => {
+                "a kind, field or key of this deploy, such as `archive`, `regexp` or `assert`"
+            }
             Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
         }
     }

@@ -22,12 +22,14 @@ pub struct OsRelease {
     pub id: String,
     /// `VERSION_ID`. A rolling release has none.
     pub version: Option<String>,
+    /// `VERSION_CODENAME`, such as `trixie`.
+    pub codename: Option<String>,
     /// The words of `ID_LIKE`.
     pub like: Vec<String>,
 }
 
 impl OsRelease {
-    /// Parses the file. The three values cannot contain escapes, according to os-release(5).
+    /// Parses the file. These values cannot contain escapes, according to os-release(5).
     pub fn parse(text: &str) -> OsRelease {
         let value = |name: &str| {
             let mut lines = text.lines().rev();
@@ -42,6 +44,7 @@ impl OsRelease {
         OsRelease {
             id: value("ID").unwrap_or("linux").to_owned(),
             version: value("VERSION_ID").map(str::to_owned),
+            codename: value("VERSION_CODENAME").map(str::to_owned),
             like: like.map(str::to_owned).collect(),
         }
     }
@@ -143,5 +146,11 @@ mod tests {
             });
             assert_eq!(limits.cpus().zip(limits.memory_mb()), Some((cpus, memory_mb)), "{files:?}");
         }
+    }
+
+    #[test]
+    fn codename_is_read_unless_it_is_empty() {
+        assert_eq!(OsRelease::parse("VERSION_CODENAME=trixie\n").codename.unwrap(), "trixie");
+        assert_eq!(OsRelease::parse("VERSION_CODENAME=\"\"\n").codename, None);
     }
 }

@@ -20,13 +20,17 @@ pub use abilities::{Ability, Lack, Needs};
 pub use machine::{Limits, Machine, OsRelease};
 pub use network::{Address, DefaultRoute, Interface, Network};
 
+/// The fact with the release's name. Only an agent with [`Ability::Tasks`] has it.
+pub const CODENAME: &str = "os_codename";
+
 /// The names of all facts.
-pub const NAMES: [&str; 10] = [
+pub const NAMES: [&str; 11] = [
     "ip",
     "ip6",
     "addresses",
     "os",
     "os_version",
+    CODENAME,
     "os_like",
     "arch",
     "kernel",
@@ -42,7 +46,7 @@ const VERSION: u64 = 1;
 /// The size limit of an encoded [`FactsRecord`].
 const RECORD_MAX: usize = 4096;
 /// The size limit of the facts as JSON. The rest is for the other keys of the record.
-const FACTS_MAX: usize = RECORD_MAX - 128;
+const FACTS_MAX: usize = RECORD_MAX - 192;
 /// The longest text in bytes. With [`LIKE_MAX`], it ensures that all facts except `addresses` fit.
 const TEXT_MAX: usize = 128;
 /// How many items `os_like` can have.
@@ -61,6 +65,7 @@ impl Facts {
             "ip6": network.ip6(),
             "os": os.as_ref().map(|os| &os.id),
             "os_version": os.as_ref().map(|os| &os.version),
+            CODENAME: os.as_ref().map(|os| &os.codename),
             "os_like": os.as_ref().map(|os| &os.like),
             "arch": arch,
             "kernel": kernel,
@@ -197,7 +202,7 @@ mod tests {
         let record = FactsRecord::decode(SAMPLE.as_bytes()).unwrap();
         assert_eq!(String::from_utf8(record.encode()).unwrap(), SAMPLE);
         let values = record.facts.values();
-        assert_eq!((record.language, values.len()), (2, NAMES.len()));
+        assert_eq!((record.language, values.len()), (2, 10));
         assert_eq!(values["cpus"], Value::Int(8));
         assert_eq!(values["os_like"], Value::List(vec![Value::Str("debian".into())]));
         let newer = SAMPLE.replace(r#""arch""#, r#""gpus":1,"arch""#).replace("2,", r#"2,"x":0,"#);
@@ -229,7 +234,7 @@ mod tests {
         let text = "\"".repeat(TEXT_MAX);
         let addresses: BTreeMap<_, _> = (0..900).map(|n| (format!("\"{n}"), "::1")).collect();
         let facts = Facts::from_json(&json!({
-            "os": text, "os_version": text, "arch": text, "kernel": text,
+            "os": text, "os_version": text, "arch": text, "kernel": text, CODENAME: text,
             "os_like": vec![&text; 99], "cpus": i64::MAX, "memory_mb": i64::MAX,
             "ip": "255.255.255.255", "ip6": "ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255",
             "addresses": addresses,

@@ -65,6 +65,7 @@ mod svc;
 mod sysctl;
 mod systemd;
 mod tar;
+pub mod tasks_ability;
 mod test;
 #[cfg(test)]
 pub(crate) mod test_run;

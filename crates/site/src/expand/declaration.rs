@@ -21,7 +21,7 @@ use crate::yaml::{expect, scalar as yaml_scalar};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::UndoWhen;
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{self, Kind};
+use quorate_resources::kind::{self, Kind, tasks_ability};
 use quorate_template::{Origin, Read, Scope, Value};
 
 /// The keys of the use of a role, besides those of every declaration.
@@ -186,6 +186,7 @@ impl Reader<'_> {
         let entries = expect::map(item, &subject, "with a `name`", &mut self.sink)?;
         let span = find(entries, "name").map_or(item.span, |name| name.span);
         let what = What::Resource(kind);
+        self.note_task_fields(kind, entries);
         if let Some(Data::Scalar { text, .. }) = find(entries, "state").map(|state| &state.data) {
             self.needs_defaults |= fill::own_state(kind, text).is_some();
         }
@@ -203,6 +204,7 @@ impl Reader<'_> {
             let spec = fill::read_resource(kind, item, &mut self.sink);
             let (files, folder, sink) = (self.files, &self.frame.folder, &mut self.sink);
             let (mut spec, is_damaged) = spec?;
+            self.needs_tasks |= tasks_ability::covers(kind.name(), &spec.fields);
             fill::build(kind, &mut spec, is_damaged, (files, folder)).for_each(|it| sink.add(it));
             let expanded = Expanded::of(vec![Item::new(Made::Resource(spec))]);
             Declaration {
@@ -215,6 +217,12 @@ impl Reader<'_> {
         };
         self.frame.outputs.iter_mut().for_each(|outputs| outputs.extend(output.clone()));
         Some(declaration)
+    }
+
+    /// An older agent rejects the whole site for such a declaration, even if it is for other hosts.
+    fn note_task_fields(&mut self, kind: &Kind, entries: &[Entry]) {
+        let is_new = |entry: &Entry| tasks_ability::covers_field(kind.name(), &entry.key.text);
+        self.needs_tasks |= tasks_ability::covers_kind(kind.name()) || entries.iter().any(is_new);
     }
 
     fn output_name(&mut self, entries: &[Entry]) -> Option<String> {
@@ -252,6 +260,7 @@ impl Reader<'_> {
         };
         let (files, folder) = (self.files, &self.frame.folder);
         if !own(entries).any(|entry| is_open(&entry.key.text, &entry.value)) {
+            self.needs_tasks |= tasks_ability::covers(kind.name(), &spec.fields);
             let found = fill::build(kind, &mut spec, is_damaged, (files, folder));
             return found.for_each(|found| self.sink.add(found));
         }
@@ -306,6 +315,9 @@ impl Reader<'_> {
     ) -> Form {
         let Data::Map(entries) = &value.data else { return self.form(value, &structure("set")) };
         self.note_undo_fields(entries);
+        if let Some(kind) = kind {
+            self.note_task_fields(kind, entries);
+        }
         let gathers = consumer == Consumer::Rule(Scope::Gather);
         let form = self.map(value.span, entries, |it, Entry { key, value }| {
             let name = &*key.text;
@@ -420,6 +432,7 @@ impl Reader<'_> {
         let value = find(entries, "kind").filter(|value| self.is_literal("kind", value))?;
         let first = if let Data::List(items) = &value.data { items.first()? } else { value };
         let Data::Scalar { text, .. } = &first.data else { return None };
+        self.needs_tasks |= tasks_ability::covers_kind(text);
         if text == PUPPET {
             self.puppet.is_used = true;
             return kind::find(text);

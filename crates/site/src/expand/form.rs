@@ -430,6 +430,14 @@ impl Reader<'_> {
             .into_iter()
             .for_each(|found| self.sink.add(found));
         for read in &template.reads {
+            // Older agents accept Ansible's name in a role's defaults, and if the site declares it.
+            let is_tolerated = read.bare.is_some()
+                && (read.is_optional
+                    || matches!(purpose.usage, Usage::Value)
+                    || self.variables.contains("ansible_facts"));
+            self.needs_tasks |=
+                read.root == "me" && read.keys == ["facts", facts::CODENAME] && !is_tolerated;
+
             match (read.root.as_str(), read.keys.first(), purpose.usage) {
                 ("vars", Some(name), _) => drop(self.read_variables.insert(name.clone())),
                 ("me", key, _) => self.uses_labels |= key.is_none_or(|key| key == "labels"),

@@ -118,6 +118,8 @@ pub struct Source {
     host_terms: hosts::HostTerms,
     /// Whether only an agent with [`Ability::Defaults`] can read the site.
     needs_defaults: bool,
+    /// The same for [`Ability::Tasks`].
+    needs_tasks: bool,
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
@@ -249,6 +251,7 @@ impl Source {
                 .chain(self.puppet.is_used.then_some(Ability::Puppet))
                 .chain(self.uses_mcl().then_some(Ability::Mcl))
                 .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))
+                .chain(self.needs_tasks.then_some(Ability::Tasks))
                 .collect(),
         }
     }

@@ -88,6 +88,8 @@ pub(super) struct Reader<'a> {
     pub(super) host_terms: super::hosts::HostTerms,
     /// Whether the site needs an agent with the ability `defaults`.
     pub(super) needs_defaults: bool,
+    /// The same for the ability `tasks`.
+    pub(super) needs_tasks: bool,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
     pub(super) roles: Vec<Role>,
@@ -127,6 +129,7 @@ impl<'a> Reader<'a> {
             uses_labels: false,
             host_terms: Default::default(),
             needs_defaults: false,
+            needs_tasks: false,
             undo: SiteUndo::default(),
             puppet: Default::default(),
             roles: vec![Role::default()],
@@ -143,7 +146,9 @@ impl<'a> Reader<'a> {
         site: Option<(String, Variables, Vec<Override>)>,
         files: Arc<dyn Files>,
     ) -> Reading {
-        let Reader { uses_labels, host_terms, needs_defaults, export_mistakes, .. } = self;
+        let Reader {
+            uses_labels, host_terms, needs_defaults, needs_tasks, export_mistakes, ..
+        } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
@@ -163,6 +168,7 @@ impl<'a> Reader<'a> {
                 uses_labels,
                 host_terms,
                 needs_defaults,
+                needs_tasks,
                 undo,
                 puppet,
                 roles,

@@ -9,6 +9,7 @@ mod mcl;
 mod mistakes;
 mod older_dialects;
 mod structure;
+mod tasks;
 mod templates;
 
 use std::path::Path;

@@ -17,9 +17,9 @@ use quorate_base::spec::{CollectRule, HostSelector, UndoPolicy, UndoWhen, Value}
 use quorate_exchange::deploy::preview::Inputs;
 use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
-use quorate_resources::kind::UNDO_FIELDS;
 use quorate_resources::kind::file::template;
 use quorate_resources::kind::value::{SECRET, VALUE};
+use quorate_resources::kind::{UNDO_FIELDS, tasks_ability};
 use quorate_site::expand::mcl::Mode;
 use quorate_site::expand::{Expansion, Files, Memo, Roles, Source, is_site};
 use quorate_site::yaml;
@@ -146,7 +146,27 @@ fn needs_of(program: &Program) -> Needs {
         |name| is_set(name) || program.resources.iter().any(|it| it.fields.contains_key(name));
     let undo = UNDO_FIELDS.into_iter().any(has).then_some(Ability::Undo);
     let secret_values = has(SECRET).then_some(Ability::SecretValues);
-    Needs { abilities: undo.into_iter().chain(secret_values).collect(), ..Needs::default() }
+    let tasks = needs_tasks(program).then_some(Ability::Tasks);
+    Needs {
+        abilities: undo.into_iter().chain(secret_values).chain(tasks).collect(),
+        ..Needs::default()
+    }
+}
+
+fn needs_tasks(program: &Program) -> bool {
+    // The values of a rule are templates, so only its names count.
+    let sets_new = |kind: &str, fields: &BTreeMap<String, Value>| {
+        tasks_ability::covers_kind(kind)
+            || fields.keys().any(|field| tasks_ability::covers_field(kind, field))
+    };
+    let is_new_rule = |rule: &CollectRule| {
+        let CollectRule::Full(rule) = rule else { return false };
+        rule.kinds.iter().any(|kind| sets_new(kind, &rule.set))
+            || rule.gather.as_ref().is_some_and(|it| sets_new(it.id.kind(), &it.fields))
+    };
+
+    program.collect.iter().any(is_new_rule)
+        || program.resources.iter().any(|it| tasks_ability::covers(it.id.kind(), &it.fields))
 }
 
 /// Expands a site for a host. Without facts, the result would be a guess.

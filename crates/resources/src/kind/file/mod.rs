@@ -42,6 +42,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+pub(super) use fields::sets_tree_rights;
 pub(super) use mode::Mode;
 pub use path::{clean, result_path};
 use plan::{Body, Wanted};

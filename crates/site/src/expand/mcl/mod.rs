@@ -136,7 +136,10 @@ impl Reader<'_> {
                     self.uses_labels = true;
                     Ok(())
                 }
-                Input::Fact(name) => known("fact", name, quorate_base::facts::NAMES),
+                Input::Fact(name) => {
+                    self.needs_tasks |= name == quorate_base::facts::CODENAME && !has_default;
+                    known("fact", name, quorate_base::facts::NAMES)
+                }
                 Input::Variable(name) => {
                     self.read_variables.insert(name.clone());
                     known("variable", name, self.variables.iter().map(String::as_str))
