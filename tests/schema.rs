@@ -126,10 +126,13 @@ fn schemas_of_sites_describe_the_keys_of_the_reader() {
     for (schema, keys) in [
         (
             &site,
-            &[&expand::SITE_KEYS[..], &["gone", "rollback", "forget", "undocmd", "puppet"]]
-                .concat()[..],
+            &[
+                &expand::SITE_KEYS[..],
+                &["gone", "rollback", "forget", "undocmd", "puppet", "assert"],
+            ]
+            .concat()[..],
         ),
-        (&role, &[&expand::ROLE_KEYS[..], &["gone"]].concat()),
+        (&role, &[&expand::ROLE_KEYS[..], &["gone", "assert"]].concat()),
         (&site["$defs"]["override"], &expand::OVERRIDE_KEYS),
         (&role["$defs"]["use"], &[&expand::USE_KEYS[..], &common, &["puppet"]].concat()),
     ] {

@@ -180,7 +180,7 @@ pub(super) fn of(walk: &Walk<'_>, passed: &mut Option<Passed>) -> Expansion {
 }
 
 /// Adds the places at which the roles around a finding are used.
-fn with_uses(walk: &Walk<'_>, mut frame: usize, mut found: Diagnostic) -> Diagnostic {
+pub(super) fn with_uses(walk: &Walk<'_>, mut frame: usize, mut found: Diagnostic) -> Diagnostic {
     while let Some((outer, placed)) = walk.frames[frame].parent {
         let label = format!("role {} is used here", walk.path(frame));
         found.related.push((walk.placed[placed].declaration.span, label));

@@ -49,6 +49,8 @@ pub(super) enum What {
     Use(usize),
     /// The list `refresh` of a role.
     Refresh,
+    /// An item of `assert`.
+    Assertion,
     /// A whole program.
     Mcl,
 }
@@ -120,7 +122,7 @@ pub(super) fn own(entries: &[Entry]) -> impl Iterator<Item = &Entry> {
     entries.iter().filter(|entry| !is_common(entry))
 }
 
-fn structure(key: &str) -> Purpose {
+pub(super) fn structure(key: &str) -> Purpose {
     Purpose::new(key, Usage::Structure)
 }
 
@@ -135,7 +137,7 @@ pub(super) fn purpose_in(kind: Option<&'static Kind>, key: &str) -> Purpose {
 
 impl Reader<'_> {
     /// Compiles the keys that every declaration has. `body` compiles the others.
-    fn declaration(
+    pub(super) fn declaration(
         &mut self,
         what: What,
         span: Span,

@@ -162,7 +162,7 @@ pub(super) fn patterns(declaration: &Declaration) -> Vec<Pattern> {
             }
             all
         }
-        What::Edge | What::Use(_) | What::Refresh | What::Mcl => Vec::new(),
+        What::Edge | What::Use(_) | What::Refresh | What::Mcl | What::Assertion => Vec::new(),
     }
 }
 

@@ -461,8 +461,11 @@ impl<'a> Scope<'a> {
                 ("a list or a map", "write `| length > 0`")
             }
         };
-        let span = if let Shape::Text(text) = &test.shape { text.span } else { test.span };
-        let message = format!("`if` gives {found}, not true or false");
+        let (span, key) = match &test.shape {
+            Shape::Text(text) => (text.span, &*text.purpose.key),
+            _ => (test.span, "if"),
+        };
+        let message = format!("`{key}` gives {found}, not true or false");
         Err(Failure::Other(Diagnostic::error(span, message).with_help(help)))
     }
 }

@@ -444,6 +444,11 @@ impl<'a> Filler<'a> {
             What::Use(role) => self.use_of(&self.context.source.roles[role], open),
             What::Refresh => Some(Made::Refresh),
             What::Mcl => None,
+            What::Assertion => {
+                let checked = super::assertions::check(open, self.context.scope, self.work);
+                self.report(checked);
+                None
+            }
         };
         let (relation, span) = (Relation::After, declaration.span);
         let outputs = self.taint.outputs.iter().cloned().map(Target::Output);

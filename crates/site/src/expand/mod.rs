@@ -15,6 +15,7 @@
 //! | `walk` | visits the roles of a host, and reuses earlier results |
 //! | `assemble`, `ends` | merge equal declarations, and resolve the ends of edges |
 //! | `patch`, `item_list` | update the last program, and share what is unchanged |
+//! | `assertions` | the key `assert` |
 //! | `classes` | the roles that are classes of Puppet |
 //! | `mcl` | the roles that are programs in mcl |
 //! | `undo_keys` | the keys `gone`, `rollback`, `forget` and `undocmd` |
@@ -23,6 +24,7 @@
 //! | `explain` | says where a value or a resource comes from |
 
 mod assemble;
+pub(crate) mod assertions;
 mod classes;
 mod declaration;
 mod differences;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::{Arc, LazyLock};
 
+use super::assertions::ASSERT;
 use super::declaration::Declaration;
 use super::ends::Index;
 use super::form::{Frame, node};
@@ -21,7 +22,7 @@ use quorate_base::spec::UndoWhen;
 use quorate_resources::kind::file::clean;
 use quorate_template::{Dialect, Includes, Value, known};
 
-/// The keys of the graph file of a site, besides `puppet` and those for undoing.
+/// The keys of the graph file of a site, besides `puppet`, `assert` and those for undoing.
 pub const SITE_KEYS: [&str; 10] = [
     "language",
     "graph",
@@ -34,7 +35,7 @@ pub const SITE_KEYS: [&str; 10] = [
     "edges",
     "collect",
 ];
-/// The keys of a role, besides `gone`.
+/// The keys of a role, besides `gone` and `assert`.
 pub const ROLE_KEYS: [&str; 7] =
     ["comment", "params", "resources", "edges", "collect", "roles", "refresh"];
 
@@ -364,7 +365,11 @@ impl Reader<'_> {
             self.sink.add(Diagnostic::error(language.span, message).with_help(help));
             return None;
         }
-        self.check_keys(entries, "", &[&SITE_KEYS[..], &undo_keys::KEYS, &["puppet"]].concat());
+        self.check_keys(
+            entries,
+            "",
+            &[&SITE_KEYS[..], &undo_keys::KEYS, &["puppet", ASSERT]].concat(),
+        );
         self.site_undo(entries);
         let name = find(entries, "graph").map(|name| graph_name(name, &mut self.sink));
         if name.is_none() {
@@ -464,7 +469,7 @@ impl Reader<'_> {
         }
         let root = self.parse_optional(file)?;
         let entries = expect::map(&root, "a role", "with `resources`", &mut self.sink)?;
-        self.check_keys(entries, " in a role", &[&ROLE_KEYS[..], &[GONE]].concat());
+        self.check_keys(entries, " in a role", &[&ROLE_KEYS[..], &[GONE, ASSERT]].concat());
         let gone = self.gone(entries);
 
         let inner = Frame { folder: folder.clone(), has_vars: true, ..Frame::default() };
@@ -498,11 +503,13 @@ impl Reader<'_> {
             self.resources(kind, &mut role.declarations);
         }
         role.outputs = self.frame.outputs.clone().unwrap_or_default();
-        for key in ["edges", "collect", "roles"] {
+        self.needs_tasks |= entries.iter().any(|entry| &*entry.key.text == ASSERT);
+        for key in [ASSERT, "edges", "collect", "roles"] {
             let Some(list) = find(entries, key) else { continue };
             let items = expect::list(list, &format!("`{key}`"), "of maps", &mut self.sink);
             for (at, item) in items.iter().enumerate() {
                 role.declarations.extend(match key {
+                    ASSERT => self.assertion(item),
                     "edges" => self.edge(item),
                     "collect" => self.rule(at, item),
                     _ => self.with_gone(item, Self::use_of_role),

@@ -126,6 +126,11 @@ impl Source {
             Ok(walk) => walk,
             Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
         };
+        let failures = super::assertions::failures(&walk);
+        if !failures.is_empty() {
+            return Expansion { findings: failures, ..Expansion::default() };
+        }
+
         let mut expansion = memo.assemble(&walk, host);
         let waits = host.private.is_some() && !memo.mcl.awaited().is_empty();
         if !waits && !expansion.findings.iter().any(Diagnostic::is_error) {

@@ -25,3 +25,26 @@ fn only_new_forms_need_the_ability() {
         );
     }
 }
+
+#[test]
+fn failed_assertion_leaves_only_its_host_without_a_program() {
+    let text = "language: 3\nroles: [r]\nresources: {noop: [{name: n}]}\n--- roles/r/role.yaml\n\
+        assert:\n\
+        - that: [me.facts.cpus > 1, me.host != 'h1', me.labels.env == 'prod']\n\
+        - {that: false, if: me.host == item, for_each: [h1], msg: 'not on {{ item }}'}\n";
+    assert_eq!(
+        findings(text),
+        "roles/r/role.yaml:2:29: assertion failed: me.host != 'h1' [site.yaml:3]\n\
+         roles/r/role.yaml:3:10: assertion failed: not on h1 [roles/r/role.yaml:3] [site.yaml:3]"
+    );
+    assert!(needs_tasks(text));
+
+    let source = site(text);
+    let mut memo = Memo::default();
+    for (host, has_program) in
+        [("h2 env=prod", true), ("h2 env=test", false), ("h2 env=prod", true)]
+    {
+        let expansion = source.for_host(Machine::new(host).with(&Private::default()), &mut memo);
+        assert_eq!(expansion.program.is_some(), has_program, "{host}");
+    }
+}

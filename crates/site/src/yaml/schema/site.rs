@@ -29,7 +29,8 @@ pub fn role_schema() -> Value {
 /// The schema of a file that has declarations and the keys in `own`.
 fn file(title: &str, own: &[&'static str], required: &[&str]) -> Value {
     let mut graph = schema();
-    let keys = [own, &["comment", "resources", "edges", "collect", "roles", "gone"]].concat();
+    let keys =
+        [own, &["comment", "resources", "edges", "collect", "roles", "gone", "assert"]].concat();
     let key = |key| match key {
         "graph" | "comment" | "resources" | "edges" | "collect" => graph["properties"][key].clone(),
         _ => file_key(key),
@@ -66,6 +67,7 @@ fn extend_definitions(defs: &mut Value) {
     defs["template"] = json!({"type": "string", "pattern": "\\{[{%#]"});
     defs["names"] = json!({"anyOf": [{"$ref": "#/$defs/name"}, {"$ref": "#/$defs/texts"}]});
     defs["values"] = json!({"type": ["object", "string", "array", "null"]});
+    defs["assertion"] = object(&crate::expand::assertions::KEYS, assertion_key, &["that"]);
     defs["override"] = object(&["hosts", "if", "set", "add", "secrets"], override_key, &[]);
     defs["where"]["properties"]["host_groups"] =
         reference("names", "the exporting host must be in all of these groups");
@@ -131,6 +133,8 @@ fn file_key(key: &str) -> Value {
                 "nodes": {"type": ["boolean", "null"],
                     "description": "with `true`, all hosts apply the node blocks in `puppet/`"}},
             "description": "settings for the roles that are classes of Puppet"}),
+        "assert" => json!({"type": ["array", "null"], "items": {"$ref": "#/$defs/assertion"},
+            "description": "conditions without which a host applies nothing"}),
         "forget" => reference("names", "resources and roles that have left, and are not undone"),
         "refresh" => reference("names", "the resources that a `notify` to this role refreshes"),
         _ => Value::Null,
@@ -147,6 +151,14 @@ fn override_key(key: &str) -> Value {
         _ => return Value::Null,
     };
     reference(def, doc)
+}
+
+fn assertion_key(key: &str) -> Value {
+    match key {
+        "that" => reference("names", "an expression, or a list of them; each must be true"),
+        "msg" => reference("text", "the error for a host on which one is false"),
+        _ => declaration_key(key),
+    }
 }
 
 fn use_key(key: &str) -> Value {
