@@ -225,6 +225,28 @@ impl Reader<'_> {
     fn note_task_fields(&mut self, kind: &Kind, entries: &[Entry]) {
         let is_new = |entry: &Entry| tasks_ability::covers_field(kind.name(), &entry.key.text);
         self.needs_tasks |= tasks_ability::covers_kind(kind.name()) || entries.iter().any(is_new);
+
+        let is_input =
+            |entry: &&Entry| INPUTS.contains(&&*entry.key.text) && &*entry.key.text != "template";
+        for Entry { value, .. } in entries.iter().filter(is_input) {
+            let paths = if let Data::List(items) = &value.data {
+                &items[..]
+            } else {
+                std::slice::from_ref(value)
+            };
+            self.needs_tasks |= find(entries, "symlink").is_none()
+                && paths.iter().any(|path| self.is_below_files(path));
+        }
+    }
+
+    /// Whether a literal path names an input that is only below `files/`.
+    fn is_below_files(&self, path: &Node) -> bool {
+        let Data::Scalar { text, .. } = &path.data else { return false };
+        let text = kind::file::clean(text);
+        let has =
+            |below: &str| self.files.locate(&format!("{}{below}{text}", self.frame.folder)).is_ok();
+        let is_inside = !matches!(text.split('/').next(), Some("" | "." | ".."));
+        is_inside && !has_templates(path) && !has("") && has("files/")
     }
 
     fn output_name(&mut self, entries: &[Entry]) -> Option<String> {

@@ -111,10 +111,13 @@ pub(super) fn one_line(found: &Diagnostic, sources: &Sources) -> String {
 /// The files of a site, and the directory at which relative paths start.
 pub(super) type Folder<'a> = (&'a dyn Files, &'a str);
 
+/// As in Ansible, an input that is not at its path may be below `files/`.
 pub(super) fn locate(path: &str, (files, folder): Folder<'_>) -> Result<String, String> {
     match path.strip_prefix("./").or(path.strip_prefix('.').filter(|rest| rest.is_empty())) {
         Some(_) if !folder.is_empty() => files.locate(folder),
-        _ => files.locate(&format!("{folder}{path}")),
+        _ => files
+            .locate(&format!("{folder}{path}"))
+            .or_else(|why| files.locate(&format!("{folder}files/{path}")).map_err(|_| why)),
     }
 }
 

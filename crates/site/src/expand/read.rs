@@ -241,6 +241,16 @@ impl Reader<'_> {
     fn parse(&mut self, file: Span) -> Option<Rc<Node>> {
         let text = self.sources.locate(file).1;
         let (mut root, mut findings) = yaml::parse_tree(text);
+        if root.is_none()
+            && let Some(indented) = yaml::tree::margin::indented(text)
+        {
+            self.needs_tasks = true;
+            let name = self.sources.locate(file).0.to_owned();
+            let length = indented.len();
+            let start = self.sources.add(&name, indented);
+            return self.parse(Span { start, end: start + length, ..file });
+        }
+
         let unquoted: Vec<_> = findings.iter().filter_map(|it| unquoted(text, it.span)).collect();
         if !unquoted.is_empty() {
             // YAML has read a map in a map, which would cause further errors.

@@ -48,3 +48,28 @@ fn failed_assertion_leaves_only_its_host_without_a_program() {
         assert_eq!(expansion.program.is_some(), has_program, "{host}");
     }
 }
+
+#[test]
+fn source_is_found_below_files_unless_it_is_beside_the_role() {
+    let below = "roles: [r]\n--- roles/r/role.yaml\nresources: {file: [{name: /f, source: motd}]}\n\
+        --- roles/r/files/motd\n";
+    let both = format!("{below}--- roles/r/motd\n");
+    for (text, path) in [(below, "/in/roles/r/files/motd"), (&both, "/in/roles/r/motd")] {
+        assert_eq!(field(&program(text, "h1"), "file[/f]", "source").unwrap(), path);
+        assert_eq!(needs_tasks(text), text == below);
+    }
+}
+
+#[test]
+fn value_may_go_on_at_the_margin() {
+    for (value, expected) in [
+        ("\"{{\n  2 * 4\n}}\"", "8"),
+        ("'é''s\r\nb'", "é's b"),
+        ("\"a\\\"\n\nb\"", "a\"\nb"),
+        ("[\n1,\n{a: 2\n}\n]", "[1, {'a': 2}]"),
+    ] {
+        let text = format!("language: 3\nvars:\n  x: {value}\n{FILE}{{{{ x }}}}");
+        assert_eq!(field(&program(&text, "h1"), "file[/f]", "content").unwrap(), expected);
+        assert!(needs_tasks(&text));
+    }
+}

@@ -1,6 +1,7 @@
 //! Parses YAML text into a tree. Each scalar stays raw text and has its position in the input.
 
 mod keys;
+pub(crate) mod margin;
 mod mend;
 pub(crate) mod node;
 pub(crate) mod parser;
