@@ -106,6 +106,7 @@ pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configurat
 pub use self::replaced::Replaced;
 use self::replaced::read_content;
 pub use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
+pub use self::setting::is_typed_setting;
 pub use self::source::{Reporter, Source};
 pub use self::systemd::end_waits_for_the_agent;
 pub use self::validate::Validation;

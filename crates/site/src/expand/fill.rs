@@ -524,6 +524,13 @@ impl<'a> Filler<'a> {
             self.taint.add(&taint);
             self.tainted.push(Tainted { field: field.name, consumer, span, taint });
         }
+        if let (Usage::Field(kind, field), Some(Value::Str(filled))) = (text.purpose.usage, &value)
+            && (kind.name(), field.name) == ("setting", "value")
+            && consumer == Consumer::Resource
+        {
+            // The reader of the resource warns if this text would become a number.
+            return Ok(Some(scalar(span, filled, false)));
+        }
         let consumer = if text.is_late { Consumer::Resource } else { consumer };
         Ok(value.map(|value| node_of(value, span, consumer)))
     }

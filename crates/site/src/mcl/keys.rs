@@ -1,5 +1,6 @@
 //! The keys of a resource in mcl, and their types.
 
+use super::Data;
 use super::syntax::{Key, Type};
 use crate::yaml::program::unsupported;
 use quorate_base::diag::{Diagnostic, Span, suggest};
@@ -98,4 +99,16 @@ pub(super) fn meta(name: &str, collects: bool, span: Span) -> Result<Type, Diagn
                 }
             }),
     }
+}
+
+/// The error for a meta parameter with a value that quorate does not support.
+pub(crate) fn unsupported_meta(name: &str, value: &Data, span: Span) -> Option<Diagnostic> {
+    let (subject, help) = match (name, value) {
+        ("reverse", Data::Bool(true)) => {
+            ("Meta:reverse", "write `gone: remove` where a site uses the role")
+        }
+        ("poll", Data::Int(-1)) => ("Meta:poll => -1", "write seconds, or 0 to watch for changes"),
+        _ => return None,
+    };
+    Some(Diagnostic::error(span, format!("`{subject}` is not supported")).with_help(help))
 }

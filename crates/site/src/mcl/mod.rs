@@ -33,7 +33,7 @@ pub(crate) use self::eval::{Declared, Edge, End, Entry, Evaluation, Place, Resou
 pub(crate) use self::fault::Fault;
 pub use self::imports::METADATA;
 pub(crate) use self::imports::{Loader, Metadata, inside};
-pub(crate) use self::keys::field_name;
+pub(crate) use self::keys::{field_name, unsupported_meta};
 use self::scope::Scopes;
 use self::syntax::{BlockId, NameId, Statement, Tree};
 pub(crate) use self::syntax::{Key, Type, Written, WrittenExport};

@@ -321,5 +321,14 @@ impl Resource for Setting {
     }
 }
 
+/// Whether the resource is a setting in a format that tells numbers from texts.
+pub fn is_typed_setting(kind: &Kind, fields: &Fields) -> bool {
+    if kind.name != KIND.name {
+        return false;
+    }
+    let path = Path::new(text(fields, "file").unwrap_or_default());
+    read_format(&mut Reader::new(fields), path) != Format::Ini
+}
+
 #[cfg(test)]
 mod tests;

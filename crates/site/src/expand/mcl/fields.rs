@@ -8,8 +8,9 @@ use crate::expand::ends::Target;
 use crate::expand::evaluate::Taint;
 use crate::expand::fill::Link;
 use crate::expand::form::{Consumer, Usage, entry, node, scalar};
-use crate::mcl::{Data, Entry, Key, Origins, Resource, Value, field_name};
+use crate::mcl::{Data, Entry, Key, Origins, Resource, Value, field_name, unsupported_meta};
 use crate::yaml::program::meta;
+use crate::yaml::program::resource::is_number_or_boolean;
 use crate::yaml::tree::node::{self as tree, Node};
 use quorate_base::diag::{Diagnostic, Span, without_details};
 use quorate_resources::kind::{Kind, Power};
@@ -107,6 +108,10 @@ impl Maker<'_, '_> {
                 ("mode", Data::Str(mode)) if let Some(digits) = octal(mode) => {
                     scalar(*span, &digits, false)
                 }
+                // mcl has no other way to write a number into this field.
+                ("value", Data::Str(text)) if is_number_or_boolean(text) => {
+                    scalar(*span, text, true)
+                }
                 ("only_show" | "expect_recv", Data::List(names)) => {
                     let name = |it: &Value| {
                         scalar(*span, field_name(kind, &it.to_string().to_lowercase()), false)
@@ -123,19 +128,12 @@ impl Maker<'_, '_> {
     /// The key `meta`, if the statement needs it.
     pub(super) fn known_meta(&mut self, resource: &Resource) -> Option<(&'static str, Node)> {
         let first = resource.entries.iter().find(|entry| entry.key.is_meta())?;
-        if let Some(reverse) = set_meta(resource, "reverse") {
-            self.error(
-                reverse.span,
-                "`Meta:reverse` is not supported",
-                "write `gone: remove` where a site uses the role",
-            );
-        }
-        if let Some(poll) = meta(resource, "poll").filter(|poll| poll.value.data == Data::Int(-1)) {
-            self.error(
-                poll.span,
-                "`Meta:poll => -1` is not supported",
-                "write seconds, or 0 to watch for changes",
-            );
+        for name in ["reverse", "poll"] {
+            if let Some(found) =
+                meta(resource, name).and_then(|it| unsupported_meta(name, &it.value.data, it.span))
+            {
+                self.report(found);
+            }
         }
         let known =
             |key| Some((key, literal(meta(resource, key).filter(|it| !it.value.is_unknown())?)));

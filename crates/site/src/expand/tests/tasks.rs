@@ -73,3 +73,35 @@ fn value_may_go_on_at_the_margin() {
         assert!(needs_tasks(&text));
     }
 }
+
+#[test]
+fn text_that_json_would_get_as_a_number_has_a_warning() {
+    for (file, value, warns) in [
+        ("json", "'3'", true),
+        ("toml", "'{{ true | string | lower }}'", true),
+        ("json", "'{{ 3 | string | to_json }}'", false),
+        ("json", "'{{ 3 }}'", false),
+        ("ini", "'3'", false),
+    ] {
+        let setting = format!("{{name: a, file: /f.{file}, value: {value}}}");
+        let found = findings(&format!("language: 3\nresources: {{setting: [{setting}]}}"));
+        assert_eq!(found.contains("`value` is a text"), warns, "{value}: {found}");
+    }
+}
+
+#[test]
+fn code_fence_is_named() {
+    for role in ["```yaml\nresources:\n```", "resources: {}\n```\n", "~~~yaml\nresources:\n"] {
+        let found = findings(&format!("roles: [r]\n--- roles/r/role.yaml\n{role}"));
+        assert!(found.contains("code fence"), "{found}");
+    }
+}
+
+#[test]
+fn unsupported_meta_is_named_in_a_branch_that_is_not_taken() {
+    for meta in ["Meta:reverse => true", "Meta:poll => -1", "Meta => struct{reverse => true}"] {
+        let role = format!("if false {{ noop \"a\" {{ {meta}, }} }}");
+        let found = findings(&format!("roles: [r]\n--- roles/r/role.mcl\n{role}"));
+        assert!(found.contains("is not supported"), "{meta}: {found}");
+    }
+}

@@ -4,11 +4,13 @@ use super::demands::Demand;
 use super::{At, Checker};
 use crate::mcl::frames::FrameId;
 use crate::mcl::keys;
-use crate::mcl::syntax::{Body, End, Entry, Import, Key, Resource, Setting, Statement, Type, Word};
+use crate::mcl::syntax::{
+    Body, End, Entry, Import, Key, Node, Resource, Setting, Statement, Type, Word,
+};
 use crate::mcl::types::{BOOL, INT, STR, Shape, TypeId, WRONG};
 use crate::yaml::expect;
 use crate::yaml::findings::Findings;
-use quorate_base::diag::Diagnostic;
+use quorate_base::diag::{Diagnostic, Severity};
 use quorate_resources::kind::{self, Kind};
 
 impl<'a> Checker<'a> {
@@ -111,6 +113,9 @@ impl<'a> Checker<'a> {
             if let Some(condition) = condition {
                 self.expect(frame, &"a condition", condition, BOOL);
             }
+            if condition.is_some() || self.depth.levels > 1 {
+                self.warn_about_metas(frame, setting);
+            }
             match setting {
                 Setting::Edge { comes_first: false, notify: true, .. } if collects => {
                     let help = "write `Depend`, or notify the collected resource by its name";
@@ -135,6 +140,24 @@ impl<'a> Checker<'a> {
                     });
                     self.expect(frame, key, value, wanted);
                 }
+            }
+        }
+    }
+
+    /// A preview may not reach a statement in a branch. Nor may the host, so this only warns.
+    fn warn_about_metas(&mut self, frame: FrameId, setting: &Setting) {
+        let metas = match setting {
+            Setting::Value(Key::Meta(name), value) => vec![(name, value)],
+            Setting::Metas(all) if let Node::Struct(fields) = &all.node => {
+                fields.iter().map(|(name, value)| (name, value)).collect()
+            }
+            _ => Vec::new(),
+        };
+        for (name, value) in metas {
+            if let Node::Literal(literal) = &value.node
+                && let Some(found) = keys::unsupported_meta(name, &literal.data, value.span)
+            {
+                self.report(frame, Diagnostic { severity: Severity::Warning, ..found });
             }
         }
     }

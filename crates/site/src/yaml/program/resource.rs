@@ -110,6 +110,9 @@ pub(crate) fn read(
         }
     }
     check_name(id.name(), export.is_some(), span, sink);
+    if quorate_resources::kind::is_typed_setting(kind, &draft.fields) {
+        warn_about_lost_quotes(entries, sink);
+    }
     if damaged {
         shelf.damaged.insert(specs.len());
     }
@@ -128,6 +131,23 @@ pub(crate) fn read(
         field_spans,
         built,
     });
+}
+
+pub(crate) fn is_number_or_boolean(text: &str) -> bool {
+    serde_json::from_str(text).is_ok_and(|it: serde_json::Value| it.is_number() || it.is_boolean())
+}
+
+/// A field forgets whether its value was a text, and JSON and TOML then get a number.
+fn warn_about_lost_quotes(entries: &[Entry], sink: &mut Findings) {
+    let Some(Entry { value, .. }) = entries.iter().find(|entry| &*entry.key.text == "value") else {
+        return;
+    };
+    if matches!(&value.data, Data::Scalar { text, plain: false } if is_number_or_boolean(text)) {
+        let message = "`value` is a text, but a new key gets it as a number or a boolean";
+        let help = "for a text, include the quotes, as in '\"3\"', or add `| to_json`; \
+                    otherwise remove the quotes, or add `| int` or `| bool`";
+        sink.add(Diagnostic::warning(value.span, message).with_help(help));
+    }
 }
 
 fn check_name(name: &str, exported: bool, span: Span, sink: &mut Findings) {

@@ -46,7 +46,7 @@ pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     let lines = lines(text, span.line);
     let looked = lines.iter().rev().filter(|line| !line.text.trim().is_empty()).take(2);
     let looked: Vec<&Line<'_>> = looked.collect();
-    let wrong = [spaces, quotes, colon];
+    let wrong = [fence, spaces, quotes, colon];
     let found = wrong.iter().find_map(|rule| looked.iter().find_map(|line| rule(line, info)));
     let tabbed = |line: &Line<'_>| line.text.trim_start_matches(' ').starts_with('\t');
     match found {
@@ -155,6 +155,14 @@ fn spaces(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
         }
     }
     None
+}
+
+/// Finds the line of Markdown that was copied together with a block of code.
+fn fence(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
+    ["```", "~~~"].iter().find(|fence| line.text.trim_start().starts_with(*fence))?;
+    let found =
+        Diagnostic::error(line.place(0, line.text.len()), "this line is a code fence of Markdown");
+    Some(found.with_help("remove the fences above and below the YAML"))
 }
 
 /// Finds a value that needs quotes because it contains a character with a special meaning in YAML.
