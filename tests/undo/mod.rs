@@ -3,6 +3,7 @@
 mod gone;
 mod held;
 mod last;
+mod tasks;
 mod validate;
 
 use std::fs;
