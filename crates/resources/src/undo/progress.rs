@@ -58,7 +58,7 @@ impl Progress {
                 // A resource also claims the directories above its path, and a line its file.
                 Part::Existence => {
                     let path = entry.claim.path();
-                    entry.kind == id.kind()
+                    entry.is_purpose_of_owner()
                         && (path.is_none() || path == vertex.resource.hints().path.as_deref())
                 }
                 part => !part.is_frame(),

@@ -88,7 +88,8 @@ impl Change {
                 let directory = vertex.resource.hints().directory;
                 let entry = Entry {
                     n: entries.len() as u64 + 1,
-                    kind: vertex.id.kind().to_owned(),
+                    // The kind `file` undoes the paths of an archive.
+                    kind: vertex.id.kind().replace("archive", "file"),
                     before: if claim.aspect == Part::Result { ().into() } else { is_older.into() },
                     written: Vec::from_iter((is_file && !directory).then(|| token.to_owned())),
                     deploy: Some(Deploy::new(2, "")),
@@ -359,4 +360,10 @@ fn rollback_restores_files_first_and_waits_for_nothing() {
         let progress = Progress { failed: ids("undo[exec[e]]"), ..Progress::default() };
         Change { progress, ..rollback(&[]) }.check(&load(file), "", claim);
     }
+}
+
+#[test]
+fn rollback_stops_a_service_before_its_archive_goes() {
+    let release = format!("{SVC_A}, archive: [{{name: /r, source: /r.tar}}] | archive[/r]>svc[a]");
+    rollback(&[]).check(&release, "", "-svc[a] < -archive[/r]");
 }

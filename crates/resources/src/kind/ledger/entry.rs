@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::kind::ARCHIVE;
 use crate::kind::file::snapshot::{DIRECTORY, LINK, MISSING};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -130,6 +131,12 @@ impl Entry {
     /// Whether the entry says that the agent has created its object.
     pub(crate) fn is_creation(&self) -> bool {
         self.claim.aspect == Part::Existence && self.before == false
+    }
+
+    /// Whether the resource exists to manage such objects. A line creates a file only on its way.
+    pub(crate) fn is_purpose_of_owner(&self) -> bool {
+        let owner = self.owner.id();
+        self.kind == owner.kind() || matches!(owner.kind(), ARCHIVE | "repository")
     }
 
     /// Whether the entry of a created file also stands for its content.

@@ -12,7 +12,7 @@ impl Placed<'_> {
     /// Whether the step gives files their old state, and deletes none that a program may need.
     fn restores_files(&self) -> bool {
         self.entries.iter().all(|entry| entry.claim.path().is_some())
-            && !self.entries.iter().any(|it| it.is_creation() && it.kind == it.owner.id().kind())
+            && !self.entries.iter().any(|it| it.is_creation() && it.is_purpose_of_owner())
     }
 
     pub(super) fn ends_access(&self) -> bool {
