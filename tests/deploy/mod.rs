@@ -19,6 +19,7 @@ mod returning;
 mod sites;
 mod sizes;
 mod steps;
+mod tasks;
 mod telling;
 mod undo_histories;
 mod undoing;

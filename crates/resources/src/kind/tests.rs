@@ -19,6 +19,22 @@ fn each_kind_has_its_listed_power() {
     );
 }
 
+#[test]
+fn collected_tree_or_pattern_needs_consent() {
+    let text = |text: &str| Value::Str(text.to_owned());
+    let tree = Fields::from([("recurse", Value::Bool(true)), ("owner", text("app"))]);
+    for (kind, fields, needed) in [
+        ("file", tree, Consent::Power),
+        ("file", Fields::from([("mode", text("u+s"))]), Consent::Setid),
+        ("line", Fields::from([("regexp", text("."))]), Consent::Remove),
+        ("line", Fields::from([("marker", text("# {mark}"))]), Consent::Remove),
+    ] {
+        let kind = exportable().find(|it| it.name == kind).unwrap();
+        let needs = (kind.consents)(&fields, &fields);
+        assert_eq!(Vec::from_iter(needs.into_iter().map(|(consent, _)| consent)), [needed]);
+    }
+}
+
 /// Only a debug build records which fields are read.
 #[cfg(debug_assertions)]
 mod declared_fields {
