@@ -248,7 +248,7 @@ fn removing_rule_is_rejected_for_kinds_without_opposite() {
     assert_eq!(
         rule("kind: msg, allow: [remove, power], where: {host: a}"),
         ["XC10 rule `r`: `gone: remove` does not support kind msg; supported kinds: cron, file, \
-          group, kv, line, mount, pkg, setting, ssh:authorized_key, sysctl, user"]
+          group, kv, line, mount, pkg, repository, setting, ssh:authorized_key, sysctl, user"]
     );
     assert_eq!(
         rule("kind: kv, allow: [remove], gather: {kind: file, name: x, path: /x/y}"),
