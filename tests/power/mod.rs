@@ -139,6 +139,30 @@ fn file_without_a_ledger_is_old_or_new_after_a_power_loss() {
 }
 
 #[test]
+fn archive_and_block_are_whole_after_a_power_loss() {
+    let site = Site::new();
+    let Some(disk) = Disk::new(&site, "root", "xfs") else { return };
+    for version in ["old", "new"] {
+        put(&site, "release/program", version);
+        let mut pack = std::process::Command::new("tar");
+        support::Said::run(pack.args(["-cf", "r.tar", "release"]).current_dir(site.path("")))
+            .exits(0);
+        let block = format!("line: [{{name: DIR/root/f, marker: '{{mark}}', content: {version}}}]");
+        edit(&site, &format!("{block}, archive: [{{name: DIR/root/app, source: DIR/r.tar}}]"));
+        once(&site);
+
+        disk.commit_journal();
+        disk.lose_power();
+        assert_eq!(site.read("root/app/release/program").unwrap(), version);
+        assert_eq!(site.read("root/f").unwrap(), format!("BEGIN\n{version}\nEND\n"));
+    }
+
+    edit(&site, "");
+    once(&site);
+    assert!(!site.path("root/app").exists() && !site.path("root/f").exists());
+}
+
+#[test]
 fn sync_succeeds_while_others_remove_the_directory() {
     let site = Site::new();
     let Some(disk) = Disk::in_user_space(&site, "disk") else { return };
