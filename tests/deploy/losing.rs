@@ -5,6 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 
+use quorate::protocol::socket::{self, Accept};
 use support::StatusExt;
 use support::etcd::etcd;
 
@@ -133,4 +134,35 @@ fn emptied_or_restored_store_takes_no_graph_from_a_host() {
         assert_eq!(ids, ["1", "2", "3", "4"], "{log}");
         assert!(!log.contains("this host is no longer part of any deploy"), "{log}");
     }
+}
+
+#[test]
+fn restarted_host_keeps_a_rollback_that_the_store_has_lost() {
+    let mut cluster = Cluster::of(&["h1"]);
+    let backup = cluster.hosts[0].folder().join("backup");
+    let mut store = Etcd::start(cluster.hosts[0].folder(), cluster.hosts[0].client);
+    let start = |cluster: &mut Cluster| {
+        let agent = cluster.hosts[0].client(&[&cluster.hosts[0]], &["empty"]);
+        cluster.agents.insert("h1".to_owned(), agent);
+    };
+    start(&mut cluster);
+    cluster.all_converge();
+    cluster.manages(&["motd"]);
+    for text in ["good", "bad"] {
+        cluster.write("files/motd", text);
+        cluster.deploy(&[]).exits(0);
+    }
+    store.back_up(&backup);
+    cluster.all_converge();
+    cluster.ask(&["rollback"]).exits(0);
+
+    cluster.kill("h1");
+    store.restart_with(Some(&backup));
+    start(&mut cluster);
+    cluster.agent("h1").until(|status| status.converged && status.deploy_id().is_some());
+    cluster.all_have("motd", "good");
+
+    let state = cluster.hosts[0].path("state");
+    socket::ask_to_accept(&state, Accept::Store).unwrap();
+    cluster.gets("h1", "motd", "bad");
 }

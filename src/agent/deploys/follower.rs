@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::reader::Reader;
-use super::selection::{Choice, Selection};
+use super::selection::{Choice, Selection, UndoneDeploy};
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
 use quorate_base::deadline::until;
 use quorate_base::events::Action;
@@ -56,6 +56,8 @@ pub(super) struct Follower {
 #[derive(Default)]
 struct FollowerState {
     selection: Selection,
+    /// [`Selection::undone`] as it is on the disk.
+    saved_undone: Vec<UndoneDeploy>,
     /// The hashes of the running deploy's input files.
     inputs: BTreeSet<String>,
     /// The deploy ID in the last `RolledBack` event that this task sent.
@@ -93,9 +95,11 @@ impl Follower {
             abandoned: self.reader.storage.abandoned(),
             first_on_trial: self.reader.storage.first_on_trial(),
             revoked: self.reader.storage.revoked(),
+            undone: self.reader.storage.undone(),
             ..Selection::default()
         };
         let mut state = FollowerState {
+            saved_undone: selection.undone.clone(),
             selection,
             fallback: Some(Instant::now() + PATIENCE),
             ..FollowerState::default()
@@ -141,7 +145,7 @@ impl Follower {
                     Some(FollowEvent::Lost(_)) => {}
                 },
             }
-            self.remember_revoked(&mut state).await;
+            self.remember_rollbacks(&mut state).await;
             self.load_next(&mut state);
             if state.loading.is_none() && state.retry.is_none() {
                 self.trouble.send_if_modified(|trouble| trouble.take().is_some());
@@ -150,7 +154,14 @@ impl Follower {
         }
     }
 
-    async fn remember_revoked(&self, state: &mut FollowerState) {
+    async fn remember_rollbacks(&self, state: &mut FollowerState) {
+        state.selection.note_rollbacks();
+        if state.saved_undone != state.selection.undone {
+            let undone = state.selection.undone.clone();
+            state.saved_undone.clone_from(&undone);
+            self.reader.save(move |disk| disk.set_undone(undone)).await;
+        }
+
         for deploy in state.selection.known.as_ref().map(consent::revoked).unwrap_or_default() {
             if !state.selection.revoked.contains(&deploy) {
                 state.selection.revoked.push(deploy.clone());

@@ -3,10 +3,29 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::{DeployRecord, Deploys, Next, RunningDeploy, consent};
 use quorate_resources::kind::ledger::Deploy;
 use quorate_resources::undo::History;
+
+/// How many rollbacks a host remembers. The store normally keeps as many deploys.
+const UNDONE_MAX: usize = 50;
+
+/// A restored store can give the same number to the same content again, so the time counts too.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct UndoneDeploy {
+    id: u64,
+    sha256: String,
+    at: u64,
+}
+
+impl UndoneDeploy {
+    fn new(id: u64, record: &DeployRecord) -> Self {
+        UndoneDeploy { id, sha256: record.sha256.clone(), at: record.at }
+    }
+}
 
 #[derive(Default)]
 pub struct Selection {
@@ -25,9 +44,8 @@ pub struct Selection {
     pub first_on_trial: Option<RunningDeploy>,
     /// The deploys whose `undocmd`s no longer count as seen, because of a rollback.
     pub revoked: Vec<RunningDeploy>,
-    /// The deploys that were rolled back before the store was replaced. A backup may still have
-    /// them as active.
-    pub undone: Vec<(u64, DeployRecord)>,
+    /// The deploys that were rolled back, the newest last. A backup may still have them as active.
+    pub undone: Vec<UndoneDeploy>,
     /// The last deploy that was sent to the agent's loop. `Some(None)` means that no deploy is
     /// meant for this host.
     pub sent: Option<Option<RunningDeploy>>,
@@ -121,9 +139,20 @@ impl Selection {
     }
 
     pub fn replace(&mut self, deploys: Deploys) {
-        let before = self.known.replace(deploys).unwrap_or_default();
-        let undone = before.iter().filter(|(_, record)| record.rolled_back.is_some());
-        self.undone.extend(undone.map(|(id, record)| (id, record.clone())));
+        self.note_rollbacks();
+        self.known = Some(deploys);
+    }
+
+    /// Adds the rollbacks in the store to [`Selection::undone`].
+    pub(super) fn note_rollbacks(&mut self) {
+        for (id, record) in self.known.iter().flat_map(Deploys::iter) {
+            if record.rolled_back.is_some() {
+                let deploy = UndoneDeploy::new(id, record);
+                self.undone.retain(|known| *known != deploy);
+                self.undone.push(deploy);
+            }
+        }
+        self.undone.drain(..self.undone.len().saturating_sub(UNDONE_MAX));
     }
 
     /// The deploys that were rolled back, or that this host has abandoned.
@@ -155,8 +184,7 @@ impl Selection {
 
     /// Whether the store would give the host a deploy whose rollback it has forgotten.
     fn revives(&self, (id, record): (u64, &DeployRecord)) -> bool {
-        let is_same = |old: &DeployRecord| (&old.sha256, old.at) == (&record.sha256, record.at);
-        self.undone.iter().any(|(undone, old)| *undone == id && is_same(old))
+        self.undone.contains(&UndoneDeploy::new(id, record))
     }
 }
 

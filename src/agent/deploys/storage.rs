@@ -14,6 +14,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
+use super::selection::UndoneDeploy;
 use quorate_base::state_file::{self, Survives};
 use quorate_exchange::deploy::{Directory, Input, RunningDeploy};
 
@@ -66,6 +67,9 @@ struct Running {
     /// have them as active, but their consent was for data that is long gone.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     revoked: Vec<RunningDeploy>,
+    /// The rolled-back deploys that the host does not apply until it accepts a restored store.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    undone: Vec<UndoneDeploy>,
 }
 
 /// Whether the agent with this state directory applies a deploy, or has done so until it stopped.
@@ -117,6 +121,14 @@ impl Storage {
         running.revoked.insert(0, deploy);
         running.revoked.truncate(ABANDONED_MAX);
         self.write(&running)
+    }
+
+    pub(super) fn undone(&self) -> Vec<UndoneDeploy> {
+        self.read().undone
+    }
+
+    pub(super) fn set_undone(&self, undone: Vec<UndoneDeploy>) -> io::Result<()> {
+        self.write(&Running { undone, ..self.read() })
     }
 
     fn write(&self, running: &Running) -> io::Result<()> {
@@ -221,6 +233,7 @@ impl Storage {
             before,
             abandoned: read.abandoned,
             revoked: read.revoked,
+            undone: read.undone,
             first_on_trial: None,
         };
         self.write(&kept)
