@@ -1,10 +1,12 @@
 //! Tests what a host can do with its certificate. The tests cover the CA key, names of other hosts,
 //! the peer port, and the rights of decommissioned hosts.
 
+use std::os::unix::fs::MetadataExt;
 use std::time::Duration;
 
 use quorate::cluster::Role;
 use quorate::cluster::requests::{Answer, Request};
+use quorate::cluster::runtime::state_folder::reset;
 use quorate::cluster::runtime::{ClusterHandle, mint};
 
 use support::host::Host;
@@ -217,4 +219,21 @@ async fn token_gives_a_host_no_more_labels_than_the_limit() {
     let (_, error) = refused(config).await;
     assert!(error.contains("at most 64 labels, not 65"), "{error}");
     stop_all([one]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn revocation_list_outlives_no_restart_or_rejoin() {
+    let (first, one) = founder().await;
+    stop_all([one]).await;
+    let list = first.path("state/tls/revoked.crl");
+    let earlier = list.with_extension("earlier");
+    std::fs::hard_link(&list, &earlier).unwrap();
+
+    let one = started(first.config(&[])).await;
+    until_true("the list is new", || earlier.metadata().unwrap().nlink() == 1).await;
+    stop_all([one]).await;
+
+    let state = first.path("state");
+    reset::run(&state, &reset::owner(&state).unwrap(), "rejoin", false).unwrap();
+    assert!(!list.exists());
 }

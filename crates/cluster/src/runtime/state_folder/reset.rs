@@ -83,6 +83,7 @@ pub fn forget(path: &Path, host: &HostName, why: &str, keep: Keep) -> Result<Res
     let own = OWN.into_iter().filter(|_| !keep.identity);
     let moved = MOVED.into_iter().chain(others).chain(own);
     set_aside(folder.path(), &archive, moved).map_err(failed)?;
+    tls::forget_revocations(folder.path()).map_err(failed)?;
     let instance = match keep.identity {
         true => before.instance.clone(),
         false => uuid::Uuid::new_v4().to_string(),

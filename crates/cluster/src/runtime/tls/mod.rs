@@ -52,6 +52,7 @@ pub(super) use mint::mint_like;
 pub use mint::trusts;
 pub(super) use prepare::prepare;
 pub(super) use renewal::become_member;
+pub(super) use revoked::forget_revocations;
 
 /// Keeps the certificates of this host up to date until this future is dropped.
 pub(super) async fn run(agent: Arc<Context>) {

@@ -1,7 +1,7 @@
 //! Writes the list of revoked certificates. etcd reads this list at each TLS handshake.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,13 +53,23 @@ impl Credentials {
     }
 }
 
+/// Deletes the list of a host that leaves its cluster. A restored cluster may revoke other keys.
+pub(in crate::runtime) fn forget_revocations(state: &Path) -> io::Result<()> {
+    match std::fs::remove_file(super::folder(state).join(FILE)) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
 /// Keeps the revocation list in sync with the store until this future is dropped.
 pub(super) async fn follow(agent: &Arc<Context>) {
     let wake = Arc::new(Notify::new());
     let prefix = keys::revocations();
     let watched = topology::rouse(Arc::clone(&agent.store), prefix.clone(), Arc::clone(&wake));
     let written = async {
-        let (mut before, mut backoff) = (Vec::new(), Backoff::default());
+        // A list from an earlier run can have entries that a restored store lacks.
+        let mut before = None;
+        let mut backoff = Backoff::default();
         loop {
             wake.notified().await;
             let Ok(found) = agent.store.range(&prefix).await else {
@@ -69,11 +79,11 @@ pub(super) async fn follow(agent: &Arc<Context>) {
             };
             let revoked = found.entries.iter().filter_map(|one| one.key.strip_prefix(&prefix));
             let revoked: Vec<String> = revoked.map(str::to_owned).collect();
-            if revoked == before {
+            if Some(&revoked) == before.as_ref() {
                 continue;
             }
             match agent.tls.write_revocations(&revoked) {
-                Ok(()) => (before, backoff) = (revoked, Backoff::default()),
+                Ok(()) => (before, backoff) = (Some(revoked), Backoff::default()),
                 Err(why) => {
                     tracing::warn!("cannot write the list of revoked certificates: {why}");
                     backoff.wait().await;
