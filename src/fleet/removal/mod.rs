@@ -165,7 +165,11 @@ impl Removal {
         let is_listed = situation.is_online || situation.membership.is_some();
         let why = match (self.ssh.as_ref().map(|ssh| &ssh.cluster), self.way()) {
             (Some(Some(uuid)), _) if *uuid != cluster.uuid => {
-                format!("{host} is in another cluster; check --cluster")
+                format!(
+                    "{host} is in another cluster; check --cluster; if a restore has replaced that \
+                     cluster, run `systemctl disable --now quorate` on the server, and delete the \
+                     keys in /var/lib/quorate"
+                )
             }
             (Some(None), _) if is_listed => {
                 format!(

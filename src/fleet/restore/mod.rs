@@ -31,7 +31,8 @@ use super::ssh::{AT_ONCE, Destination, Input, Package, Session};
 use super::summary::Summary;
 use super::{CommandError, EXIT_HOSTS};
 use quorate_base::ident::{HostName, listed};
-use quorate_cluster::report::Cluster;
+use quorate_cluster::Role;
+use quorate_cluster::report::{Cluster, HostReport};
 use quorate_exchange::deploy::progress::HostState;
 
 /// What the user has asked for.
@@ -328,7 +329,7 @@ impl Restore {
         let mut waiting = Waiting::new(self.options.wait);
         loop {
             let why = match login::report(connected).await {
-                Some(cluster) if cluster.pending.is_none() => return Ok(cluster),
+                Some(cluster) if !is_adding_voters(&cluster) => return Ok(cluster),
                 Some(_) => "the cluster is still adding voters",
                 None => "the cluster does not answer",
             };
@@ -390,6 +391,15 @@ impl Restore {
         let words = [&self.options.package.program(), "job", "restore"];
         self.sessions[at].json(&words, Input::Whole(request.as_bytes())).await?
     }
+}
+
+fn is_adding_voters(cluster: &Cluster) -> bool {
+    let is_joining = |host: &HostReport| match host.role {
+        Some(Role::Starting) => true,
+        Some(Role::Learner) => host.member.as_ref().is_some_and(|member| !member.up),
+        _ => false,
+    };
+    cluster.pending.is_some() || cluster.hosts.iter().any(is_joining)
 }
 
 fn decode<T: DeserializeOwned>(answer: Value) -> Result<T, CommandError> {

@@ -17,9 +17,12 @@ pub(super) struct ServerState {
     pub(super) instance: Option<String>,
     /// The UUID of its cluster.
     pub(super) cluster: Option<String>,
+    /// For a bare server, the URL that it would get.
     pub(super) client_urls: Vec<String>,
     /// The voters that it has last known.
     pub(super) voters: Vec<VoterAddress>,
+    /// The hosts that it knows to be decommissioned or expelled.
+    pub(super) barred_hosts: Vec<String>,
     pub(super) has_quorum: bool,
     /// It is a member, and has the key of the CA.
     pub(super) has_authority: bool,
@@ -174,7 +177,7 @@ impl RestorePlan {
             steps.push(format!("bring {} into the restored cluster", names(&self.join)));
         }
         if !self.new.is_empty() {
-            steps.push(format!("apply the snapshot's deploy on {}", names(&self.new)));
+            steps.push(format!("apply that cluster's newest deploy on {}", names(&self.new)));
         }
         if !steps.is_empty() {
             steps.push("show what the old hosts would go back to, and ask again".to_owned());
@@ -211,13 +214,22 @@ fn related_clusters<'a>(snapshot: &[u8], servers: &'a [ServerState]) -> BTreeSet
     related
 }
 
-/// Prefers an old member, because it has the CA and knows the lockouts since the snapshot. A server
-/// with a new CA comes next: an interrupted restore has begun there.
+/// Prefers an old member, because it has the CA and knows the lockouts since the snapshot. One that
+/// was locked out or cut off may have missed some. A server with a new CA comes next, because an
+/// interrupted restore has begun there.
 fn choose_first(servers: &[ServerState], new: &[usize]) -> Result<usize, RestoreRefusal> {
+    let barred: BTreeSet<&String> = servers.iter().flat_map(|it| &it.barred_hosts).collect();
     let candidates = servers.iter().enumerate().filter(|(_, server)| !server.is_client);
     let best = candidates.min_by_key(|(at, server)| {
         let is_old_member = server.has_authority && !new.contains(at);
-        (!is_old_member, server.obstacle.is_some(), !server.has_authority)
+        let is_barred = barred.contains(&server.name);
+        [
+            is_barred,
+            !is_old_member,
+            server.obstacle.is_some(),
+            !server.has_authority,
+            !server.has_quorum,
+        ]
     });
     let (at, server) = best.ok_or(RestoreRefusal::OnlyClients)?;
     match &server.obstacle {
@@ -288,7 +300,7 @@ mod tests {
             "stop the agent on h1 and h2",
             "restore the snapshot on h1, which keeps the CA",
             "bring n1, h3 and h2 into the restored cluster",
-            "apply the snapshot's deploy on n1",
+            "apply that cluster's newest deploy on n1",
             "show what the old hosts would go back to, and ask again",
         ];
         assert_eq!(plan(&servers).unwrap().describe(&servers), wanted);
@@ -337,6 +349,12 @@ mod tests {
 
         servers[0].voters[1].answers = true;
         assert_eq!(plan(&servers), Err(RestoreRefusal::VoterRuns("h2".into())));
+    }
+
+    #[test]
+    fn expelled_voter_does_not_get_the_data() {
+        let witness = ServerState { barred_hosts: vec!["h1".into()], ..voter("h2") };
+        assert_eq!(plan(&[voter("h1"), witness]).unwrap().first, 1);
     }
 
     #[test]

@@ -9,6 +9,7 @@ use quorate_exchange::deploy::Deploys;
 use quorate_exchange::deploy::progress::KnownHost;
 use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::{Address, Policy, Site};
+use quorate_exchange::jobs::removal;
 
 /// What a host has kept from before the restore.
 #[derive(Default, Serialize, Deserialize)]
@@ -205,9 +206,14 @@ fn changes_of_settings(old: &Site, restored: &Site) -> Vec<String> {
     }
 
     for host in old.hosts.keys().chain(restored.hosts.keys()) {
+        let is_removed = |site: &Site| site.labels(host).contains_key(removal::LABEL);
         match (old.is_decommissioned(host), restored.is_decommissioned(host)) {
             (true, false) => changes.push(format!("{host} would no longer be decommissioned")),
             (false, true) => changes.push(format!("{host} would be decommissioned again")),
+            (true, true) if is_removed(old) && !is_removed(restored) => changes.push(format!(
+                "{host} stays barred, but its labels and exports are back in the store; run `quorate \
+                 host remove {host}` again"
+            )),
             (true, true) => {}
             (false, false) => {
                 changes.extend(changes_of_labels(host, &old.labels(host), &restored.labels(host)));

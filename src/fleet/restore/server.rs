@@ -2,7 +2,7 @@
 //! starts it over ssh for each step. A step goes on if that connection is lost.
 
 use std::fs;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -30,6 +30,7 @@ use quorate_cluster::runtime::etcd::process::Found;
 use quorate_cluster::runtime::state_folder::{self, reset};
 use quorate_cluster::runtime::{HostCertificate, recovery, trusts};
 use quorate_cluster::tls::Secret;
+use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::working_set::saved;
 
 /// How long an old voter may take to accept a connection, before it counts as stopped.
@@ -161,11 +162,21 @@ impl ThisServer {
         let identity = identity(&self.folder);
         let urls = state_folder::last_voter_urls(&self.folder);
         let is_set_up = Path::new(unit::SETTINGS).exists();
+        let settings = SiteRecords::of_kept(self.saved_settings().as_bytes()).grants();
+
+        let mut client_urls = identity.as_ref().map(|it| it.client.clone()).unwrap_or_default();
+        if client_urls.is_empty()
+            && let Some(own) = self.setup.address.or_else(|| address::of_first_host().ok())
+        {
+            client_urls.push(format!("https://{}", SocketAddr::new(own, CLIENT_PORT)));
+        }
+
         ServerState {
             name: self.name.to_string(),
             instance: identity.as_ref().map(|it| it.instance.clone()),
             cluster: identity.as_ref().and_then(|it| it.cluster_uuid.clone()),
-            client_urls: identity.map(|it| it.client).unwrap_or_default(),
+            client_urls,
+            barred_hosts: settings.decommissioned().iter().map(HostName::to_string).collect(),
             voters: join_all(urls.into_iter().map(probe)).await,
             has_quorum: status::ask(&self.folder).is_ok_and(|status| status.has_quorum()),
             has_authority: self.has_authority,
@@ -174,6 +185,10 @@ impl ThisServer {
             manages_something: self.setup.keep_graph || has_deploy(&self.folder),
             obstacle: self.check_for_restore().await.err().map(|error| error.sentence),
         }
+    }
+
+    fn saved_settings(&self) -> String {
+        fs::read_to_string(self.folder.join(site::FILE)).unwrap_or_default()
     }
 
     /// Fails if [`ThisServer::prepare`] or [`ThisServer::restore`] is bound to fail.
@@ -277,7 +292,7 @@ impl ThisServer {
             has_published,
             distrusts_store: status.distrusts_store(),
             deploy: status.deploy.and_then(|deploy| deploy.id),
-            settings: fs::read_to_string(self.folder.join(site::FILE)).unwrap_or_default(),
+            settings: self.saved_settings(),
             collected: exports.addresses().map(CollectedExport::at).collect(),
         }
     }
