@@ -15,6 +15,8 @@ installed() { test "$(dpkg-query --show --showformat "\${Version}" tool)" = "$1"
 
 apply 'pkg: [{name: tool}]' 'repository: [{name: vendor, url: "file:/srv/vendor", suites: ./, options: {Trusted: "yes"}}]'
 installed 1
+fails Conflicting 'repository: [{name: twin, url: "file:/srv/vendor", suites: ./, options: {Trusted: "no"}}]'
+not test -e /etc/apt/sources.list.d/twin.sources
 apply 'pkg: [{name: tool, source: /srv/vendor/2.deb}]' 'repository: [{name: vendor, state: absent}]'
 installed 2
 not test -e /etc/apt/sources.list.d/vendor.sources

@@ -11,6 +11,7 @@ use crate::kind::Watch;
 
 mod output;
 mod policy;
+pub(super) mod sources;
 mod status;
 
 const LISTS: &str = "/var/lib/apt/lists";

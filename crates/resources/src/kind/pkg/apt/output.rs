@@ -51,9 +51,18 @@ pub(super) fn complaint(output: &str) -> String {
             && ["Depends: ", "Conflicts: ", "Breaks: "].iter().any(|word| line.contains(word))
     };
     let unmet: Vec<&str> = output.lines().filter(is_unmet).collect();
-    let errors: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("E: ")).collect();
+    let errors: Vec<&str> = output.lines().filter_map(error_in).collect();
     let last: Vec<&str> = output.lines().next_back().into_iter().collect();
     excerpt([unmet, errors, last].into_iter().find(|lines| !lines.is_empty()).unwrap_or_default())
+}
+
+/// For a wrong key, apt's error only says "not signed". A warning names the key.
+fn error_in(line: &str) -> Option<&str> {
+    let key = ["Missing key ", "NO_PUBKEY ", "EXPKEYSIG "].iter().find_map(|word| line.find(word));
+    match key {
+        Some(start) if line.starts_with("W: ") => Some(&line[start..]),
+        _ => line.strip_prefix("E: "),
+    }
 }
 
 /// Reads the lines of `APT::Status-Fd`, such as `pmerror:nginx:40.0:the script failed`.
@@ -100,6 +109,10 @@ mod tests {
     fn complaint_prefers_unmet_dependencies() {
         let unmet = "Unmet:\n a : Depends: b but it is not installable\nE: Unable to correct.\n";
         assert_eq!(complaint(unmet), "a : Depends: b but it is not installable");
+        assert_eq!(
+            complaint("W: GPG error: NO_PUBKEY A6\nE: Unsigned\n"),
+            "NO_PUBKEY A6 / Unsigned"
+        );
         assert_eq!(complaint("Reading\nE: First\nE: Second.\n"), "First / Second");
         assert_eq!(complaint(""), "it gave no reason");
     }

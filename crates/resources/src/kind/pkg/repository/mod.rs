@@ -7,13 +7,13 @@ mod key;
 mod openpgp;
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
 use self::format::Format;
 use self::key::{KeyError, SourceKey};
-use super::apt::Apt;
+use super::apt::{Apt, sources};
 use super::dnf::Dnf;
 use super::keys;
 use crate::kind::atomic_write::blocking;
@@ -40,6 +40,9 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`exists` (the default) or `absent`"),
 ];
 
+/// Sources change one at a time, so that the trial of each sees the others.
+static TURN: Mutex<()> = Mutex::new(());
+
 /// The kind `repository`.
 pub(in crate::kind) static KIND: Kind = Kind {
     inputs: |_| &["key_file"],
@@ -49,6 +52,7 @@ pub(in crate::kind) static KIND: Kind = Kind {
         vec![Repository::of(id, fields).text.map_or(Aspect::Exists(false), Aspect::Whole)]
     },
     flapping_cause: |_| Some(OTHER_WRITER),
+    unblocks: true,
     undo: Some(&Repositories),
     ..Kind::new("repository", Power::Powerful, FIELDS, build)
 };
@@ -127,6 +131,16 @@ impl Repository {
         Ok(Outcome::of_steps(&steps, cx.apply))
     }
 
+    /// Asks only before a change. A trial that cannot run is no reason to leave the source out.
+    fn objection_of_apt(&self, text: &str) -> Option<String> {
+        let path = self.source_path();
+        if self.format != Format::Apt || std::fs::read_to_string(&path).is_ok_and(|old| old == text)
+        {
+            return None;
+        }
+        sources::objection(Path::new(&path), text).ok()?
+    }
+
     /// The key comes first, because a source without it makes every update fail.
     fn write(&self, text: &str, cx: &Context) -> Result<Outcome, String> {
         match self.format {
@@ -137,6 +151,14 @@ impl Repository {
                 return Err("this host does not use dnf; for apt, add `suites`".to_owned());
             }
             _ => {}
+        }
+
+        if let Some(why) = self.objection_of_apt(text) {
+            let why = format!(
+                "apt could not read its sources with this one: {why}; if another file has the same \
+                 source, declare that file with `state: absent`, and run this resource after it"
+            );
+            return if cx.apply { Err(why) } else { Ok(Outcome::NotYet(why)) };
         }
 
         let mut steps = Vec::new();
@@ -196,9 +218,12 @@ impl Resource for Repository {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let repository = self.clone();
         let cx = cx.clone();
-        blocking(move || match &repository.text {
-            Some(text) => repository.write(text, &cx),
-            None => repository.remove(&cx),
+        blocking(move || {
+            let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+            match &repository.text {
+                Some(text) => repository.write(text, &cx),
+                None => repository.remove(&cx),
+            }
         })
         .await
     }
