@@ -45,7 +45,7 @@ pub(super) enum ArchiveError {
     #[error("it has changed while the agent was reading it")]
     Changed,
     #[error(
-        "{} is in the way, and does not come from the archive; move it",
+        "{} is in the way, and it or something in it does not come from the archive; move it",
         shown(&.0.to_string_lossy())
     )]
     InTheWay(PathBuf),
@@ -158,7 +158,9 @@ pub(super) fn list(
             files.insert(name.clone(), file_item(&entry, content).map_err(ArchiveError::damaged)?);
         }
 
-        let path = PathBuf::from_iter(name.iter().skip(selection.strip));
+        // For tar, a leading `./` is a component too.
+        let dots = entry.name.split(|byte| *byte == b'/').take_while(|part| *part == b".").count();
+        let path = PathBuf::from_iter(name.iter().skip(selection.strip.saturating_sub(dots)));
         if is_selected(&path) {
             let item = item_of(&entry, &path, &files).map_err(flawed)?;
             items.insert(path, item);

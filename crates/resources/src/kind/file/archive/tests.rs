@@ -32,7 +32,7 @@ fn tar_of(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
 
 /// The same release in each format: `app/bin/run` with the text `1`, and the link `app/run`.
 fn releases() -> [Vec<u8>; 4] {
-    let plain = tar_of(&[("./app/bin/run", Regular, "1"), ("app/run", Symlink, "bin/run")]);
+    let plain = tar_of(&[("./bin/run", Regular, "1"), ("app/run", Symlink, "bin/run")]);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&plain).unwrap();
     let xz = include_bytes!("samples/app.tar.xz").to_vec();
