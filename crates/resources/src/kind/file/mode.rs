@@ -5,7 +5,7 @@ use super::plan::{Attributes, Ids, MODE_MASK, SET_ID_BITS};
 /// A clause that names no class grants what the usual umask allows.
 const USUAL_MASK: u32 = 0o022;
 const EXECUTE_BITS: u32 = 0o111;
-/// A symbolic mode that still changes a file after this many rounds never comes to rest.
+/// Each valid symbolic mode has come to rest after this many rounds.
 const ROUNDS_MAX: usize = 4;
 /// The longest symbolic mode, in bytes.
 const SYMBOLIC_BYTES_MAX: usize = 100;
@@ -80,15 +80,15 @@ impl Mode {
             operations.extend(parse_clause(clause.trim())?);
         }
 
-        // Copies can swap two classes in every run.
+        // A second round would copy the new bits, and so differ from chmod.
         let rests = |old| {
             [false, true].into_iter().all(|is_directory| {
-                let new = after_rounds(&operations, ROUNDS_MAX, old, is_directory);
+                let new = after_rounds(&operations, 1, old, is_directory);
                 after_rounds(&operations, 1, new, is_directory) == new
             })
         };
-        let may_swap = operations.iter().any(Operation::copies_class);
-        (!may_swap || (0..=0o777).all(rests)).then_some(Mode::Symbolic(operations))
+        let has_copies = operations.iter().any(Operation::copies_class);
+        (!has_copies || (0..=0o777).all(rests)).then_some(Mode::Symbolic(operations))
     }
 
     /// The mode for a file or a directory that has the mode `old`.
@@ -178,7 +178,9 @@ mod tests {
                 "{text}"
             );
         }
-        for text in ["", "u", "rw-r--r--", "u+q", "u+r,", "+644", "g=uo", "o=u,u=g,g=o", "10000"] {
+        for text in
+            ["", "u", "rw-r--r--", "u+q", "u+r,", "+644", "g=uo", "o=u,u=g,g=o", "g=u,u-w", "10000"]
+        {
             assert_eq!(Mode::parse(text), None, "{text}");
         }
     }
