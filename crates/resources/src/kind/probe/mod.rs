@@ -23,7 +23,7 @@ use quorate_base::spec::Fields;
 pub(crate) const PROBE: &str = "probe";
 
 const DEFAULT_TIMEOUT_SECONDS: i64 = 60;
-/// How long one attempt may take, unless `timeout` is shorter.
+/// How long the first attempt may take. Later ones get more time, for a server that is only slow.
 const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
 /// The pause between two attempts of a run.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -72,8 +72,17 @@ struct Probe {
 }
 
 impl Probe {
-    async fn attempt(&self, client: &HttpClient) -> Result<(), Unready> {
-        match self.target.reach(client, self.timeout.min(ATTEMPT_LIMIT)).await {
+    /// The time for the next attempt. A page counts as absent only after a whole `timeout` of silence.
+    fn attempt_limit(&self, waited: Duration) -> Duration {
+        if !self.present && matches!(self.target, Target::Page(_)) {
+            return self.timeout;
+        }
+        let remaining = self.timeout.saturating_sub(waited);
+        (waited * 2).min(remaining).max(ATTEMPT_LIMIT).min(self.timeout)
+    }
+
+    async fn attempt(&self, client: &HttpClient, limit: Duration) -> Result<(), Unready> {
+        match self.target.reach(client, limit).await {
             reached if self.present => reached,
             Ok(()) => Err(Unready::StillThere),
             Err(_) => Ok(()),
@@ -84,7 +93,7 @@ impl Probe {
         let Probe { target, timeout, .. } = self;
         let client = HttpClient::new();
         let start = Instant::now();
-        while let Err(why) = self.attempt(&client).await {
+        while let Err(why) = self.attempt(&client, self.attempt_limit(start.elapsed())).await {
             if !cx.apply {
                 return Ok(Outcome::NotYet(format!("it would wait for {target}: {why}")));
             }
@@ -110,7 +119,8 @@ impl Source for Probe {
         reporter.watching();
         while has_failed.wait_for(|has_failed| *has_failed).await.is_ok() {
             sleep(RECOVERY_INTERVAL).await;
-            if self.attempt(&HttpClient::new()).await.is_ok() && self.has_failed.send_replace(false)
+            if self.attempt(&HttpClient::new(), self.timeout).await.is_ok()
+                && self.has_failed.send_replace(false)
             {
                 reporter.changed();
             }
@@ -168,6 +178,35 @@ mod tests {
             build(PROBE, "p", &[("url", &url), ("status", "401"), ("contains", "up")]).unwrap();
         let planned = would_change(probe.run(&Context { apply: false, ..context() }).await);
         assert!(planned.contains("status 503") && !planned.contains("hunter2"), "{planned}");
+        assert_eq!(probe.run(&context()).await, Ok(Outcome::Unchanged));
+        server.join().unwrap();
+    }
+
+    #[test]
+    fn later_attempts_give_a_slow_server_more_time() {
+        let probe = Probe {
+            target: Target::Path("/".into()),
+            present: true,
+            timeout: Duration::from_secs(60),
+            has_failed: watch::Sender::default(),
+        };
+        let limits =
+            [0, 10, 30].map(|waited| probe.attempt_limit(Duration::from_secs(waited)).as_secs());
+        assert_eq!(limits, [10, 20, 30]);
+    }
+
+    #[tokio::test]
+    async fn text_is_found_before_the_answer_ends() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            stream.write_all(b"HTTP/1.0 200 X\r\n\r\nready").unwrap();
+            stream
+        });
+
+        let probe = build(PROBE, "p", &[("url", &url), ("contains", "ready")]).unwrap();
         assert_eq!(probe.run(&context()).await, Ok(Outcome::Unchanged));
         server.join().unwrap();
     }

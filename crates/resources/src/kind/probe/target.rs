@@ -150,8 +150,17 @@ impl Page {
             request(client, &self.url, Some(limit), is_wanted).map_err(Unready::Request)?;
         let Some(text) = &self.contains else { return Ok(()) };
 
-        let mut body = Vec::new();
-        response.into_body().into_reader().take(BODY_BYTES_MAX).read_to_end(&mut body)?;
-        memchr::memmem::find(&body, text.as_bytes()).map(drop).ok_or(Unready::OtherText)
+        // An answer may be a stream that never ends.
+        let mut reader = response.into_body().into_reader().take(BODY_BYTES_MAX);
+        let mut window = Vec::new();
+        let mut piece = [0; 8192];
+        while memchr::memmem::find(&window, text.as_bytes()).is_none() {
+            window.drain(..window.len().saturating_sub(text.len()));
+            match reader.read(&mut piece)? {
+                0 => return Err(Unready::OtherText),
+                count => window.extend_from_slice(&piece[..count]),
+            }
+        }
+        Ok(())
     }
 }
