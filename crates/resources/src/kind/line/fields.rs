@@ -31,6 +31,7 @@ pub(super) fn read(reader: &mut Reader<'_>) -> Wanted {
         search,
         position: read_position(reader),
         first_match: reader.flag("firstmatch"),
+        other_blocks: Vec::new(),
     }
 }
 

@@ -134,6 +134,23 @@ struct Line {
     wanted: Wanted,
 }
 
+impl Line {
+    fn other_blocks(&self, cx: &Context) -> Vec<Wanted> {
+        let mut blocks = Vec::new();
+        cx.in_graph.graph.each_path(&mut |path, id, fields| {
+            if id.kind() == KIND.name
+                && fields.contains_key("marker")
+                && path == self.path
+                && id != cx.in_graph.id()
+            {
+                blocks.push(fields::read(&mut Reader::new(fields)));
+            }
+        });
+        blocks.retain(|block| matches!(block.search, Search::Markers));
+        blocks
+    }
+}
+
 #[async_trait]
 impl Resource for Line {
     fn watches(&self) -> Vec<Watch> {
@@ -158,7 +175,10 @@ impl Resource for Line {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let path = self.path.clone();
-        let wanted = self.wanted.clone();
+        let mut wanted = self.wanted.clone();
+        if wanted.has_pattern() {
+            wanted.other_blocks = self.other_blocks(cx);
+        }
         let cx = cx.clone();
         blocking(move || {
             let plan = |old: &[u8]| wanted.plan(old).map_err(|refusal| refusal.to_string());

@@ -22,6 +22,8 @@ pub(super) struct Wanted {
     pub(super) position: Position,
     /// Whether the first match of a pattern counts, and not the last.
     pub(super) first_match: bool,
+    /// The blocks of other resources in the same file. They would undo any edit between their markers.
+    pub(super) other_blocks: Vec<Wanted>,
 }
 
 /// How a resource recognises its lines.
@@ -136,7 +138,7 @@ impl Wanted {
 
         let found = match &self.search {
             Search::Content => Vec::new(),
-            Search::Markers => Vec::from_iter(self.blocks(lines)?.pop().map(|old| self.at(old))),
+            Search::Markers => self.blocks(lines)?.into_iter().map(|old| self.at(old)).collect(),
             Search::Pattern(pattern) => {
                 self.replacements(lines, pattern, &LineTemplate::literal(&self.lines[0]))?
             }
@@ -168,7 +170,11 @@ impl Wanted {
         template: &LineTemplate,
     ) -> Result<Vec<Splice>, Refusal> {
         let mut splices = Vec::new();
+        let taken = self.taken_places(lines);
         for at in self.matches_by_priority(pattern, lines) {
+            if taken.iter().any(|block| block.contains(&at)) {
+                continue;
+            }
             let Some(new) = pattern.rewrite(lines[at], template) else { continue };
             let again = pattern.rewrite(&new, template);
             if again.as_ref().is_some_and(|again| *again != new) {
@@ -193,13 +199,27 @@ impl Wanted {
     }
 
     fn insertion_point(&self, lines: &[&[u8]]) -> usize {
-        let anchor = |pattern| self.matches_by_priority(pattern, lines).first().copied();
+        let anchor = |pattern| {
+            let at = *self.matches_by_priority(pattern, lines).first()?;
+            let block = self.taken_places(lines).into_iter().find(|block| block.contains(&at));
+            Some(block.unwrap_or(at..at + 1))
+        };
         match &self.position {
             Position::Start => 0,
             Position::End => lines.len(),
-            Position::After(pattern) => anchor(pattern).map_or(lines.len(), |at| at + 1),
-            Position::Before(pattern) => anchor(pattern).unwrap_or(lines.len()),
+            Position::After(pattern) => anchor(pattern).map_or(lines.len(), |place| place.end),
+            Position::Before(pattern) => anchor(pattern).map_or(lines.len(), |place| place.start),
         }
+    }
+
+    fn taken_places(&self, lines: &[&[u8]]) -> Vec<Range<usize>> {
+        self.other_blocks.iter().flat_map(|block| block.blocks(lines).unwrap_or_default()).collect()
+    }
+
+    /// Whether a pattern could lead the resource into the block of another.
+    pub(super) fn has_pattern(&self) -> bool {
+        matches!(self.search, Search::Pattern(_) | Search::Rewrite(..))
+            || matches!(self.position, Position::After(_) | Position::Before(_))
     }
 
     fn is_same(&self, line: &[u8], own: &str) -> bool {

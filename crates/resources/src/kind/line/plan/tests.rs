@@ -50,10 +50,29 @@ fn patterns_and_blocks_reach_their_result_in_one_run() {
         ("marker:{mark};content:a", "BEGIN\r\nb\r\nEND\r\nx", "BEGIN\r\na\r\nEND\r\nx"),
         ("marker:{mark};content:a", "BEGIN\na\nx\n", "BEGIN\na\nEND\nx\n"),
         ("marker:{mark};content:a", "x\na\nEND\n", "x\nBEGIN\na\nEND\n"),
+        (
+            "marker:{mark};content:a",
+            "BEGIN\nb\nEND\nBEGIN\nEND\n",
+            "BEGIN\na\nEND\nBEGIN\na\nEND\n",
+        ),
         ("marker:{mark};content:", "BEGIN\nb\nEND\nBEGIN 2\nEND 2\n", "BEGIN 2\nEND 2\n"),
     ] {
         assert_eq!(edited(declaration, old).as_deref(), Ok(new), "{declaration}");
         assert_eq!(edited(declaration, new).as_deref(), Ok(new), "{declaration}");
+    }
+}
+
+#[test]
+fn pattern_keeps_out_of_the_block_of_another_resource() {
+    for (declaration, new) in [
+        ("content:x;insertbefore:a", "x\nBEGIN\na\nEND\nz\n"),
+        ("content:x;insertafter:a", "BEGIN\na\nEND\nx\nz\n"),
+        ("content:a2;regexp:^a", "BEGIN\na\nEND\nz\na2\n"),
+    ] {
+        let other_blocks = vec![wanted("marker:{mark};content:a").unwrap()];
+        let line = Wanted { other_blocks, ..wanted(declaration).unwrap() };
+        let edit = line.plan(b"BEGIN\na\nEND\nz\n").unwrap().unwrap();
+        assert_eq!(String::from_utf8(edit.content).unwrap(), new, "{declaration}");
     }
 }
 
