@@ -117,7 +117,7 @@ impl Package {
             std::fs::read(path).map_err(CommandError::of(format!("read {}", path.display())))?;
         let refuse = |why| {
             Err(CommandError::refused(format!(
-                "cannot restore {}: {why}; `quorate cluster snapshot list` shows a voter's snapshots",
+                "cannot restore {}: {why}; `quorate cluster snapshot list` lists a voter's files",
                 path.display()
             )))
         };

@@ -26,10 +26,11 @@ Examples:
                          replace three lost voters with bare servers
 
 Name every host that still exists. The command shows its steps and asks. It then stops the old \
-members, restores the data, brings the other hosts in, and logs this machine in. The old hosts keep \
-their deploy, labels and collected exports until you confirm what they would go back to. Their old \
-data stays in archive/ in the state directory. Repeat the command to finish an interrupted restore, \
-or to bring in more hosts. It reaches the servers as `quorate host add` does.
+members, restores the data, brings the other hosts in, and logs this machine in. The old hosts \
+keep their deploy, labels and collected exports until you confirm what they would go back to. \
+Their old data stays in archive/ in the state directory. Repeat the command to finish an \
+interrupted restore, or to bring in more hosts. It reaches the servers as `quorate host add` \
+does.
 
 Exit codes:
   0    all hosts use the restored data, or wait because of --no-accept

@@ -1,8 +1,8 @@
 //! `cluster restore`: replaces a cluster with one that has the data of a snapshot, over ssh.
 //!
 //! First, [`Restore::rebuild`] brings all servers into the restored cluster. The old hosts distrust
-//! its store, so they keep their deploy, labels and collected exports, but publish their own exports
-//! again. Only [`Restore::accept`] lets them go back to the snapshot.
+//! its store, so they keep their deploy, labels and collected exports, but publish their own
+//! exports again. Only [`Restore::accept`] lets them go back to the snapshot.
 
 mod login;
 mod plan;
@@ -180,7 +180,7 @@ impl Restore {
         on_each(&self.plan.stop, stop).await.into_iter().collect()
     }
 
-    /// Returns the UUID of the new cluster. The old one runs until the first server has all it needs.
+    /// Returns the UUID of the new cluster. The old one runs until the first server is prepared.
     async fn restore_data(&self) -> Result<String, CommandError> {
         let first = self.plan.first;
         self.install(first).await?;
@@ -339,7 +339,7 @@ impl Restore {
         }
     }
 
-    /// Reads the store until there is no reason to wait. At the time limit, also returns the reason.
+    /// Reads the store until there is no reason to wait. At the time limit, also returns why.
     async fn await_store(
         &self,
         connected: &Connected,

@@ -211,8 +211,8 @@ fn changes_of_settings(old: &Site, restored: &Site) -> Vec<String> {
             (true, false) => changes.push(format!("{host} would no longer be decommissioned")),
             (false, true) => changes.push(format!("{host} would be decommissioned again")),
             (true, true) if is_removed(old) && !is_removed(restored) => changes.push(format!(
-                "{host} stays barred, but its labels and exports are back in the store; run `quorate \
-                 host remove {host}` again"
+                "{host} stays barred, but its labels and exports are back in the store; run \
+                 `quorate host remove {host}` again"
             )),
             (true, true) => {}
             (false, false) => {

@@ -40,7 +40,7 @@ pub struct HostSettings {
     v: u64,
     #[serde(default)]
     labels: BTreeMap<String, String>,
-    /// Whether the host is out of service. It then gets no certificate, and its exports are ignored.
+    /// Whether the host is out of service. It gets no certificate, and its exports are ignored.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub decommissioned: bool,
     /// The keys of newer versions of quorate. They are kept when the record is rewritten.

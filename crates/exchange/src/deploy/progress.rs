@@ -244,8 +244,8 @@ impl HostState {
 pub fn describe(problem: &Lenient<Problem>) -> &'static str {
     match problem.known() {
         Some(Problem::Store) => {
-            "it ignores the exports in the replaced store; finish `quorate cluster restore`, or run \
-             `quorate collect accept --store` on that host"
+            "it ignores the exports in the replaced store; finish `quorate cluster restore`, or \
+             run `quorate collect accept --store` on that host"
         }
         Some(Problem::Stale) => "a part of its site has an error; see `quorate status --on all`",
         Some(Problem::Graph) => "a graph file was rejected; see `quorate status --on all`",

@@ -22,7 +22,7 @@ pub(super) struct Wanted {
     pub(super) position: Position,
     /// Whether the first match of a pattern counts, and not the last.
     pub(super) first_match: bool,
-    /// The blocks of other resources in the same file. They would undo any edit between their markers.
+    /// The blocks of other resources in the same file. They would undo any edit inside them.
     pub(super) other_blocks: Vec<Wanted>,
 }
 

@@ -72,7 +72,7 @@ struct Probe {
 }
 
 impl Probe {
-    /// The time for the next attempt. A page counts as absent only after a whole `timeout` of silence.
+    /// The time for the next attempt. A silent page counts as absent only after `timeout`.
     fn attempt_limit(&self, waited: Duration) -> Duration {
         if !self.present && matches!(self.target, Target::Page(_)) {
             return self.timeout;
