@@ -23,3 +23,11 @@ not test -e /etc/apt/sources.list.d/vendor.sources
 fails allowdowngrade 'pkg: [{name: tool, source: /srv/vendor/1.deb}]'
 fails tool 'pkg: [{name: other, source: /srv/vendor/1.deb}]'
 installed 2
+
+# A new key counts as a change of its source.
+echo 'deb [trusted=yes signed-by=/srv/vendor/key.asc] file:/srv/vendor ./' >/etc/apt/sources.list.d/keyed.list
+apply 'pkg: [{name: tool, state: newest}]'
+touch /srv/vendor/key.asc
+apply 'pkg: [{name: tool, state: newest}]'
+test -n "$(find /var/lib/apt/lists -type d -newer /srv/vendor/key.asc)"
+rm /etc/apt/sources.list.d/keyed.list

@@ -150,6 +150,11 @@ impl Manager for Apt {
     fn lists_are_stale(&self) -> bool {
         let mut sources = entries("/etc/apt/sources.list.d");
         sources.push("/etc/apt/sources.list".into());
+        for source in sources.clone() {
+            sources.extend(super::keys::named_in(
+                &std::fs::read_to_string(source).unwrap_or_default(),
+            ));
+        }
         // A list has the time of the server's file. Each update works in `partial`.
         let updated = modified(LISTS).max(modified(Path::new(LISTS).join("partial")));
         sources.iter().any(|source| modified(source) > updated)
