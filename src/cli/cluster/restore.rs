@@ -67,7 +67,7 @@ pub(super) struct Args {
     /// Restore the snapshot although the cluster comes from it already
     #[arg(long)]
     again: bool,
-    /// Go on despite a server of another cluster, or an open port at an old voter's address
+    /// Go on despite an unknown or expelled host, or an open port at an old voter's address
     #[arg(long)]
     force: bool,
     /// Name of the cluster on this machine [default: its old name]

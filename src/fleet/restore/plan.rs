@@ -68,6 +68,11 @@ pub(super) enum RestoreRefusal {
          that is another program, pass --force"
     )]
     VoterRuns(String),
+    #[error(
+        "{host} was decommissioned or expelled, as far as {witness} knows; leave it out, or pass \
+         --force"
+    )]
+    Barred { host: String, witness: String },
     #[error("all these servers are clients; add one that may run etcd")]
     OnlyClients,
     #[error(
@@ -133,7 +138,23 @@ impl RestorePlan {
         }
 
         plan.add_steps(servers);
+        if !overrides.force {
+            plan.check_lockouts(servers)?;
+        }
         Ok(plan)
+    }
+
+    /// The restored store can lack a lockout, and a new voter would get the key of the CA.
+    fn check_lockouts(&self, servers: &[ServerState]) -> Result<(), RestoreRefusal> {
+        for at in self.start.iter().chain(&self.join) {
+            let host = servers[*at].name.clone();
+            let knows =
+                |other: &&ServerState| other.name != host && other.barred_hosts.contains(&host);
+            if let Some(witness) = servers.iter().find(knows) {
+                return Err(RestoreRefusal::Barred { witness: witness.name.clone(), host });
+            }
+        }
+        Ok(())
     }
 
     fn add_steps(&mut self, servers: &[ServerState]) {
@@ -222,6 +243,8 @@ fn choose_first(servers: &[ServerState], new: &[usize]) -> Result<usize, Restore
     let candidates = servers.iter().enumerate().filter(|(_, server)| !server.is_client);
     let best = candidates.min_by_key(|(at, server)| {
         let is_old_member = server.has_authority && !new.contains(at);
+        let runs_etcd =
+            server.voters.iter().any(|it| it.answers && server.client_urls.contains(&it.url));
         let is_barred = barred.contains(&server.name);
         [
             is_barred,
@@ -229,6 +252,7 @@ fn choose_first(servers: &[ServerState], new: &[usize]) -> Result<usize, Restore
             server.obstacle.is_some(),
             !server.has_authority,
             !server.has_quorum,
+            !runs_etcd,
         ]
     });
     let (at, server) = best.ok_or(RestoreRefusal::OnlyClients)?;
@@ -354,7 +378,12 @@ mod tests {
     #[test]
     fn expelled_voter_does_not_get_the_data() {
         let witness = ServerState { barred_hosts: vec!["h1".into()], ..voter("h2") };
-        assert_eq!(plan(&[voter("h1"), witness]).unwrap().first, 1);
+        let servers = [voter("h1"), witness];
+        let refusal = RestoreRefusal::Barred { host: "h1".into(), witness: "h2".into() };
+        assert_eq!(plan(&servers), Err(refusal));
+
+        let force = Overrides { again: false, force: true };
+        assert_eq!(RestorePlan::new(SNAPSHOT, &servers, force).unwrap().first, 1);
     }
 
     #[test]
