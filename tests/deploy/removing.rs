@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use support::{PROGRAM, Said, StatusExt};
+use support::{PROGRAM, Said, StatusExt, wait_for};
 
 use crate::deploy::cluster::Cluster;
 
@@ -34,6 +34,10 @@ fn removal_keeps_the_quorum_and_works_for_a_dead_voter() {
     let mut cluster = Cluster::of_voters();
     cluster.kill("h3");
     cluster.agent("h1").until(|status| status.voters() == 2);
+    // A request is judged by what the controller has published, which can be a moment older.
+    wait_for("the controller to miss h3", || {
+        (on_h1(&cluster, "host remove h2 --dry-run").code == 3).then_some(())
+    });
     on_h1(&cluster, "host remove h2 --yes").exits(3);
 
     on_h1(&cluster, "host remove h3 --yes").exits(0).says("ssh://h3");

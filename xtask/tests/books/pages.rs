@@ -65,10 +65,12 @@ fn engine_finding_is_a_warning_unless_the_check_is_strict() {
 
 #[test]
 fn engine_page_for_several_machines_runs_as_it_is_written() {
-    let project = project(include_str!("pages/machines.md"));
+    // The tests share a cache, which keeps the logs under the name of the page.
+    let project = Book::empty("p");
+    project.write("machines.md", include_str!("pages/machines.md"));
     project.write("before.md", include_str!("pages/before.md"));
-    project.run("check p.md", 0);
-    let said = project.run("check p.md --value '<greeting>=bye'", 1);
+    project.run("check machines.md", 0);
+    let said = project.run("check machines.md --value '<greeting>=bye'", 1);
     assert_has(&said, &["missing: hello from <me>", "nearest: bye from <me>"]);
     let logs = said.lines().find_map(|line| line.split_once(" are in ")).unwrap().1;
     assert_has(&std::fs::read_to_string(format!("{logs}/db.shop.log")).unwrap(), &["bye from db"]);
