@@ -55,7 +55,14 @@ pub(super) const FURTHER: &[(&str, &[&str])] = &[
     // Clusters of processes.
     (
         "cluster_commands::secured::cluster_with_own_authority_recovers",
-        &["cluster_commands::secured::cluster_with_certificate_files_recovers"],
+        &[
+            "cluster_commands::secured::cluster_recovers_after_all_addresses_changed",
+            "cluster_commands::secured::cluster_with_certificate_files_recovers",
+        ],
+    ),
+    (
+        "cluster_commands::kept::recovery_from_older_survivor_needs_from_flag",
+        &["cluster_commands::kept::recovery_from_named_older_survivor_uses_its_data"],
     ),
     (
         "deploy::changing::second_deploy_runs_only_resources_of_changed_files",
