@@ -195,6 +195,13 @@ impl Process {
             || self.timers.keys().next().is_some_and(|timer| *timer < Timer::Desired)
     }
 
+    /// Whether the agent has had a graph since its start. One that its labels have spoilt before it
+    /// could list its exports does not count.
+    pub(crate) fn has_had_graph(&self) -> bool {
+        let is_spoilt = self.wanted.borrow().is_none() && self.desired.error().is_some();
+        self.runs.engine.graph().is_some() && !is_spoilt
+    }
+
     pub(crate) fn is_connected(&self) -> bool {
         self.watches.values().all(|watch| matches!(watch.state, WatchState::Live))
     }

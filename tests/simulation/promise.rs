@@ -7,13 +7,13 @@ use std::time::Duration;
 use quorate::exchange::records::keys::{self, Key};
 use quorate::store::{Batch, Change};
 
-use super::host::Host;
+use super::host::{Host, Process};
 use super::sites::{Edition, POOL_MIN, marks};
 use super::store::key_of;
 use super::world::{Machine, Simulation, Step, Stop, World};
 
 /// An outage can cost a host its lease for this long afterwards.
-const LEASE: Duration = Duration::from_secs(65);
+const LEASE_LOSS_DELAY: Duration = Duration::from_secs(65);
 
 /// What the store has held.
 #[derive(Default)]
@@ -140,9 +140,9 @@ impl Simulation {
     fn excuse_if_dead(&mut self, index: usize) {
         let name = self.machines[index].name.to_string();
         let outage_end = self.machines[index].history.own_outage_end;
-        let has_graph =
-            self.processes[index].as_ref().is_some_and(|it| it.runs.engine.graph().is_some());
-        let is_dead = !has_graph || outage_end.is_some_and(|end| self.world.now < end + LEASE);
+        let has_graph = self.processes[index].as_ref().is_some_and(Process::has_had_graph);
+        let is_dead =
+            !has_graph || outage_end.is_some_and(|end| self.world.now < end + LEASE_LOSS_DELAY);
         if is_dead && !self.world.ledger.online.contains(&name) {
             for machine in &mut self.machines {
                 machine.history.may_drop.insert(name.clone());

@@ -18,7 +18,7 @@ use super::store::SharedStore;
 /// No fault begins after this time.
 pub(crate) const FAULTS_END: Duration = Duration::from_secs(200);
 /// By then, all faults, leases and timers have ended.
-const END: Duration = Duration::from_secs(400);
+const SIMULATION_END: Duration = Duration::from_secs(400);
 
 pub(crate) enum Happening {
     /// An event for the process with this number. It is dropped if that process has ended.
@@ -179,7 +179,7 @@ impl Simulation {
                 let at = world.within(FAULTS_END.as_millis() as u64);
                 world.plan(at, index, Happening::Fault);
             }
-            world.plan(END - Duration::from_secs(90), index, Happening::Correction);
+            world.plan(SIMULATION_END - Duration::from_secs(90), index, Happening::Correction);
             machines.push(machine);
         }
         Simulation { world, processes: machines.iter().map(|_| None).collect(), machines }
@@ -187,7 +187,7 @@ impl Simulation {
 
     fn run(&mut self) -> Step {
         while let Some(((time, _), (index, happening))) = self.world.agenda.pop_first()
-            && time < END
+            && time < SIMULATION_END
         {
             self.world.now = time;
             self.world.store.lock().now = time;
