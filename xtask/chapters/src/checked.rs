@@ -10,7 +10,7 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use crate::chapter::block::Chapter;
-use crate::chapter::header::{Header, Language, Making};
+use crate::chapter::header::{Header, Making};
 use crate::chapter::{digest, sum};
 use crate::library::Library;
 use crate::runner::stage::Stage;
@@ -96,7 +96,8 @@ pub(crate) fn has_passed(library: &Library, chapter: &Chapter) -> bool {
 /// The line for a chapter. `None` for version 1, and if nothing runs.
 pub(crate) fn line(library: &Library, chapter: &Chapter) -> Option<String> {
     let header = &chapter.header;
-    if header.language == Language::One || !chapter.blocks.iter().any(|it| it.action.has_output()) {
+    if !header.dialect.shows_real_values || !chapter.blocks.iter().any(|it| it.action.has_output())
+    {
         return None;
     }
     let machines = lab::ui::counted(header.nodes.into(), "machine");

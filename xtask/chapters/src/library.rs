@@ -8,6 +8,7 @@ use anyhow::Context as _;
 use pulldown_cmark::{Event, Parser, Tag};
 
 use super::chapter::block::{Action, Block, Chapter};
+use super::chapter::dialect::PathStart;
 use super::chapter::header::{Language, Making};
 use super::chapter::source::{self, Source};
 use super::limit::Limit;
@@ -565,11 +566,11 @@ impl Library {
 
     /// The file that a chapter means by `path`.
     pub(crate) fn input(&self, chapter: &Chapter, path: &str) -> PathBuf {
-        if chapter.header.is_page {
-            return self.root.join(&chapter.name).with_file_name(path);
+        match chapter.header.dialect.paths {
+            PathStart::Page => self.root.join(&*chapter.source.at(0).file).with_file_name(path),
+            PathStart::Book if self.settings.root.is_none() => self.folder().join(path),
+            PathStart::Book | PathStart::Project => self.root.join(path),
         }
-        let is_in_book = chapter.header.language == Language::Two && self.settings.root.is_none();
-        if is_in_book { self.folder().join(path) } else { self.root.join(path) }
     }
 
     /// Reads the file that a chapter means by `path`.
@@ -641,7 +642,7 @@ impl Library {
     /// The current texts of all files that a chapter shows or uploads. Missing files are skipped.
     pub fn files(&self, chapter: &Chapter) -> Files {
         let is_shown = |path: &String| {
-            chapter.header.language == Language::One
+            !chapter.header.dialect.shows_real_values
                 || file_blocks(chapter).any(|(block, other)| other == path && !block.hide)
         };
         let file = |(_, path): (&Block, &String)| {
@@ -676,7 +677,9 @@ impl Library {
 /// The blocks that show or copy a file, each with its path.
 pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &String)> {
     chapter.blocks.iter().filter_map(|block| match &block.action {
-        Action::File(shown) if !chapter.header.is_page => Some((block, &shown.path)),
+        Action::File(shown) if !chapter.header.dialect.has_inline_files => {
+            Some((block, &shown.path))
+        }
         _ => None,
     })
 }

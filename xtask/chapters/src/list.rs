@@ -14,6 +14,7 @@ pub fn run(mut library: Library, json: bool) -> anyhow::Result<ExitCode> {
     // The durations come from the last full run.
     let stamp = provenance::last(&library);
     for page in library.pages()? {
+        let has_marks = page.chapter.header.dialect.has_marks;
         let needs = page.chapter.header.needs.iter().map(|need| need.name());
         let needs: Vec<&str> = needs.collect();
         for block in &page.chapter.blocks {
@@ -44,12 +45,11 @@ pub fn run(mut library: Library, json: bool) -> anyhow::Result<ExitCode> {
                 let took = took.map_or_else(|| "-".to_owned(), |took| format!("{took:.1} s"));
                 let needs = needs.join(",");
                 let line = format!("{label:<32} {place:<10} {what:<11} {took:>7}  {}", block.at);
-                let rest =
-                    if library.is_book() { needs } else { told(&block.first_command(), why) };
+                let rest = if has_marks { told(&block.first_command(), why) } else { needs };
                 println!("{}", printable(&format!("{chapter:<20} {line} {rest}")));
             }
         }
-        for skipped in page.chapter.skipped.iter().filter(|_| !library.is_book()) {
+        for skipped in page.chapter.skipped.iter().filter(|_| has_marks) {
             print_skipped(skipped, json);
         }
     }

@@ -22,7 +22,7 @@ use lab::paths::Exit;
 use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 
 use crate::chapter::block::{Action, Block, Chapter};
-use crate::chapter::header::{Header, Language, Making};
+use crate::chapter::header::{Header, Making};
 use crate::library::{self, Files, Library, Page};
 use crate::records::{ChapterRecord, FileRecord, bless, compare};
 use crate::runner::stage::Real;
@@ -151,7 +151,7 @@ impl Author<'_> {
                 None => known.is_none() && self.library.is_book() && self.is_recorded(text),
             };
             let has_new_nodes = old.is_some_and(|old| old.0.chapter.header != page.chapter.header);
-            let result = match self.library.is_book() {
+            let result = match page.chapter.header.dialect.is_recorded {
                 _ if is_same => Ok(()),
                 true => self.edited(text, has_new_nodes),
                 false => self.edited_page(text),
@@ -237,7 +237,7 @@ impl Author<'_> {
             Some(at) => self.owe(&text.0.chapter, at),
             None => drop(self.owed.remove(&chapter.name)),
         }
-        let is_added = chapter.header.language == Language::Two
+        let is_added = !chapter.header.dialect.is_explicit
             && (new.contains(&(blocks - 1)) || record.fences.len() < chapter.fences.len());
         self.ready = Some(if unfinished.is_none() && is_added {
             Ready { chapter: text.0.chapter.clone(), files: text.1.clone(), ..ready }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use crate::chapter::block::{Action, Block, Chapter, Mode, Place, Shown};
-use crate::chapter::header::Language;
+use crate::chapter::dialect::Dialect;
 use crate::chapter::plain::{ONLY_PLAIN, is_fence};
 use crate::library::Library;
 use crate::output::generated::Made;
@@ -43,7 +43,7 @@ fn changes(library: &Library, chapter: &Chapter, record: &ChapterRecord) -> Chan
             block.action,
             Action::File(_) | Action::Made { made: Made::Fields(_) | Made::Commands, .. }
         );
-        let is_usual = is_listing && !block.hide && chapter.header.language == Language::Two;
+        let is_usual = is_listing && !block.hide && !chapter.header.dialect.is_explicit;
         let is_begun = [open, close].iter().any(|line| source.plain.contains_key(line));
         if !(library.is_plain() || is_usual || is_begun) {
             continue;
@@ -107,7 +107,7 @@ fn form(
             };
             let has_choice =
                 chapter.header.nodes > 1 || chapter.blocks.iter().any(|it| it.place == Place::Host);
-            let place = place(block, Language::Two);
+            let place = place(block, Dialect::VERSION_2);
             if block.frame.body.is_empty() {
                 return instead(format!("*On {place}{manner}, the command ends.*"));
             }

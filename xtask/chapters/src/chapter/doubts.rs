@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::block::{Action, Chapter, Mode};
+use super::dialect::Lifetime;
 use super::syntax::Command;
 use crate::problem::Problem;
 
@@ -13,10 +14,14 @@ use crate::problem::Problem;
 pub(crate) fn of(chapter: &Chapter) -> Vec<Problem> {
     static NAMES: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"(\$\{?)?([A-Za-z_][A-Za-z0-9_]*)").expect("a constant"));
+    if chapter.header.dialect.shell == Lifetime::Page {
+        return Vec::new();
+    }
+
     let mut found = Vec::new();
     // The block and the line of each plain variable. `None` after an `export`.
     let mut variables: BTreeMap<String, Option<(usize, usize)>> = BTreeMap::new();
-    for (index, block) in chapter.blocks.iter().enumerate().filter(|_| !chapter.header.is_page) {
+    for (index, block) in chapter.blocks.iter().enumerate() {
         let Action::Console(console) = &block.action else { continue };
         for step in &console.steps {
             let mut warn =

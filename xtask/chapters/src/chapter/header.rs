@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::time::Duration;
 
+use super::dialect::Dialect;
 use super::values::Values;
 use crate::problem::{At, Problem};
 use lab::project::CHAPTER_HEADER;
@@ -46,6 +47,15 @@ pub(crate) enum Language {
     One,
     /// Each block has one shell, and a page shows the checked output, with real values.
     Two,
+}
+
+impl Language {
+    fn dialect(self) -> Dialect {
+        match self {
+            Language::One => Dialect::VERSION_1,
+            Language::Two => Dialect::VERSION_2,
+        }
+    }
 }
 
 /// The settings of nodes without an agent.
@@ -146,8 +156,8 @@ impl Need {
 pub struct Header {
     /// The version of the chapter format.
     pub(crate) language: Language,
-    /// Whether the file is a page outside any book.
-    pub(crate) is_page: bool,
+    /// The options that follow from the version, and from the sort of the file.
+    pub(crate) dialect: Dialect,
     /// Number of nodes.
     pub nodes: u8,
     /// The host name of each node.
@@ -242,7 +252,7 @@ pub(crate) fn keys_of_page(keys: &str, at: &At) -> Result<toml::Table, Vec<Probl
 pub(crate) fn idle(language: Language) -> Header {
     Header {
         language,
-        is_page: false,
+        dialect: language.dialect(),
         nodes: 1,
         names: numbered(1),
         machines: None,
@@ -325,6 +335,7 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             problems.push(Problem::new(at.clone(), format!("header key `{key}`: {why}")));
         }
     }
+    header.dialect = header.language.dialect();
     header.nodes = u8::try_from(header.names.len()).unwrap_or(u8::MAX);
     header.voters = voters.unwrap_or(header.nodes.min(5));
     let conflicts = conflicts(table, &header, &machines);

@@ -2,6 +2,7 @@
 
 pub(crate) mod attributes;
 pub mod block;
+pub(crate) mod dialect;
 pub(crate) mod doubts;
 pub mod header;
 pub(crate) mod markup;
@@ -27,7 +28,8 @@ use self::block::{
     Action, Block, Capture, Chapter, Console, Fence, Frame, InPage, Mode, Place, Saving, Shown,
     Stderr, Step,
 };
-use self::header::{Header, Language, Making, Need};
+use self::dialect::PathStart;
+use self::header::{Header, Making, Need};
 use self::pattern::{Match, Pattern};
 use self::source::Source;
 use super::output::generated::Made;
@@ -78,7 +80,8 @@ pub fn chapter(
         problems.extend(unseen::problems(&source, &spans));
     }
     // mdBook gets the other pages as they are, and expands their includes.
-    if header.language == Language::Two && !(is_ordinary_page(&header) && blocks.is_empty()) {
+    let is_left_alone = is_ordinary_page(&header) && blocks.is_empty();
+    if !header.dialect.is_explicit && !is_left_alone {
         problems.extend(unseen::includes(&source, &blocks));
     }
     problems.extend(sequence::resolve(&header, &mut blocks));
@@ -106,7 +109,7 @@ pub fn chapter(
 /// Whether a page has no header in a book of version 2. Such a book may have been written without
 /// this tool, so its `console` blocks are only text.
 fn is_ordinary_page(header: &Header) -> bool {
-    header.language == Language::Two && header.making == Making::Nothing
+    !header.dialect.is_explicit && header.making == Making::Nothing
 }
 
 /// Reports block IDs that occur more than once in the book. Each ID must identify the recorded
@@ -149,7 +152,7 @@ fn block(
     let attributes = match attributes::parse(info, &at)? {
         Some(attributes) => attributes,
         None if is_ordinary_page(header) || !unseen::is_for_toolkit(info) => return Ok(None),
-        None if header.language == Language::Two && is_console => Vec::new(),
+        None if !header.dialect.is_explicit && is_console => Vec::new(),
         None => {
             let text = "a console block needs `{node=h1 id=name}`, or `{norun reason=\"...\"}`";
             return Err(vec![Problem::new(at, text)]);
@@ -206,13 +209,13 @@ impl Reader<'_> {
         let hide = self.flag("hide");
         let id = self.id();
         let mut place = self.place();
-        let is_two = self.header.language == Language::Two;
+        let dialect = self.header.dialect;
         for key in ["event", "picture", "mode", "owner"] {
-            if !is_two && self.take(key).is_some() {
+            if !dialect.has_events && self.take(key).is_some() {
                 self.wrong(&format!("attribute `{key}` needs `language = 2` in the header"));
             }
         }
-        if is_two && place == Place::Nowhere {
+        if !dialect.is_explicit && place == Place::Nowhere {
             place = self.default_place();
         }
         let action = if self.has("file") {
@@ -244,12 +247,12 @@ impl Reader<'_> {
         }
         let runs = action.has_output();
         // In version 2, `accept` adds the ID.
-        if !hide && runs && id.is_none() && !is_two {
+        if !hide && runs && id.is_none() && dialect.is_explicit {
             self.wrong("the block has no id; give it `id=some-name`");
         }
         let stops = matches!(&action, Action::Console(Console { mode: Mode::Stop { .. }, .. }));
         let is_recording = matches!(action, Action::Recording(_));
-        if place == Place::Nowhere && runs && !(is_two && stops) && !is_recording {
+        if place == Place::Nowhere && runs && (dialect.is_explicit || !stops) && !is_recording {
             self.wrong("the block has neither `host` nor `node=`");
         }
         let asks_agent = matches!(
@@ -422,10 +425,10 @@ impl Reader<'_> {
 
     fn file(&mut self, place: &Place) -> Action {
         let path = self.text("file").unwrap_or_default();
-        if !self.body().is_empty() && !self.header.is_page {
+        if !self.body().is_empty() && !self.header.dialect.has_inline_files {
             self.wrong("the block is not closed before the next one");
         }
-        if self.header.language == Language::Two {
+        if self.header.dialect.paths != PathStart::Project {
             if path.starts_with('/') {
                 self.wrong("`file` must be relative to the book's directory");
             }
@@ -553,7 +556,7 @@ impl Reader<'_> {
             let text = "the command is not complete; start each of its further lines with `> `";
             self.problems.push(Problem::new(self.source.at(step.line), text));
         }
-        if self.header.language == Language::Two {
+        if self.header.dialect.shares_shell() {
             if steps.len() > 1 && mode != Mode::Run && page.is_none() {
                 self.wrong("`bg` needs exactly one command; join several with `&&`");
             }
@@ -565,7 +568,7 @@ impl Reader<'_> {
             Place::All => &self.header.names,
             Place::Host | Place::Nowhere => &[],
         };
-        let has_labels = nodes.len() > 1 && self.header.language == Language::Two;
+        let has_labels = nodes.len() > 1 && self.header.dialect.shows_real_values;
         let labels = nodes.iter().filter(|_| has_labels).map(|node| format!("{node}:")).collect();
         Action::Console(Console {
             steps,
@@ -659,7 +662,7 @@ impl Reader<'_> {
                 steps.push(Step::new(command.trim_end().to_owned(), line));
             } else if let Some(step) = steps.last_mut() {
                 // Editors remove the space from an empty line of a here-document.
-                let is_bare = text == ">" && self.header.language == Language::Two;
+                let is_bare = text == ">" && self.header.dialect.shares_shell();
                 match text.strip_prefix("> ").or(is_bare.then_some("")) {
                     Some(more) if step.expected.is_empty() => {
                         step.command.push('\n');

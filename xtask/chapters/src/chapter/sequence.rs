@@ -100,7 +100,7 @@ impl Sequence<'_> {
             } else if let Some((cause, since)) = self.off.get(node).filter(|_| needs_running) {
                 let (state, remedy) =
                     if *cause == Power::Pause { ("paused", "unpause") } else { ("off", "start") };
-                let event = match self.header.is_page {
+                let event = match self.header.dialect.has_marks {
                     true => format!("`event {remedy} {node}`"),
                     false => format!("event=\"{remedy} {node}\""),
                 };
@@ -145,7 +145,8 @@ impl Sequence<'_> {
                 let (before, running) =
                     self.background.entry(name.clone()).or_insert((at.clone(), Vec::new()));
                 // The parts of a divided block start one name on several nodes.
-                let is_taken = running.iter().any(|it| nodes.contains(it) || !self.header.is_page);
+                let is_taken =
+                    running.iter().any(|it| nodes.contains(it) || !self.header.dialect.has_marks);
                 running.extend_from_slice(nodes);
                 if is_taken {
                     let text = format!(

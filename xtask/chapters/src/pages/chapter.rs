@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{VARIES, lines};
 use crate::chapter::block::{Action, Block, Chapter, Console, Mode, Shown};
-use crate::chapter::header::Language;
+use crate::chapter::dialect::Dialect;
 use crate::output::picture;
 use crate::output::topology::escape;
 use crate::output::{colour, recording, timeline, topology};
@@ -84,7 +84,7 @@ pub(crate) fn page(
                 line = next.span.1 + 1;
                 steps.push(next);
             }
-            text.push_str(&in_place(block, &hidden(&steps, chapter.header.language)));
+            text.push_str(&in_place(block, &hidden(&steps, chapter.header.dialect)));
             continue;
         }
         let source = &chapter.source.lines[line];
@@ -175,16 +175,16 @@ fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
     };
     let record = sources.record.blocks.iter().find(is_own);
     let steps = record.map(|record| record.steps.as_slice()).unwrap_or_default();
-    let language = chapter.header.language;
+    let dialect = chapter.header.dialect;
     match &block.action {
         Action::Console(console) if record.is_none() => {
-            let place = format!("{} · not run yet", place(block, language));
+            let place = format!("{} · not run yet", place(block, dialect));
             typed("", &place, console, &commands(prompted(console).lines()))
         }
         action if record.is_none() && action.has_output() => {
             "<div class=\"event\"><p>This picture is not drawn yet.</p></div>\n\n".to_owned()
         }
-        Action::Console(console) => console_html(block, console, steps, language, sources.rules),
+        Action::Console(console) => console_html(block, console, steps, dialect, sources.rules),
         Action::Event { event, .. } => {
             let text = block.frame.body.join("\n");
             let text = if text.trim().is_empty() { sentence(event) } else { text };
@@ -273,9 +273,11 @@ pub(crate) fn sentence(event: &Event) -> String {
 }
 
 /// Names where a block runs.
-pub(crate) fn place(block: &Block, language: Language) -> String {
-    match (&block.place, language) {
-        (crate::chapter::block::Place::Host, Language::Two) => "your machine".to_owned(),
+pub(crate) fn place(block: &Block, dialect: Dialect) -> String {
+    match block.place {
+        crate::chapter::block::Place::Host if dialect.shows_real_values => {
+            "your machine".to_owned()
+        }
         _ => block.place_name(),
     }
 }
@@ -319,9 +321,9 @@ fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
 }
 
 /// Renders hidden blocks as a collapsed section.
-fn hidden(blocks: &[&Block], language: Language) -> String {
+fn hidden(blocks: &[&Block], dialect: Dialect) -> String {
     let steps = if blocks.len() == 1 { "step" } else { "steps" };
-    let bodies: String = blocks.iter().map(|block| setup(block, language)).collect();
+    let bodies: String = blocks.iter().map(|block| setup(block, dialect)).collect();
     format!(
         "<details class=\"setup\"><summary>{} setup {steps} hidden</summary>\n\n{bodies}\
          </details>\n\n",
@@ -329,8 +331,8 @@ fn hidden(blocks: &[&Block], language: Language) -> String {
     )
 }
 
-fn setup(block: &Block, language: Language) -> String {
-    let place = place(block, language);
+fn setup(block: &Block, dialect: Dialect) -> String {
+    let place = place(block, dialect);
     let text = match &block.action {
         Action::Console(console) => {
             return typed("", &place, console, &commands(prompted(console).lines()));
@@ -357,10 +359,10 @@ fn console_html(
     block: &Block,
     console: &Console,
     steps: &[StepRecord],
-    language: Language,
+    dialect: Dialect,
     rules: &Rules,
 ) -> String {
-    let mut place = place(block, language);
+    let mut place = place(block, dialect);
     match &console.mode {
         Mode::Run => {}
         Mode::Start(_) => place.push_str(" · keeps running"),
@@ -373,12 +375,12 @@ fn console_html(
     for exit in steps.iter().map(|step| step.exit).filter(|exit| *exit != 0) {
         place.push_str(&format!(" · exit code {exit}"));
     }
-    let text: Vec<String> = steps.iter().map(|step| step_html(step, language, rules)).collect();
+    let text: Vec<String> = steps.iter().map(|step| step_html(step, dialect, rules)).collect();
     let text = text.concat();
     typed(&block.label(), &place, console, text.strip_suffix('\n').unwrap_or(&text))
 }
 
-fn step_html(step: &StepRecord, language: Language, rules: &Rules) -> String {
+fn step_html(step: &StepRecord, dialect: Dialect, rules: &Rules) -> String {
     let mut html = String::new();
     for (at, line) in step.command.lines().enumerate() {
         let prompt = if at == 0 { '$' } else { '>' };
@@ -394,12 +396,14 @@ fn step_html(step: &StepRecord, language: Language, rules: &Rules) -> String {
         starts.get(line).map(|start| start + range.start..start + range.end)
     });
     let varies: Vec<Range<usize>> = varies.collect();
-    let inline = |text: &str, offset: usize| match language {
-        Language::One => colour::html(text, &|text| marked(text, rules)),
-        Language::Two if step.labels.iter().any(|line| starts.get(*line) == Some(&offset)) => {
+    let inline = |text: &str, offset: usize| {
+        if !dialect.shows_real_values {
+            colour::html(text, &|text| marked(text, rules))
+        } else if step.labels.iter().any(|line| starts.get(*line) == Some(&offset)) {
             format!("<span class=\"label\">{}</span>", underlined(text, offset, &varies))
+        } else {
+            underlined(text, offset, &varies)
         }
-        Language::Two => underlined(text, offset, &varies),
     };
     html.push_str(&lines::html(shown, lines::is_help(&step.command), &inline));
     html

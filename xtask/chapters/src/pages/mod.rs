@@ -33,7 +33,7 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
     let mut problems = Vec::new();
     // mdBook handles the other pages by itself.
     let is_ours = |page: &&Page| {
-        page.chapter.header.language == Language::One
+        page.chapter.header.dialect.is_explicit
             || page.chapter.source.lines[0].contains(lab::project::CHAPTER_HEADER)
             || !page.chapter.blocks.is_empty()
     };

@@ -17,7 +17,7 @@ const LOOKUP_FAILURES: [&str; 5] = [
 pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) -> String {
     let expect = match is_last {
         true => format!("if this exit code is right, add exit={} to the block", got.exit),
-        false if chapter.header.is_page => {
+        false if chapter.header.dialect.has_marks => {
             format!("if this exit code is right, end the block here, and give it exit={}", got.exit)
         }
         false => {
@@ -29,7 +29,7 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
     let has_prompt = got.command.split(' ').next().is_some_and(|it| it.ends_with(['#', '$']));
     let has_placeholder = crate::draft::placeholders(&got.command)
         .any(|it| !chapter.header.values.has(it) && has_printed("No such file"));
-    if chapter.header.is_page
+    if chapter.header.dialect.has_marks
         && (has_prompt || has_placeholder || has_printed("bash: syntax error"))
     {
         "give a placeholder its value with `values` in the header, name another prompt with \
@@ -44,7 +44,7 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
         let program = program.unwrap_or_else(|| "a program".to_owned());
         let place = if machines.image.is_some() {
             "it to the `image`"
-        } else if chapter.header.is_page {
+        } else if chapter.header.dialect.has_marks {
             "its package to `packages`, or its file to `programs`"
         } else {
             "its package to `packages`"

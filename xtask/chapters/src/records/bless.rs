@@ -14,7 +14,6 @@ use super::{
     BlockRecord, ChapterRecord, FileRecord, StepRecord, corrections, real, varying, wildcards,
 };
 use crate::chapter::block::{Action, Block, Chapter, Console, Fence, Mode, Step};
-use crate::chapter::header::Language;
 use crate::chapter::pattern::{Match, Op, json};
 use crate::output::{timeline, topology};
 use crate::problem::At;
@@ -44,7 +43,7 @@ pub(crate) fn edits(
         let (Action::Console(console), Some(seen)) = (&block.action, seen.get(&index)) else {
             continue;
         };
-        if chapter.header.is_page {
+        if !chapter.header.dialect.is_recorded {
             edits.extend(
                 corrections::of(chapter, block, seen, again.get(&index)).unwrap_or_default(),
             );
@@ -62,7 +61,7 @@ pub(crate) fn edits(
             let second = second.filter(|second| second.exit == got.exit).unwrap_or(got);
             let both_fit = [got, second].iter().all(|got| is_right(console, step, &got.lines));
             // An empty subset matches everything, but a page of version 2 would show nothing.
-            let shows_nothing = chapter.header.language == Language::Two
+            let shows_nothing = chapter.header.dialect.shows_real_values
                 && step.expected.is_empty()
                 && !got.lines.is_empty();
             if unchecked(block, step) || (both_fit && !shows_nothing) {
@@ -88,7 +87,7 @@ pub(crate) fn obstacle(
     again: Option<&Seen>,
 ) -> Option<String> {
     let Action::Console(console) = &block.action else { return None };
-    if chapter.header.is_page {
+    if !chapter.header.dialect.is_recorded {
         return corrections::of(chapter, block, seen, again).err();
     }
     for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
@@ -140,7 +139,7 @@ pub(super) fn check_no_dialogue(
     if got.lines.iter().any(|line| is_typed(&line)) {
         return Ok(());
     }
-    let next = match chapter.header.is_page {
+    let next = match chapter.header.dialect.has_marks {
         true => "start a command with `$ `, mark a dialogue with `run prompt='REGEX'`",
         false => "give it to the command in a here-document",
     };
@@ -166,7 +165,10 @@ pub(crate) fn ids(
     let free = (1..).map(|number| format!("{stem}-{number}")).filter(|id| !taken.contains(&**id));
     let blocks = seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
     let blocks = blocks.filter(|(it, seen)| {
-        !chapter.header.is_page && it.id.is_none() && it.has_result() && !has_failed(it, seen)
+        chapter.header.dialect.is_recorded
+            && it.id.is_none()
+            && it.has_result()
+            && !has_failed(it, seen)
     });
     let edit = |((block, _), id): ((&Block, &Seen), String)| {
         let line = chapter.source.lines[block.span.0].trim_end();
@@ -189,8 +191,9 @@ pub(crate) fn new_blocks(chapter: &Chapter, record: &ChapterRecord) -> BTreeSet<
             && record.blocks.iter().all(|known| known.fence != block.digest)
     };
     let blocks = chapter.blocks.iter().enumerate();
-    let is_two = chapter.header.language == Language::Two && !chapter.header.is_page;
-    blocks.filter(|(_, block)| is_two && is_new(block)).map(|(index, _)| index).collect()
+    let dialect = chapter.header.dialect;
+    let takes_any_output = dialect.is_recorded && !dialect.is_explicit;
+    blocks.filter(|(_, block)| takes_any_output && is_new(block)).map(|(index, _)| index).collect()
 }
 
 /// Returns the new expected output of a step, updated to match `actual`. Where possible, lines that
@@ -345,7 +348,7 @@ pub(crate) fn record(
 /// What the record keeps of a block's output.
 fn steps(chapter: &Chapter, block: &Block, seen: &Seen) -> Vec<StepRecord> {
     match &block.action {
-        Action::Console(console) if chapter.header.language == Language::Two => {
+        Action::Console(console) if chapter.header.dialect.shows_real_values => {
             let steps = console.steps.iter().zip(&seen.steps).zip(&seen.real);
             steps.map(|((step, got), lines)| real::record(console, step, got, lines)).collect()
         }
@@ -366,7 +369,7 @@ pub(crate) fn drop_outdated(
     {
         (old.blocks, old.fences, old.nodes) = (Vec::new(), Vec::new(), None);
     }
-    if chapter.header.language == Language::One {
+    if !chapter.header.dialect.shows_real_values {
         return;
     }
     let ran = || seen.iter().map(|(index, seen)| (&chapter.blocks[*index], seen));
@@ -441,7 +444,7 @@ fn still_good(chapter: &Chapter, block: &Block, record: &BlockRecord, seen: Opti
         step.command == got.command
             && step.exit.is_none_or(|exit| exit == got.exit)
             // A record of version 2 has real values, which the chapter need not match.
-            && (chapter.header.language == Language::Two || fits(console, step, &got.lines))
+            && (chapter.header.dialect.shows_real_values || fits(console, step, &got.lines))
     };
     console.steps.len() == record.steps.len() && console.steps.iter().zip(&record.steps).all(good)
 }

@@ -10,7 +10,6 @@ use super::advice;
 use super::real::Line;
 use super::{BlockRecord, ChapterRecord, FileRecord, StepRecord};
 use crate::chapter::block::{Action, Block, Chapter, Console, Finding, Role, Step};
-use crate::chapter::header::Language;
 use crate::chapter::pattern::{Checked, Match, Op, json};
 use crate::output::recording;
 use crate::problem::{At, printable};
@@ -80,8 +79,8 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     let hits = if hits.is_empty() { "none" } else { &hits };
     let place = block.place_name();
     let elapsed = seen.elapsed.as_secs_f64();
-    let is_two = chapter.header.language == Language::Two;
-    let accept = match is_two {
+    let dialect = chapter.header.dialect;
+    let accept = match dialect.shows_real_values {
         true if seen.trouble.is_some() => "correct the block, and run it again".to_owned(),
         true => format!("if the new output is right: {}", accept(chapter, block)),
         false => {
@@ -112,7 +111,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
             Some(expected) => format!("exit {} instead of {expected}", got.exit),
             None => format!("exit {}", got.exit),
         };
-        if wrong_exit.is_some() && is_two {
+        if wrong_exit.is_some() && dialect.stops_at_failure {
             let found = drift(step.line, what, printed(chapter, step, &got.lines));
             let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
             return Some(Drift { next: advice::after_failure(chapter, got, is_last), ..found });
@@ -127,7 +126,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
     let trouble = seen.trouble.clone()?;
     let step = console.steps.get(seen.steps.len());
     let mut diff = Vec::new();
-    if let Some(step) = step.filter(|_| is_two) {
+    if let Some(step) = step.filter(|_| dialect.stops_at_failure) {
         diff = printed(chapter, step, &seen.unfinished);
         diff.extend(missing(chapter, console, step, &seen.unfinished));
     }
@@ -235,10 +234,10 @@ pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
 }
 
 fn accept(chapter: &Chapter, block: &Block) -> String {
-    if chapter.header.is_page {
+    if !chapter.header.dialect.is_recorded {
         return format!("{} {}", Hint::Accept, lab::quoted(&chapter.name));
     }
-    if chapter.header.language == Language::Two {
+    if !chapter.header.dialect.is_explicit {
         return format!("{} --chapter {}", Hint::Accept, chapter.name);
     }
     match &block.id {
@@ -349,7 +348,7 @@ pub(crate) fn records(
         });
     }
     // A page of version 2 without commands claims nothing, so it needs no record.
-    if !chapter.blocks.is_empty() || chapter.header.language == Language::One {
+    if !chapter.blocks.is_empty() || chapter.header.dialect.is_explicit {
         drifts.extend(fences(chapter, record, &drifts));
     }
     drifts
@@ -359,7 +358,7 @@ pub(crate) fn records(
 pub(crate) fn secrets(chapter: &Chapter, record: &ChapterRecord, rules: &Rules) -> Vec<Drift> {
     let has_secret = |block: &&Block| {
         let own = record.blocks.iter().find(|own| Some(&own.id) == block.id.as_ref());
-        chapter.header.language == Language::Two
+        chapter.header.dialect.shows_real_values
             && matches!(
                 block.action,
                 Action::Console(_) | Action::Picture(_) | Action::Recording(_)
@@ -463,7 +462,7 @@ fn record_diff(chapter: &Chapter, block: &Block, record: &BlockRecord) -> Vec<St
         if step.command != got.command {
             diff.push(format!("{:>5} | $ {}", chapter.source.at(step.line).line, step.command));
             diff.push(format!("      recorded: $ {}", got.command));
-        } else if chapter.header.language == Language::One && !fits(console, step, &got.lines) {
+        } else if !chapter.header.dialect.shows_real_values && !fits(console, step, &got.lines) {
             diff.extend(difference(chapter, console, step, &got.lines).1);
         }
     }

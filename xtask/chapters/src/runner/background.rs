@@ -8,10 +8,11 @@ use anyhow::{Context as _, bail, ensure};
 use super::commands::STEADY;
 use super::lines::essential;
 use super::session::{Ended, Progress, Script, Session};
-use super::shells::{self, Lifetime};
+use super::shells;
 use super::survival::Background;
 use super::{HOME, Player, in_time, locked};
 use crate::chapter::block::{Block, Console, Step};
+use crate::chapter::dialect::Lifetime;
 use crate::chapter::pattern::Match;
 use crate::records::compare::{self, Seen};
 

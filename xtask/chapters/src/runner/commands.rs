@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 use super::session::{Ended, Progress};
-use super::shells::Lifetime;
 use super::{Player, captured_values};
 use crate::chapter::block::{Block, Console, Mode, Role, Step};
+use crate::chapter::dialect::Lifetime;
 use crate::records::StepRecord;
 use crate::records::compare::{self, Seen};
 

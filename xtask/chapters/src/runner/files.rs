@@ -15,8 +15,8 @@ const NEW_TEXT: &str = "/tmp/.quorate-book-file";
 
 impl Player<'_> {
     pub(super) fn file(&self, block: &Block, shown: &Shown) -> anyhow::Result<()> {
-        let is_page = self.chapter.header.is_page;
-        let bytes = match is_page {
+        let is_inline = self.chapter.header.dialect.has_inline_files;
+        let bytes = match is_inline {
             true => block.frame.body.iter().flat_map(|line| line.bytes().chain(*b"\n")).collect(),
             false => (self.run.read)(&shown.path)
                 .map_err(|error| anyhow!("cannot read {}: {error}", shown.path))?,
@@ -27,7 +27,7 @@ impl Player<'_> {
             let to = &self.filled(&self.with_values(to, &node)?);
             if let Some(text) = text {
                 let text = self.stage.localise(&self.with_values(text, &node)?);
-                self.save(&node, to, shown, &if is_page { self.filled(&text) } else { text })?;
+                self.save(&node, to, shown, &if is_inline { self.filled(&text) } else { text })?;
             } else {
                 self.upload(&node, to, shown, &bytes)?;
             }

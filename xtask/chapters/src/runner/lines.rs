@@ -5,9 +5,9 @@ use anyhow::anyhow;
 use super::as_written::AsWritten;
 use super::redact::{Memory, Rules};
 use super::session::{self, Ended, Progress};
-use super::shells::Lifetime;
 use super::{Player, addresses, traps};
 use crate::chapter::block::{Action, Block, Console, Finding, Step};
+use crate::chapter::dialect::Lifetime;
 use crate::output::colour;
 use crate::records::StepRecord;
 use crate::records::compare::{self, Seen};
@@ -217,7 +217,7 @@ impl<'a> Player<'a> {
             colour::plain(text)
         };
         let mut text = self.stage.generalise(&text);
-        if self.chapter.header.is_page {
+        if self.lifetime() == Lifetime::Page {
             text = session::as_interactive(&text);
         }
         if let Some(written) = written {

@@ -29,7 +29,6 @@ use self::redact::{Memory, Rules};
 use self::session::{Ended, Progress, Script, Session};
 use self::stage::Stage;
 use super::chapter::block::{Action, Block, Chapter, Finding, Place};
-use super::chapter::header::Language;
 use super::chapter::values;
 use super::output::generated::Made;
 use super::output::picture::Picture;
@@ -216,7 +215,7 @@ pub(crate) fn resume(
         let has_failed = compare::has_failed(block, &seen);
         let is_judged = index >= run.blocks.start;
         // In version 2, a later block is pointless after a failure, even if nobody compares it.
-        let ends_run = has_failed && chapter.header.language == Language::Two;
+        let ends_run = has_failed && chapter.header.dialect.stops_at_failure;
         if !is_judged && !ends_run {
             continue;
         }
@@ -261,7 +260,6 @@ struct Player<'a> {
 
 impl Player<'_> {
     fn block(&mut self, block: &Block, is_new: bool) -> Seen {
-        let is_two = self.chapter.header.language == Language::Two;
         let started = Instant::now();
         if block.place == Place::Host && !block.hide {
             self.left.events.push((now_ms(), block.label()));
@@ -282,7 +280,8 @@ impl Player<'_> {
         if let Err(error) = result {
             seen.trouble = Some(format!("{error:#}"));
         }
-        if !is_two && seen.trouble.is_none() && self.mostly_redacted(&seen) {
+        let shows_placeholders = !self.chapter.header.dialect.shows_real_values;
+        if shows_placeholders && seen.trouble.is_none() && self.mostly_redacted(&seen) {
             seen.trouble =
                 Some(format!("more than {MAX_REDACTED_PERCENT} % of the output is redacted"));
         }

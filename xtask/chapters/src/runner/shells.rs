@@ -10,31 +10,16 @@ use super::session::{Ended, Progress, Script, Session};
 use super::{HOME, Player, Seat, locked};
 use crate::chapter::attributes;
 use crate::chapter::block::{Block, Console, Place, Role, SECOND, Stderr, Step};
-use crate::chapter::header::Language;
+use crate::chapter::dialect::Lifetime;
 use crate::records::compare::Seen;
 use lab::Output;
 
 /// With so many rows, no program starts a pager.
 const TERMINAL: (u16, u16) = (80, 10_000);
 
-/// How long a shell lives.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lifetime {
-    /// In a chapter of version 1.
-    Command,
-    /// In a chapter of version 2. The next shell gets the directory and the exported variables.
-    Block,
-    /// In a page, until its node restarts.
-    Page,
-}
-
 impl Player<'_> {
     pub(super) fn lifetime(&self) -> Lifetime {
-        match self.chapter.header.language {
-            _ if self.chapter.header.is_page => Lifetime::Page,
-            Language::One => Lifetime::Command,
-            Language::Two => Lifetime::Block,
-        }
+        self.chapter.header.dialect.shell
     }
 
     /// Starts the shells that live for one attempt of this block.

@@ -180,7 +180,9 @@ impl Player<'_> {
     fn may_end(&self, block: &Block, node: &String) -> bool {
         match &block.action {
             // A chapter has never had to declare that a client fails with its server.
-            Action::Event { .. } => clears(block, node) || !self.chapter.header.is_page,
+            Action::Event { .. } => {
+                clears(block, node) || self.chapter.header.dialect.events_excuse_servers
+            }
             Action::Console(console) if self.nodes(block).contains(node) => {
                 console.steps.iter().any(|step| Command::of(&step.command).signals())
             }

@@ -10,7 +10,6 @@ use lab::paths::Exit;
 
 use super::{Options, Played, Purpose, chosen, held, note, play, prepare};
 use crate::chapter::block::Chapter;
-use crate::chapter::header::Language;
 use crate::library::{Files, Library, Page};
 use crate::problem::printable;
 use crate::records::{bless, compare};
@@ -55,7 +54,7 @@ pub fn bless(library: &Library, options: &Options, manner: Manner) -> anyhow::Re
             .seen
             .retain(|at, seen| is_chosen(at) || compare::has_failed(&chapter.blocks[*at], seen));
         let changes_text = !bless::edits(chapter, &outcome.seen, &outcome.again).is_empty();
-        if changes_text && chapter.header.language == Language::Two {
+        if changes_text && chapter.header.dialect.shows_real_values {
             note(
                 options,
                 &format!("{}: running again, to find the values that differ", chapter.name),
@@ -66,7 +65,7 @@ pub fn bless(library: &Library, options: &Options, manner: Manner) -> anyhow::Re
         let _alone = held(&writing);
         let played = Played { outcome, ..Played::idle(page) };
         match accept(library, played, &files, manner)? {
-            Some(Accepted { page, is_whole: true }) if library.is_book() => {
+            Some(Accepted { page, is_whole: true }) if chapter.header.dialect.is_recorded => {
                 write_plain(library, &page.chapter, manner)
             }
             accepted => Ok(accepted.is_some_and(|accepted| accepted.is_whole)),
@@ -165,7 +164,7 @@ pub(crate) fn accept(
     let refusals = drop_unacceptable(library, &page.chapter, &mut outcome);
     let is_whole = refusals.is_empty();
     // A chapter may show its own source, which has just changed.
-    if library.is_book() {
+    if chapter.header.dialect.is_recorded {
         record(library, &page.chapter, &outcome, &library.files(&page.chapter), manner, is_whole)?;
     }
     for refusal in refusals {
@@ -248,9 +247,10 @@ fn record(
     if !is_whole && new.blocks.iter().all(|block| before.contains(block)) {
         return Ok(());
     }
-    let is_needed = match chapter.header.language {
-        Language::One => !new.fences.is_empty(),
-        Language::Two => !chapter.blocks.is_empty(),
+    let is_needed = if chapter.header.dialect.is_explicit {
+        !new.fences.is_empty()
+    } else {
+        !chapter.blocks.is_empty()
     };
     if is_needed || !old.chapter.is_empty() {
         let path = library.record_path(&chapter.name);

@@ -223,7 +223,7 @@ pub fn verify(
         let inputs = whole.then(|| checked::inputs(library, &page.chapter));
         let tried = play(library, page, options, Purpose::Check(&stamp));
         let mut played = second_try::playable(page, &logs, options, tried)?;
-        if library.is_book() {
+        if page.chapter.header.dialect.is_recorded {
             played.drifts.extend(stored(library, &played, &library.record(&page.chapter.name)?));
         }
         played.drifts.iter_mut().for_each(|drift| drift.next = library.hint(&drift.next));
@@ -535,7 +535,7 @@ fn play(
         return Ok(Played::idle(page));
     }
     let started = Instant::now();
-    let what = if library.is_book() { "chapter" } else { "page" };
+    let what = if chapter.header.dialect.is_recorded { "chapter" } else { "page" };
     note(options, &format!("{what} {}", chapter.name));
     let rules = library.rules(chapter.header.language)?;
     let stage = Real::up(library, chapter)?;
@@ -555,10 +555,12 @@ fn play(
         Purpose::Check(_) | Purpose::Accept | Purpose::AcceptAgain => {}
     }
     let is_check = matches!(purpose, Purpose::Check(_));
-    let stop = match chapter.header.language {
-        Language::Two if !is_check => Stop::AtFailure,
-        _ if options.keep_going || !is_check => Stop::Never,
-        _ => Stop::AtDifference,
+    let stop = if !is_check && chapter.header.dialect.stops_at_failure {
+        Stop::AtFailure
+    } else if options.keep_going || !is_check {
+        Stop::Never
+    } else {
+        Stop::AtDifference
     };
     let new = if is_check {
         BTreeSet::new()

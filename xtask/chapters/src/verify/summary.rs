@@ -50,7 +50,7 @@ fn matched(played: &Played) -> impl Iterator<Item = &Block> {
 /// A book has many pages without a header. Only those with commands count.
 fn lacks_header(chapter: &Chapter) -> bool {
     chapter.header.making == Making::Nothing
-        && (chapter.header.is_page || !chapter.skipped.is_empty())
+        && (chapter.header.dialect.has_marks || !chapter.skipped.is_empty())
 }
 
 /// Whether a page shows the commands of a block, but none of their output.
@@ -126,7 +126,7 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     let Counts { total, drifted: wrong, matched, .. } = counts;
     let start = format!("{wrong} of {total} blocks drifted");
     let took = took.as_secs_f64();
-    if chapters().any(|chapter| chapter.header.is_page) {
+    if chapters().any(|chapter| chapter.header.dialect.has_marks) {
         // Readers do not see a hidden step, so it proves nothing about the page.
         let unseen = all.iter().flat_map(self::matched).filter(|block| block.hide).count();
         let (matched, hidden) = (matched - unseen, some(hidden, "hidden"));

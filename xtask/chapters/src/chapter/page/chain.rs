@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::NO_HEADER;
+use crate::chapter::dialect::Dialect;
 use crate::chapter::header::{self, Header};
 use crate::chapter::markup::Part;
 use crate::chapter::source::{self, Read, Source};
@@ -59,7 +60,10 @@ pub(super) fn load(
         inherit(&mut keys, own, &relative(path, &at.file));
         let header = header::of_table(&keys, &at)?;
         time += header.timeout;
-        links.push(Link { lines, header: Some(Header { is_page: true, timeout: time, ..header }) });
+        links.push(Link {
+            lines,
+            header: Some(Header { dialect: Dialect::PAGE, timeout: time, ..header }),
+        });
     }
     Ok((source, links))
 }

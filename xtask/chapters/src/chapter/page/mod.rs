@@ -14,6 +14,7 @@ use self::places::{Divider, Share};
 use self::steps::Prompt;
 use super::attributes::{self, Attribute};
 use super::block::{Action, Block, Chapter, Finding, InPage, Mode, Place, Role, Skipped, Step};
+use super::dialect::Dialect;
 use super::header::{self, Header, Language, Making};
 use super::markup::{self, Part, is_remark, margin, starts_commands};
 use super::pattern::{Match, Pattern};
@@ -46,7 +47,7 @@ pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: n
 /// Reads a page, with the pages that run before it. A page without a header has no blocks.
 pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Vec<Problem>> {
     let (source, links) = chain::load(path, text, read)?;
-    let idle = Header { is_page: true, ..header::idle(Language::Two) };
+    let idle = Header { dialect: Dialect::PAGE, ..header::idle(Language::Two) };
     let mut page = Page {
         source: &source,
         lines: &[],
