@@ -26,9 +26,20 @@ impl Engine {
         follow: bool,
         since: i32,
     ) -> Pin<Box<dyn Stream<Item = Answer<LogLine>> + Send>> {
+        self.last_logs(id, follow, since, None)
+    }
+
+    /// Like [`Engine::logs`]. With `tail`, the stream starts that many lines before the end.
+    pub(crate) fn last_logs(
+        &self,
+        id: &str,
+        follow: bool,
+        since: i32,
+        tail: Option<usize>,
+    ) -> Pin<Box<dyn Stream<Item = Answer<LogLine>> + Send>> {
         let docker = match &self.backend {
             Backend::Docker(docker) => docker.clone(),
-            Backend::Local(local) => return local.logs(id, follow, since),
+            Backend::Local(local) => return local.logs(id, follow, since, tail),
         };
         let options = query::LogsOptionsBuilder::new()
             .stdout(true)
@@ -36,6 +47,7 @@ impl Engine {
             .timestamps(true)
             .follow(follow)
             .since(since)
+            .tail(&tail.map_or("all".to_owned(), |count| count.to_string()))
             .build();
         let id = id.to_owned();
         let pieces = stream::once(async move { docker.logs(&id, Some(options)).boxed() });

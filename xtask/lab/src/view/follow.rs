@@ -10,12 +10,13 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::node;
 use super::observation::{Event, Kind, Observation, Power, Role, Settings, Status, VERSION, What};
 use crate::cluster::inside::command;
 use crate::cluster::plan::{Listed, cuts, names};
 use crate::cluster::{find, lock};
 use crate::engine::{Change, Container, Engine, ExecRequest, State};
-use crate::project::{EVENTS, STATE};
+use crate::project::EVENTS;
 
 /// How many observations may wait. The agents keep further events until there is room.
 const QUEUE: usize = 1_024;
@@ -26,6 +27,8 @@ const LINE_MAX: usize = 64 << 20;
 /// The shortest and the longest pause before an agent is asked again. Nothing tells the toolkit
 /// that an agent has opened its socket.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// The pause for a node that runs other software. It will probably never have an agent.
+const FOREIGN_PAUSE: Duration = Duration::from_secs(30);
 /// After this time without an answer, a node counts as one without an agent.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// The engine may report a change before it lists the new state. So the list is read again.
@@ -147,8 +150,7 @@ impl Watcher {
     async fn look(&mut self, t: u64) -> Option<Duration> {
         let Ok(all) = find::all(&self.engine).await else { return Some(PAUSES.1) };
         let ours = all.of(&self.cluster);
-        let (name, local) = (self.cluster.clone(), self.engine.is_local());
-        let settings = Settings { v: VERSION, name, voters: ours.voters(), local };
+        let settings = self.settings_of(&ours);
         if self.settings.replace(settings.clone()).as_ref() != Some(&settings) {
             send(&self.sender, t, "", What::Cluster(settings)).await;
         }
@@ -159,14 +161,32 @@ impl Watcher {
             self.ended.remove(&node.id);
             send(&self.sender, t, &name, What::Power(Power::Removed)).await;
         }
-        for (name, container) in listed {
-            self.look_at(name, container, t).await;
+        for (numbered, container) in listed {
+            self.look_at(numbered, container, t).await;
         }
         while self.tasks.try_join_next().is_some() {}
         self.look_at_cuts(&ours, t).await
     }
 
-    async fn look_at(&mut self, name: String, container: &Container, t: u64) {
+    fn settings_of(&self, ours: &Listed) -> Settings {
+        let mut settings = Settings {
+            v: VERSION,
+            name: self.cluster.clone(),
+            voters: ours.voters(),
+            local: self.engine.is_local(),
+            ..Settings::default()
+        };
+        for (numbered, container) in ours.nodes() {
+            settings.manual |= node::is_manual(container);
+            if node::is_foreign(container) {
+                settings.foreign.insert(node::name(container).to_owned(), numbered);
+            }
+        }
+        settings
+    }
+
+    async fn look_at(&mut self, numbered: String, container: &Container, t: u64) {
+        let name = node::name(container).to_owned();
         let id = container.id.clone();
         let old = self.nodes.get(&name).map(|node| node.power);
         let power = match (self.ended.get(&id), container.state, old) {
@@ -192,9 +212,12 @@ impl Watcher {
             reader.take().iter().for_each(AbortHandle::abort);
         } else if power == Power::Running && reader.is_none() {
             let words = ["timeout", "-s", "KILL", LIFETIME].into_iter().chain(EVENTS.split(' '));
-            let argv = words.chain(["--prefix", STATE]).map(str::to_owned).collect();
+            let argv = words.chain(node::agent_flags(container)).map(str::to_owned).collect();
             let agent = Agent {
                 host: name.clone(),
+                numbered,
+                is_expected: old.is_some() || !node::is_manual(container),
+                longest_pause: if node::is_foreign(container) { FOREIGN_PAUSE } else { PAUSES.1 },
                 sender: self.sender.clone(),
                 newest: (since, 0),
                 status: None,
@@ -209,12 +232,17 @@ impl Watcher {
         let now = lock::now();
         let holding =
             BTreeSet::from_iter(cuts::recorded(ours).into_iter().filter(|it| it.holds(now)));
-        let numbers = Vec::from_iter(self.nodes.keys().filter_map(|name| names::number(name)));
-        let pairs = numbers.iter().flat_map(|a| numbers.iter().map(move |b| (*a, *b)));
+        let mut shown = BTreeMap::new();
+        for (numbered, container) in ours.nodes() {
+            shown.extend(names::number(&numbered).map(|number| (number, node::name(container))));
+        }
+        shown.retain(|_, name| self.nodes.contains_key(*name));
+        let pairs = shown.keys().flat_map(|a| shown.keys().map(move |b| (*a, *b)));
         let is_cut = |(a, b): &(u8, u8)| {
             a < b && (cuts::parts(*a, *b, &holding) || cuts::parts(*b, *a, &holding))
         };
-        let cuts = pairs.filter(is_cut).map(|(a, b)| (names::node(a), names::node(b))).collect();
+        let cuts =
+            pairs.filter(is_cut).map(|(a, b)| (shown[&a].into(), shown[&b].into())).collect();
         if self.cuts != cuts {
             self.cuts = cuts;
             send(&self.sender, t, "", What::Cuts(self.cuts.clone())).await;
@@ -240,6 +268,12 @@ async fn send(sender: &mpsc::Sender<Observation>, t: u64, host: &str, what: What
 /// The agent of one running node.
 struct Agent {
     host: String,
+    /// The toolkit's name for the node, such as `h1`.
+    numbered: String,
+    /// Whether an agent that does not answer may just be starting.
+    is_expected: bool,
+    /// The limit of the pause before the agent is asked again.
+    longest_pause: Duration,
     sender: mpsc::Sender<Observation>,
     /// The time and the number of the newest event. The number alone would not do: an agent with
     /// a new state directory counts from 1 again.
@@ -254,17 +288,18 @@ impl Agent {
         loop {
             if self.read(&engine, &id, request.clone()).await == Some(true) {
                 (pause, heard) = (PAUSES.0, Instant::now());
-            } else if heard.elapsed() >= PATIENCE / 2 {
+                self.is_expected = true;
+            } else if !self.is_expected || heard.elapsed() >= PATIENCE / 2 {
                 self.report(Status { role: Role::NoAgent, ..Status::default() }).await;
             }
             sleep(pause).await;
-            pause = (pause * 2).min(PAUSES.1);
+            pause = (pause * 2).min(self.longest_pause);
         }
     }
 
     /// Runs the command once. Returns whether the agent has answered.
     async fn read(&mut self, engine: &Engine, id: &str, request: ExecRequest) -> Option<bool> {
-        let turn = lock::freezing(&self.host).await;
+        let turn = lock::freezing(&self.numbered).await;
         let mut output = engine.stream(id, request).await.ok()?.peekable();
         // The first output shows that the command has started.
         drop(timeout(PATIENCE, std::pin::Pin::new(&mut output).peek()).await);

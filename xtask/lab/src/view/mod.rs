@@ -2,12 +2,16 @@
 //!
 //! Data flows one way. `follow` reads the nodes and the engine, and yields [`Observation`]s. A
 //! [`Story`] turns them into [`Step`]s. The scripts in `page/` add the steps up, and draw the sum.
+//! Only the [`details()`] of a host are read on request.
 
+mod details;
 mod follow;
 mod history;
+mod node;
 mod observation;
 mod story;
 
+pub use details::{Details, details};
 pub use follow::{Follower, now_ms};
 pub use history::History;
 pub use observation::{Observation, What, plain, recording};
@@ -21,10 +25,11 @@ pub const DRAW: &str = include_str!("page/draw.js");
 pub const TIME: &str = include_str!("page/time.js");
 
 /// The files of the live page, each with its path and its media type.
-pub const FILES: [(&str, &str, &str); 5] = [
+pub const FILES: [(&str, &str, &str); 6] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/style.css", "text/css; charset=utf-8", STYLE),
     ("/draw.js", "text/javascript; charset=utf-8", DRAW),
     ("/time.js", "text/javascript; charset=utf-8", TIME),
+    ("/details.js", "text/javascript; charset=utf-8", include_str!("page/details.js")),
     ("/buttons.js", "text/javascript; charset=utf-8", include_str!("page/buttons.js")),
 ];

@@ -54,6 +54,12 @@ pub struct Settings {
     pub(super) voters: usize,
     /// Whether the nodes are plain processes.
     pub(super) local: bool,
+    /// Whether the nodes have an agent only if the user starts one.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) manual: bool,
+    /// For nodes that run other software: the toolkit's name for each of them, such as `h1`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) foreign: BTreeMap<String, String>,
 }
 
 /// The state of a node.

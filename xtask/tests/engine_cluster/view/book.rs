@@ -24,7 +24,7 @@ const CLIPS: [(&str, &[&str]); 6] = [
             "had no leader for",
             "h1 is cut off",
             "h1 restores file[note-h2]",
-            "h1 reaches h2 and h3",
+            "h1 can reach h2 and h3",
         ],
     ),
     (

@@ -198,7 +198,7 @@ graph: site
 resources:
   file:
   - {name: /tmp/own, content: secret-content}
-  - {name: shared, path: /tmp/shared, content: secret-export, export: true}
+  - {name: shared, path: /tmp/shared, content: <img>secret-export, export: true}
   - {name: sealed, path: /tmp/sealed, content: secret-seal, export: {to: [h1], seal: [content]}}
   exec:
   - name: <img src=x onerror=alert(1)>
@@ -212,6 +212,7 @@ resources:
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
     let viewer = Viewer::open(demo.command(&["view"]), &mut page);
     page.host_becomes("h2", "spare");
+    page.shows("#deploy-buttons", "Share a file");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, GRAPH).unwrap();
     demo.expect(0, &["cp", file.path().to_str().unwrap(), "h2:/etc/quorate/site.yaml"]);
@@ -227,6 +228,10 @@ resources:
     assert!(error.contains("<b>one</b>"), "{error}");
     let shown = format!("exec[<img src=x onerror=alert(1)>]failed: {}", lab::view::plain(error));
     assert_eq!(page.text("#resources .failed"), shown);
+    page.shows("#exports", "content<img>secret-export");
+    page.shows("#exports", "content[sealed]");
+    page.shows("#log", "file[/tmp/own]: created");
+    assert_eq!(page.text("main").matches("secret-").count(), 1);
     assert!(!page.text("main").contains(['\u{202e}', '\u{1b}']));
     assert_eq!(page.value("document.querySelectorAll('img, .story b').length"), 0);
     assert_eq!(page.value("document.querySelectorAll('[data-word=delete]').length"), 0);
@@ -236,6 +241,15 @@ resources:
     for text in [viewer.steps("h2 exports"), events] {
         assert!(text.contains("file[sealed]") && !text.contains("secret-"), "{text}");
     }
+
+    let edit = "sed -i s/secret-export/edited/ /etc/quorate/site.yaml";
+    demo.expect(0, &["exec", "h2", "--", edit]);
+    page.shows("#exports", "content<img>edited");
+    demo.expect(0, &["kill", "h2"]);
+    page.shows("#exports", "This node is not running.");
+    page.shows("#log", "file[/tmp/own]: created");
+    let unknown = viewer.ask("GET /host/h1,h2", ["Host: localhost", &viewer.token()], "");
+    assert!(unknown.contains("no node with this name"), "{unknown}");
 }
 
 #[test]
@@ -267,6 +281,7 @@ fn plain_processes_cannot_be_cut_off() {
     page.click("[data-host=h2]");
     page.act("start", "h2 starts again");
     page.host_becomes("h2", "spare");
+    page.shows("#exports", "This host does not export anything.");
 }
 
 /// The order of the steps of several hosts is certain only if their events arrive in time.
@@ -290,7 +305,7 @@ mod timing {
             ["Host: localhost.example", &token],
             ["Accept: */*", &token],
         ] {
-            for request in ["GET /steps", "POST /act"] {
+            for request in ["GET /steps", "GET /host/h1", "POST /act"] {
                 let answer = viewer.ask(request, headers, kill_h3);
                 assert!(answer.contains(" 403 ") && !answer.contains("h1"), "{answer}");
             }
@@ -316,14 +331,17 @@ mod timing {
         let (new, said) = eventually(|| {
             let leader = json(&demo, &["status", "--json"])["leader"].take();
             let said = page.sentences().split_off(before);
-            let last = said.iter().rfind(|it| it.contains(" leads")).map(|it| it[..2].to_owned());
+            let last = said
+                .iter()
+                .rfind(|it| it.contains(" becomes the leader"))
+                .map(|it| it[..2].to_owned());
             last.filter(|last| leader == **last).map(|it| (it, said.clone())).ok_or(said.join("\n"))
         });
         let expected = [
-            format!("{old} is killed. The cluster has no leader and takes no writes."),
+            format!("{old} is killed. The cluster has no leader and cannot accept writes."),
             format!("{new} asks for votes."),
             format!(" votes for {new}."),
-            format!("{new} leads. The cluster had no leader for "),
+            format!("{new} becomes the leader. The cluster had no leader for "),
         ];
         // The story leaves out the votes if their events are more than a second late.
         let mut expected = expected.iter().filter(|it| limits_speed() || !it.contains(" votes"));
@@ -336,7 +354,7 @@ mod timing {
         let at = usize::try_from(page.value(place).as_u64().unwrap()).unwrap();
         assert_eq!(
             (page.text(".caption"), page.text(".now")),
-            (page.sentences()[at].clone(), "To live".into())
+            (page.sentences()[at].clone(), "Go live".into())
         );
         assert!(at + 1 < page.sentences().len());
         page.assert_console_is_empty();
@@ -380,7 +398,7 @@ mod timing {
         assert_eq!(said[..3], [step(1, 3), step(2, 3), failure]);
         for (command, sentence) in [
             ("isolate h2", "h2 is cut off from h1 and h3."),
-            ("heal", "h2 reaches h1 and h3 again."),
+            ("heal", "h2 can reach h1 and h3 again."),
             ("kill h2", "h2 is killed."),
         ] {
             demo.expect(0, &Vec::from_iter(command.split(' ')));

@@ -46,8 +46,12 @@ fn open() -> Option<Page> {
 
 impl Page {
     fn load(&mut self, lines: &str) {
+        self.load_with("", lines);
+    }
+
+    fn load_with(&mut self, query: &str, lines: &str) {
         let file = lab::paths::root().join("xtask/lab/src/view/page/index.html");
-        self.0.go(&format!("file://{}", file.display())).unwrap();
+        self.0.go(&format!("file://{}{query}", file.display())).unwrap();
         self.feed(lines);
     }
 
@@ -106,6 +110,18 @@ fn many_hosts_fit_each_screen() {
 }
 
 #[test]
+fn page_fits_beside_a_book_and_takes_its_theme() {
+    let Some(mut page) = open() else { return };
+    page.0.view(View { size: (480, 600), ..DESK }).unwrap();
+    page.load_with("?beside&theme=dark", THREE);
+
+    assert_eq!(page.value(FAULTS), json!([]));
+    assert_eq!(page.value("getComputedStyle(document.body).backgroundColor"), "rgb(22, 25, 35)");
+    assert_eq!(page.value("document.querySelector('header').offsetHeight"), 0);
+    assert_eq!(page.value("resources.getBoundingClientRect().bottom <= innerHeight"), true);
+}
+
+#[test]
 fn nothing_moves_without_a_reason() {
     let Some(mut page) = open() else { return };
     page.load(THREE);
@@ -150,7 +166,7 @@ fn failure_selects_its_host_and_shows_the_error() {
     assert_eq!(page.text("#who"), "h2 voter");
     assert!(page.text("#resources li:first-child").contains("the notice is empty"));
     if std::env::var_os("QUORATE_BLESS").is_some() {
-        let picture = page.0.picture(DESK, 819).unwrap();
+        let picture = page.0.picture(DESK, 855).unwrap();
         std::fs::write(lab::paths::root().join("docs/view.png"), picture).unwrap();
     }
 }

@@ -9,6 +9,9 @@ pub(crate) const SCHEMA: &str = "dev.quorate.schema";
 pub(crate) const CLUSTER: &str = "dev.quorate.cluster";
 /// Host name of the node.
 pub(crate) const NODE: &str = "dev.quorate.node";
+/// The name that a book or a site has given to a node, such as `web`. The toolkit's own nodes do
+/// not have this label.
+pub(crate) const HOST: &str = "dev.quorate.host";
 /// The purpose of the object. The values are:
 ///
 /// - `voter` or `spare`: a node.

@@ -134,6 +134,9 @@ impl Wanted {
         if self.debian {
             labels.insert(labels::OS.to_owned(), "debian".to_owned());
         }
+        if let Some(machines) = &self.machines {
+            labels.insert(labels::HOST.to_owned(), machines.names[usize::from(number) - 1].clone());
+        }
         let spec = ContainerSpec {
             name: names::container(&self.cluster, &host),
             image: self.image.clone(),

@@ -14,12 +14,13 @@ use crate::engine::{Answer, LogLine, State};
 
 impl Local {
     /// Streams the log lines written since the Unix time `since` (in seconds). With `follow`, the
-    /// stream continues until the node stops.
+    /// stream continues until the node stops. With `tail`, it starts that many lines from the end.
     pub fn logs(
         &self,
         id: &str,
         follow: bool,
         since: i32,
+        tail: Option<usize>,
     ) -> Pin<Box<dyn Stream<Item = Answer<LogLine>> + Send>> {
         let node = self.node(id);
         let log = node.folder.join("log");
@@ -28,9 +29,12 @@ impl Local {
         let since = humantime::format_rfc3339_seconds(since).to_string();
         let wanted = move |line: &LogLine| line.stamp.as_str() >= since.trim_end_matches('Z');
         let old = fs::read(log.with_extension("old")).unwrap_or_default();
+        let written = split(&[&old[..], &fs::read(&log).unwrap_or_default()].concat());
+        let skipped = tail.map_or(0, |count| written.len().saturating_sub(count));
         if !follow || node.state() != State::Running {
-            let text = [old, fs::read(log).unwrap_or_default()].concat();
-            return Box::pin(stream::iter(split(&text).into_iter().filter(wanted).map(Ok)));
+            return Box::pin(stream::iter(
+                written.into_iter().skip(skipped).filter(wanted).map(Ok),
+            ));
         }
         // Use `tail`, because it is notified when the file grows and can follow the file across
         // renames.
@@ -52,7 +56,7 @@ impl Local {
                 Err(failure) => Some((Err(failure.into()), (lines, child))),
             }
         });
-        let all = stream::iter(split(&old).into_iter().map(Ok)).chain(new);
+        let all = stream::iter(split(&old).into_iter().map(Ok)).chain(new).skip(skipped);
         Box::pin(all.filter(move |line: &Answer<LogLine>| {
             let keep = line.as_ref().map_or(true, &wanted);
             async move { keep }

@@ -1,5 +1,5 @@
 // The live page: reads the steps from the toolkit, and has the two regions with buttons.
-/* global html, below, counted, roleOf, update, createPlayer */
+/* global html, below, counted, roleOf, update, createPlayer, createDetails */
 "use strict";
 
 /** The toolkit sends a line every 15 s. After this many milliseconds without one, it is gone. */
@@ -10,6 +10,15 @@ const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
 
 /** @type {(id: string) => HTMLElement} */
 const part = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+// The tour shows this page in a narrow frame beside the book, and in the book's theme.
+const options = new URLSearchParams(location.search);
+const isBeside = options.has("beside");
+const theme = options.get("theme");
+document.body.classList.toggle("beside", isBeside);
+if (theme === "dark" || theme === "light") document.documentElement.style.colorScheme = theme;
+
+const details = createDetails(part, headers);
 
 /** @type {(id: string, buttons?: Button[]) => void} */
 const drawButtons = (id, buttons = []) => update(part(id), buttons.map(({ word, node, label, command }, at) =>
@@ -54,14 +63,20 @@ const drawDeploy = (picture, id, { state, step, steps = [], message, error }) =>
 
 const player = createPlayer(part("player"), (picture, selected) => {
   /** @type {Cluster} */
-  const { name, leader, voters, buttons } = picture.get("cluster");
+  const { name, leader, voters, buttons, storeless, foreign } = picture.get("cluster");
   document.title = `quorate: ${name}`;
   part("name").textContent = name;
-  part("summary").textContent = `${voters[0]} of ${counted(voters[1], "voter")}, ${leader ? `${leader} leads` : "no leader"}`;
+  part("summary").textContent = storeless ? ""
+    : `${voters[0]} of ${counted(voters[1], "voter")}, ${leader ? `${leader} is the leader` : "no leader"}`;
   drawHost(picture, selected);
+  details.select(selected, Boolean(foreign));
+  document.body.classList.toggle("storeless", Boolean(storeless));
   drawButtons("deploy-buttons", buttons);
   const deploys = below(picture, "deploy/").reverse().map(([id, deploy]) => drawDeploy(picture, id, deploy));
-  update(part("deploys"), deploys.length ? deploys : [html("li", { class: "quiet" }, "Nothing was deployed yet.")]);
+  update(part("deploys"), deploys);
+  part("deploys-title").textContent = deploys.length ? "Deploys" : "Something to try";
+  // Beside a book, the text says what to try.
+  part("deploys-section").hidden = !deploys.length && (isBeside || !buttons);
 });
 
 part("player").addEventListener("click", async ({ target, detail }) => {
@@ -73,7 +88,7 @@ part("player").addEventListener("click", async ({ target, detail }) => {
   document.body.setAttribute("aria-busy", "true");
   player.goLive();
   const answer = await fetch("act", { method: "POST", headers, body: JSON.stringify({ word, node }) })
-    .then((response) => response.text()).catch(() => "The toolkit does not answer.");
+    .then((response) => response.text()).catch(() => "The toolkit is not responding.");
   part(node ? "host-answer" : "deploy-answer").textContent = answer;
   document.body.removeAttribute("aria-busy");
 });
@@ -93,7 +108,7 @@ const follow = async (after) => {
   let [last, rest, watchdog] = [after, "", 0];
   try {
     const response = await fetch(`steps?after=${after}`, { headers, signal: connection.signal });
-    if (!response.ok || !response.body) return report("This link is not valid. Open the one in the terminal.", true);
+    if (!response.ok || !response.body) return report("This link is not valid. Open the one shown in your terminal.", true);
     report("connected", false);
     const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
     for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
@@ -106,6 +121,7 @@ const follow = async (after) => {
       if (!steps.length) continue;
       last = steps[steps.length - 1].n;
       player.add(steps);
+      details.notice(steps);
     }
   } catch (error) {
     if (!(error instanceof TypeError || error instanceof DOMException)) throw error;

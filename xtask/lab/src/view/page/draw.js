@@ -6,7 +6,7 @@
  * The values of a picture's keys. A field that is false or empty is left out.
  * @typedef {{word: string, node: string, label: string, command: string}} Button
  * @typedef {{name: string, leader?: string, voters: number[], exports: number, focus?: string,
- *   buttons?: Button[]}} Cluster The key `cluster`.
+ *   storeless?: boolean, foreign?: boolean, buttons?: Button[]}} Cluster The key `cluster`.
  * @typedef {{role: string, election?: string, reason?: string, ring?: boolean, down?: boolean,
  *   trouble?: boolean, more?: number, buttons?: Button[]}} Host The keys `host/H`.
  * @typedef {{id?: number, file?: boolean, rejected?: string}} Runs The keys `runs/H`.
@@ -82,7 +82,7 @@ const describe = (picture, name, selected) => {
   const states = resources.map(([, it]) => host.down ? "unknown" : it.state);
   const failures = states.filter((it) => it === "failed").length + (runs.rejected && !host.down ? 1 : 0);
   const [newest] = below(picture, "deploy/").filter(([, it]) => it.state !== "rolled back").pop() || [];
-  const source = runs.id ? `deploy ${runs.id}` : runs.file ? "own file" : "";
+  const source = runs.id ? `deploy ${runs.id}` : runs.file ? "local file" : "";
   const isOk = !host.down && states.every((it) => ["ok", "failed"].includes(it));
   const classes = [host.election, host.trouble && "trouble", !host.down && runs.id === Number(newest) && "newest"];
   const count = counted(resources.length + (host.more || 0), "resource");
@@ -114,9 +114,10 @@ const disc = (picture, name, selected, x, y) => {
     });
   if (failures && (resources.length > DOTS || !states.includes("failed"))) dots.push(failureMark(44, 14));
   return svg("g", { ...attributes, role: "button", tabindex: 0, transform: `translate(${x} ${y})` },
-    ...name === selected ? [svg("circle", { class: "halo", r: 64 })] : [],
+    svg("circle", { class: "halo", r: 64 }),
     svg("circle", { class: "disc", r: 35 }), ...dots,
-    svg("text", { class: "name", y: source ? -7 : 0 }, name), svg("text", { class: "runs", y: 11 }, source),
+    svg("text", { class: name.length > 5 ? "name long" : "name", y: source ? -7 : 0 }, name),
+    svg("text", { class: "runs", y: 11 }, source),
     svg("text", { class: "role", y: 49 }, roleOf(host)));
 };
 
@@ -137,25 +138,28 @@ const drawCluster = (ring, tiles, picture, selected) => {
   /** @type {[string, Host][]} */
   const hosts = below(picture, "host/");
   const members = hosts.filter(([, host]) => host.ring);
-  const seats = Math.max(3, members.length);
+  const seats = Math.max(cluster.storeless ? 1 : 3, members.length);
   const radius = seats > 5 ? 140 : 124;
   const isWide = ring.clientWidth > 520;
-  const centre = { x: isWide ? 300 : 222, y: radius + 68 };
+  // One or two nodes without a store stand in a row.
+  const isRow = seats < 3;
+  const centre = { x: isWide ? 300 : 222, y: isRow ? 68 : radius + 68 };
   /** @type {(seat: number) => {x: number, y: number}} */
-  const place = (seat) => ({
+  const place = (seat) => isRow ? { x: centre.x + radius * (2 * seat + 1 - seats), y: centre.y } : ({
     x: Math.round(centre.x + radius * (isWide ? 1.65 : 1.14) * Math.sin(2 * Math.PI * seat / seats)),
     y: Math.round(centre.y - radius * Math.cos(2 * Math.PI * seat / seats)),
   });
   const height = members.length === 1 && hosts.length > 1 ? centre.y + 84 : place(Math.floor(seats / 2)).y + 68;
   const links = members.flatMap(([one, a], i) => members.flatMap(([other, b], j) => {
     if (j <= i || [a, b].some((host) => host.down || host.role === "starting")) return [];
-    const [from, to, isCut] = [place(i), place(j), picture.has(`link/${one}/${other}`)];
+    const [from, to] = [place(i), place(j)];
+    const isCut = picture.has(`link/${one}/${other}`) || picture.has(`link/${other}/${one}`);
     const line = svg("path", { class: isCut ? "link cut" : "link", d: `M${from.x} ${from.y}L${to.x} ${to.y}` });
     const turn = Math.round(Math.atan2(to.y - from.y, to.x - from.x) * 180 / Math.PI);
     const transform = `translate(${(from.x + to.x) / 2} ${(from.y + to.y) / 2}) rotate(${turn})`;
     return isCut ? [line, svg("path", { class: "gap", d: "M-4-9V9M4-9V9", transform })] : [line];
   }));
-  const store = svg("g", { transform: `translate(${centre.x} ${centre.y})` },
+  const store = cluster.storeless ? svg("g") : svg("g", { transform: `translate(${centre.x} ${centre.y})` },
     svg("rect", { class: cluster.leader ? "store" : "store stuck", x: -44, y: -22, width: 88, height: 44, rx: 8 }),
     svg("text", { y: -8 }, "store"),
     cluster.leader ? svg("text", { y: 9 }, counted(cluster.exports, "export"))

@@ -4,7 +4,7 @@
 
 /**
  * @typedef {{n: number, t: number, run?: string, say: string, set: Record<string, unknown>,
- *   go: string[][], whole?: boolean, isStuck?: boolean}} Step
+ *   go: string[][], about?: string[], whole?: boolean, isStuck?: boolean}} Step
  * @typedef {(picture: Picture, selected: string) => void} Listener
  */
 
@@ -99,7 +99,7 @@ const createPlayer = (root, listener) => {
     const label = mode === "paused" ? "Play" : "Pause";
     play.setAttribute("aria-label", play.title = label);
     play.children[0].children[0].setAttribute("d", mode === "paused" ? ICONS.play : ICONS.pause);
-    now.textContent = mode === "live" ? "\u25cf Live" : "To live";
+    now.textContent = mode === "live" ? "\u25cf Live" : "Go live";
   };
 
   /** Shows the next step, if there is one, and waits for the one after it. */
@@ -118,7 +118,7 @@ const createPlayer = (root, listener) => {
       list.replaceChildren();
     }
     const cluster = /** @type {Cluster | undefined} */ (step.set.cluster);
-    isStuck = cluster ? !cluster.leader : isStuck;
+    isStuck = cluster ? !cluster.leader && !cluster.storeless : isStuck;
     if (!step.say && steps.length) {
       Object.assign(steps[steps.length - 1].set, step.set);
     } else {
@@ -184,6 +184,7 @@ const createPlayer = (root, listener) => {
     event.preventDefault();
     chosen = host.getAttribute("data-host") || "";
     draw();
+    root.dispatchEvent(new Event("hostchosen"));
   };
   stage.addEventListener("click", select);
   stage.addEventListener("keydown", (event) => {

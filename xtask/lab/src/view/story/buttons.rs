@@ -2,14 +2,17 @@
 
 use serde::Serialize;
 
-use super::world::World;
+use super::world::{Host, World};
 use crate::cluster::plan::names;
+use crate::project::GRAPH;
 use crate::view::observation::Power;
 
 /// The directory that `cluster view` deploys to a new cluster.
 pub const FIRST_DEPLOY: &str = "examples/hello/first";
 /// The graphs of that example are named after their directories, such as `hello-first`.
 const GRAPH_PREFIX: &str = "hello-";
+/// The graph file that the page offers to nodes which have nothing to do.
+const SHARING: &str = "examples/sharing/site.yaml";
 /// `quorate deploy` ends with this code if a host has failed.
 const DEPLOY_FAILED: u8 = 6;
 
@@ -18,7 +21,7 @@ const DEPLOY_FAILED: u8 = 6;
 pub struct Button {
     /// Names the action in a request.
     pub word: &'static str,
-    /// The node that it concerns. Empty for a deploy.
+    /// The node that it concerns. Empty for the whole cluster.
     pub node: String,
     label: &'static str,
     /// The arguments of `cargo xtask`. No argument contains a space.
@@ -47,7 +50,8 @@ fn example<'a>(world: &'a World, host: &str) -> Option<&'a str> {
 }
 
 pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
-    let verb = |word, label| button(world, node, word, label, &format!("{word} {node}"));
+    let numbered = world.settings.foreign.get(node).map_or(node, String::as_str);
+    let verb = |word, label| button(world, node, word, label, &format!("{word} {numbered}"));
     let mut buttons = vec![match world.hosts.get(node).map(|host| host.power) {
         Some(Power::Running) => verb("kill", "Kill"),
         Some(Power::Paused) => verb("unpause", "Unfreeze"),
@@ -69,8 +73,22 @@ pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
     buttons
 }
 
+/// Whether a host runs the empty graph file of a new node.
+fn is_idle(host: &Host) -> bool {
+    let status = &host.status;
+    let is_empty = status.resources.is_empty() && status.exports == 0 && status.rejected.is_none();
+    status.has_file && status.graph == "site" && is_empty
+}
+
 /// With `has_both`, the list has both changes. The page may still show the earlier one.
 pub(super) fn of_cluster(world: &World, has_both: bool) -> Vec<Button> {
+    // Plain processes would write the files of the example on the user's own machine.
+    let can_share = world.has_store() && !world.settings.local && !world.settings.manual;
+    if can_share && world.hosts.values().all(is_idle) {
+        let command = format!("cp {SHARING} all:{GRAPH}");
+        return vec![button(world, "", "share", "Share a file between the hosts", &command)];
+    }
+
     let running = world
         .hosts
         .iter()

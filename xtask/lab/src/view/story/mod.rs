@@ -48,6 +48,9 @@ pub struct Step {
     pub set: Picture,
     /// What travels: from where, to where, and its label.
     pub go: Vec<(String, String, String)>,
+    /// The hosts that the step concerns. The page reads their details again.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub about: Vec<String>,
     /// Whether the step sets the whole picture, so that earlier steps do not count.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub whole: bool,
@@ -192,6 +195,7 @@ impl Story {
     /// `hosts` can have changed.
     fn complete(&mut self, step: Step, t: u64, hosts: &BTreeSet<String>) -> Step {
         let hosts = hosts.iter().filter(|host| !host.is_empty());
+        let about = hosts.clone().cloned().collect();
         let resources = hosts.map(|host| (host.as_str(), picture::resources(&self.world, host)));
         let mut set = Picture::new();
         for (part, new) in resources.chain([("", picture::cluster(&self.world, self.has_buttons))])
@@ -206,6 +210,6 @@ impl Story {
         // The status at the end of a burst is later than the first events of the next one can be.
         let t = if step.say.is_empty() { self.last.1 } else { t.max(self.last.1) };
         self.last = (self.last.0 + 1, t);
-        Step { n: self.last.0, t, set, ..step }
+        Step { n: self.last.0, t, set, about, ..step }
     }
 }

@@ -16,18 +16,23 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
         picture.insert(key, value);
     };
     let ring = world.ring();
+    let is_foreign = !world.settings.foreign.is_empty() && !world.has_store();
     for (name, host) in &world.hosts {
         let election = match &world.leader {
             Some(leader) if leader == name => Some("leader"),
             _ => world.candidates.contains(name).then_some("candidate"),
         };
         let status = &host.status;
-        let is_down = !host.is_alive();
+        let is_down = if world.has_store() { !host.is_alive() } else { !world.is_running(name) };
+        let role = match status.role {
+            Role::Starting | Role::NoAgent if is_foreign && !is_down => "running",
+            _ => role(host),
+        };
         let reason = status.reason.as_ref().filter(|_| !is_down && status.role != Role::Waiting);
         put(
             format!("host/{name}"),
             json!({
-                "role": role(host),
+                "role": role,
                 "election": election,
                 "reason": reason,
                 "ring": ring.contains(name.as_str()),
@@ -57,6 +62,8 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
         json!({
             "v": VERSION,
             "name": world.settings.name,
+            "storeless": !world.has_store(),
+            "foreign": is_foreign,
             "leader": world.leader,
             "voters": [world.voters().filter(is_up).count(), world.voters().count()],
             "exports": world.hosts.iter().map(|(name, it)| exports(world, name, it)).sum::<usize>(),

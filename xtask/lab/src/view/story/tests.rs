@@ -60,10 +60,10 @@ fn election_is_told_in_order_whatever_its_times_say() {
         event(1_103, "h2", "election elected 2"),
     ]);
     let expected = [
-        "h1 is killed. The cluster has no leader and takes no writes.",
+        "h1 is killed. The cluster has no leader and cannot accept writes.",
         "h2 asks for votes.",
         "h3 votes for h2.",
-        "h2 leads. The cluster had no leader for 1.0\u{a0}s.",
+        "h2 becomes the leader. The cluster had no leader for 1.0\u{a0}s.",
     ];
     assert_eq!(said, expected);
 }
@@ -78,7 +78,7 @@ fn late_rival_does_not_depose_the_winner() {
         event(1_103, "h3", "election elected 2"),
     ]);
     assert_eq!(said[1], "h2 and h3 ask for votes.");
-    assert!(said.len() == 3 && said[2].starts_with("h2 leads."), "{said:?}");
+    assert!(said.len() == 3 && said[2].starts_with("h2 becomes the leader."), "{said:?}");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn late_events_of_the_winner_are_no_second_election() {
         event(2_500, "h2", "election candidate 2"),
         event(2_501, "h2", "election elected 2"),
     ]);
-    assert_eq!(said[1..], ["h2 leads. The cluster had no leader for 1.0\u{a0}s."]);
+    assert_eq!(said[1..], ["h2 becomes the leader. The cluster had no leader for 1.0\u{a0}s."]);
 }
 
 #[test]
@@ -100,7 +100,7 @@ fn stopped_cluster_is_not_created_again() {
         event(900, "h1", "election candidate 1"),
         event(901, "h1", "election elected 1"),
     ]);
-    assert_eq!(steps.last().unwrap().say, "h1 leads the cluster now.");
+    assert_eq!(steps.last().unwrap().say, "h1 becomes the leader.");
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn status_names_the_leader_if_etcd_uses_other_words() {
         seen(100, "h1", "power", json!("killed")),
         status(2_100, "h3", "h3", json!([])),
     ]);
-    assert_eq!(said[1], "h3 leads. The cluster had no leader for 2.0\u{a0}s.");
+    assert_eq!(said[1], "h3 becomes the leader. The cluster had no leader for 2.0\u{a0}s.");
 }
 
 #[test]
@@ -149,7 +149,7 @@ fn loss_of_the_majority_ends_the_writes() {
     );
     assert_eq!(
         said,
-        ["h2 is killed.", "h3 is killed. The cluster has no leader and takes no writes."]
+        ["h2 is killed.", "h3 is killed. The cluster has no leader and cannot accept writes."]
     );
 }
 
@@ -161,8 +161,9 @@ fn short_cut_needs_no_election() {
         seen(600, "", "cuts", json!([])),
     ]);
     let expected = [
-        "h1 is cut off from h2 and h3. The cluster has no leader and takes no writes.",
-        "h1 reaches h2 and h3 again. h1 leads. The cluster had no leader for 0.5\u{a0}s.",
+        "h1 is cut off from h2 and h3. The cluster has no leader and cannot accept writes.",
+        "h1 can reach h2 and h3 again. h1 becomes the leader. \
+         The cluster had no leader for 0.5\u{a0}s.",
     ];
     assert_eq!(said, expected);
 }
@@ -192,9 +193,9 @@ fn rollback_without_an_error_names_the_silent_host() {
         seen(1_000, "h1", "event", stored),
         event(9_000, "h1", "deploy rolled-back 2"),
     ]);
-    assert_eq!(steps[2].say, "Deploy 2 begins step 3 of 3. h3 is out of reach.");
-    assert_eq!(steps[3].say, "Deploy 2 is rolled back. h3 is out of reach.");
-    assert_eq!(sum(&steps)["deploy/2"]["error"], "h3: the host was out of reach");
+    assert_eq!(steps[2].say, "Deploy 2 begins step 3 of 3. h3 is unreachable.");
+    assert_eq!(steps[3].say, "Deploy 2 is rolled back. h3 is unreachable.");
+    assert_eq!(sum(&steps)["deploy/2"]["error"], "h3: the host was unreachable");
 }
 
 #[test]
@@ -217,7 +218,7 @@ fn retries_of_a_failure_are_told_once() {
     let said = sentences(
         runs.map(|(run, n)| event(n * 1_000, "h1", &format!("resource {run} exec[a] drift"))),
     );
-    assert_eq!(said, ["exec[a] fails on h1: why.", "exec[a] works again on h1."]);
+    assert_eq!(said, ["exec[a] fails on h1: why.", "exec[a] recovers on h1."]);
 }
 
 #[test]
@@ -282,6 +283,37 @@ fn recording_of_version_1_is_read() {
     assert_eq!(story.outcome()[..2], ["h1: voter, deploy 4", "h2: voter, deploy 4"]);
     assert!(story.outcome().contains(&"deploy 5: rolled back".to_owned()));
     assert!(steps.iter().any(|step| step.say.starts_with("exec[health] fails on h2")));
+}
+
+#[test]
+fn nodes_of_other_software_miss_no_leader() {
+    let settings = json!({"v": 1, "name": "demo", "voters": 2, "local": false, "manual": true,
+        "foreign": {"web": "h1", "db": "h2"}});
+    let (story, steps) = Story::of_recording(vec![
+        seen(0, "", "cluster", settings),
+        seen(0, "web", "power", json!("running")),
+        seen(0, "db", "power", json!("running")),
+        seen(100, "web", "status", json!({"role": "no-agent"})),
+        seen(900, "db", "power", json!("killed")),
+    ]);
+    let said = Vec::from_iter(steps.iter().map(|step| &step.say));
+    assert_eq!(said, ["Watching 2 nodes.", "db is killed."]);
+    assert_eq!(steps[1].about, ["db"]);
+    assert_eq!(sum(&steps)["host/web"], json!({"role": "running", "ring": true}));
+    assert_eq!(sum(&steps)["cluster"]["storeless"], true);
+    assert_eq!(story.buttons()[0].command, "cluster start h2");
+}
+
+#[test]
+fn example_is_offered_only_while_all_graphs_are_empty() {
+    let is_offered = |exports: [usize; 3]| {
+        let statuses = ["h1", "h2", "h3"].into_iter().zip(exports).map(|(host, count)| {
+            seen(100, host, "status", json!({"graph": "site", "has_file": true, "exports": count}))
+        });
+        tell(statuses).0.buttons().iter().any(|button| button.word == "share")
+    };
+    assert!(is_offered([0, 0, 0]));
+    assert!(!is_offered([0, 1, 0]));
 }
 
 fn any_observation() -> impl Strategy<Value = Observation> {

@@ -119,19 +119,22 @@ impl News {
         };
         match self {
             News::Power(Power::Running, None) => of("starts", "start", ""),
-            News::Power(Power::Running, Some(Power::Paused)) => of("runs on", "run on", ""),
+            News::Power(Power::Running, Some(Power::Paused)) => {
+                of("is unfrozen", "are unfrozen", "")
+            }
             News::Power(Power::Running, _) => of("starts again", "start again", ""),
             News::Power(Power::Killed, _) => of("is killed", "are killed", ""),
             News::Power(Power::Stopped, _) => of("has shut down", "have shut down", ""),
             News::Power(Power::Paused, _) => of("is frozen", "are frozen", ""),
             News::Power(Power::Removed, _) => of("is removed", "are removed", ""),
             News::Link { is_cut: true, .. } => of("is cut off from", "are cut off from", ""),
-            News::Link { .. } => of("reaches", "reach", " again"),
+            News::Link { .. } => of("can reach", "can reach", " again"),
             News::Role(Role::Voter, _) => of("joins as a voter", "join as voters", ""),
             News::Role(Role::Volunteer, _) => of("is a spare", "are spares", ", without a vote"),
             News::Role(Role::Waiting, _) => of(
-                "has no quorum, because it reaches no majority. It keeps its files",
-                "have no quorum, because they reach no majority. They keep their files",
+                "has lost quorum: it cannot reach a majority of the voters. Its files stay in place",
+                "have lost quorum: they cannot reach a majority of the voters. Their files stay \
+                 in place",
                 "",
             ),
             News::Role(Role::Leaving, _) => of("leaves", "leave", " the cluster"),
@@ -139,21 +142,22 @@ impl News {
             News::Role(Role::Blocked, why) => {
                 of("is blocked", "are blocked", &format!(": {}", why.as_deref().unwrap_or("?")))
             }
-            News::Role(Role::NoAgent, _) => of("has", "have", " no agent that answers"),
+            News::Role(Role::NoAgent, _) => on("No agent is responding on ".into(), ""),
             News::Role(Role::Standalone, _) => of("runs", "run", " without a cluster"),
             News::Role(..) => of("is a client", "are clients", " of the cluster"),
             News::VotesAgain => of("is a voter", "are voters", " again"),
-            News::HasQuorum => of("has", "have", " a quorum again"),
-            News::NoLeader => alone("The cluster has no leader and takes no writes".into()),
+            News::HasQuorum => of("regains", "regain", " quorum"),
+            News::NoLeader => alone("The cluster has no leader and cannot accept writes".into()),
             News::AsksForVotes => of("asks", "ask", " for votes"),
             News::VotesFor(candidate) => of("votes", "vote", &format!(" for {candidate}")),
-            News::Founds => of("creates", "create", " a cluster and leads it"),
+            News::Founds => of("creates", "create", " the cluster and becomes its leader"),
             News::Leads(Some(pause @ NOTICEABLE..)) => {
                 let tenths = (pause + 50) / 100;
                 let seconds = format!("{}.{}\u{a0}s", tenths / 10, tenths % 10);
-                of("leads", "lead", &format!(". The cluster had no leader for {seconds}"))
+                let after = format!(" the leader. The cluster had no leader for {seconds}");
+                of("becomes", "become", &after)
             }
-            News::Leads(_) => of("leads", "lead", " the cluster now"),
+            News::Leads(_) => of("becomes", "become", " the leader"),
             News::Stored(id, (_, 1)) => alone(format!("Deploy {id} is in the store")),
             News::Stored(id, (step, steps)) => {
                 alone(format!("Deploy {id} begins step {step} of {steps}"))
@@ -164,7 +168,7 @@ impl News {
             News::RolledBack(id) => alone(format!("Deploy {id} is rolled back")),
             News::Returns(id) => of("returns", "return", &format!(" to deploy {id}")),
             News::NeverRan(id) => of("never ran", "never ran", &format!(" deploy {id}")),
-            News::OutOfReach => of("is", "are", " out of reach"),
+            News::OutOfReach => of("is", "are", " unreachable"),
             News::Rejects(id, why) => of("rejects", "reject", &format!(" deploy {id}: {why}")),
             News::RejectsFile(why) => {
                 of("rejects its graph file", "reject their graph files", &format!(": {why}"))
@@ -172,7 +176,7 @@ impl News {
             News::Pauses(true) => of("pauses its repairs", "pause their repairs", ""),
             News::Pauses(false) => of("resumes its repairs", "resume their repairs", ""),
             News::Fails(id, why) => on(format!("{id} fails on "), &format!(": {why}")),
-            News::WorksAgain(id) => on(format!("{id} works again on "), ""),
+            News::WorksAgain(id) => on(format!("{id} recovers on "), ""),
             News::Exports(true, _) => of("exports", "export", ""),
             News::Exports(false, _) => of("withdraws", "withdraw", ""),
             News::Restores(..) => of("restores", "restore", ""),
@@ -180,7 +184,7 @@ impl News {
             News::Changes(Some(Cause::Refresh), _) => of("refreshes", "refresh", ""),
             News::Changes(..) => of("applies", "apply", ""),
             News::Leaves(_) => {
-                of("finds a difference in", "find a difference in", ", and changes nothing")
+                of("detects drift in", "detect drift in", ", but nothing is changed")
             }
         }
     }
@@ -232,9 +236,12 @@ fn fill(Phrase { before, verb, after }: Phrase, news: &[&(News, String)], world:
         _ => {
             let count = |host: &&str| news.iter().filter(|(_, it)| it == host).count();
             let counts = BTreeSet::from_iter(hosts.iter().map(count));
-            let least = counts.first().filter(|_| counts.len() > 1).map(|it| format!("{it} to "));
             let most = counted(counts.last().copied().unwrap_or_default(), "resource");
-            format!("{}{most} each", least.unwrap_or_default())
+            if counts.len() == 1 {
+                format!("{most} each")
+            } else {
+                format!("{} between them", counted(news.len(), "resource"))
+            }
         }
     };
     let words = [subject.as_str(), if hosts.len() == 1 { one } else { many }, &objects];
@@ -247,8 +254,9 @@ pub(super) fn opening(world: &World) -> String {
     let hosts = counted(world.hosts.len(), "host");
     match &world.leader {
         _ if world.hosts.is_empty() => "The cluster has no hosts yet.".to_owned(),
-        Some(leader) => format!("The cluster has {hosts}, and {leader} leads it."),
-        None => format!("The cluster has {hosts}, and no leader."),
+        _ if !world.has_store() => format!("Watching {}.", counted(world.hosts.len(), "node")),
+        Some(leader) => format!("The cluster has {hosts}, and {leader} is the leader."),
+        None => format!("The cluster has {hosts} but no leader."),
     }
 }
 

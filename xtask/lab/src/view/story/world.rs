@@ -49,6 +49,8 @@ pub(super) struct World {
     last_election: Option<u64>,
     /// Whether the cluster is known to be older than its next election.
     has_past: bool,
+    /// Whether some agent has been part of a cluster, or has tried to join one.
+    has_clustered: bool,
 }
 
 #[derive(Debug, Default)]
@@ -126,6 +128,11 @@ impl World {
         self.nodes.get(name).map_or(name, String::as_str).to_owned()
     }
 
+    /// Whether the hosts share a store. Without one, they cannot miss a leader or a quorum.
+    pub(super) fn has_store(&self) -> bool {
+        !self.hosts.is_empty() && (self.has_clustered || !self.settings.manual)
+    }
+
     pub(super) fn is_running(&self, host: &str) -> bool {
         self.hosts.get(host).is_some_and(|it| it.power == Power::Running)
     }
@@ -168,6 +175,9 @@ impl World {
     /// The members, and the hosts that are about to become members. These have their places on the
     /// ring from the start.
     pub(super) fn ring(&self) -> BTreeSet<&str> {
+        if !self.has_store() {
+            return sorted(self.hosts.keys()).into_iter().take(VOTERS_MAX).collect();
+        }
         let wanted = self.desired.unwrap_or(self.settings.voters).min(VOTERS_MAX);
         let wanted = wanted.saturating_sub(usize::from(wanted.is_multiple_of(2)));
         let (members, others): (Vec<&str>, Vec<&str>) =
@@ -201,6 +211,9 @@ impl World {
             },
             What::Status(_) | What::Event(_) | What::Command(_) => Vec::new(),
         };
+        self.has_clustered |= self.hosts.get(host).is_some_and(|it| {
+            !matches!(it.status.role, Role::NoAgent | Role::Starting | Role::Standalone)
+        });
         if self.leader.as_ref().is_some_and(|leader| !self.has_majority(leader)) {
             news.extend(own(self.depose(t)));
         }
@@ -282,7 +295,9 @@ impl World {
         } else {
             host.told.retain(|id, _| new.resources.get(id).is_some_and(|it| it.state != State::Ok));
         }
+        let had_agent = !matches!(old.role, Role::Starting | Role::NoAgent);
         match &new.rejected {
+            _ if new.role == Role::NoAgent && self.settings.manual && !had_agent => None,
             _ if new.role == Role::NoAgent => Some(News::Role(Role::NoAgent, None)),
             Some(why) if new.has_file && old.rejected != new.rejected => {
                 self.focus = Some(name.to_owned());
@@ -442,7 +457,7 @@ impl World {
                 // `quorate deploy --steps` also rolls back if a host stays silent.
                 let is_silent = is_new && deploy.failure.is_none() && deploy.step.1 > 1;
                 if let Some(host) = absent.first().filter(|_| is_silent).cloned() {
-                    let error = "the host was out of reach".to_owned();
+                    let error = "the host was unreachable".to_owned();
                     deploy.failure = Some(Failure { host, resource: None, error });
                 }
                 news.chain(out_of_reach.filter(|_| is_silent)).collect()

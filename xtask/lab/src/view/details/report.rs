@@ -1,0 +1,199 @@
+//! Turns the answers of an agent into what the page shows: text of limited size, without secrets.
+//!
+//! The agent itself keeps the secrets of a site out of its answers and its log. This file also
+//! hides the keys and tokens that a user has written into an ordinary field.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::view::plain;
+
+/// How many of the newest lines of a log are shown.
+pub(super) const LOG_LINES_MAX: usize = 200;
+/// How many exports each list has.
+const ENTRIES_MAX: usize = 100;
+/// How many fields, or steps of the rules, are shown for one export.
+const ROWS_MAX: usize = 30;
+/// How many characters of a field are shown.
+const VALUE_MAX: usize = 2_000;
+/// Stands in for a secret.
+const HIDDEN: &str = "[hidden]";
+
+/// Join tokens, keys of age, and private keys in PEM. A message may have cut each of them short.
+static SECRETS: LazyLock<Regex> = LazyLock::new(|| {
+    let patterns = [
+        r"[0-9a-f]{12}\.[0-9a-f]{16}[0-9a-f.]*",
+        r"AGE-SECRET-KEY-[0-9A-Z-]+",
+        r"(?s)-----BEGIN [A-Z ]*PRIVATE KEY.*?(-----END [A-Z ]*-----|\z)",
+    ];
+    Regex::new(&patterns.join("|")).expect("a constant that compiles")
+});
+
+/// What a click on a host shows. `page/details.js` has the same types.
+#[derive(Debug, Serialize)]
+pub struct Details {
+    /// The oldest line comes first.
+    log: Vec<String>,
+    /// What the host exports.
+    exports: List,
+    /// What its rules have decided about the exports of all hosts.
+    collects: List,
+}
+
+#[derive(Debug, Serialize)]
+struct List {
+    entries: Vec<Entry>,
+    /// Why the list is empty or incomplete.
+    note: String,
+}
+
+/// One export.
+#[derive(Debug, Serialize)]
+struct Entry {
+    title: String,
+    summary: String,
+    rows: Vec<Row>,
+}
+
+#[derive(Debug, Serialize)]
+struct Row {
+    name: String,
+    text: String,
+}
+
+/// The output of the agent's commands. A document is null if it is missing or incomplete.
+pub(super) struct Answers {
+    status: Value,
+    collect: Value,
+    exports: Value,
+    events: Vec<String>,
+}
+
+impl Answers {
+    /// Reads lines that each start with their topic.
+    pub(super) fn read(output: &str) -> Answers {
+        let lines =
+            |topic: &'static str| output.lines().filter_map(move |it| it.strip_prefix(topic));
+        let document = |topic| serde_json::from_str(&String::from_iter(lines(topic)));
+        Answers {
+            status: document("status ").unwrap_or_default(),
+            collect: document("collect ").unwrap_or_default(),
+            exports: document("exports ").unwrap_or_default(),
+            events: lines("event ").map(str::to_owned).collect(),
+        }
+    }
+}
+
+impl Details {
+    /// The details of a node whose agent cannot be asked.
+    pub(super) fn unavailable(why: &str, log: &[String]) -> Details {
+        Details { log: shown_log(log), exports: List::empty(why), collects: List::empty(why) }
+    }
+
+    /// The details of a running node.
+    pub(super) fn of(answers: &Answers, log: &[String]) -> Details {
+        let Some(host) = answers.status["host"].as_str() else {
+            return Details::unavailable("No agent is responding on this node.", log);
+        };
+        let unanswered =
+            || List::empty("The agent cannot reach the store, or the list is too large to show.");
+
+        let exports = answers.exports["exports"].as_array().map_or_else(unanswered, |all| {
+            let own = Vec::from_iter(all.iter().filter(|it| it["from"] == host));
+            List::of(&own, export, "This host does not export anything.")
+        });
+        let collects = answers.collect["exports"].as_array().map_or_else(unanswered, |all| {
+            let mut all = Vec::from_iter(all);
+            all.sort_by_key(|it| it["state"] == "unmatched");
+            List::of(&all, decision, "There are no exports for this host to collect.")
+        });
+
+        // An agent that the user has started logs to its own terminal, but it keeps its events.
+        let log = if log.is_empty() { &answers.events } else { log };
+        Details { log: shown_log(log), exports, collects }
+    }
+}
+
+impl List {
+    fn empty(why: &str) -> List {
+        List { entries: Vec::new(), note: why.to_owned() }
+    }
+
+    fn of(all: &[&Value], entry: fn(&Value) -> Entry, if_empty: &str) -> List {
+        let note = match all.len() {
+            0 => if_empty.to_owned(),
+            1..=ENTRIES_MAX => String::new(),
+            count => format!("Showing {ENTRIES_MAX} of {count} exports."),
+        };
+        List { entries: all.iter().copied().take(ENTRIES_MAX).map(entry).collect(), note }
+    }
+}
+
+fn export(export: &Value) -> Entry {
+    let sealed = Vec::from_iter(items(&export["sealed"]["fields"]).map(shown));
+    let mut rows = Vec::new();
+    for name in &sealed {
+        rows.push(Row { name: name.clone(), text: "[sealed]".to_owned() });
+    }
+    for (name, value) in export["fields"].as_object().into_iter().flatten() {
+        if !sealed.contains(name) {
+            let text = if name == "password" { HIDDEN.to_owned() } else { shown(value) };
+            rows.push(Row { name: plain(name), text });
+        }
+    }
+    for name in ["labels", "unreadable"] {
+        rows.extend(export.get(name).map(|it| Row { name: name.to_owned(), text: shown(it) }));
+    }
+    rows.truncate(ROWS_MAX);
+
+    let names = Vec::from_iter(items(&export["to"]).map(shown));
+    let recipients = if let Some(labels) = export.get("to_labels") {
+        format!("hosts with the labels {}", shown(labels))
+    } else if export["to"].is_null() || names == ["*"] {
+        "all hosts".to_owned()
+    } else if names.is_empty() {
+        "nobody".to_owned()
+    } else {
+        plain(&names.join(", "))
+    };
+    Entry { title: id(export), summary: format!("offered to {recipients}"), rows }
+}
+
+fn decision(decision: &Value) -> Entry {
+    let result = shown(&decision["result"]);
+    let summary = match decision["state"].as_str() {
+        Some("claimed") => format!("collected as {result}"),
+        Some("held") => format!("not applied: {result}"),
+        _ => format!("not collected: {result}"),
+    };
+    let row = |step: &Value| Row { name: shown(&step[0]), text: shown(&step[1]) };
+    let rows = items(&decision["steps"]).take(ROWS_MAX).map(row).collect();
+    Entry { title: format!("{} from {}", id(decision), shown(&decision["from"])), summary, rows }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+fn id(export: &Value) -> String {
+    format!("{}[{}]", shown(&export["kind"]), shown(&export["name"]))
+}
+
+/// Secrets are hidden before the text is shortened, so that no part of one remains.
+fn shown(value: &Value) -> String {
+    let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let text = SECRETS.replace_all(&text, HIDDEN);
+
+    let mut characters = text.chars();
+    let mut start: String = characters.by_ref().take(VALUE_MAX).collect();
+    start.extend(characters.next().map(|_| '…'));
+    Vec::from_iter(start.lines().map(plain)).join("\n")
+}
+
+fn shown_log(lines: &[String]) -> Vec<String> {
+    let text = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n");
+    SECRETS.replace_all(&text, HIDDEN).lines().map(plain).collect()
+}
