@@ -58,7 +58,14 @@ pub(crate) async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
     }
     let (history, steps) = watch::channel(History::default());
     let (sender, clicks) = mpsc::channel(1);
-    tokio::spawn(server::serve(listener, access, steps, sender));
+    tokio::spawn(server::serve(
+        listener,
+        engine.clone(),
+        cluster.to_owned(),
+        access,
+        steps,
+        sender,
+    ));
 
     stop.hold_briefly();
     let (mut follower, known) = Follower::start(engine, cluster).await;

@@ -15,6 +15,7 @@ use axum::http::{HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::{get, post};
+use lab::engine::Engine;
 use lab::view::{FILES, History};
 use serde_json::Value;
 use sha2::{Digest as _, Sha256};
@@ -60,6 +61,8 @@ pub(super) struct Click {
 pub(super) type Answer = oneshot::Sender<Result<String, &'static str>>;
 
 struct Server {
+    engine: Engine,
+    cluster: String,
     access: Access,
     history: watch::Receiver<History>,
     clicks: mpsc::Sender<Click>,
@@ -68,13 +71,16 @@ struct Server {
 /// Answers requests until the process ends.
 pub(super) async fn serve(
     listener: TcpListener,
+    engine: Engine,
+    cluster: String,
     access: Access,
     history: watch::Receiver<History>,
     clicks: mpsc::Sender<Click>,
 ) -> std::io::Result<()> {
-    let server = Arc::new(Server { access, history, clicks });
+    let server = Arc::new(Server { engine, cluster, access, history, clicks });
     let mut router = Router::new()
         .route("/steps", get(steps))
+        .route("/host/{name}", get(host))
         .route("/act", post(act))
         .route_layer(from_fn_with_state(server.clone(), check_token))
         .route("/open/{ticket}", get(open));
@@ -144,6 +150,13 @@ async fn steps(State(server): State<Arc<Server>>, RawQuery(query): RawQuery) -> 
         Some((Ok::<_, Infallible>(lines), (history, last)))
     });
     ([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response()
+}
+
+/// Sends the details of one host.
+async fn host(State(server): State<Arc<Server>>, Path(name): Path<String>) -> Response {
+    let details = lab::view::details(&server.engine, &server.cluster, &name).await;
+    let body = serde_json::json!(details).to_string();
+    ([(header::CONTENT_TYPE, "application/json")], body).into_response()
 }
 
 /// Runs the command of a button. The answer is empty, or says why the command has failed.
