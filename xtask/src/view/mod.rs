@@ -52,7 +52,7 @@ pub(crate) async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
             };
             if !open::commands(link).into_iter().any(starts) {
                 used.store(true, Ordering::SeqCst);
-                eprintln!("notice: no browser has started; open the link yourself");
+                eprintln!("notice: could not start a browser; open the link yourself");
             }
         });
     }
@@ -138,7 +138,7 @@ impl Session<'_> {
     /// Before `cluster up` has ended, Ctrl-C would remove the new nodes.
     fn say_how_to_end(&self) {
         if !self.request.is_quiet {
-            println!("viewing   Ctrl-C ends the page, and the cluster keeps running");
+            println!("viewing   press Ctrl-C to quit; the cluster will keep running");
         }
     }
 
@@ -148,7 +148,7 @@ impl Session<'_> {
             _ if self.running.is_some() => {
                 "Another command is still running. Try again in a moment."
             }
-            None => "This is not possible any more. The page now shows the present.",
+            None => "That is not possible any more, because the cluster has changed.",
             Some(button) => return self.start(&button.command, button.exit, Some(answer)),
         };
         drop(answer.send(Err(refusal)));
@@ -199,7 +199,7 @@ impl Session<'_> {
         let bytes = output.filter(|_| code != 0).map(|(_, bytes)| bytes).unwrap_or_default();
         let mut lines = Vec::from_iter(String::from_utf8_lossy(&bytes).lines().map(plain));
         lines.drain(..lines.len().saturating_sub(LINES_SHOWN));
-        lines.extend((code != 0).then(|| format!("The command has ended with exit code {code}.")));
+        lines.extend((code != 0).then(|| format!("The command failed with exit code {code}.")));
         drop(answer.send(Ok(lines.join("\n"))));
         None
     }

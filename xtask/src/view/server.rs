@@ -165,6 +165,6 @@ async fn act(State(server): State<Arc<Server>>, body: String) -> Response {
     let [word, node] = ["word", "node"].map(|key| request[key].as_str().unwrap_or_default().into());
     let (answer, message) = oneshot::channel();
     drop(server.clicks.send(Click { word, node, answer }).await);
-    let message = message.await.unwrap_or(Err("The toolkit has ended."));
+    let message = message.await.unwrap_or(Err("The toolkit has stopped."));
     message.map_err(|why| (StatusCode::CONFLICT, why)).into_response()
 }
