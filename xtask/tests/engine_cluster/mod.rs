@@ -194,7 +194,8 @@ fn copies(demo: &Named) {
     let back = folder.path().join("back");
     demo.expect(0, &["cp", "h1:/srv/new/x", back.to_str().unwrap()]);
     assert_eq!(std::fs::read_to_string(&back).unwrap(), "content\n");
-    demo.expect(0, &["cp", here, "h1:/srv"]);
+    demo.expect(0, &["cp", here, "h2,h1:/srv"]);
+    demo.expect(2, &["cp", "h1,h2:/srv/new/x", here]);
     assert_eq!(demo.expect(0, &["exec", "h1", "--", "cat", "/srv/a file"]), "content\n");
     let below = folder.path().join("below");
     std::fs::create_dir(&below).unwrap();
@@ -262,6 +263,7 @@ fn engine_commands_files_and_logs_reach_the_nodes() {
     assert!(!runs("4343"), "the command outlives its interrupted caller");
 
     copies(&demo);
+    passes_input_and_tails_logs(&demo);
     let capabilities = demo.expect(0, &["exec", "h1", "--", "grep CapEff /proc/1/status"]);
     assert_eq!(capabilities.trim(), "CapEff:\t0000000000000000");
     assert!(demo.expect(0, &["logs", "--node", "h1"]).starts_with("h1 | "));
@@ -271,6 +273,21 @@ fn engine_commands_files_and_logs_reach_the_nodes() {
         text.starts_with("h1 (exit 0)\n  h1\n") && text.contains("h2 cannot run the command"),
         "{text}"
     );
+    assert!(text.contains("it is not running; run `") && text.contains(" start h2`"), "{text}");
+}
+
+fn passes_input_and_tails_logs(demo: &Named) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, vec![0; 1_000_000]).unwrap();
+    let printed = |arguments: &[&str]| {
+        let done = demo.command(arguments).stdin(file.reopen().unwrap()).output().unwrap();
+        String::from_utf8([done.stdout, done.stderr].concat()).unwrap()
+    };
+    assert_eq!(printed(&["exec", "--stdin", "h1", "--", "wc -c"]), "1000000\n");
+    let ignored = printed(&["exec", "h1", "--", "wc -c"]);
+    assert!(ignored.starts_with("0\nwarning: standard input was ignored"), "{ignored}");
+
+    assert_eq!(demo.expect(0, &["logs", "h1", "--tail", "1"]).lines().count(), 1);
 }
 
 #[test]

@@ -85,7 +85,8 @@ pub(crate) enum Verb {
     Cp {
         /// The source: a path on this machine, or H:PATH for a path in node H
         source: String,
-        /// The target: a path on this machine, H:PATH for node H, or all:PATH for every node
+        /// The target: a path on this machine, H:PATH for node H, h1,h2:PATH for several nodes, or
+        /// all:PATH for every node
         target: String,
     },
     /// Copy a directory to a node, and deploy it from there to all nodes
@@ -337,7 +338,7 @@ Examples:
   cargo xtask cluster view                         open the page
   cargo xtask cluster view --no-open --port 8080   only print its link
 
-A new cluster runs the example `hello`. Ctrl-C ends the page, and the cluster keeps running. \
+A new cluster runs the example `hello`. Ctrl-C stops the viewer, but not the cluster. \
 The page listens on 127.0.0.1. To see it from another machine, forward its port with SSH.")]
 pub(crate) struct View {
     /// Start no browser
@@ -362,6 +363,9 @@ pub(crate) struct Logs {
     /// Show only recent lines, for example from the last 30s or 2m
     #[arg(long, value_parser = humantime::parse_duration)]
     pub since: Option<Duration>,
+    /// Start with the last N lines of each node
+    #[arg(long, value_name = "N")]
+    pub(crate) tail: Option<usize>,
     /// Show only lines that match this regular expression
     #[arg(long, value_name = "RE")]
     pub grep: Option<regex::Regex>,
@@ -380,6 +384,9 @@ pub(crate) struct Exec {
     /// Run the command in every node
     #[arg(long, conflicts_with = "node")]
     pub all: bool,
+    /// Read standard input to its end, and pass it to the command in each node
+    #[arg(short = 'i', long)]
+    pub(crate) stdin: bool,
     /// Kill the command after this time
     #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
     pub timeout: Duration,

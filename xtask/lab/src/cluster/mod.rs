@@ -180,6 +180,7 @@ async fn act(
                 nodes: &nodes,
                 follow: of.follow,
                 since: of.since,
+                tail: of.tail,
                 only: of.grep.as_ref(),
                 utc: of.utc,
                 plain: global.no_color,

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use bollard::exec::{CreateExecOptions, ResizeExecOptions, StartExecOptions, StartExecResults};
 use futures_util::stream::BoxStream;
 use futures_util::{Stream, StreamExt};
-use tokio::io::AsyncWrite;
+use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 
 use super::{Answer, Backend, Engine, EngineError};
 
@@ -126,6 +126,39 @@ impl Engine {
         let seen = docker.inspect_exec(exec).await?;
         seen.exit_code
             .ok_or_else(|| EngineError::other("the container engine reported no exit code"))
+    }
+
+    /// Like [`Engine::exec`], for a command that reads `input`.
+    pub(crate) async fn exec_with_input(
+        &self,
+        id: &str,
+        request: ExecRequest,
+        input: &[u8],
+    ) -> Answer<(i64, Vec<u8>)> {
+        if let Backend::Local(local) = &self.backend {
+            return local.exec_with_input(id, request, input).await;
+        }
+        let attachment = Attachment { has_input: true, ..Attachment::default() };
+        let Terminal { exec, mut shown, mut typed } = self.attach(id, request, attachment).await?;
+
+        let mut writing = std::pin::pin!(async {
+            // A command may exit without reading all of its input.
+            drop(typed.write_all(input).await);
+            drop(typed.shutdown().await);
+            std::future::pending().await
+        });
+        let mut bytes = Vec::new();
+        loop {
+            let piece = tokio::select! {
+                piece = shown.next() => piece,
+                never = &mut writing => never,
+            };
+            // Unread input resets the connection. The exit code tells whether the command is done.
+            let Some(Ok(piece)) = piece else { break };
+            bytes.extend(piece);
+            bytes.truncate(OUTPUT_LIMIT);
+        }
+        Ok((self.ended_terminal(&exec).await?, bytes))
     }
 
     /// Runs a command in a running container. Returns its exit code and its output. The engine may

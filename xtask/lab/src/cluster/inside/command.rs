@@ -53,8 +53,9 @@ fn shell_words(command: &str) -> Vec<String> {
 }
 
 /// How a command gets into its node.
-enum Start {
+enum Start<'a> {
     Alone,
+    WithInput(&'a [u8]),
     InOpenShell,
 }
 
@@ -65,10 +66,29 @@ pub(crate) async fn program(
     argv: &[String],
     timeout: Duration,
 ) -> Answer<Output> {
+    run(engine, id, program_words(argv), timeout, Start::Alone).await
+}
+
+/// Runs what the user has typed: a single word is a line for the shell.
+pub(super) async fn typed(
+    engine: &Engine,
+    id: &str,
+    command: &[String],
+    input: Option<&[u8]>,
+    timeout: Duration,
+) -> Answer<Output> {
+    let words = match command {
+        [line] => shell_words(line),
+        argv => program_words(argv),
+    };
+    run(engine, id, words, timeout, input.map_or(Start::Alone, Start::WithInput)).await
+}
+
+fn program_words(argv: &[String]) -> Vec<String> {
     let mut all: Vec<String> =
         ["sh", "-c", "exec 2>&1; exec \"$@\"", "sh"].map(str::to_owned).to_vec();
     all.extend(argv.iter().cloned());
-    run(engine, id, all, timeout, Start::Alone).await
+    all
 }
 
 async fn run(
@@ -76,7 +96,7 @@ async fn run(
     id: &str,
     command: Vec<String>,
     timeout: Duration,
-    how: Start,
+    how: Start<'_>,
 ) -> Answer<Output> {
     let start = Instant::now();
     let mark = mark();
@@ -87,6 +107,7 @@ async fn run(
     let running = async {
         match how {
             Start::Alone => engine.exec(id, request).await,
+            Start::WithInput(input) => engine.exec_with_input(id, request, input).await,
             Start::InOpenShell => engine.exec_in_open_shell(id, request).await,
         }
     };

@@ -5,6 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::command;
 use crate::cluster::find;
+use crate::cluster::plan::names;
 use crate::engine::{Container, Engine, FileEntry, State, Trouble, quoted};
 use crate::paths::Exit;
 
@@ -17,7 +18,7 @@ const THERE: [&str; 10] =
 pub(crate) enum End {
     /// A path on this machine.
     Here(PathBuf),
-    /// A node and a path in it.
+    /// A node, a list such as `h1,h2`, or `all`; and a path there.
     There(String, String),
 }
 
@@ -26,7 +27,7 @@ pub(crate) enum End {
 pub(crate) fn end(text: &str) -> End {
     match text.split_once(':') {
         Some((node, path))
-            if crate::cluster::plan::names::number(node).is_some() || node == "all" =>
+            if node.split(',').all(|one| names::number(one).is_some()) || node == "all" =>
         {
             End::There(node.to_owned(), path.to_owned())
         }
@@ -42,6 +43,10 @@ pub(crate) async fn copy(
     to: &str,
 ) -> anyhow::Result<Vec<String>> {
     match (end(from), end(to)) {
+        (End::There(nodes, _), _) if nodes.contains(',') => {
+            let text = format!("cannot copy from {nodes} at once; name one node as the source");
+            Err(Exit::error(Exit::USAGE, text))
+        }
         (End::Here(from), End::There(node, to)) => {
             let targets = to_nodes(engine, cluster, &from, (&node, &to)).await?;
             Ok(targets.iter().map(|target| format!("{} to {target}", from.display())).collect())
@@ -68,8 +73,8 @@ pub(crate) async fn copy(
     }
 }
 
-/// Copies a local path to one node, or to every node if `node` is "all". Returns each target in a
-/// form such as `h1:/srv/site`.
+/// Copies a local path to some nodes, or to every node if `node` is "all". Returns each target in
+/// a form such as `h1:/srv/site`.
 async fn to_nodes(
     engine: &Engine,
     cluster: &str,
@@ -299,6 +304,8 @@ mod tests {
         for (text, wanted) in [
             ("h1:/etc/x", there("h1", "/etc/x")),
             ("all:/etc/x", there("all", "/etc/x")),
+            ("h1,h2:/etc/x", there("h1,h2", "/etc/x")),
+            ("h1,b:x", End::Here("h1,b:x".into())),
             ("./h1:x", End::Here("./h1:x".into())),
             ("x.yaml", End::Here("x.yaml".into())),
             ("c:/x", End::Here("c:/x".into())),

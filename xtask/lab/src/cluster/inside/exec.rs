@@ -2,16 +2,16 @@
 //! nodes cannot run the command, the output of the others is still printed.
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use futures_util::future::join_all;
 use serde_json::json;
 
-use super::command;
 use super::command::Output;
+use super::{command, input};
 use crate::cluster::args::{Exec, Global};
 use crate::cluster::find;
-use crate::engine::{Answer, Container, Engine};
+use crate::cluster::plan::names;
+use crate::engine::{Engine, State};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 
@@ -28,12 +28,16 @@ pub(crate) async fn exec(
 ) -> anyhow::Result<ExitCode> {
     let named: Vec<String> = exec.node.into_iter().collect();
     let nodes = find::nodes(engine, &global.name, &named).await?;
+    let input = if exec.stdin { Some(stop.race(input::read()).await?) } else { None };
     stop.hold();
     let words = match &exec.workdir {
         Some(directory) => in_directory(directory, exec.command),
         None => exec.command,
     };
-    let outputs = everywhere(engine, &nodes, &words, exec.timeout);
+    let outputs =
+        join_all(nodes.iter().map(|(_, node)| {
+            command::typed(engine, &node.id, &words, input.as_deref(), exec.timeout)
+        }));
     let outputs = match stop.race(async { Ok(outputs.await) }).await {
         Ok(outputs) => outputs,
         Err(interrupted) => {
@@ -45,13 +49,20 @@ pub(crate) async fn exec(
     };
     stop.release();
     let (mut done, mut lost) = (Vec::new(), Vec::new());
-    for ((node, _), output) in nodes.iter().zip(outputs) {
+    for ((node, container), output) in nodes.iter().zip(outputs) {
         match output {
             Ok(output) => done.push((node.as_str(), output)),
-            Err(failure) => lost.push(format!("{node} cannot run the command: {failure}")),
+            Err(failure) => {
+                let why = obstacle(&global.name, node, container.state);
+                let why = why.unwrap_or_else(|| failure.to_string());
+                lost.push(format!("{node} cannot run the command: {why}"));
+            }
         }
     }
     print(global, &done, nodes.len() > 1);
+    if !exec.stdin && input::is_waiting(std::io::stdin()) {
+        eprintln!("warning: standard input was ignored; to pass it to the command, add --stdin");
+    }
     if !lost.is_empty() {
         let code = if done.is_empty() { Exit::FAILED } else { Exit::PARTIAL };
         return Err(Exit::error(code, lost.join("; ")));
@@ -75,18 +86,17 @@ fn in_directory(directory: &str, command: Vec<String>) -> Vec<String> {
     words.into_iter().map(str::to_owned).chain(command).collect()
 }
 
-/// Runs the command in all `nodes`, and returns the results in the same order.
-async fn everywhere(
-    engine: &Engine,
-    nodes: &[(String, Container)],
-    command: &[String],
-    timeout: Duration,
-) -> Vec<Answer<Output>> {
-    join_all(nodes.iter().map(async |(_, node)| match command {
-        [line] => command::shell(engine, &node.id, line, timeout).await,
-        argv => command::program(engine, &node.id, argv, timeout).await,
-    }))
-    .await
+/// Says why a node in this state cannot run a command, and how to change that.
+fn obstacle(cluster: &str, node: &str, state: State) -> Option<String> {
+    let (condition, verb) = match state {
+        State::Exited | State::Created => ("not running", "start"),
+        State::Paused => ("paused", "unpause"),
+        State::Running | State::Other => return None,
+    };
+    Some(format!(
+        "it is {condition}; run `cargo xtask cluster{} {verb} {node}`",
+        names::flag(cluster)
+    ))
 }
 
 fn print(global: &Global, done: &[(&str, Output)], several: bool) {

@@ -33,6 +33,8 @@ pub(crate) struct What<'a> {
     pub follow: bool,
     /// The maximum age of the lines to print.
     pub since: Option<Duration>,
+    /// Start this many lines before the end of each log.
+    pub(crate) tail: Option<usize>,
     /// Print only the lines that match this regular expression.
     pub only: Option<&'a regex::Regex>,
     /// Print the container engine's time stamp before each line.
@@ -49,6 +51,7 @@ pub(crate) async fn logs(
 ) -> anyhow::Result<ExitCode> {
     let nodes = find::nodes(engine, cluster, what.nodes).await?;
     let follow = what.follow;
+    let tail = what.tail;
     let since =
         what.since.map_or(0, |age| crate::cluster::lock::now().saturating_sub(age.as_secs()));
     let since = i32::try_from(since).unwrap_or(i32::MAX);
@@ -58,7 +61,7 @@ pub(crate) async fn logs(
     for (node, container) in nodes {
         let (engine, sender) = (engine.clone(), sender.clone());
         readers.push(tokio::spawn(async move {
-            let read = read(&engine, (&node, &container.id), (follow, since), &sender).await;
+            let read = read(&engine, (&node, &container.id), (follow, since), tail, &sender).await;
             read.map_err(|failure| format!("the log of {node} is incomplete: {failure}"))
         }));
     }
@@ -91,6 +94,7 @@ async fn read(
     engine: &Engine,
     (node, id): (&str, &str),
     (follow, mut since): (bool, i32),
+    mut tail: Option<usize>,
     to: &mpsc::Sender<(LogLine, String)>,
 ) -> Answer<()> {
     let mut last = String::new();
@@ -98,7 +102,7 @@ async fn read(
         // The container engine accepts `since` only in whole seconds, so a new request returns some
         // lines a second time. Skip the repeated lines.
         let known = std::mem::take(&mut last);
-        let mut lines = std::pin::pin!(engine.logs(id, follow, since));
+        let mut lines = std::pin::pin!(engine.last_logs(id, follow, since, tail));
         while let Some(line) = lines.next().await {
             let line = line?;
             last = whole(&line.stamp);
@@ -107,6 +111,10 @@ async fn read(
             }
         }
         last = last.max(known);
+        if !last.is_empty() {
+            // After a restart, all lines that follow this one are new.
+            tail = None;
+        }
         since = seconds(&last).unwrap_or(since);
         if !follow || !runs_again(engine, id).await? {
             return Ok(());

@@ -275,11 +275,14 @@ impl<'a> Run<'a> {
         phase: &Phase,
     ) -> anyhow::Result<()> {
         let mut nodes = futures_util::stream::iter(wave)
-            .map(|step| self.node(step, place, listed, steps))
+            .map(|step| self.node(step, place, listed, steps).map(|done| (step.number(), done)))
             .buffer_unordered(self.manner.parallel);
         let mut result = Ok(());
-        while let Some(done) = nodes.next().await {
-            phase.step();
+        while let Some((number, done)) = nodes.next().await {
+            // The bar counts nodes, and some steps are about the whole cluster.
+            if number.is_some() {
+                phase.step();
+            }
             if result.is_ok() {
                 result = done;
             }

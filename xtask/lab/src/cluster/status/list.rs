@@ -54,6 +54,7 @@ pub(crate) async fn status(
 
 pub(super) fn human(view: &View) -> String {
     let mut lines = table(&view.table());
+    lines.extend(view.nodes.iter().filter_map(super::Node::rejection));
     if let Some(missing) = view.missing() {
         lines.push(format!("degraded: {missing}"));
     }

@@ -261,7 +261,7 @@ impl View {
         for (node, (address, client)) in self.nodes.iter().zip(&self.addresses) {
             rows.push(vec![
                 node.node.clone(),
-                node.role(),
+                if node.role() == "volunteer" { "spare".to_owned() } else { node.role() },
                 node.condition(),
                 address.clone(),
                 client.clone(),
@@ -340,6 +340,15 @@ impl Node {
     /// The node's role, as its agent reports it.
     pub fn role(&self) -> String {
         self.agent["role"].as_str().unwrap_or("-").to_owned()
+    }
+
+    /// Says why the agent has rejected its newest deploy or graph file, if it has.
+    fn rejection(&self) -> Option<String> {
+        let (what, why) = match self.agent["deploy"]["rejected"]["why"].as_str() {
+            Some(why) => ("the deploy", why),
+            None => ("its graph file", self.agent["graph"]["error"].as_str()?),
+        };
+        Some(format!("{} rejected {what}: {}", self.node, crate::view::plain(why)))
     }
 
     /// The node's condition in one or two words.
@@ -552,6 +561,20 @@ mod tests {
             assert_eq!(view.lacks(&goal).as_deref(), lacks, "{goal:?}");
         }
         assert!(!Goal::Gone("h2".to_owned()).needs("h2") && Goal::All.needs("h2"));
+    }
+
+    #[test]
+    fn status_shows_a_spare_and_its_rejected_graph_file() {
+        let mut spare = running(2, "volunteer", Some("h1"), 1);
+        spare.agent["graph"] = json!({"error": "site.yaml:3:5: unknown key"});
+        let view = view(vec![running(1, "voter", Some("h1"), 1), spare], 1);
+        let expected = "\
+NAME  ROLE   STATE    ADDRESS  CLIENT  FAULTS
+h1    voter  leader   a        c       -
+h2    spare  healthy  a        c       -
+h2 rejected its graph file: site.yaml:3:5: unknown key";
+        assert_eq!(list::human(&view), expected);
+        assert_eq!(view.json()["nodes"][1]["role"], "volunteer");
     }
 
     #[test]

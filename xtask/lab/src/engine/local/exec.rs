@@ -4,7 +4,7 @@
 use std::process::Stdio;
 
 use futures_util::stream::{self, BoxStream, StreamExt as _};
-use tokio::io::{AsyncRead, AsyncReadExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt as _};
 use tokio::process::Command;
 
 use super::supervise::{code, scrub};
@@ -19,8 +19,19 @@ const PIECE: usize = 64 * 1024;
 impl Local {
     /// Runs a command in a running node. Returns its exit code and its output.
     pub async fn exec(&self, id: &str, request: ExecRequest) -> Answer<(i64, Vec<u8>)> {
+        self.exec_with_input(id, request, &[]).await
+    }
+
+    /// Like [`Local::exec`], for a command that reads `input`.
+    pub(crate) async fn exec_with_input(
+        &self,
+        id: &str,
+        request: ExecRequest,
+        input: &[u8],
+    ) -> Answer<(i64, Vec<u8>)> {
         let mut command = self.node(id).command(&request)?;
-        command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.stdin(if input.is_empty() { Stdio::null() } else { Stdio::piped() });
+        command.stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.kill_on_drop(true).spawn()?;
         let out = child
             .stdout
@@ -30,7 +41,16 @@ impl Local {
             .stderr
             .take()
             .ok_or_else(|| EngineError::other("cannot capture the command's output"))?;
-        let (mut out, err, status) = tokio::try_join!(all(out), all(err), child.wait())?;
+        let pipe = child.stdin.take();
+        let writing = async {
+            if let Some(mut pipe) = pipe {
+                // A command may exit without reading all of its input.
+                drop(pipe.write_all(input).await);
+            }
+            Ok(())
+        };
+        let (mut out, err, status, ()) =
+            tokio::try_join!(all(out), all(err), child.wait(), writing)?;
         out.extend(err);
         Ok((code(status), out))
     }
