@@ -28,6 +28,7 @@ pub mod problem;
 pub mod progress;
 mod provenance;
 mod records;
+pub mod repository;
 mod runner;
 mod settings;
 pub mod shell;

@@ -20,6 +20,9 @@ pub(crate) fn build(library: &Library, texts: Option<Texts>, out: &Path) -> anyh
     let file = library.folder().join("book.toml");
     let mut config = if file.exists() { Config::from_disk(file)? } else { Config::default() };
     config.update_from_env()?;
+    for (key, value) in chapters::repository::settings(library, |key| config.contains_key(key)) {
+        config.set(key, value)?;
+    }
     config.build.build_dir = out.to_owned();
     config.build.create_missing = false;
     if !library.allows_plugins() {

@@ -61,6 +61,7 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
             Err(drifts) => problems.extend(drifts.iter().map(|drift| library.report(drift))),
         }
     }
+    crate::repository::link(library, &all, &mut texts);
     for orphan in library.orphans(&all)? {
         let path = library.record_path(&orphan);
         problems.push(format!("{path} belongs to no chapter; remove it\n"));
