@@ -12,6 +12,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use lab::{cluster, doctor, engine, image, paths};
+use viewer::{tour, view};
 
 mod bench;
 mod book;
@@ -21,7 +22,6 @@ mod package;
 mod processes;
 mod test;
 mod tidy;
-mod view;
 
 /// Development tool of quorate.
 #[derive(Parser)]
@@ -35,6 +35,8 @@ struct Cli {
 enum Verb {
     /// Start and manage test clusters in containers
     Cluster(cluster::Args),
+    /// Read the book in a browser, and run its commands on your own nodes
+    Tour(tour::OwnArgs),
     /// Build the container image that the nodes run
     Image(image::Args),
     /// Check whether this machine can run clusters, the examples and the book's commands
@@ -64,6 +66,7 @@ enum Verb {
 fn main() -> ExitCode {
     let result = match Cli::parse().verb {
         Verb::Cluster(args) => cluster::run(args, examples::described, view::run),
+        Verb::Tour(args) => tour::run_own(args),
         Verb::Image(args) => image::run(args),
         Verb::Doctor(args) => doctor::run(args),
         Verb::Examples(args) => examples::run(args),

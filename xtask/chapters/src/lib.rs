@@ -32,6 +32,7 @@ pub mod repository;
 mod runner;
 mod settings;
 pub mod shell;
+pub mod tour;
 pub mod verify;
 
 pub use checks::devtools;

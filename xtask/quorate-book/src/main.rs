@@ -36,6 +36,7 @@ use self::serve::Server;
   quorate-book check              run all chapters on new nodes, as in CI
   quorate-book accept             record output that has changed
   quorate-book build --out site   make the pages
+  quorate-book tour               read the book in a browser, and run its blocks with a click
 
 The nodes are containers, so you need Docker or Podman. The manual is in
 /usr/share/doc/quorate-book/manual, and in book/authors of quorate's repository."
@@ -99,6 +100,8 @@ enum Verb {
     },
     /// Run a chapter or a page, and open a terminal on one of its nodes
     Shell(shell::Args),
+    /// Open a book or pages in a browser, where a click runs a block on your own nodes
+    Tour(viewer::tour::Args),
     /// List the blocks of all chapters
     List {
         /// List the blocks of these Markdown files and directories, instead of a book
@@ -175,6 +178,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             build::run(&library, &build, mdbook::build)?;
             Server::new(&addr, &build.folder(&library)?, None)?.run().map(|()| ExitCode::SUCCESS)
         }
+        Verb::Tour(tour) => viewer::tour::run(open(&tour.paths)?, &tour, cli.allow_systemd),
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
         Verb::List { paths, json } => list::run(open(&paths)?, json),
         Verb::Site(args) => site::run(&args, cli.allow_systemd),

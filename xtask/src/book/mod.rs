@@ -80,6 +80,8 @@ enum Verb {
     Draft(draft::Args),
     /// Run a chapter or a page, and open a terminal on one of its nodes
     Shell(shell::Args),
+    /// Open a book or pages in a browser, where a click runs a block on your own nodes
+    Tour(viewer::tour::Args),
     /// List the code blocks of all chapters
     List {
         /// List the blocks of these Markdown files and directories, instead of a book
@@ -133,6 +135,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             Ok(ExitCode::SUCCESS)
         }
         Verb::List { paths, json } => list::run(open(&paths)?, json),
+        Verb::Tour(tour) => viewer::tour::run(open(&tour.paths)?, &tour, args.allow_systemd),
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
         Verb::Draft(args) => draft::run(&open(std::slice::from_ref(&args.page))?, &args),
         Verb::Build(_) | Verb::Serve { .. } | Verb::Write { .. } | Verb::Preprocess { .. } => {

@@ -178,6 +178,17 @@ pub(super) const FURTHER: &[(&str, &[&str])] = &[
         &["engine_cluster::view::live::timing::engine_page_keeps_up"],
     ),
     (
+        "engine_cluster::view::tour::reading::engine_edited_export_reaches_other_hosts",
+        &[
+            "engine_cluster::view::tour::reading::engine_all_pages_of_the_first_three_parts_pass",
+            "engine_cluster::view::tour::reading::timing::engine_output_appears_within_300_ms",
+        ],
+    ),
+    (
+        "engine_cluster::view::tour::guards::engine_text_of_the_reader_never_runs_on_the_machine",
+        &["engine_cluster::view::tour::guards::engine_systemd_nodes_take_text_only_with_the_flag"],
+    ),
+    (
         "engine_cluster::without_an_engine_every_verb_says_so",
         &["engine_cluster::timing::without_an_engine_every_verb_says_so_at_once"],
     ),

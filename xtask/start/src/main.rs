@@ -16,7 +16,7 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 /// The subcommands that start agents. For these subcommands, the first build of the toolkit also
 /// builds the agent.
-const START_AGENTS: [&str; 5] = ["cluster", "examples", "book", "chaos", "test"];
+const START_AGENTS: [&str; 6] = ["cluster", "tour", "examples", "book", "chaos", "test"];
 
 /// The whole toolkit.
 const TOOLKIT: &str = "xtask";

@@ -123,6 +123,17 @@ pub enum Place {
     Nowhere,
 }
 
+impl Place {
+    /// Its nodes, in a cluster that has `all`.
+    pub(crate) fn nodes(&self, all: &[String]) -> Vec<String> {
+        match self {
+            Place::All => all.to_vec(),
+            Place::Nodes(nodes) => nodes.clone(),
+            Place::Host | Place::Nowhere => Vec::new(),
+        }
+    }
+}
+
 /// The action of a block.
 #[derive(Clone, Debug)]
 pub enum Action {

@@ -34,6 +34,8 @@ pub(crate) struct Sources<'a> {
     pub(crate) stamp: Option<&'a Stamp>,
     /// The line under the title, which says what ran.
     pub(crate) checked: Option<String>,
+    /// The command that opens the page in the tour.
+    pub(crate) tour: Option<String>,
     /// Whether blocks may lack a record. The page then says that they have not run yet.
     pub(crate) is_draft: bool,
     /// The lines of the recordings that the chapter plays again, by ID.
@@ -49,7 +51,16 @@ impl<'a> Sources<'a> {
         rules: &'a Rules,
     ) -> Sources<'a> {
         let replayed = BTreeMap::new();
-        Sources { record, files, rules, stamp: None, checked: None, is_draft: false, replayed }
+        Sources {
+            record,
+            files,
+            rules,
+            stamp: None,
+            checked: None,
+            tour: None,
+            is_draft: false,
+            replayed,
+        }
     }
 }
 
@@ -95,6 +106,13 @@ pub(crate) fn page(
         }
         if let Some(checked) = sources.checked.as_ref().filter(|_| line == title) {
             text.push_str(&format!("\n<p class=\"checked\">{}</p>\n\n", escape(checked)));
+        }
+        if let Some(command) = sources.tour.as_ref().filter(|_| line == title) {
+            text.push_str(&format!(
+                "\n<p class=\"tour\">To run this page in your browser, start <code>{}</code> in a \
+                 clone of this book.</p>\n\n",
+                escape(command)
+            ));
         }
         line += 1;
     }
@@ -169,7 +187,7 @@ fn provenance_html(stamp: Option<&Stamp>) -> String {
     )
 }
 
-fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
+pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> String {
     let is_own = |record: &&BlockRecord| {
         Some(&record.id) == block.id.as_ref() && record.fence == block.digest
     };
@@ -305,7 +323,7 @@ fn typed(id: &str, place: &str, console: &Console, text: &str) -> String {
 }
 
 /// Renders a code block with a heading that says where it ran.
-fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
+pub(crate) fn pre(id: &str, place: &str, language: &str, text: &str) -> String {
     let id = if id.is_empty() { String::new() } else { format!(" id=\"{}\"", escape(id)) };
     // Terminal output keeps its own colours and gets no syntax highlighting.
     let class = match language {
@@ -331,7 +349,7 @@ fn hidden(blocks: &[&Block], dialect: Dialect) -> String {
     )
 }
 
-fn setup(block: &Block, dialect: Dialect) -> String {
+pub(crate) fn setup(block: &Block, dialect: Dialect) -> String {
     let place = place(block, dialect);
     let text = match &block.action {
         Action::Console(console) => {

@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 use super::chapter::header::Language;
 use super::library::{Library, Page};
 use super::provenance;
-use crate::chapter::block::{Action, Block};
+use crate::chapter::block::{Action, Block, Chapter};
 use crate::output::recording;
 use crate::problem::{self, Problem};
 use crate::records::compare;
 use crate::{checked, manual};
 use lab::paths::Exit;
 
+/// The styles of the rendered blocks.
+pub const STYLE: &str = include_str!("style.css");
 /// The characters around a part of a line that can differ between runs, while it is rendered.
 pub(crate) const VARIES: [char; 2] = ['\u{f8f0}', '\u{f8f1}'];
 
@@ -45,14 +47,11 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
         problems.extend(secrets.iter().map(|drift| library.report(drift)));
         let checked = checked::line(library, &page.chapter);
         let stamp = stamp.as_ref();
-        let mut replayed = BTreeMap::new();
-        for block in &page.chapter.blocks {
-            if let Action::Replay { of, .. } = &block.action {
-                replayed.insert(of.clone(), recorded(library, &all, (block, of))?);
-            }
-        }
+        let replayed = replayed(library, &all, &page.chapter)?;
+        let tour = crate::tour::command(library, &page.chapter);
         let rules = &rules;
-        let sources = chapter::Sources { record, files, rules, stamp, checked, is_draft, replayed };
+        let sources =
+            chapter::Sources { record, files, rules, stamp, checked, tour, is_draft, replayed };
         match chapter::page(&page.chapter, &sources) {
             Ok(text) => {
                 let text = if library.is_own() { manual::with_built_links(&text) } else { text };
@@ -70,6 +69,21 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
         return Ok(texts);
     }
     Err(Exit::error(Exit::FAILED, format!("the records are stale\n{}", problems.concat())))
+}
+
+/// The lines of the recordings that a chapter plays again, by ID.
+pub(crate) fn replayed(
+    library: &Library,
+    all: &[Page],
+    chapter: &Chapter,
+) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
+    let mut replayed = BTreeMap::new();
+    for block in &chapter.blocks {
+        if let Action::Replay { of, .. } = &block.action {
+            replayed.insert(of.clone(), recorded(library, all, (block, of))?);
+        }
+    }
+    Ok(replayed)
 }
 
 /// Finds the lines of the recording that a block plays again.
@@ -95,10 +109,10 @@ fn recorded(
 /// Adds the styles and the script that the blocks need. An mdBook preprocessor cannot add files.
 /// The styles are in a layer, so that each rule of a book's own style sheet wins.
 fn with_styles(page: &str) -> String {
-    let (styles, script) = (include_str!("style.css"), include_str!("copy.js"));
+    let script = include_str!("copy.js");
     let player = if page.contains(recording::MARK) { recording::player() } else { String::new() };
     format!(
-        "<style>@layer quorate {{\n{styles}}}</style>\n\n<script>\n{script}</script>\n\n\
+        "<style>@layer quorate {{\n{STYLE}}}</style>\n\n<script>\n{script}</script>\n\n\
          {player}{page}"
     )
 }

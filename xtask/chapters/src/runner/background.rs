@@ -42,11 +42,12 @@ impl Player<'_> {
                 return Ok(());
             }
         }
+        self.tell(|audience| audience.command(&step.command));
         let mut started = Vec::new();
         for node in self.nodes(block) {
             let script = self.script(&node, console, std::slice::from_ref(step))?;
             let script = Script { terminal: Some(TERMINAL), ..script };
-            started.push((Session::start(self.stage, &node, &script)?, node));
+            started.push((self.start_shell(&node, &script)?, node));
         }
         let limit = console.eventually.unwrap_or(console.timeout);
         let until = Instant::now() + self.time_left()?.min(limit);
@@ -145,6 +146,7 @@ impl Player<'_> {
             let command =
                 self.left.background.remove(at.with_context(|| format!("`{name}` does not run"))?);
             let mut session = locked(&command.session);
+            session.echo = self.echo(&node);
             // Before the shell has told its process ID, a signal would end the shell itself.
             session.wait_for_start(until);
             if signal == "INT" {

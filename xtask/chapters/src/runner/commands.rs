@@ -79,9 +79,11 @@ impl Player<'_> {
             let is_clean = seen.findings.is_empty() || console.is_lenient || !self.run.is_strict;
             let is_done =
                 result.is_ok() && is_right && is_clean && !compare::has_failed(block, seen);
-            if is_done || self.is_stuck || Instant::now() + console.every > until {
+            let has_given_up = self.audience.as_ref().is_some_and(|it| it.has_given_up());
+            if is_done || self.is_stuck || has_given_up || Instant::now() + console.every > until {
                 return result;
             }
+            self.tell(|audience| audience.repeats());
             // Slow answers mean a busy machine, and more attempts would only delay the nodes.
             let rest = began.elapsed().min(Duration::from_secs(1));
             thread::sleep(console.every.max(rest.min(until - Instant::now())));
@@ -100,6 +102,9 @@ impl Player<'_> {
         let mut whole = vec![Ended::new(Progress::Done(0), Vec::new()); self.nodes(block).len()];
         for (number, step) in steps.iter().enumerate() {
             let limit = self.time_left()?.min(console.timeout);
+            if step.role != Role::Output {
+                self.tell(|audience| audience.command(&step.command));
+            }
             let ended = match step.role {
                 Role::Output => std::mem::take(&mut whole),
                 Role::Command => self.execute(block, console, step, &mut shells, limit)?,

@@ -27,6 +27,10 @@ impl<'a> Player<'a> {
         let mut record = StepRecord { command: step.command.clone(), ..StepRecord::default() };
         let mut real = None;
         if self.lifetime() == Lifetime::Command {
+            // These commands have had no session that could pass their lines on.
+            for (node, one) in self.nodes(block).iter().zip(ended) {
+                self.tell(|audience| one.lines.iter().for_each(|line| audience.line(node, line)));
+            }
             self.lines_of_version_1(block, console, ended, &mut record);
         } else {
             let lines = self.lines(block, console, step, ended, seen)?;

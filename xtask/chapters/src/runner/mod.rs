@@ -13,6 +13,7 @@ pub(crate) mod redact;
 pub(crate) mod requirements;
 mod session;
 mod shells;
+pub(crate) mod single;
 pub(crate) mod stage;
 mod survival;
 #[cfg(test)]
@@ -27,6 +28,7 @@ use std::{io, thread};
 
 use self::redact::{Memory, Rules};
 use self::session::{Ended, Progress, Script, Session};
+use self::single::Audience;
 use self::stage::Stage;
 use super::chapter::block::{Action, Block, Chapter, Finding, Place};
 use super::chapter::values;
@@ -153,7 +155,7 @@ impl Left {
 /// later blocks have started. Their files stay.
 pub(crate) fn go_back(stage: &dyn Stage, left: &mut Vec<Left>, first: usize) {
     let Some(mut last) = left.drain(first.min(left.len())..).next_back() else { return };
-    last.end_servers_from(stage, first);
+    last.end_servers(stage, &(first..usize::MAX));
     if let Some(kept) = left.last_mut() {
         // A shell stays only for its jobs. A new one starts from the state before the block.
         last.shells.retain(|seat, _| last.jobs.iter().any(|job| job.seat == *seat));
@@ -175,18 +177,7 @@ pub(crate) fn resume(
     run: &Run<'_>,
     left: &mut Vec<Left>,
 ) -> Outcome {
-    let deadline = Instant::now() + chapter.header.timeout;
-    let mut player = Player {
-        chapter,
-        stage,
-        run,
-        deadline,
-        left: left.last().cloned().unwrap_or_default(),
-        raw: Vec::new(),
-        observed: None,
-        index: 0,
-        is_stuck: false,
-    };
+    let mut player = Player::new(chapter, stage, run, left.last().cloned().unwrap_or_default());
     let mut outcome = Outcome::default();
     let wanted = chapter.blocks.iter().enumerate().take(run.blocks.end);
     let clip = |block: &Block| match &block.action {
@@ -256,9 +247,27 @@ struct Player<'a> {
     index: usize,
     /// Whether a command of a page has not ended, or has ended its shell. Nothing can follow it.
     is_stuck: bool,
+    /// Watches the output arrive, in a tour.
+    audience: Option<Arc<dyn Audience>>,
 }
 
-impl Player<'_> {
+impl<'a> Player<'a> {
+    fn new(chapter: &'a Chapter, stage: &'a dyn Stage, run: &'a Run<'a>, left: Left) -> Self {
+        let deadline = Instant::now() + chapter.header.timeout;
+        Player {
+            chapter,
+            stage,
+            run,
+            deadline,
+            left,
+            raw: Vec::new(),
+            observed: None,
+            index: 0,
+            is_stuck: false,
+            audience: None,
+        }
+    }
+
     fn block(&mut self, block: &Block, is_new: bool) -> Seen {
         let started = Instant::now();
         if block.place == Place::Host && !block.hide {
@@ -348,11 +357,7 @@ impl Player<'_> {
     }
 
     fn nodes(&self, block: &Block) -> Vec<String> {
-        match &block.place {
-            Place::All => self.stage.nodes(),
-            Place::Nodes(nodes) => nodes.clone(),
-            Place::Host | Place::Nowhere => Vec::new(),
-        }
+        block.place.nodes(&self.stage.nodes())
     }
 
     /// Queries the agent's status on each node that the code block names. A status is `None` if the

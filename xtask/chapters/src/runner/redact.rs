@@ -199,7 +199,7 @@ impl Rules {
     }
 
     /// The line as a page of version 2 shows it.
-    fn shown(&self, line: &str, places: &[&str]) -> String {
+    pub(crate) fn shown(&self, line: &str, places: &[&str]) -> String {
         if !self.rules.iter().any(|rule| rule.hide) {
             return line.to_owned();
         }

@@ -78,7 +78,7 @@ pub(crate) fn image(library: &Library, chapter: &Chapter, ui: Ui) -> anyhow::Res
 /// Runs the checks of `cargo xtask doctor`.
 pub(crate) fn ask() -> anyhow::Result<Machine> {
     let words = ["doctor", "--json"].map(str::to_owned);
-    let output = stage::run_self(&words, "none", paths::root(), &[], LIMIT)?;
+    let output = stage::run_self(&words, "none", paths::root(), &[], LIMIT, &|_| {})?;
     let line = output.lines.iter().find(|line| line.starts_with('{'));
     let text = line.ok_or_else(|| anyhow::anyhow!("doctor: {}", output.lines.join(" ")))?;
     Ok(serde_json::from_str(text)?)

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use lab::{Attachment, COMMAND_MARK, Next};
 use regex::Regex;
 
+use super::single::Echo;
 use super::stage::{Process, Stage};
 use super::traps::{self, Sign};
 use crate::chapter::block::{SECOND, Stderr};
@@ -208,6 +209,8 @@ pub(crate) struct Session {
     started: Option<Instant>,
     /// The end of the command, if only [`Session::peek`] has seen it.
     end: Option<Progress>,
+    /// Also gets each line, as soon as it is read.
+    pub(super) echo: Option<Echo>,
 }
 
 impl Session {
@@ -254,6 +257,7 @@ impl Session {
             signs,
             between,
             has_blank: false,
+            echo: None,
             pid,
             started,
             end,
@@ -399,18 +403,29 @@ impl Session {
         progress
     }
 
+    fn add(&mut self, line: String) {
+        if let Some(Echo { audience, node }) = &self.echo {
+            audience.line(node, &line);
+        }
+        self.lines.push(line);
+    }
+
     fn read(&mut self, line: String) -> Progress {
         let Some(words) = line.strip_prefix(&self.mark) else {
             let had_blank = std::mem::replace(&mut self.has_blank, line.is_empty());
-            self.lines.extend(had_blank.then(String::new));
-            self.lines.extend(Some(line).filter(|line| !line.is_empty()));
+            if had_blank {
+                self.add(String::new());
+            }
+            if !line.is_empty() {
+                self.add(line);
+            }
             return Progress::Printed;
         };
         self.has_blank = false;
         let (word, number) = words.trim().split_once(' ').unwrap_or((words.trim(), ""));
         match (word, number.parse().ok()) {
             ("pid", pid) => (self.pid, self.started) = (pid, Some(Instant::now())),
-            ("stderr", _) => self.lines.push(SECOND.to_owned()),
+            ("stderr", _) => self.add(SECOND.to_owned()),
             ("sign", _) => self.signs.extend(Sign::parse(number)),
             ("done", Some(code)) => return Progress::Done(code),
             (_, code) => return Progress::Exited(code),

@@ -22,6 +22,13 @@ impl Player<'_> {
         self.chapter.header.dialect.shell
     }
 
+    /// Starts a shell whose output the audience gets.
+    pub(super) fn start_shell(&self, node: &str, script: &Script) -> anyhow::Result<Session> {
+        let mut shell = Session::start(self.stage, node, script)?;
+        shell.echo = self.echo(node);
+        Ok(shell)
+    }
+
     /// Starts the shells that live for one attempt of this block.
     pub(super) fn open(
         &mut self,
@@ -37,7 +44,7 @@ impl Player<'_> {
             let seat = (node, None);
             let save = self.state_file(&seat);
             let script = Script { save: Some(save.clone()), is_watched: true, ..script };
-            shells.push(Session::start(self.stage, &seat.0, &script)?);
+            shells.push(self.start_shell(&seat.0, &script)?);
             self.left.states.insert(seat, save);
         }
         Ok(shells)
@@ -66,7 +73,8 @@ impl Player<'_> {
         // Captured values need no quoting here, because no shell is involved.
         let words = attributes::split(&self.stage.localise(&step.command)).unwrap_or_default();
         let words = words.get(2..).unwrap_or_default().iter();
-        self.stage.host(&words.map(|word| self.filled(word)).collect::<Vec<_>>(), limit)
+        let words = Vec::from_iter(words.map(|word| self.filled(word)));
+        self.stage.host(&words, limit, &|line| self.tell(|audience| audience.line("", line)))
     }
 
     fn in_new_shells(
@@ -109,6 +117,7 @@ impl Player<'_> {
             }
             let save = self.state_file(&seat);
             locked(&self.left.shells[&seat]).enter(&command, console.stderr, &save);
+            locked(&self.left.shells[&seat]).echo = self.echo(&node);
             self.left.states.insert(seat.clone(), save);
             entered.push(seat);
         }
@@ -176,7 +185,7 @@ impl Player<'_> {
         let node = self.nodes(block).pop().context("the block has no node")?;
         let script = self.script(&node, console, std::slice::from_ref(step))?;
         let script = Script { terminal: Some(TERMINAL), is_dumb: true, ..script };
-        Session::start(self.stage, &node, &script)
+        self.start_shell(&node, &script)
     }
 
     /// Types a line if the step is one, and reads up to the next prompt. Ends the dialogue after

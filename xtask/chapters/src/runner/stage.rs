@@ -6,7 +6,7 @@
 //! replaces the fixed addresses in the command with the real ones.
 
 use std::ffi::OsString;
-use std::io::Read as _;
+use std::io::{BufRead as _, BufReader};
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -83,8 +83,13 @@ pub(crate) trait Stage: Sync {
     /// Writes a file in a node.
     fn upload(&self, node: &str, path: &str, bytes: &[u8]) -> anyhow::Result<()>;
     /// Runs `cargo xtask` on this machine with the arguments `words`. The command acts on this
-    /// cluster.
-    fn host(&self, words: &[String], timeout: Duration) -> anyhow::Result<Output>;
+    /// cluster. `printed` gets each line as it arrives.
+    fn host(
+        &self,
+        words: &[String],
+        timeout: Duration,
+        printed: &dyn Fn(&str),
+    ) -> anyhow::Result<Output>;
     /// The output of the node's main process.
     fn logs(&self, node: &str) -> anyhow::Result<Vec<String>>;
     /// Replaces the book's fixed addresses with the real addresses of this cluster.
@@ -120,13 +125,22 @@ impl Real {
     /// of its nodes are kept.
     pub(crate) fn up(library: &Library, chapter: &Chapter) -> anyhow::Result<Real> {
         static CLUSTERS: AtomicU32 = AtomicU32::new(0);
-        super::requirements::check_allowed(library, chapter)?;
-        let root = library.root().to_owned();
-        let logs = crate::verify::failed(library, &chapter.name);
         let name = cluster_name(
             &chapter.name,
             (std::process::id(), CLUSTERS.fetch_add(1, Ordering::Relaxed)),
         );
+        Real::named(library, chapter, name)
+    }
+
+    /// Like [`Real::up`], with a given name for the cluster.
+    pub(crate) fn named(
+        library: &Library,
+        chapter: &Chapter,
+        name: String,
+    ) -> anyhow::Result<Real> {
+        super::requirements::check_allowed(library, chapter)?;
+        let root = library.root().to_owned();
+        let logs = crate::verify::failed(library, &chapter.name);
         let header = &chapter.header;
         let packages = tempfile::tempdir()?;
         if let Some(settings) = &header.machines {
@@ -190,6 +204,10 @@ impl Real {
         self.lab.interact(node, script)
     }
 
+    pub(crate) fn lab(&self) -> &Lab {
+        &self.lab
+    }
+
     /// Removes the cluster, and fails if a part of it cannot be removed.
     pub(crate) fn down(self) -> anyhow::Result<()> {
         drop(self.recorder);
@@ -246,7 +264,12 @@ impl Stage for Real {
         self.lab.upload(node, path, bytes, 0o644)
     }
 
-    fn host(&self, words: &[String], timeout: Duration) -> anyhow::Result<Output> {
+    fn host(
+        &self,
+        words: &[String],
+        timeout: Duration,
+        printed: &dyn Fn(&str),
+    ) -> anyhow::Result<Output> {
         let mut variables = Vec::new();
         if words.first().is_some_and(|verb| verb == "package") {
             // An optimised build and a strong compression would take minutes.
@@ -257,7 +280,7 @@ impl Stage for Real {
         let own = self.packages.path().to_string_lossy();
         let words: Vec<String> =
             words.iter().map(|word| word.replace(BOOK_PACKAGES, &own)).collect();
-        let output = run_self(&words, self.lab.name(), &self.root, &variables, timeout)?;
+        let output = run_self(&words, self.lab.name(), &self.root, &variables, timeout, printed)?;
         let mut subnet = self.subnet.lock().unwrap_or_else(PoisonError::into_inner);
         if subnet.is_none() {
             *subnet = output.lines.iter().find_map(|line| network_in(line));
@@ -360,10 +383,11 @@ pub(crate) fn run_self(
     folder: &Path,
     variables: &[(&str, OsString)],
     timeout: Duration,
+    printed: &dyn Fn(&str),
 ) -> anyhow::Result<Output> {
     let toolkit = lab::surroundings::get().toolkit.as_ref();
     let program = toolkit.ok_or_else(|| anyhow::anyhow!("this needs `cargo xtask book`"))?;
-    let (mut reader, writer) = std::io::pipe()?;
+    let (reader, writer) = std::io::pipe()?;
     let started = Instant::now();
     let child = Command::new(program)
         .args(words)
@@ -383,19 +407,26 @@ pub(crate) fn run_self(
     // when the child is killed.
     let (sender, receiver) = mpsc::channel();
     std::thread::spawn(move || {
-        let mut bytes = Vec::new();
-        let result = reader.read_to_end(&mut bytes).map(|_| bytes);
-        // Ignore errors: after a timeout, the output is no longer needed.
-        drop(sender.send(result));
+        for line in BufReader::new(reader).split(b'\n').map_while(Result::ok) {
+            let line = String::from_utf8_lossy(line.strip_suffix(b"\r").unwrap_or(&line));
+            // Ignore errors: after a timeout, the output is no longer needed.
+            drop(sender.send(line.into_owned()));
+        }
     });
-    let received = receiver.recv_timeout(timeout);
-    let timed_out = received.is_err();
+    let mut lines = Vec::new();
+    let timed_out = loop {
+        let Some(left) = timeout.checked_sub(started.elapsed()) else { break true };
+        match receiver.recv_timeout(left) {
+            Ok(line) => {
+                printed(&line);
+                lines.push(line);
+            }
+            Err(why) => break why == mpsc::RecvTimeoutError::Timeout,
+        }
+    };
     let exit = finish(child, timed_out)?;
     drop(acting);
     lab::wait_if_ending();
-    let bytes = received.unwrap_or_else(|_| Ok(Vec::new()))?;
-    let text = String::from_utf8_lossy(&bytes);
-    let lines = text.lines().map(str::to_owned).collect();
     Ok(Output { exit, lines, timed_out, elapsed: started.elapsed() })
 }
 

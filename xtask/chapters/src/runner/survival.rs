@@ -1,6 +1,7 @@
 //! Notices a server that ends while later blocks run, whether `bg` or `&` has started it.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -159,12 +160,21 @@ fn stop_of<'b>(block: &'b Block, name: &str) -> Option<&'b Step> {
 }
 
 impl Left {
-    /// Kills the servers that the blocks from `first` on have started.
-    pub(super) fn end_servers_from(&mut self, stage: &dyn Stage, first: usize) {
-        for command in self.background.extract_if(.., |it| it.block >= first) {
+    /// Reads what the background commands have printed. Returns whether one of them still runs.
+    pub(crate) fn read_background(&self) -> bool {
+        let mut runs = false;
+        for command in self.background.iter().filter(|it| !it.is_stopped) {
+            runs |= locked(&command.session).peek(Instant::now()).is_none();
+        }
+        runs
+    }
+
+    /// Kills the servers that these blocks have started.
+    pub(super) fn end_servers(&mut self, stage: &dyn Stage, blocks: &Range<usize>) {
+        for command in self.background.extract_if(.., |it| blocks.contains(&it.block)) {
             locked(&command.session).kill();
         }
-        for job in self.jobs.extract_if(.., |it| it.block >= first) {
+        for job in self.jobs.extract_if(.., |it| blocks.contains(&it.block)) {
             // The job may have ended, or its node may be off.
             drop(stage.exec(
                 &job.seat.0,

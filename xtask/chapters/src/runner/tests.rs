@@ -105,7 +105,12 @@ impl Stage for Fake {
         self.noted.lock().expect("not poisoned").push(text);
         Ok(())
     }
-    fn host(&self, words: &[String], _timeout: Duration) -> anyhow::Result<Output> {
+    fn host(
+        &self,
+        words: &[String],
+        _timeout: Duration,
+        _printed: &dyn Fn(&str),
+    ) -> anyhow::Result<Output> {
         Ok(self.answer("host", &words.join("|")))
     }
     fn logs(&self, _node: &str) -> anyhow::Result<Vec<String>> {

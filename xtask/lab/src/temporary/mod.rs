@@ -10,7 +10,7 @@ mod recorder;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub use crate::cluster::plan::labels::Lease;
 pub use crate::cluster::plan::objects::Agent;
 pub use crate::cluster::plan::objects::Machines;
 use crate::cluster::plan::objects::Wanted;
-use crate::cluster::plan::{Conflict, limits, names};
+use crate::cluster::plan::{Conflict, labels, leftovers, limits, names};
 use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
 pub use crate::engine::{Attachment, Power, STEP_LIMIT, quoted};
@@ -143,7 +143,7 @@ impl Lab {
         let prepare = async {
             let engine = Engine::connect().await?;
             let given = Given::from_environment();
-            let ui = Ui::new(true, true);
+            let ui = progress();
             let mut image = image::prepare(&engine, &given, debian, &ui).await?;
             image::ensure(&engine, &mut image, &ui).await?;
             anyhow::Ok(engine)
@@ -232,6 +232,12 @@ impl Lab {
         })
     }
 
+    /// Whether one of the nodes runs systemd, and so has the right `SYS_ADMIN`.
+    pub fn has_systemd(&self) -> anyhow::Result<bool> {
+        let ours = runtime()?.block_on(find::all(&self.engine))?.of(self.name());
+        Ok(ours.containers.iter().any(|node| labels::get(&node.labels, labels::OS) == "debian"))
+    }
+
     /// The pid of a node's main process, as seen on the machine that runs the container engine.
     pub fn process(&self, node: &str) -> anyhow::Result<u32> {
         let container = self.container(node)?;
@@ -245,7 +251,7 @@ impl Lab {
     }
 
     fn remove(&self) -> anyhow::Result<()> {
-        runtime()?.block_on(remove(&self.engine, &self.spec.name))?;
+        runtime()?.block_on(remove_cluster(&self.engine, &self.spec.name))?;
         forget(&self.spec.name);
         Ok(())
     }
@@ -297,7 +303,7 @@ async fn make(
     internal: bool,
 ) -> anyhow::Result<Engine> {
     let engine = Engine::connect().await?;
-    let ui = Ui::new(true, true);
+    let ui = progress();
     let _lock = lock::lock(&spec.name)?;
     let stop = &ENDING.1;
     let debian = spec.debian.as_ref();
@@ -348,7 +354,31 @@ async fn make(
     Ok(engine)
 }
 
-async fn remove(engine: &Engine, cluster: &str) -> anyhow::Result<()> {
+/// Whether new labs say what they are doing.
+static PRINTS_PROGRESS: AtomicBool = AtomicBool::new(false);
+
+/// Makes each later lab of this process print a line for each step of its start.
+pub fn print_progress() {
+    PRINTS_PROGRESS.store(true, Ordering::Relaxed);
+}
+
+fn progress() -> Ui {
+    Ui::new(!PRINTS_PROGRESS.load(Ordering::Relaxed), true)
+}
+
+/// Removes the clusters whose names start with `prefix`, and whose process was killed.
+pub async fn remove_leftovers(engine: &Engine, prefix: &str) -> anyhow::Result<()> {
+    let listed = find::all(engine).await?;
+    for name in leftovers::leftovers(&listed, lock::now(), leftovers::OLDER_THAN, &lock::owned) {
+        if name.starts_with(prefix) {
+            down::remove(engine, &listed.of(&name).without_state()).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Removes all parts of a cluster, if it has any.
+pub async fn remove_cluster(engine: &Engine, cluster: &str) -> anyhow::Result<()> {
     let ours: plan::Listed = find::all(engine).await?.of(cluster);
     down::remove(engine, &ours).await.map(|_| ())
 }
@@ -508,7 +538,7 @@ async fn on_signal() {
         // If one lab cannot be removed, still remove the others.
         let mut left = Ok(());
         for name in &names {
-            left = left.and(remove(&engine, name).await);
+            left = left.and(remove_cluster(&engine, name).await);
         }
         left
     };

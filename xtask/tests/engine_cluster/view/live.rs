@@ -124,7 +124,7 @@ impl Page {
 
     /// Moves the focus with the tab key until it is on this element, and presses Enter.
     #[track_caller]
-    fn reach(&mut self, selector: &str) {
+    pub(super) fn reach(&mut self, selector: &str) {
         wait_for(selector, || {
             self.press("Tab");
             self.value(&format!("document.activeElement.matches({selector:?})")) == true

@@ -3,6 +3,7 @@
 mod book;
 mod live;
 mod saved;
+mod tour;
 
 use chapters::devtools::{self, Tab, View};
 use serde_json::{Value, json};

@@ -1,79 +1,41 @@
 //! `cargo xtask cluster view`: shows a cluster in the browser.
 //!
-//! This file follows the cluster, and runs the commands of the buttons. `server` talks to the page.
+//! Each of its buttons runs a command of the toolkit.
 
-mod server;
-
-use std::os::unix::process::CommandExt as _;
 use std::process::{ExitCode, Stdio};
-use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use lab::cluster::{VIEWED, ViewRequest};
 use lab::interrupt::Stop;
 use lab::paths::{self, Exit};
-use lab::view::{FIRST_DEPLOY, Follower, History, Observation, Story, What, now_ms, plain};
+use lab::view::{FILES, FIRST_DEPLOY, plain};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt as _;
-use tokio::net::TcpListener;
 use tokio::process::{Child, Command};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::mpsc;
 
-use self::server::{Access, Answer, Click};
+use crate::picture::{Answer, Click, Narrator, Picture};
+use crate::server::{self, Server};
 
 /// How many of the last lines of a failed command the page shows.
 const LINES_SHOWN: usize = 8;
 
 /// Runs the command until it is interrupted.
-pub(crate) async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
+pub async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
     let ViewRequest { engine, cluster, port, stop, .. } = request;
-    let listener = TcpListener::bind(("127.0.0.1", port)).await.map_err(|why| {
-        let text = format!("cannot listen on port {port}: {why}. Choose another with --port");
-        Exit::error(Exit::CONFLICT, text)
-    })?;
-    let address = format!("http://{}", listener.local_addr()?);
-    let access = Access::new()?;
-    let url = format!("{address}/#{}", access.token);
-    if request.is_json {
-        println!("{}", serde_json::json!({"schema": 1, "cluster": cluster, "url": url}));
-    } else {
-        println!("page      {url}");
-    }
+    let server = Server::listen(port, "/").await?;
+    server.print_link(cluster, request.is_json);
     if request.opens {
-        // Other users can read the arguments of the browser. So it gets a link that works once.
-        let (link, used) =
-            (format!("{address}/open/{}", access.ticket), access.is_ticket_used.clone());
-        std::thread::spawn(move || {
-            // In a group of its own, a new browser survives Ctrl-C.
-            let starts = |mut launcher: std::process::Command| {
-                launcher.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-                launcher.process_group(0).status().is_ok_and(|status| status.success())
-            };
-            if !open::commands(link).into_iter().any(starts) {
-                used.store(true, Ordering::SeqCst);
-                eprintln!("notice: could not start a browser; open the link yourself");
-            }
-        });
+        server.open_browser();
     }
-    let (history, steps) = watch::channel(History::default());
     let (sender, clicks) = mpsc::channel(1);
-    tokio::spawn(server::serve(
-        listener,
-        engine.clone(),
-        cluster.to_owned(),
-        access,
-        steps,
-        sender,
-    ));
+    let picture = Picture::new(engine.clone(), cluster, sender);
+    server.answer(server::files("", &FILES), picture.routes());
 
     stop.hold_briefly();
-    let (mut follower, known) = Follower::start(engine, cluster).await;
-    let (story, first) = Story::begin(known, now_ms(), true);
-    history.send_modify(|history| history.push(first));
-    let mut session = Session { request, story, history, running: None };
-    let result = session.follow(&mut follower, clicks).await;
-    follower.end().await;
+    let mut session = Session { request, narrator: picture.follow().await, running: None };
+    let result = session.follow(clicks).await;
+    session.narrator.end().await;
     if let Some(running) = session.running {
         running.interrupt().await;
     }
@@ -82,8 +44,7 @@ pub(crate) async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
 
 struct Session<'a> {
     request: ViewRequest<'a>,
-    story: Story,
-    history: watch::Sender<History>,
+    narrator: Narrator,
     /// One command runs at a time.
     running: Option<Running>,
 }
@@ -100,11 +61,7 @@ struct Running {
 }
 
 impl Session<'_> {
-    async fn follow(
-        &mut self,
-        follower: &mut Follower,
-        mut clicks: mpsc::Receiver<Click>,
-    ) -> anyhow::Result<ExitCode> {
+    async fn follow(&mut self, mut clicks: mpsc::Receiver<Click>) -> anyhow::Result<ExitCode> {
         let stop: &Stop = self.request.stop;
         if self.request.exists {
             self.say_how_to_end();
@@ -112,7 +69,6 @@ impl Session<'_> {
             self.start(&format!("cluster up --deploy {FIRST_DEPLOY}"), 0, None)?;
         }
         loop {
-            let wait = self.story.due().map(|due| due.saturating_sub(now_ms()));
             tokio::select! {
                 biased;
                 _ = stop.race(std::future::pending::<anyhow::Result<()>>()) => {
@@ -123,14 +79,7 @@ impl Session<'_> {
                     Some(failure) => return Ok(failure),
                     None => continue,
                 },
-                Some(observations) = follower.next() => {
-                    observations.into_iter().for_each(|it| self.story.push(it, now_ms()));
-                }
-                () = tokio::time::sleep(wait.map_or(Duration::MAX, Duration::from_millis)) => {}
-            }
-            let steps = self.story.steps(now_ms());
-            if !steps.is_empty() {
-                self.history.send_modify(|all| steps.into_iter().for_each(|it| all.push(it)));
+                () = self.narrator.advance() => {}
             }
         }
     }
@@ -142,16 +91,11 @@ impl Session<'_> {
         }
     }
 
-    fn click(&mut self, Click { word, node, answer }: Click) -> anyhow::Result<()> {
-        let mut buttons = self.story.buttons().into_iter();
-        let refusal = match buttons.find(|it| it.word == word && it.node == node) {
-            _ if self.running.is_some() => {
-                "Another command is still running. Try again in a moment."
-            }
-            None => "That is not possible any more, because the cluster has changed.",
-            Some(button) => return self.start(&button.command, button.exit, Some(answer)),
-        };
-        drop(answer.send(Err(refusal)));
+    fn click(&mut self, click: Click) -> anyhow::Result<()> {
+        match self.narrator.button(&click, self.running.is_some()) {
+            Ok(button) => self.start(&button.command, button.exit, Some(click.answer))?,
+            Err(refusal) => drop(click.answer.send(Err(refusal))),
+        }
         Ok(())
     }
 
@@ -173,13 +117,8 @@ impl Session<'_> {
         // In a group of its own, the command gets only one signal for a Ctrl-C: ours.
         let child = command.process_group(0).spawn()?;
         self.running = Some(Running { child, output, answer, expected });
-        self.note(format!("cargo xtask {line}"));
+        self.narrator.note(format!("cargo xtask {line}"));
         Ok(())
-    }
-
-    fn note(&mut self, command: String) {
-        let (t, what) = (now_ms(), What::Command(command));
-        self.story.push(Observation { t, host: String::new(), what }, t);
     }
 
     /// Returns an exit code if the cluster could not be started.
@@ -187,7 +126,7 @@ impl Session<'_> {
         let Running { output, answer, expected, .. } = self.running.take()?;
         let code = if code == expected { 0 } else { code };
         if code != 0 {
-            self.note(String::new());
+            self.narrator.note(String::new());
         }
         let Some(answer) = answer else {
             if code != 0 {

@@ -1,0 +1,11 @@
+//! The toolkit in the browser: [`view`] shows a cluster, and [`tour`] shows a book beside it.
+//!
+//! Both use `server`, which decides who may send requests, and `picture`, which follows a cluster.
+
+#[macro_use]
+extern crate lab;
+
+mod picture;
+mod server;
+pub mod tour;
+pub mod view;

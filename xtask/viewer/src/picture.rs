@@ -1,0 +1,138 @@
+//! The live picture of a cluster: follows the nodes, and answers the requests of its page.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::Router;
+use axum::extract::{DefaultBodyLimit, Path, RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse as _, Response};
+use axum::routing::{get, post};
+use lab::engine::Engine;
+use lab::view::{Button, Follower, History, Observation, Story, What, now_ms};
+use serde_json::Value;
+use tokio::sync::{mpsc, oneshot, watch};
+
+use crate::server;
+
+/// A request has only a word and the name of a node.
+const BODY_MAX: usize = 1_024;
+
+/// A click on a button.
+pub(crate) struct Click {
+    word: String,
+    node: String,
+    pub(crate) answer: Answer,
+}
+
+/// Gets the message of a command, which is empty after a success, or the reason why none has run.
+pub(crate) type Answer = oneshot::Sender<Result<String, &'static str>>;
+
+/// A cluster, and the steps that its page has to show.
+#[derive(Clone)]
+pub(crate) struct Picture {
+    pub(crate) engine: Engine,
+    pub(crate) cluster: String,
+    history: watch::Sender<History>,
+    clicks: mpsc::Sender<Click>,
+}
+
+impl Picture {
+    pub(crate) fn new(engine: Engine, cluster: &str, clicks: mpsc::Sender<Click>) -> Picture {
+        Picture { engine, cluster: cluster.to_owned(), history: watch::Sender::default(), clicks }
+    }
+
+    /// The routes that need the token.
+    pub(crate) fn routes(&self) -> Router {
+        Router::new()
+            .route("/steps", get(steps))
+            .route("/host/{name}", get(host))
+            .route("/act", post(act))
+            .layer(DefaultBodyLimit::max(BODY_MAX))
+            .with_state(Arc::new(self.clone()))
+    }
+
+    /// Begins a new history. The cluster need not exist yet.
+    pub(crate) async fn follow(&self) -> Narrator {
+        let (follower, known) = Follower::start(&self.engine, &self.cluster).await;
+        let (story, first) = Story::begin(known, now_ms(), true);
+        let mut history = History::default();
+        history.push(first);
+        self.history.send_replace(history);
+        Narrator { follower, story, history: self.history.clone() }
+    }
+}
+
+/// Adds what happens in a cluster to the history of its picture.
+pub(crate) struct Narrator {
+    follower: Follower,
+    story: Story,
+    history: watch::Sender<History>,
+}
+
+impl Narrator {
+    /// Waits for news, and tells them. Loses nothing if it is cancelled.
+    pub(crate) async fn advance(&mut self) {
+        let wait = self.story.due().map(|due| due.saturating_sub(now_ms()));
+        tokio::select! {
+            biased;
+            Some(observations) = self.follower.next() => {
+                observations.into_iter().for_each(|it| self.story.push(it, now_ms()));
+            }
+            () = tokio::time::sleep(wait.map_or(Duration::MAX, Duration::from_millis)) => {}
+        }
+        let steps = self.story.steps(now_ms());
+        if !steps.is_empty() {
+            self.history.send_modify(|all| steps.into_iter().for_each(|it| all.push(it)));
+        }
+    }
+
+    /// Names the command that causes the next steps. An empty one takes that back.
+    pub(crate) fn note(&mut self, command: String) {
+        let t = now_ms();
+        self.story.push(Observation { t, host: String::new(), what: What::Command(command) }, t);
+    }
+
+    /// The button that a click means, or why it must not run. One command runs at a time.
+    pub(crate) fn button(&self, click: &Click, is_busy: bool) -> Result<Button, &'static str> {
+        if is_busy {
+            return Err("Another command is still running. Try again in a moment.");
+        }
+        let mut buttons = self.story.buttons().into_iter();
+        let button = buttons.find(|it| it.word == click.word && it.node == click.node);
+        button.ok_or("This is not possible any more, because the cluster has changed.")
+    }
+
+    /// Ends the commands in the nodes.
+    pub(crate) async fn end(self) {
+        self.follower.end().await;
+    }
+}
+
+/// Sends one line of JSON for each step after `?after=N`.
+async fn steps(State(picture): State<Arc<Picture>>, RawQuery(query): RawQuery) -> Response {
+    let after = query.and_then(|query| query.strip_prefix("after=")?.parse().ok()).unwrap_or(0);
+    server::stream(picture.history.subscribe(), after, |history, last| {
+        let mut lines = String::new();
+        for step in history.after(*last) {
+            lines.extend([serde_json::to_string(step).unwrap_or_default().as_str(), "\n"]);
+            *last = step.n;
+        }
+        lines
+    })
+}
+
+/// Sends the log of a host, its exports, and why it collects what it does.
+async fn host(State(picture): State<Arc<Picture>>, Path(name): Path<String>) -> Response {
+    server::json(&lab::view::details(&picture.engine, &picture.cluster, &name).await)
+}
+
+/// Runs the command of a button. The answer is empty, or says why the command has failed.
+async fn act(State(picture): State<Arc<Picture>>, body: String) -> Response {
+    let request: Value = serde_json::from_str(&body).unwrap_or_default();
+    let [word, node] = ["word", "node"].map(|key| request[key].as_str().unwrap_or_default().into());
+    let (answer, message) = oneshot::channel();
+    drop(picture.clicks.send(Click { word, node, answer }).await);
+    let message = message.await.unwrap_or(Err("The command was cancelled."));
+    message.map_err(|why| (StatusCode::CONFLICT, why)).into_response()
+}

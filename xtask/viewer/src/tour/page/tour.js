@@ -1,0 +1,235 @@
+// One page of the tour: loads its text, and follows the server's board, which has the nodes and the results of all blocks.
+/* global html, counted, createPlayer, harmlessCopy, addAnchors, createBlock, createResult */
+"use strict";
+
+/**
+ * @typedef {{path: string, title: string}} Listed
+ * @typedef {{contents: Listed[], why_no_nodes: string | null, why_no_systemd: string | null}} Book
+ * @typedef {{html: string, blocks: Part[], nodes: string[], starts_itself: boolean, has_systemd: boolean,
+ *   is_recorded: boolean}} PageText
+ * @typedef {{generation: number, page: string, phase: string, has_picture: boolean, progress: string[]}} Nodes
+ * @typedef {{nodes: Nodes, entries: [Job, Entry][]}} Changes
+ */
+
+/** The pause before the page connects again, in milliseconds. */
+const RECONNECT_DELAY = 2000;
+const NO_ANSWER = "The tour has stopped. Start it again in your terminal, and open its new link.";
+const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
+const query = new URLSearchParams(location.search);
+
+/** @type {(id: string) => HTMLElement} */
+const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+
+/** @type {(path: string, options?: RequestInit) => Promise<Response>} */
+const request = async (path, options) => {
+  const response = await fetch(path, { headers, ...options }).catch(() => Promise.reject(new Error(NO_ANSWER)));
+  if (response.status === 413) throw new Error("This text is larger than the limit of 1 MiB.");
+  if (!response.ok) throw new Error(await response.text());
+  return response;
+};
+
+/** @type {(page: string, at?: string) => string} */
+const addressOf = (page, at) => `?${new URLSearchParams(at ? { page, at } : { page })}${location.hash}`;
+
+/** @type {(contents: Listed[], from: string) => Linker} */
+const createLinker = (contents, from) => (address) => {
+  /** @type {(path: string) => string} */
+  const stem = (path) => new URL(path, "file:///").pathname.replace(/(\.md|\.html|\/)$/, "");
+  try {
+    const target = new URL(address, new URL(from, "file:///"));
+    const page = contents.find(({ path }) => stem(path) === stem(target.href));
+    return page && addressOf(page.path, decodeURIComponent(target.hash.slice(1)));
+  } catch (error) {
+    return undefined;
+  }
+};
+
+const theme = () => localStorage.getItem("theme") || (matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light");
+
+const drawTheme = () => {
+  document.documentElement.style.colorScheme = theme();
+  element("theme").textContent = theme() === "dark" ? "Light theme" : "Dark theme";
+};
+
+/** @type {(isShown: boolean) => void} */
+const drawPicture = (isShown) => {
+  const src = `view/?beside&theme=${theme()}${location.hash}`;
+  const frame = element("picture").firstElementChild;
+  if (!isShown) element("picture").replaceChildren();
+  else if (!frame || frame.getAttribute("src") !== src) element("picture").replaceChildren(html("iframe", { src, title: "Live picture" }));
+};
+
+/** @type {(contents: Listed[], path: string) => void} */
+const drawNavigation = (contents, path) => {
+  /** @type {(page: Listed, text: string, attributes: Attributes) => HTMLElement} */
+  const link = (page, text, attributes) => html("a", { href: addressOf(page.path), ...attributes }, text);
+  for (const page of contents) element("contents").append(html("li", {}, link(page, page.title, { "aria-current": page.path === path })));
+
+  const at = contents.findIndex((page) => page.path === path);
+  if (at < 0) return;
+  document.title = contents[at].title;
+  const previous = contents[at - 1];
+  const next = contents[at + 1];
+  if (previous) element("neighbours").append(link(previous, `\u2190 ${previous.title}`, { rel: "prev", class: "action" }));
+  if (next) element("neighbours").append(link(next, `${next.title} \u2192`, { rel: "next", class: "action" }));
+};
+
+/**
+ * Puts a block before its place. Hidden blocks that follow each other share one folded section.
+ * @type {(block: HTMLElement, isHidden: boolean, place: Element) => void}
+ */
+const insertBlock = (block, isHidden, place) => {
+  if (!isHidden) return place.before(block);
+  const before = place.previousElementSibling;
+  const folded = before && before.matches("details.setup") ? before : html("details", { class: "setup" }, html("summary"));
+  folded.append(block);
+  folded.children[0].textContent = `The tour runs ${counted(folded.children.length - 1, "setup step")} for you here`;
+  place.before(folded);
+};
+
+/** @type {(text: PageText, linker: Linker, abilities: Abilities) => ReturnType<typeof createBlock>[]} */
+const drawText = (text, linker, abilities) => {
+  const article = element("text");
+  article.classList.toggle("has-records", text.is_recorded);
+  // The blocks of pages that must run before this one have no place in its text.
+  const top = html("div");
+  article.append(top, harmlessCopy(text.html, linker));
+  const places = text.blocks.map((_, index) => article.querySelector(`[data-block="${index}"]`));
+
+  const blocks = text.blocks.map((part, index) => {
+    const content = harmlessCopy(part.html, linker);
+    const recording = part.role === "shown" && content.querySelector("figure.view[data-steps]");
+    const block = createBlock(part, index, content, abilities);
+    const place = places[index];
+    if (place || part.role !== "shown") insertBlock(block.root, part.role.startsWith("hidden"), place ? place.closest("pre") || place : top);
+    if (place) place.remove();
+    if (recording) {
+      const root = html("div", { class: "player" });
+      recording.children[0].replaceWith(root);
+      createPlayer(root).add(JSON.parse(recording.getAttribute("data-steps") || "[]"));
+    }
+    return block;
+  });
+  for (const code of article.querySelectorAll("pre:not([class]) > code:only-child")) {
+    if (code.parentElement && !(code.textContent || "").trim()) code.parentElement.remove();
+  }
+  addAnchors(article);
+  return blocks;
+};
+
+/** @type {(nodes: string[], wish: Wisher) => ReturnType<typeof createResult>} */
+const drawPrompt = (nodes, wish) => {
+  const choice = /** @type {HTMLSelectElement} */ (element("node"));
+  const command = /** @type {HTMLInputElement} */ (element("command"));
+  choice.append(...nodes.map((node) => new Option(node)));
+  if (nodes.length > 1) choice.append(new Option("all nodes", ""));
+
+  const result = createResult(element("prompt"), "typed", wish);
+  element("prompt").prepend(result.output, html("div", { class: "controls" }, result.sentence, result.stop));
+  element("prompt").addEventListener("submit", async (event) => {
+    event.preventDefault();
+    command.select();
+    const { refusal } = await wish({ type: { nodes: choice.value ? [choice.value] : nodes, command: command.value } });
+    if (refusal) result.sentence.textContent = refusal;
+  });
+  return result;
+};
+
+/** @type {(text: PageText, phase: string, other?: Listed) => string} */
+const phaseSentence = (text, phase, other) => {
+  const nodes = counted(text.nodes.length, "node");
+  if (phase === "failed") return "The nodes are not running.";
+  if (phase === "starting") return text.starts_itself ? "Preparing the image for the nodes" : `Starting ${nodes}`;
+  if (phase === "ready") return text.starts_itself ? "The blocks of this page start and remove its nodes." : "Ready. Click Run below a block.";
+  const own = text.starts_itself ? "Click Run below the first block to begin." : `This page runs on ${nodes}, in containers on your machine.`;
+  return other ? `${own} That will remove the nodes of \u201c${other.title}\u201d.` : own;
+};
+
+/**
+ * Reads the board while the tab is visible. A browser opens only six connections to a server, so hidden tabs must free theirs.
+ * @type {(draw: (changes: Changes) => void) => Promise<void>}
+ */
+const followBoard = async (draw) => {
+  const connection = new AbortController();
+  const { signal } = connection;
+  document.addEventListener("visibilitychange", () => connection.abort(), { signal });
+  try {
+    const body = /** @type {ReadableStream<Uint8Array>} */ ((await request("board", { signal })).body);
+    const reader = body.getReader();
+    const decoder = new TextDecoder();
+    element("alert").textContent = "";
+    let rest = "";
+    for (let piece = await reader.read(); !piece.done && !document.hidden; piece = await reader.read()) {
+      const lines = (rest + decoder.decode(piece.value, { stream: true })).split("\n");
+      rest = lines.pop() || "";
+      for (const line of lines.filter(Boolean)) draw(JSON.parse(line));
+    }
+  } catch (error) {
+    if (!signal.aborted) element("alert").textContent = NO_ANSWER;
+  }
+  connection.abort();
+  drawPicture(false);
+  if (document.hidden) document.addEventListener("visibilitychange", () => followBoard(draw), { once: true });
+  else setTimeout(() => followBoard(draw), RECONNECT_DELAY);
+};
+
+/** @type {(book: Book, path: string, text: PageText) => void} */
+const drawPage = (book, path, text) => {
+  /** @type {Wisher} */
+  const wish = (what) => request(`wish/${encodeURIComponent(path)}`, { method: "POST", body: JSON.stringify(what) })
+    .then((response) => response.json(), (error) => ({ refusal: error.message }));
+  const whyLocked = book.why_no_nodes || (text.has_systemd && book.why_no_systemd) || "";
+  const blocks = drawText(text, createLinker(book.contents, path), { wish, canRun: !book.why_no_nodes, canEdit: !whyLocked });
+
+  element("cluster").hidden = !text.blocks.some(({ role }) => role === "commands" || role === "file");
+  element("locked").textContent = whyLocked;
+  if (element("cluster").hidden || book.why_no_nodes) return;
+
+  const typed = drawPrompt(text.nodes, wish);
+  element("start").addEventListener("click", () => wish("start"));
+  element("reset").addEventListener("click", () => {
+    blocks.forEach((block) => block.closeEditor());
+    wish("reset");
+  });
+
+  let generation = 0;
+  followBoard(({ nodes, entries }) => {
+    if (nodes.generation !== generation) {
+      generation = nodes.generation;
+      [...blocks, typed].forEach((result) => result.show());
+      drawPicture(false);
+    }
+    const isOurs = nodes.page === path;
+    const phase = isOurs ? nodes.phase : "absent";
+    const hasNodes = phase === "starting" || phase === "ready";
+    const sentence = phaseSentence(text, phase, book.contents.find((page) => page.path === nodes.page && nodes.phase !== "failed"));
+    if (element("phase").textContent !== sentence) element("phase").textContent = sentence;
+    element("cluster").dataset.phase = phase;
+    element("progress").textContent = isOurs ? nodes.progress.join("\n") : "";
+    element("start").hidden = hasNodes || text.starts_itself;
+    element("reset").hidden = !hasNodes;
+    element("prompt").hidden = phase !== "ready" || Boolean(whyLocked);
+    drawPicture(isOurs && nodes.has_picture);
+    for (const [job, entry] of isOurs ? entries : []) (job === "typed" ? typed : blocks[job.block]).show(entry);
+  });
+};
+
+const load = async () => {
+  /** @type {Book} */
+  const book = await (await request("book")).json();
+  const path = query.get("page") || book.contents[0].path;
+  drawNavigation(book.contents, path);
+  drawPage(book, path, await (await request(`text/${encodeURIComponent(path)}`)).json());
+  const anchor = element("text").querySelector(`[data-anchor="${CSS.escape(query.get("at") || "")}"]`);
+  if (anchor) anchor.scrollIntoView();
+};
+
+element("theme").addEventListener("click", () => {
+  localStorage.setItem("theme", theme() === "dark" ? "light" : "dark");
+  drawTheme();
+  drawPicture(element("picture").hasChildNodes());
+});
+addEventListener("keydown", ({ key }) => key === "Escape" && element("menu").removeAttribute("open"));
+addEventListener("hashchange", () => location.reload());
+drawTheme();
+load().catch((error) => element("alert").textContent = error.message);
