@@ -138,13 +138,19 @@ impl Engine {
         if let Backend::Local(local) = &self.backend {
             return local.exec_with_input(id, request, input).await;
         }
+
+        // The node counts the bytes, because a proxy may drop a connection that is half closed.
+        let script = format!("head -c {} | \"$@\"", input.len());
+        let mut argv = ["sh", "-c", &script, "sh"].map(str::to_owned).to_vec();
+        argv.extend(request.argv);
+        let request = ExecRequest { argv, env: request.env };
         let attachment = Attachment { has_input: true, ..Attachment::default() };
         let Terminal { exec, mut shown, mut typed } = self.attach(id, request, attachment).await?;
 
         let mut writing = std::pin::pin!(async {
             // A command may exit without reading all of its input.
             drop(typed.write_all(input).await);
-            drop(typed.shutdown().await);
+            drop(typed.flush().await);
             std::future::pending().await
         });
         let mut bytes = Vec::new();

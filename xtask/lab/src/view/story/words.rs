@@ -132,7 +132,8 @@ impl News {
             News::Role(Role::Voter, _) => of("joins as a voter", "join as voters", ""),
             News::Role(Role::Volunteer, _) => of("is a spare", "are spares", ", without a vote"),
             News::Role(Role::Waiting, _) => of(
-                "has lost quorum: it cannot reach a majority of the voters. Its files stay in place",
+                "has lost quorum: it cannot reach a majority of the voters. Its files stay \
+                 in place",
                 "have lost quorum: they cannot reach a majority of the voters. Their files stay \
                  in place",
                 "",
