@@ -16,7 +16,7 @@ use crate::protocol::status::{
     ClusterView, Health, MemberView, ResourceStatus, State, Status, StoreState,
 };
 use quorate_base::ident::{HostName, counted};
-use quorate_cluster::time;
+use quorate_cluster::{Role, time};
 use quorate_exchange::questions::Query;
 
 const EXAMPLES: &str = "\
@@ -188,7 +188,7 @@ fn overview(answered: &[(HostName, Status)]) -> String {
         let converged = if status.converged { "yes" } else { "no" }.to_owned();
         rows.push([
             host.to_string(),
-            plain(&or_dash(&status.role)),
+            plain(&or_dash(&Role::shown(&status.role.to_string()))),
             deploy,
             converged,
             summary(status),
@@ -240,7 +240,7 @@ fn render(status: &Status) -> String {
     };
     line("host", or_dash(&status.host));
     let reason = status.reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-    line("role", format!("{}{reason}", or_dash(&status.role)));
+    line("role", format!("{}{reason}", or_dash(&Role::shown(&status.role.to_string()))));
     if let Some(cluster) = &status.cluster {
         line("cluster", cluster_line(cluster));
         for member in &cluster.members {

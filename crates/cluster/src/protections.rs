@@ -111,7 +111,7 @@ impl Protections {
     }
 
     /// Returns the records of a snapshot, with the protections of the store that the snapshot
-    /// replaces. All tokens end, because the snapshot lacks their later uses.
+    /// replaces. All tokens become invalid, because the snapshot lacks their later uses.
     pub fn with(&self, replaced: &Protections) -> Protections {
         let mut next = self.0.clone();
         next.retain(|key, _| !key.starts_with(&keys::tokens()));

@@ -11,7 +11,7 @@ pub fn render(report: &Report) -> String {
     let mut out = Lines::default();
     let etcd = report.etcd.as_ref().map(|v| format!(", etcd {v}")).unwrap_or_default();
     if !report.host.is_empty() {
-        out.fact("host", &format!("{} ({}{etcd})", report.host, report.role.as_str()));
+        out.fact("host", &format!("{} ({}{etcd})", report.host, Role::shown(report.role.as_str())));
     }
     if let Some(reason) = &report.reason {
         out.fact("", reason);
@@ -114,7 +114,7 @@ fn row(host: &HostReport, report: &Report, cluster: &Cluster) -> [String; 8] {
     let gone = if cluster.readable { "missing" } else { "unknown" };
     [
         if host.host.is_empty() { none() } else { host.host.clone() },
-        host.role.map_or("-", Role::as_str).to_owned(),
+        Role::shown(host.role.map_or("-", Role::as_str)).to_owned(),
         state(host, report),
         health.map_or_else(none, |one| one.lag.to_string()),
         health

@@ -56,6 +56,12 @@ impl Role {
             Role::Blocked => "blocked",
         }
     }
+
+    /// The word that a status shows for the role called `name` in JSON, metrics and log fields.
+    #[doc(hidden)]
+    pub fn shown(name: &str) -> &str {
+        if name == Role::Volunteer.as_str() { "spare" } else { name }
+    }
 }
 
 impl fmt::Display for Role {
