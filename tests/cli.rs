@@ -362,6 +362,8 @@ file[d] from db1: revision 0, channel default, auth no
   unmatched    the condition `labels.role` of rule vhosts is not met
 ";
     assert_eq!(stdout(&one), wanted);
+    let by_name = quorate(&[&["collect", "explain", "d"][..], &of_files].concat());
+    assert_eq!(stdout(&by_name), wanted);
     let json = quorate(&[&["collect", "explain", "--json"][..], &of_files].concat());
     let said: serde_json::Value = serde_json::from_str(&stdout(&json)).unwrap();
     assert_eq!(said["exports"][1]["state"], "claimed");

@@ -103,7 +103,7 @@ struct AcceptArgs {
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 struct ExplainArgs {
-    /// Show step by step how the rules treat this export. Write it as KIND[NAME]
+    /// Show step by step how the rules treat this export. Write it as NAME or KIND[NAME]
     resource: Option<String>,
     /// Show only the exports of HOST
     #[arg(long, value_name = "HOST")]
@@ -187,7 +187,12 @@ fn choose(
         all.retain(|one| one.from == *from);
     }
     let Some(resource) = &args.resource else { return Ok((all, false)) };
-    all.retain(|one| format!("{}[{}]", one.kind, one.name) == *resource);
+    let has_id = |one: &Explained| format!("{}[{}]", one.kind, one.name) == *resource;
+    if all.iter().any(has_id) {
+        all.retain(has_id);
+    } else {
+        all.retain(|one| one.name == *resource);
+    }
     if all.is_empty() {
         let of = args.from.as_ref().map(|from| format!(" by {from}")).unwrap_or_default();
         let next = "list all exports with `quorate exports list`";

@@ -25,8 +25,8 @@ Examples:
 certificate, and all hosts stop trusting the old CA. Each agent restarts twice. Agents restart one \
 at a time, so writes are not interrupted. If the command is interrupted, run it again. If a host \
 is offline during the replacement, create a new join token for it. Then start its agent with \
-`quorate run --token-file`. All earlier tokens end, and each deployer needs a new token. Run \
-`change` on a voter.";
+`quorate run --token-file`. All earlier tokens become invalid, so each deployer needs a new \
+one. Run `change` on a voter.";
 
 /// How often to check whether all hosts have finished a stage of the CA replacement. The command
 /// has to poll, because no event reports the end of a stage.

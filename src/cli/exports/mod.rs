@@ -115,7 +115,7 @@ enum Verb {
 
 /// The output if there are no exports.
 pub(super) const NO_EXPORTS: &str =
-    "no host exports anything; to export a resource, put `@@` before its name\n";
+    "no host exports anything; to export a resource, add `export: true` to it\n";
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> CommandResult {

@@ -69,6 +69,33 @@ impl ResourceSpec {
         found
     }
 
+    /// Warns about each input file of an exported `file`, because only its path is published.
+    /// [`ResourceSpec::locate`] reports the relative paths.
+    #[doc(hidden)]
+    pub fn unsent_inputs(&self, kind: &Kind) -> Vec<Diagnostic> {
+        let mut found = Vec::new();
+        if self.export.is_none() || kind.name() != "file" {
+            return found;
+        }
+
+        let relative = relative_inputs(kind, &self.fields);
+        for &field in kind.inputs(&self.fields) {
+            let is_absolute = self.fields.contains_key(field) && !relative.contains(&field);
+            if is_absolute && self.publishes(field) {
+                let message = format!(
+                    "only the path in `{field}` is exported, so a collecting host reads its own \
+                     file"
+                );
+                let help = format!(
+                    "to send the content, read the file with an `output` and use that in \
+                     `content`; to send just the path, move `{field}` to `export.set`"
+                );
+                found.push(Diagnostic::warning(self.place(Some(field)), message).with_help(help));
+            }
+        }
+        found
+    }
+
     /// Whether this resource exports `field` unchanged. False if the resource is not exported, or
     /// if its export omits or overrides the field.
     fn publishes(&self, field: &str) -> bool {

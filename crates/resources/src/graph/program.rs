@@ -218,7 +218,7 @@ impl ResourceSpec {
     pub fn export_warnings(&self, kinds: &[&Kind], export: &Export) -> Vec<Diagnostic> {
         let Some(kind) = find(kinds, &self.id) else { return Vec::new() };
         let found = kind.export_warnings(&self.id, &self.fields, export);
-        found.into_iter().map(|found| self.warning(found)).collect()
+        found.into_iter().map(|found| self.warning(found)).chain(self.unsent_inputs(kind)).collect()
     }
 
     fn warning(&self, found: FieldError) -> Diagnostic {

@@ -5,18 +5,13 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Export, Fields, Value};
 
 const NOT_REPLACED: &str = "`{{ me.… }}` is not replaced in";
+const USE_LANGUAGE: &str = "to turn on templates, add `language: 3` as the first key of the file";
 
 /// Adds a warning for each such place in a resource that this host applies.
 pub(super) fn in_local(kind: &Kind, id: &ResourceId, fields: &Fields, found: &mut Vec<FieldError>) {
     each_place(kind, id, fields, |field| {
-        let help = match field {
-            Some("content") if kind.name == "file" => {
-                "move the text to a file, and name that file in `template`"
-            }
-            _ => "declare the resource for each host, and select the host with `hosts`",
-        };
         let message = format!("{NOT_REPLACED} {} of a local resource", named(field));
-        found.push(FieldError { field, message, help: Some(help.to_owned()) });
+        found.push(FieldError { field, message, help: Some(USE_LANGUAGE.to_owned()) });
     });
 }
 
@@ -30,15 +25,12 @@ pub(super) fn in_export(
 ) {
     if export.terms.labels.values().any(|text| has_variable(text)) {
         let message = format!("{NOT_REPLACED} the `labels` of an export");
-        let help = "a collect rule can read `host` and `host_labels` instead";
-        found.push(FieldError { field: None, message, help: Some(help.to_owned()) });
+        found.push(FieldError { field: None, message, help: Some(USE_LANGUAGE.to_owned()) });
     }
     if export.hidden {
         each_place(kind, id, fields, |field| {
-            let key = if field.is_some() { "set" } else { "as" };
             let message = format!("{NOT_REPLACED} {} of an export", named(field));
-            let help = Some(format!("move the text to `export.{key}`"));
-            found.push(FieldError { field, message, help });
+            found.push(FieldError { field, message, help: Some(USE_LANGUAGE.to_owned()) });
         });
     }
 }

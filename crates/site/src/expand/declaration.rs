@@ -208,6 +208,7 @@ impl Reader<'_> {
             let (mut spec, is_damaged) = spec?;
             self.needs_tasks |= tasks_ability::covers(kind.name(), &spec.fields);
             fill::build(kind, &mut spec, is_damaged, (files, folder)).for_each(|it| sink.add(it));
+            spec.unsent_inputs(kind).into_iter().for_each(|it| sink.add(it));
             let expanded = Expanded::of(vec![Item::new(Made::Resource(spec))]);
             Declaration {
                 what,

@@ -69,6 +69,12 @@ impl Reader<'_> {
                     literal.push(entry("name", key.span, scalar(value.span, &name, false)));
                     has_all_fields = false;
                 }
+                ("source", Data::Scalar { text, .. })
+                    if kind.name() == "file" && text.starts_with('/') && has_templates(value) =>
+                {
+                    literal.push(entry("source", key.span, scalar(value.span, "/path", false)));
+                    has_all_fields = false;
+                }
                 (name, _) if name == "template" || has_templates(value) => has_all_fields = false,
                 _ => literal.push(one.clone()),
             }
@@ -76,6 +82,9 @@ impl Reader<'_> {
 
         let mut sink = Findings::expanded();
         let read = fill::read_resource(kind, &node(span, Data::Map(literal)), &mut sink);
+        for warning in read.iter().flat_map(|(spec, _)| spec.unsent_inputs(kind)) {
+            self.sink.add(warning);
+        }
         if let Some((mut spec, is_damaged)) = read
             && has_all_fields
         {

@@ -31,3 +31,28 @@ fn exported_password_gets_a_warning() {
         assert!(found.len() == 1 && found[0].contains("makes its own"), "{found:?}");
     }
 }
+
+#[test]
+fn warning_about_a_variable_names_the_language() {
+    for name in ["a", "@@a"] {
+        let resource = format!("{{name: '{name}', value: '{{{{ me.facts.ip }}}}'}}");
+        let (_, found) = crate::yaml::parse(&format!("graph: g\nresources: {{kv: [{resource}]}}"));
+        assert!(found[0].help.as_ref().unwrap().contains("`language: 3`"), "{found:?}");
+    }
+}
+
+#[test]
+fn exported_path_of_an_input_file_gets_a_warning() {
+    for (fields, count) in [
+        ("source: /b, export: true", 1),
+        ("fragments: [/b], export: true, hidden: true", 1),
+        ("source: /b", 0),
+        ("source: /b, symlink: true, export: true", 0),
+        ("source: /b, export: {only: [path]}", 0),
+        ("hidden: true, export: {set: {source: /b}}", 0),
+    ] {
+        let found = warnings(&format!("{{file: [{{name: /a, state: exists, {fields}}}]}}"));
+        assert_eq!(found.len(), count, "{fields}: {found:?}");
+        assert!(found.iter().all(|it| it.contains("only the path")), "{found:?}");
+    }
+}

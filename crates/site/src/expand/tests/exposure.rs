@@ -37,3 +37,17 @@ fn risky_way_of_a_secret_gets_a_warning() {
         assert!(found.contains(warning) && found.is_empty() == warning.is_empty(), "{found}");
     }
 }
+
+#[test]
+fn exported_source_gets_one_warning_even_without_a_host() {
+    for fields in [
+        "name: /a, source: /b",
+        "name: '/{{ me.host }}', source: /b",
+        "name: /a, source: '/{{ me.host }}'",
+    ] {
+        let resources = format!("file: [{{{fields}, export: true}}]");
+        let found = reading(&format!("resources: {{{resources}}}")).findings;
+        assert!(found.len() == 1 && found[0].message.starts_with("only the path"), "{found:?}");
+        assert_eq!(warnings("", &resources), found[0].message);
+    }
+}
