@@ -1,4 +1,4 @@
-// Improves the layout on narrow screens. Without this script, the pages show the same text.
+// Improves the search, and the layout on narrow screens. Without this script, the pages show the same text.
 
 // On a phone, each row of a small table becomes a list. Its cells then show the header of their column.
 for (const table of document.querySelectorAll("main table:not(.fields)")) {
@@ -21,4 +21,22 @@ for (const code of document.querySelectorAll("main :not(pre) > code, main pre.re
     return option;
   };
   code.replaceChildren(...code.textContent.split(/(\s+)/).map(word));
+}
+
+// mdBook's index has only single words, without punctuation. For a query such as `@@` or `cluster up`,
+// the sections that contain exactly this text come first.
+if (window.elasticlunr) {
+  const searchWords = elasticlunr.Index.prototype.search;
+  elasticlunr.Index.prototype.search = function (query, options) {
+    const byWords = searchWords.call(this, query, options);
+    const phrase = query.trim().toLowerCase();
+    if (/^\w*$/.test(phrase)) return byWords;
+
+    const count = (text) => text.toLowerCase().replaceAll("\n", " ").split(phrase).length - 1;
+    const exact = Object.entries(this.documentStore.docs)
+      .map(([ref, doc]) => ({ ref, doc, score: 10 * count(doc.title) + count(doc.body) }))
+      .filter(({ score }) => score > 0)
+      .sort((one, other) => other.score - one.score);
+    return [...exact, ...byWords.filter(({ ref }) => !exact.some((found) => found.ref === ref))];
+  };
 }
