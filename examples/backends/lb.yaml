@@ -1,3 +1,4 @@
+language: 3
 graph: lb
 resources:
   file:

@@ -1,3 +1,4 @@
+language: 3
 graph: web
 resources:
   kv:

@@ -1,3 +1,4 @@
+language: 3
 graph: exporter
 resources:
   file:
