@@ -35,8 +35,10 @@ pub(crate) fn inputs(library: &Library, chapter: &Chapter) -> String {
         parts.push(sum(&library.read_input(chapter, path).unwrap_or_default()));
     }
     parts.extend(library.programs(chapter).into_values());
-    parts.push(library.read(&library.record_path(&chapter.name)).unwrap_or_default());
-    parts.extend(library.rules_text().ok().flatten());
+    if chapter.header.dialect.is_recorded {
+        parts.push(library.read(&library.record_path(&chapter.name)).unwrap_or_default());
+        parts.extend(library.rules_text().ok().flatten());
+    }
     digest(&parts)
 }
 
@@ -93,7 +95,8 @@ pub(crate) fn has_passed(library: &Library, chapter: &Chapter) -> bool {
     chapter.header.making == Making::Nothing || current(library, chapter).is_some()
 }
 
-/// The line for a chapter. `None` for version 1, and if nothing runs.
+/// The line for a chapter. `None` for version 1, if nothing runs, and for a page that has not
+/// passed.
 pub(crate) fn line(library: &Library, chapter: &Chapter) -> Option<String> {
     let header = &chapter.header;
     if !header.dialect.shows_real_values || !chapter.blocks.iter().any(|it| it.action.has_output())
@@ -103,6 +106,7 @@ pub(crate) fn line(library: &Library, chapter: &Chapter) -> Option<String> {
     let machines = lab::ui::counted(header.nodes.into(), "machine");
     Some(match current(library, chapter) {
         Some(note) => format!("Checked on {} on {machines} with {}", note.date, note.software),
+        None if !header.dialect.is_recorded => return None,
         None => format!("Recorded on {machines} with {}", software(header, None)),
     })
 }
@@ -113,5 +117,11 @@ fn current(library: &Library, chapter: &Chapter) -> Option<Note> {
 }
 
 fn path(library: &Library, chapter: &Chapter) -> PathBuf {
+    if !chapter.header.dialect.is_recorded {
+        // The note counts whether the check has named the page or its book.
+        let file = library.root().join(&*chapter.source.at(0).file);
+        let name = digest(&[fs::canonicalize(&file).unwrap_or(file).display().to_string()]);
+        return lab::surroundings::get().cache.join(format!("pages/checked/{name}.json"));
+    }
     library.work().join("checked").join(format!("{}.json", chapter.name))
 }

@@ -10,6 +10,7 @@ use pulldown_cmark::{Event, Parser, Tag};
 use super::chapter::block::{Action, Block, Chapter};
 use super::chapter::dialect::PathStart;
 use super::chapter::header::{Language, Making};
+use super::chapter::page::Sort;
 use super::chapter::source::{self, Source};
 use super::limit::Limit;
 use super::page_files::{self, PageFile};
@@ -127,9 +128,15 @@ impl Library {
             Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
             read => read.with_context(|| format!("cannot read {}", file.display()))?,
         };
-        let settings = settings::parse(&text, &file.to_string_lossy()).map_err(problem::error)?;
+        let mut settings =
+            settings::parse(&text, &file.to_string_lossy()).map_err(problem::error)?;
         if !full.join(&settings.src).join("SUMMARY.md").is_file() {
             return Err(absent(&format!("has no {}/SUMMARY.md", settings.src)));
+        }
+        if is_ordinary_book(&full, &settings, &limit) {
+            settings.language = Language::Two;
+            settings.has_marks = true;
+            settings.defaults.insert("language".to_owned(), 2.into());
         }
         let root = match (&settings.root, settings.language) {
             (Some(root), _) => fs::canonicalize(full.join(root)).unwrap_or_default(),
@@ -183,6 +190,7 @@ impl Library {
                 defaults,
                 language: Language::Two,
                 is_plain: false,
+                has_marks: false,
             },
             is_own: false,
             needs_flag: false,
@@ -212,6 +220,10 @@ impl Library {
     /// Lets a page lack its header, even if the user has named it.
     pub(crate) fn allow_no_header(&mut self) {
         self.loose.iter_mut().flatten().for_each(|file| file.is_named = false);
+    }
+
+    pub(crate) fn has_marks(&self) -> bool {
+        self.settings.has_marks
     }
 
     pub(crate) fn is_plain(&self) -> bool {
@@ -426,8 +438,10 @@ impl Library {
         }
         let used: Vec<_> = used.iter().filter_map(|file| fs::canonicalize(file).ok()).collect();
         let is_unlisted = |file: &PathBuf| {
-            let has_header =
-                |text: String| text.trim_start_matches('\u{feff}').starts_with(CHAPTER_HEADER);
+            let has_header = |text: String| {
+                text.trim_start_matches('\u{feff}').starts_with(CHAPTER_HEADER)
+                    && !self.is_page(&text)
+            };
             file.extension().is_some_and(|extension| extension == "md")
                 && fs::canonicalize(file).is_ok_and(|file| !used.contains(&file))
                 && self.limit.read_text(file).is_ok_and(has_header)
@@ -510,6 +524,15 @@ impl Library {
 
     /// Reads the chapter in the file `path`, which `SUMMARY.md` calls `page`.
     fn load(&self, path: &str, page: &str) -> Result<Chapter, Vec<Problem>> {
+        if let Ok(text) = self.read(path)
+            && self.is_page(&text)
+        {
+            let chapter = chapter::page::read(path, &text, &|other| self.read(other))?;
+            let problems = self.check_files(&chapter);
+            let chapter = Chapter { name: name_of(page, path), ..chapter };
+            return if problems.is_empty() { Ok(chapter) } else { Err(problems) };
+        }
+
         let source = match source::load(path, &|path| self.read(path)) {
             Ok(source) => source,
             Err(problem) => self.ordinary_page(path).ok_or_else(|| vec![problem])?,
@@ -522,6 +545,18 @@ impl Library {
         let chapter = chapter::chapter(&name, source, &self.settings.defaults)?;
         let problems = self.check_files(&chapter);
         if problems.is_empty() { Ok(chapter) } else { Err(problems) }
+    }
+
+    /// Whether a file of the book is a page with marks, and not a chapter.
+    fn is_page(&self, text: &str) -> bool {
+        if self.is_own || self.language() == Language::One {
+            return false;
+        }
+        match Sort::of(text) {
+            Sort::Page => true,
+            Sort::Chapter => false,
+            Sort::Ordinary | Sort::Either => self.settings.has_marks && !text.is_empty(),
+        }
     }
 
     /// Stands for a page of a book of version 2 that has no header, and that only mdBook can read.
@@ -628,6 +663,9 @@ impl Library {
 
     /// The ways in which a record no longer fits its chapter, its files or the rules.
     pub(crate) fn stale(&self, chapter: &Chapter, record: &ChapterRecord) -> Vec<Drift> {
+        if !chapter.header.dialect.is_recorded {
+            return Vec::new();
+        }
         let mut drifts = compare::records(chapter, record, &self.files(chapter));
         if drifts.is_empty() {
             drifts = crate::plain::drifts(self, chapter, record);
@@ -672,6 +710,31 @@ impl Library {
         names.retain(|name| !used.contains(name));
         Ok(names)
     }
+}
+
+/// Whether this is an mdBook without chapters. It names no version, but is no book of version 1.
+fn is_ordinary_book(folder: &Path, settings: &Settings, limit: &Limit) -> bool {
+    if settings.defaults.contains_key("language")
+        || folder.join("verified").exists()
+        || !folder.join("book.toml").exists()
+    {
+        return false;
+    }
+
+    // Only the toolkit runs version 1, so for it a book must show that it has pages.
+    let mut is_ordinary = surroundings::get().toolkit.is_none();
+    let read = |path: &str| limit.read_text(&folder.join(&settings.src).join(path));
+    for page in linked(&read("SUMMARY.md").unwrap_or_default()) {
+        let text = source::load(&page, &read).map(|source| source.text()).unwrap_or_default();
+        let names_version = text.lines().next().is_some_and(|line| line.contains("language"));
+        match Sort::of(&text) {
+            Sort::Chapter => return false,
+            Sort::Either if names_version => return false,
+            Sort::Page => is_ordinary = true,
+            Sort::Either | Sort::Ordinary => {}
+        }
+    }
+    is_ordinary
 }
 
 /// The blocks that show or copy a file, each with its path.

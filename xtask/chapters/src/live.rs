@@ -23,6 +23,7 @@ use nix::sys::inotify::{AddWatchFlags, InitFlags, Inotify};
 
 use crate::chapter::block::{Action, Block, Chapter};
 use crate::chapter::header::{Header, Making};
+use crate::chapter::page::sessions;
 use crate::library::{self, Files, Library, Page};
 use crate::records::{ChapterRecord, FileRecord, bless, compare};
 use crate::runner::stage::Real;
@@ -118,7 +119,7 @@ impl Ready {
             let values = |header: &Header| header.values.used(&one.frame.body.join("\n"));
             one.digest == other.digest && values(old) == values(new)
         };
-        let first = pairs.take_while(is_same).count();
+        let first = sessions::start_for(&page.blocks, pairs.take_while(is_same).count());
         let mut undone = self.chapter.blocks[first..self.left.len()].iter();
         let has_event = undone.any(|block| matches!(block.action, Action::Event { .. }));
         (old.names == new.names && old.machines == new.machines && !has_event).then_some(first)
@@ -148,13 +149,20 @@ impl Author<'_> {
                 Some((old, old_files)) => {
                     old.chapter.source == page.chapter.source && files == old_files
                 }
-                None => known.is_none() && self.library.is_book() && self.is_recorded(text),
+                None => {
+                    let is_page = !page.chapter.header.dialect.is_recorded;
+                    known.is_none() && self.library.is_book() && (is_page || self.is_recorded(text))
+                }
             };
             let has_new_nodes = old.is_some_and(|old| old.0.chapter.header != page.chapter.header);
             let result = match page.chapter.header.dialect.is_recorded {
                 _ if is_same => Ok(()),
                 true => self.edited(text, has_new_nodes),
-                false => self.edited_page(text),
+                false => self.edited_page(text).map(|()| {
+                    if self.library.is_book() {
+                        self.show(&text.0.chapter, Instant::now());
+                    }
+                }),
             };
             if let Err(failure) = result {
                 eprintln!("error: {failure:#}");
@@ -252,7 +260,12 @@ impl Author<'_> {
     /// Runs a page from its first block that is edited or has not passed, on the same nodes.
     fn edited_page(&mut self, text: &Text) -> anyhow::Result<()> {
         let (start, chapter) = (Instant::now(), &text.0.chapter);
-        let kept = self.ready.take().and_then(|ready| Some((ready.continues_at(chapter)?, ready)));
+        if chapter.header.making == Making::Nothing {
+            return Ok(());
+        }
+
+        let own = self.ready.take().filter(|ready| ready.chapter.name == chapter.name);
+        let kept = own.and_then(|ready| Some((ready.continues_at(chapter)?, ready)));
         let (first, mut ready) = match kept {
             Some(kept) => kept,
             None => (0, self.prepare(text, 0)?),
@@ -340,7 +353,7 @@ impl Author<'_> {
 
     /// Writes and records the output. Returns `false` if the chapter was edited during the run.
     fn accept(&self, (page, files): &mut Text, outcome: Outcome) -> anyhow::Result<bool> {
-        let manner = verify::Manner { yes: true, fresh: false };
+        let manner = verify::Manner { yes: true, fresh: false, hidden: false };
         let played = Played { outcome, ..Played::idle(page) };
         let accepted = verify::accept(self.library, played, files, manner);
         let Ok(Some(accepted)) = accepted else {

@@ -9,6 +9,8 @@ use lab::paths::Exit;
 use lab::project::CHAPTER_HEADER;
 use lab::surroundings::Hint;
 
+use crate::chapter::page::Sort;
+use crate::library::Library;
 use crate::problem::printable;
 
 /// A Markdown file.
@@ -34,7 +36,7 @@ pub(crate) fn find(paths: &[PathBuf]) -> anyhow::Result<Vec<PageFile>> {
         };
         let short: PathBuf = path.components().filter(|it| *it != Component::CurDir).collect();
         let (name, is_named) = (short.display().to_string(), named.contains(&full));
-        if full.ancestors().any(has_chapters) || is_included_chapter(&full) {
+        if is_for_book(&full) || is_included_chapter(&full) {
             let text = printable(&format!(
                 "{} belongs to a book; run `{} --book DIR check`",
                 path.display(),
@@ -74,13 +76,31 @@ fn text_of(file: &Path) -> String {
     if file.is_file() { fs::read_to_string(file).unwrap_or_default() } else { String::new() }
 }
 
-/// Whether this is the `src` of a book. An mdBook that does not use this program has only pages.
-fn has_chapters(directory: &Path) -> bool {
-    let is_book = |book: &Path| {
+/// Whether this is a chapter of a book, or a directory with chapters but no pages. An mdBook that
+/// does not use this program has only pages.
+fn is_for_book(path: &Path) -> bool {
+    let is_book = |book: &&Path| {
         book.join("verified").is_dir()
             || text_of(&book.join("book.toml")).contains("[preprocessor.quorate]")
     };
-    directory.join("SUMMARY.md").is_file() && directory.ancestors().take(2).any(is_book)
+    let mut sources = path.ancestors().filter(|directory| directory.join("SUMMARY.md").is_file());
+    let Some(book) = sources.find_map(|src| src.ancestors().take(2).find(is_book)) else {
+        return false;
+    };
+    let has_marks = Library::at(book).is_ok_and(|library| library.has_marks());
+
+    let mut has_chapter = false;
+    let mut left = vec![path.to_owned()];
+    while let Some(path) = left.pop() {
+        left.extend(entries(&path).unwrap_or_default());
+        match Sort::of(&text_of(&path)) {
+            Sort::Page => return false,
+            Sort::Either if has_marks => return false,
+            Sort::Chapter | Sort::Either => has_chapter = true,
+            Sort::Ordinary => {}
+        }
+    }
+    has_chapter
 }
 
 /// Whether a file outside `src` is a chapter: a book nearby has a record of one of its blocks.

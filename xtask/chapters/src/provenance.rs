@@ -124,14 +124,21 @@ pub(crate) fn finish<'a>(
         stamp.faults = machine.faults();
         stamp.image = lab::image_key()?;
     }
+    let before = last(library).unwrap_or_default();
     for (chapter, outcome) in all {
+        // A chapter that the cache has skipped keeps the times of its last run.
+        if outcome.seen.is_empty() {
+            for label in chapter.blocks.iter().map(|block| block.label()) {
+                stamp.elapsed.extend(before.elapsed.get(&label).map(|seconds| (label, *seconds)));
+            }
+        }
         for (index, seen) in &outcome.seen {
             let label = chapter.blocks[*index].label();
             let seconds = (seen.elapsed.as_secs_f64() * 1000.0).round() / 1000.0;
             stamp.elapsed.insert(label, seconds);
         }
         let seconds = (stamp.seconds(chapter) * 1000.0).round() / 1000.0;
-        if !outcome.seen.is_empty() {
+        if !outcome.seen.is_empty() || seconds > 0.0 {
             stamp.chapters.insert(chapter.name.clone(), seconds);
         }
         for block in &chapter.blocks {

@@ -21,6 +21,8 @@ pub(crate) struct Settings {
     pub(crate) language: Language,
     /// Whether `accept` makes all blocks readable as plain Markdown, not only the listings.
     pub(crate) is_plain: bool,
+    /// Whether each file is a page with marks, unless it has words in braces.
+    pub(crate) has_marks: bool,
 }
 
 /// Reads the text of `book.toml`, which messages call `file`. A book without it has an empty text.
@@ -43,14 +45,21 @@ pub(crate) fn parse(text: &str, file: &str) -> Result<Settings, Vec<Problem>> {
         Some(_) => return Err(vec![Problem::new(at, "`root` must be a path, like \"..\"")]),
         None => None,
     };
-    let is_plain = defaults.remove("plain").map_or(Some(false), |value| value.as_bool());
-    let is_plain =
-        is_plain.ok_or_else(|| vec![Problem::new(at.clone(), "`plain` must be true or false")])?;
+    let mut switch = |key: &str| {
+        let value = defaults.remove(key).map_or(Some(false), |value| value.as_bool());
+        value
+            .ok_or_else(|| vec![Problem::new(at.clone(), format!("`{key}` must be true or false"))])
+    };
+    let is_plain = switch("plain")?;
+    let has_marks = switch("marks")?;
+    if has_marks {
+        defaults.entry("language").or_insert(2.into());
+    }
     let language = match defaults.get("language") {
         Some(_) => header::of_table(&defaults, &at)?.language,
         None => Language::One,
     };
-    Ok(Settings { src: src.to_owned(), root, defaults, language, is_plain })
+    Ok(Settings { src: src.to_owned(), root, defaults, language, is_plain, has_marks })
 }
 
 #[cfg(test)]

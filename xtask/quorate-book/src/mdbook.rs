@@ -14,11 +14,20 @@ use mdbook_driver::builtin_preprocessors::LinkPreprocessor;
 use mdbook_driver::config::Config;
 use mdbook_preprocessor::book::{Book, BookItem};
 use mdbook_preprocessor::{Preprocessor, PreprocessorContext};
+use serde_json::Value;
+
+const OTHER_VERSION: &str = "mdBook 0.5, which this command contains, rejects book.toml; to build \
+                             a book for mdBook 0.4, run `mdbook build`";
+const NO_INPUT: &str = "the input is not that of mdBook 0.4 or 0.5";
 
 /// See [`chapters::build::MdBook`].
 pub(crate) fn build(library: &Library, texts: Option<Texts>, out: &Path) -> anyhow::Result<()> {
     let file = library.folder().join("book.toml");
-    let mut config = if file.exists() { Config::from_disk(file)? } else { Config::default() };
+    let mut config = if file.exists() {
+        Config::from_disk(file).context(OTHER_VERSION)?
+    } else {
+        Config::default()
+    };
     config.update_from_env()?;
     for (key, value) in chapters::repository::settings(library, |key| config.contains_key(key)) {
         config.set(key, value)?;
@@ -36,7 +45,7 @@ pub(crate) fn build(library: &Library, texts: Option<Texts>, out: &Path) -> anyh
         book.with_preprocessor(Links { limit: library.limit().clone() });
     }
     if let Some(texts) = texts {
-        book.with_preprocessor(Recorded { texts });
+        book.with_preprocessor(Recorded { texts, checked: pages::checked_lines(library)? });
     }
     book.build()
 }
@@ -111,15 +120,52 @@ pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
     if let Some(renderer) = supports {
         return Ok(if renderer == "html" { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    let (context, book) = mdbook_preprocessor::parse_input(std::io::stdin())?;
-    let texts = pages::render_all(&Library::at(&context.root)?, false)?;
-    serde_json::to_writer(std::io::stdout(), &Recorded { texts }.run(&context, book)?)?;
+
+    // The types of mdBook 0.5 reject the input of 0.4, so all but the texts passes through as JSON.
+    let [context, mut book]: [Value; 2] =
+        serde_json::from_reader(std::io::stdin().lock()).context(NO_INPUT)?;
+    let library = Library::at(Path::new(context["root"].as_str().context(NO_INPUT)?))?;
+    let recorded = Recorded {
+        texts: pages::render_all(&library, false)?,
+        checked: pages::checked_lines(&library)?,
+    };
+
+    let list = if book.get("sections").is_some() { "sections" } else { "items" };
+    recorded.replace_in(book.get_mut(list).context(NO_INPUT)?);
+    serde_json::to_writer(std::io::stdout(), &book)?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// A preprocessor that replaces the text of each page with its rendered text.
 struct Recorded {
     texts: Texts,
+    /// See [`pages::checked_lines`].
+    checked: Texts,
+}
+
+impl Recorded {
+    /// The new text of the page at `path`, if it changes.
+    fn text(&self, path: &str, old: &str) -> Option<String> {
+        let path = path.trim_start_matches("./");
+        match self.checked.get(path) {
+            Some(line) => Some(pages::with_checked_line(old, line)),
+            None => self.texts.get(path).cloned(),
+        }
+    }
+
+    /// Replaces the texts in a list of mdBook's items, and below them.
+    fn replace_in(&self, items: &mut Value) {
+        for item in items.as_array_mut().into_iter().flatten() {
+            let Some(chapter) = item.get_mut("Chapter") else { continue };
+            let old = chapter["source_path"].as_str().zip(chapter["content"].as_str());
+            if let Some(text) = old.and_then(|(path, old)| self.text(path, old)) {
+                chapter["content"] = text.into();
+            }
+            if let Some(below) = chapter.get_mut("sub_items") {
+                self.replace_in(below);
+            }
+        }
+    }
 }
 
 impl Preprocessor for Recorded {
@@ -132,8 +178,8 @@ impl Preprocessor for Recorded {
         book.for_each_mut(|item| {
             let BookItem::Chapter(chapter) = item else { return };
             let path = chapter.source_path.as_ref().map(|path| path.to_string_lossy());
-            if let Some(text) = path.and_then(|path| self.texts.get(path.as_ref())) {
-                chapter.content.clone_from(text);
+            if let Some(text) = path.and_then(|path| self.text(&path, &chapter.content)) {
+                chapter.content = text;
             }
         });
         Ok(book)

@@ -45,8 +45,11 @@ pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
     let ui = Ui::new(false, false);
     ui.line("made", &FILES.map(|(path, _)| path).join(", "));
     let options = Options { jobs: 1, ..Options::default() };
-    let recorded =
-        verify::bless(&Library::at(directory)?, &options, Manner { yes: true, fresh: false });
+    let recorded = verify::bless(
+        &Library::at(directory)?,
+        &options,
+        Manner { yes: true, fresh: false, hidden: false },
+    );
     let code = recorded.with_context(|| {
         format!(
             "the book is there, but its chapter has not run; later, run `quorate-book accept` in \

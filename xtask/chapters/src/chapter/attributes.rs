@@ -3,7 +3,7 @@
 use crate::problem::{At, Problem};
 
 /// Every attribute, for hints in error messages.
-pub(crate) const KNOWN: [&str; 35] = [
+pub(crate) const KNOWN: [&str; 36] = [
     "node",
     "host",
     "id",
@@ -21,6 +21,7 @@ pub(crate) const KNOWN: [&str; 35] = [
     "signal",
     "hide",
     "lenient",
+    "http",
     "norun",
     "reason",
     "topology",

@@ -209,6 +209,8 @@ pub struct Console {
     pub(crate) labels: Vec<String>,
     /// Whether the author wants no findings for this block.
     pub(crate) is_lenient: bool,
+    /// The HTTP errors that `curl` may get.
+    pub(crate) http: Vec<u16>,
     /// The further settings of a block in a page.
     pub(crate) page: Option<Box<InPage>>,
 }
@@ -228,16 +230,59 @@ pub(crate) struct InPage {
     pub(crate) rules: Rules,
     /// The block with the mark `output`.
     pub(crate) output: Option<Frame>,
+    /// The first and the last line of the comment `expect`.
+    pub(crate) expectation: Option<(usize, usize)>,
+    /// The first line of the code, unless further blocks come from the same code.
+    pub(crate) code_start: Option<usize>,
+    /// What the word `exit` means in a transcript.
+    pub(crate) failure: Option<Failure>,
+    /// The program that the last lines of the block are typed into.
+    pub(crate) client: Option<Client>,
+}
+
+/// The failure that a transcript shows, at any of its commands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Failure {
+    /// `None` for any exit code.
+    pub(crate) code: Option<i64>,
+    /// Whether the failure may be in another part of a divided transcript.
+    pub(crate) may_be_elsewhere: bool,
+}
+
+/// A program with a prompt, whose session can span several blocks.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    pub(crate) command: String,
+    /// Whether the block lacks that command, so that it uses a running client if there is one.
+    pub(crate) is_implied: bool,
+    /// The position of the block at which the session starts.
+    pub(crate) since: usize,
+    /// Whether a later block continues the session.
+    pub(crate) stays_open: bool,
 }
 
 impl Default for InPage {
     fn default() -> InPage {
-        let (user, is_user_optional, findings, prompt, output) = Default::default();
-        InPage { user, is_user_optional, findings, prompt, rules: Rules::of_page(), output }
+        InPage {
+            user: None,
+            is_user_optional: false,
+            findings: Vec::new(),
+            prompt: None,
+            rules: Rules::of_page(),
+            output: None,
+            expectation: None,
+            code_start: None,
+            failure: None,
+            client: None,
+        }
     }
 }
 
 impl Console {
+    pub(crate) fn client(&self) -> Option<&Client> {
+        self.page.as_ref()?.client.as_ref()
+    }
+
     /// The user of the shell, unless it is root.
     pub(crate) fn user(&self) -> Option<&str> {
         self.page.as_ref()?.user.as_deref()
@@ -321,6 +366,7 @@ pub struct Step {
     pub(crate) role: Role,
     /// False if a page shows no output, so that only the exit code counts.
     pub(crate) is_checked: bool,
+    pub(crate) layout: Layout,
     /// The lines of a page after the expected ones, which need not be printed.
     pub(crate) remarks: Vec<String>,
 }
@@ -330,8 +376,43 @@ impl Step {
     pub(crate) fn new(command: String, line: usize) -> Step {
         let (expected, remarks) = Default::default();
         let (first, role) = (line + 1, Role::Command);
-        Step { command, line, expected, first, exit: Some(0), role, is_checked: true, remarks }
+        Step {
+            command,
+            line,
+            expected,
+            first,
+            exit: Some(0),
+            role,
+            is_checked: true,
+            layout: Layout::Visible,
+            remarks,
+        }
     }
+
+    /// The step that has the output of this step and all before it.
+    pub(crate) fn whole_output(&self, layout: Layout) -> Step {
+        Step { role: Role::Output, exit: None, layout, ..self.clone() }
+    }
+
+    /// The index of the source line that holds an expected line.
+    pub(crate) fn line_of(&self, expected: usize) -> usize {
+        if self.layout == Layout::HiddenList { self.first } else { self.first + expected }
+    }
+
+    /// Whether the expected output has more than wildcards.
+    pub(crate) fn expects_text(&self) -> bool {
+        self.expected.iter().any(|line| !matches!(line.trim(), "" | "..." | "[..]"))
+    }
+}
+
+/// Where the expected lines of a step are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    Visible,
+    /// In the lines of a comment.
+    Hidden,
+    /// In a comment of one line.
+    HiddenList,
 }
 
 /// What a step does. A chapter has only commands.
@@ -388,6 +469,14 @@ impl Action {
 }
 
 impl Block {
+    /// The commands, if the block has any.
+    pub(crate) fn console(&self) -> Option<&Console> {
+        match &self.action {
+            Action::Console(console) => Some(console),
+            _ => None,
+        }
+    }
+
     /// The block's name in messages: its ID, or else its file path or line number.
     pub fn label(&self) -> String {
         self.id.clone().unwrap_or_else(|| match &self.action {

@@ -275,6 +275,15 @@ fn with_defaults(mut own: toml::Table, defaults: &toml::Table) -> toml::Table {
     if version.and_then(|value| language(value).ok()) != Some(Language::Two) {
         return own;
     }
+    let excluded = excluded_by(&own);
+    for (key, value) in defaults.iter().filter(|(key, _)| !excluded.contains(&key.as_str())) {
+        own.entry(key).or_insert_with(|| value.clone());
+    }
+    own
+}
+
+/// The keys that would contradict the nodes that a header asks for.
+pub(super) fn excluded_by(own: &toml::Table) -> Vec<&'static str> {
     let has_any = |keys: &[&str]| keys.iter().any(|key| own.contains_key(*key));
     let mut excluded = Vec::new();
     if has_any(&AGENT_KEYS) {
@@ -289,10 +298,7 @@ fn with_defaults(mut own: toml::Table, defaults: &toml::Table) -> toml::Table {
     if has_any(&["packages", "systemd"]) {
         excluded.push("image");
     }
-    for (key, value) in defaults.iter().filter(|(key, _)| !excluded.contains(&key.as_str())) {
-        own.entry(key).or_insert_with(|| value.clone());
-    }
-    own
+    excluded
 }
 
 /// Reads the keys of a header, or the defaults for them.
@@ -324,7 +330,7 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             "command_timeout" => duration(value).map(|limit| header.command_timeout = limit),
             "strict" => switch(value).map(|on| header.is_strict = on),
             "values" => Values::parse(value).map(|values| header.values = values),
-            "after" => Err("only a page outside a book can run after another".to_owned()),
+            "after" => Err("only a page with marks can run after another".to_owned()),
             "title" => Ok(()),
             other => {
                 problems.push(Problem::unknown(at.clone(), "header key", other, &KEYS));

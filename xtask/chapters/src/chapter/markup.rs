@@ -158,6 +158,11 @@ impl Part {
         SHELLS.contains(&self.language().as_str())
     }
 
+    /// Whether the fence names no real language.
+    pub(crate) fn is_bare(&self) -> bool {
+        ["", "text", "txt", "plain", "plaintext", "none"].contains(&self.language().as_str())
+    }
+
     /// Whether the first line, comments apart, starts with a prompt.
     pub(crate) fn is_transcript(&self) -> bool {
         let mut lines = self.frame.body.iter();
@@ -170,10 +175,11 @@ impl Part {
         let first = self.frame.body.iter().find(|line| !is_remark(line));
         // MyST and Docusaurus put tabs into a longer fence.
         let is_tab = self.info.starts_with('{') || self.info == "mdx-code-block";
-        let is_bare = ["", "text", "txt", "plain", "none"].contains(&self.language().as_str());
+
         first.is_some_and(|line| line.trim_start().starts_with("$ ") || has_login_prompt(line))
             || FOR_CLIENTS.contains(&self.language().as_str())
-            || (is_bare && looks_like_command(&first_command(&self.frame.body)))
+            || (self.is_bare() && looks_like_command(&first_command(&self.frame.body)))
+            || first.is_some_and(|line| client_prompt(line).is_some())
             || self.words().take(if is_tab { 8 } else { 2 }).any(is_shell)
             || (is_tab && self.frame.body.iter().any(|line| super::plain::is_fence(line)))
     }
@@ -220,6 +226,15 @@ impl NamedPrompt<'_> {
         let is_command = user.is_none() && !line.starts_with('[') && prompt.trim().contains(' ');
         (!is_command).then_some(NamedPrompt { user, host, command: &line[prompt.len()..] })
     }
+}
+
+/// The prompt of a client before a typed line, such as `sqlite>`, `shop=#` or `>>>`.
+pub(crate) fn client_prompt(line: &str) -> Option<&str> {
+    static PROMPT: LazyLock<Regex> = LazyLock::new(|| {
+        let named = r"\w[\w.:()\[\]-]*[\w)\]]>|\w+=[#>]|\w+ \[\S+\]>";
+        Regex::new(&format!(r"^(>>>|\(\w*db\)|{named}) +\S")).expect("a constant")
+    });
+    Some(PROMPT.captures(line)?.get(1)?.as_str())
 }
 
 fn has_login_prompt(line: &str) -> bool {

@@ -6,6 +6,7 @@ pub(crate) mod dialect;
 pub(crate) mod doubts;
 pub mod header;
 pub(crate) mod markup;
+pub(crate) mod own_programs;
 pub(crate) mod page;
 pub(crate) mod pattern;
 pub(crate) mod plain;
@@ -30,6 +31,7 @@ use self::block::{
 };
 use self::dialect::PathStart;
 use self::header::{Header, Making, Need};
+use self::own_programs::OwnPrograms;
 use self::pattern::{Match, Pattern};
 use self::source::Source;
 use super::output::generated::Made;
@@ -72,7 +74,7 @@ pub fn chapter(
             Err(more) => problems.extend(more),
         }
     }
-    let skipped = unseen::skipped(&source, &blocks);
+    let skipped = unseen::skipped(&source, &blocks, &OwnPrograms::of(&header, &blocks));
     if header.making == Making::Nothing && !skipped.is_empty() {
         problems.extend(unseen::near_header(&source));
     }
@@ -582,8 +584,20 @@ impl Reader<'_> {
             terminal,
             labels,
             is_lenient: self.flag("lenient"),
+            http: self.http(),
             page,
         })
+    }
+
+    /// The attribute `http`: a list of status codes.
+    fn http(&mut self) -> Vec<u16> {
+        let Some(text) = self.text("http") else { return Vec::new() };
+        let status = |word: &str| word.parse().ok().filter(|code| (400..600).contains(code));
+        let codes: Option<Vec<u16>> = text.split(',').map(status).collect();
+        if codes.is_none() {
+            self.wrong("`http` needs status codes from 400 to 599, like http=401,404");
+        }
+        codes.unwrap_or_default()
     }
 
     /// The attribute `match`.

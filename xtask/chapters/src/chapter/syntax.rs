@@ -315,6 +315,13 @@ impl Command {
         untested.map(|it| it.elements.iter().map(words).collect()).collect()
     }
 
+    /// Whether a condition, a `!` or a `||` looks at a pipeline with this program.
+    pub(crate) fn tests_pipeline_of(&self, name: &str) -> bool {
+        let tested = self.pipelines.iter().filter(|it| it.is_tested);
+        let mut calls = tested.flat_map(|it| it.elements.iter().flatten());
+        calls.any(|at| program(&self.calls[*at].words).0 == name)
+    }
+
     /// Whether the command starts a job with `&`.
     pub(crate) fn has_job(&self) -> bool {
         self.has_job

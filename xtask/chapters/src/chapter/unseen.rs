@@ -4,6 +4,7 @@
 use super::attributes::KNOWN;
 use super::block::{Block, Skipped};
 use super::markup::Part;
+use super::own_programs::OwnPrograms;
 use super::source::{self, Source};
 use crate::problem::Problem;
 
@@ -40,12 +41,12 @@ pub(super) fn problems(source: &Source, fences: &[(usize, usize)]) -> Vec<Proble
 }
 
 /// The fences that look like commands, and are none of these blocks.
-pub(super) fn skipped(source: &Source, blocks: &[Block]) -> Vec<Skipped> {
+pub(super) fn skipped(source: &Source, blocks: &[Block], own: &OwnPrograms) -> Vec<Skipped> {
     let (mut found, mut line) = (Vec::new(), 0);
     while line < source.lines.len() {
         if let Some(code) = Part::fence(&source.lines, line) {
-            if code.looks_runnable() && blocks.binary_search_by_key(&line, |it| it.span.0).is_err()
-            {
+            let has_commands = code.looks_runnable() || own.are_called_in(&code);
+            if has_commands && blocks.binary_search_by_key(&line, |it| it.span.0).is_err() {
                 found.push(code.skipped(source, "it is no `console` block"));
             }
             line = code.span.1;

@@ -38,6 +38,10 @@ pub(crate) fn differing(
     files: &BTreeMap<String, FileRecord>,
     html: &str,
 ) -> Vec<String> {
+    if !chapter.header.dialect.is_recorded {
+        return Vec::new();
+    }
+
     let blocks = || chapter.blocks.iter();
     let steps = |block: &Block| -> &[StepRecord] {
         let own = record.blocks.iter().find(|one| Some(&one.id) == block.id.as_ref());

@@ -53,7 +53,11 @@ pub(crate) fn missed(chapters: &[&Chapter], bounds: &Bounds) -> Vec<String> {
         })
     };
     let fails = |exit: Option<i64>| exit.is_some_and(|exit| exit != 0);
-    let running = chapters.iter().filter(|chapter| chapter.blocks.iter().any(recorded)).count();
+    let runs = |chapter: &Chapter| {
+        let needs_record = chapter.header.dialect.is_recorded;
+        chapter.blocks.iter().any(|it| if needs_record { recorded(it) } else { it.has_result() })
+    };
+    let running = chapters.iter().filter(|chapter| runs(chapter)).count();
     let failures = consoles().filter(|one| one.steps.iter().any(|step| fails(step.exit))).count();
     let waits = consoles().filter(|one| one.eventually.is_some()).count();
     let mut missed = Vec::new();

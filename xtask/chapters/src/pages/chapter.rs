@@ -121,14 +121,19 @@ pub(crate) fn page(
 
 /// The index of the title's last line. Without a title, that of the header.
 fn title_end(chapter: &Chapter) -> usize {
-    use pulldown_cmark::{Event, Parser, Tag};
     let text = chapter.source.text();
-    let first = Parser::new(&text).into_offset_iter().find_map(|(event, range)| match event {
+    after_title(&text).map_or(0, |end| text[..end].trim_end().matches('\n').count())
+}
+
+/// The offset after the heading with which a text starts.
+pub(super) fn after_title(text: &str) -> Option<usize> {
+    use pulldown_cmark::{Event, Parser, Tag};
+    let first = Parser::new(text).into_offset_iter().find_map(|(event, range)| match event {
         Event::Start(Tag::Heading { .. }) => Some(Some(range.end)),
         Event::Start(Tag::Paragraph | Tag::CodeBlock(_)) => Some(None),
         _ => None,
     });
-    first.flatten().map_or(0, |end| text[..end].trim_end().matches('\n').count())
+    first.flatten()
 }
 
 /// Indents the HTML of a block that is in a list, so that the list goes on after it. The text of a

@@ -10,6 +10,7 @@ use super::library::{Library, Page};
 use super::provenance;
 use crate::chapter::block::{Action, Block, Chapter};
 use crate::output::recording;
+use crate::output::topology::escape;
 use crate::problem::{self, Problem};
 use crate::records::compare;
 use crate::{checked, manual};
@@ -39,7 +40,7 @@ pub fn render_all(library: &Library, is_draft: bool) -> anyhow::Result<BTreeMap<
             || page.chapter.source.lines[0].contains(lab::project::CHAPTER_HEADER)
             || !page.chapter.blocks.is_empty()
     };
-    for page in all.iter().filter(is_ours) {
+    for page in all.iter().filter(|page| page.chapter.header.dialect.is_recorded).filter(is_ours) {
         let record = library.record(&page.chapter.name)?;
         let files = library.files(&page.chapter);
         let (record, files) = (&record, &files);
@@ -84,6 +85,26 @@ pub(crate) fn replayed(
         }
     }
     Ok(replayed)
+}
+
+/// The line that says when it was checked, for each page with marks that has passed as it is. The
+/// keys are those of [`render_all`].
+pub fn checked_lines(library: &Library) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut lines = BTreeMap::new();
+    for Page { path, chapter } in library.pages()? {
+        if !chapter.header.dialect.is_recorded {
+            lines.extend(checked::line(library, &chapter).map(|line| (path, line)));
+        }
+    }
+    Ok(lines)
+}
+
+/// Puts one of the [`checked_lines`] below the title. The page gets no style sheet, so that the
+/// rest of it looks as before.
+pub fn with_checked_line(text: &str, line: &str) -> String {
+    let (title, rest) = text.split_at(chapter::after_title(text).unwrap_or(0));
+    let style = "font-size: 0.85em; opacity: 0.8";
+    format!("{title}\n\n<p class=\"checked\" style=\"{style}\">{}</p>\n\n{rest}", escape(line))
 }
 
 /// Finds the lines of the recording that a block plays again.

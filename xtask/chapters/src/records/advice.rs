@@ -2,6 +2,7 @@
 
 use super::StepRecord;
 use crate::chapter::block::Chapter;
+use crate::chapter::markup::client_prompt;
 
 /// What programs print if they cannot look up a name. They share no exit code for that.
 const LOOKUP_FAILURES: [&str; 5] = [
@@ -18,7 +19,11 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
     let expect = match is_last {
         true => format!("if this exit code is right, add exit={} to the block", got.exit),
         false if chapter.header.dialect.has_marks => {
-            format!("if this exit code is right, end the block here, and give it exit={}", got.exit)
+            format!(
+                "if this exit code is right, mark the block with `run exit={}`; in a script without \
+                 prompts, only the last command may fail",
+                got.exit
+            )
         }
         false => {
             format!("if this exit code is right, add the line `? {}` after the output", got.exit)
@@ -29,7 +34,9 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
     let has_prompt = got.command.split(' ').next().is_some_and(|it| it.ends_with(['#', '$']));
     let has_placeholder = crate::draft::placeholders(&got.command)
         .any(|it| !chapter.header.values.has(it) && has_printed("No such file"));
-    if chapter.header.dialect.has_marks
+    if chapter.header.dialect.has_marks && client_prompt(&got.command).is_some() {
+        "mark the session of a client with `run into=COMMAND prompt='REGEX'`".to_owned()
+    } else if chapter.header.dialect.has_marks
         && (has_prompt || has_placeholder || has_printed("bash: syntax error"))
     {
         "give a placeholder its value with `values` in the header, name another prompt with \

@@ -15,7 +15,7 @@ use lab::Debian;
 
 /// The runner's version, which is part of every cache key. Increase it when you change how chapters
 /// are run or compared.
-const RUNNER: &str = concat!("4 ", env!("CARGO_PKG_VERSION"));
+const RUNNER: &str = concat!("5 ", env!("CARGO_PKG_VERSION"));
 /// The name of the cache file, in the folder for the book's generated files.
 const FILE: &str = "cache.json";
 

@@ -101,8 +101,8 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
         let trouble = seen.trouble.clone()?;
         return Some(drift(block.span.0, trouble, Vec::new()));
     };
-    for (step, got) in console.steps.iter().zip(&seen.steps) {
-        let wrong_exit = step.exit.filter(|exit| *exit != got.exit);
+    for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
+        let wrong_exit = missed_exit(console, &seen.steps, number);
         let matches = unchecked(block, step) || fits(console, step, &got.lines);
         if wrong_exit.is_none() && matches {
             continue;
@@ -156,8 +156,13 @@ fn missing(chapter: &Chapter, console: &Console, step: &Step, actual: &[String])
     let start = |line: &str| line.chars().take(COMPARED_MAX).collect::<String>();
     let wanted = start(&step.expected[at]);
     let likeness = |line: &&String| strsim::sorensen_dice(&wanted, &start(line));
-    let nearest = actual.iter().rev().max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-    let place = chapter.source.at(step.first + at);
+    let place = chapter.source.at(step.line_of(at));
+    if wanted.trim().is_empty() {
+        return vec![format!("  missing: an empty line  ({place})")];
+    }
+
+    let with_text = actual.iter().rev().filter(|line| !line.trim().is_empty());
+    let nearest = with_text.max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
     let first = format!("  missing: {}  ({place})", step.expected[at]);
     [first].into_iter().chain(nearest.map(|line| format!("  nearest: {line}"))).collect()
 }
@@ -195,12 +200,32 @@ pub(crate) fn is_right(console: &Console, step: &Step, lines: &[String]) -> bool
 
 /// Whether a command of the block did not end, or ended with an unexpected exit code.
 pub(crate) fn has_failed(block: &Block, seen: &Seen) -> bool {
-    let steps = match &block.action {
-        Action::Console(console) => console.steps.as_slice(),
-        _ => &[],
+    let has_wrong_exit = |console: &Console| {
+        (0..seen.steps.len()).any(|number| missed_exit(console, &seen.steps, number).is_some())
     };
-    let is_wrong = |(step, got): (&Step, &StepRecord)| step.exit.is_some_and(|it| it != got.exit);
-    seen.trouble.is_some() || steps.iter().zip(&seen.steps).any(is_wrong)
+    seen.trouble.is_some() || block.console().is_some_and(has_wrong_exit)
+}
+
+/// The exit code that the step at `number` should have had, if it has a wrong one.
+pub(crate) fn missed_exit(console: &Console, got: &[StepRecord], number: usize) -> Option<i64> {
+    let step = console.steps.get(number)?;
+    let exit = got.get(number)?.exit;
+    let expected = step.exit.filter(|expected| *expected != exit)?;
+    let Some(failure) = console.page.as_ref().and_then(|page| page.failure) else {
+        return Some(expected);
+    };
+
+    let failures = got.iter().filter(|it| it.exit != 0).count();
+    let is_right = if exit == 0 {
+        failures > 0 || failure.may_be_elsewhere
+    } else {
+        // A silent failure beside the one that the page means is a mistake.
+        let next = console.steps.get(number + 1);
+        let is_shown = step.expects_text() || next.is_some_and(|it| it.command.contains("$?"));
+        let is_only = failures == 1 && !failure.may_be_elsewhere;
+        failure.code.is_none_or(|code| code == exit) && (is_shown || is_only)
+    };
+    (!is_right).then_some(expected)
 }
 
 /// Shows a failed command with its output, whatever the chapter expects. Of a long output, it shows
@@ -234,7 +259,8 @@ pub(crate) fn fits(console: &Console, step: &Step, lines: &[String]) -> bool {
 }
 
 fn accept(chapter: &Chapter, block: &Block) -> String {
-    if !chapter.header.dialect.is_recorded {
+    // Outside a book, the name of a page is its path.
+    if *chapter.name == *chapter.source.at(0).file {
         return format!("{} {}", Hint::Accept, lab::quoted(&chapter.name));
     }
     if !chapter.header.dialect.is_explicit {
@@ -278,7 +304,7 @@ fn difference(
     // Sorted lines keep the numbers that they have in the chapter.
     let index = |at: usize| {
         let written = || step.expected.iter().position(|line| *line == expected[at]);
-        step.first + (console.how == Match::Unordered).then(written).flatten().unwrap_or(at)
+        step.line_of((console.how == Match::Unordered).then(written).flatten().unwrap_or(at))
     };
     let number = |at: usize| chapter.source.at(index(at)).line;
     for op in ops {

@@ -1,9 +1,9 @@
 //! Corrects the wrong lines of output that a page shows, with real text.
 
 use super::bless::{self, Edit};
-use super::compare::{Seen, fits, is_right, misindented};
-use super::{StepRecord, wildcards};
-use crate::chapter::block::{Action, Block, Chapter, Console, Step};
+use super::compare::{Seen, fits, is_right, misindented, missed_exit};
+use super::{StepRecord, hidden, wildcards};
+use crate::chapter::block::{Action, Block, Chapter, Console, Layout, Step};
 use crate::chapter::markup::{NamedPrompt, is_remark};
 use crate::chapter::pattern::{Match, Op, Pattern};
 
@@ -24,13 +24,17 @@ pub(super) fn of(
     if block.at.file != chapter.source.at(0).file {
         return Err("correct this block with an `accept` of its own page".to_owned());
     }
+    if console.steps.last().is_some_and(|step| step.layout != Layout::Visible) {
+        return Ok(Vec::from_iter(hidden::edit(chapter, block, seen, again)));
+    }
+
     let first = block.frame.body.iter().find(|line| !is_remark(line));
     let has_named_prompts = first.is_some_and(|line| NamedPrompt::of(line).is_some());
     let frame = page.output.as_ref().unwrap_or(&block.frame);
     for (number, ((step, got), real)) in
         console.steps.iter().zip(&seen.steps).zip(&seen.real).enumerate()
     {
-        if !step.is_checked || step.exit.is_some_and(|exit| exit != got.exit) {
+        if !step.is_checked || missed_exit(console, &seen.steps, number).is_some() {
             continue;
         }
         let mut new = step.clone();

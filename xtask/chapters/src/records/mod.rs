@@ -9,6 +9,7 @@ pub(crate) mod bless;
 pub(crate) mod cache;
 pub(crate) mod compare;
 mod corrections;
+pub(crate) mod hidden;
 #[cfg(test)]
 mod mutation_tests;
 mod quote;

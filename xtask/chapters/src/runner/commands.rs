@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 
 use super::session::{Ended, Progress};
-use super::{Player, captured_values};
-use crate::chapter::block::{Block, Console, Mode, Role, Step};
+use super::{Player, Stop, captured_values, http};
+use crate::chapter::block::{Block, Console, Finding, Layout, Mode, Role, Step};
 use crate::chapter::dialect::Lifetime;
 use crate::records::StepRecord;
 use crate::records::compare::{self, Seen};
@@ -30,6 +30,7 @@ impl Player<'_> {
             Mode::Start(name) => self.begin(block, console, name, is_new, seen),
             Mode::Stop { name, signal } => self.end(block, console, name, signal, seen),
         };
+        self.close_client(console);
         seen.findings.extend(console.page.iter().flat_map(|page| page.findings.clone()));
         result?;
         self.capture(block, console, seen)
@@ -76,7 +77,10 @@ impl Player<'_> {
                 };
                 console.steps.iter().zip(&seen.steps).all(fits)
             };
-            let is_clean = seen.findings.is_empty() || console.is_lenient || !self.run.is_strict;
+            // `accept` must wait for the result that a strict check will wait for.
+            let is_strict = self.run.is_strict
+                || (self.run.stop == Stop::AtFailure && self.chapter.header.is_strict && !is_new);
+            let is_clean = seen.findings.is_empty() || console.is_lenient || !is_strict;
             let is_done =
                 result.is_ok() && is_right && is_clean && !compare::has_failed(block, seen);
             let has_given_up = self.audience.as_ref().is_some_and(|it| it.has_given_up());
@@ -100,25 +104,35 @@ impl Player<'_> {
     ) -> anyhow::Result<()> {
         let mut shells = self.open(block, console)?;
         let mut whole = vec![Ended::new(Progress::Done(0), Vec::new()); self.nodes(block).len()];
+        let mut client = None;
+        let mut http_errors = Vec::new();
         for (number, step) in steps.iter().enumerate() {
             let limit = self.time_left()?.min(console.timeout);
             if step.role != Role::Output {
                 self.tell(|audience| audience.command(&step.command));
             }
             let ended = match step.role {
-                Role::Output => std::mem::take(&mut whole),
+                Role::Output => {
+                    if step.layout != Layout::Visible {
+                        for all in &mut whole {
+                            all.lines.retain(|line| !http::is_meter(line));
+                        }
+                    }
+                    std::mem::take(&mut whole)
+                }
                 Role::Command => self.execute(block, console, step, &mut shells, limit)?,
                 Role::Dialogue | Role::Typed => {
-                    if step.role == Role::Dialogue {
-                        shells = vec![self.open_dialogue(block, console, step)?];
-                    }
-                    let session = shells.first_mut().context("no command takes this line")?;
-                    let is_last = steps.get(number + 1).is_none_or(|next| next.role != Role::Typed);
-                    vec![self.converse(session, (block, console), (step, is_last), limit, seen)?]
+                    vec![self.converse(block, number, &mut client, limit, seen)?]
                 }
             };
-            for (all, one) in whole.iter_mut().zip(&ended) {
-                all.lines.extend_from_slice(&one.lines);
+            // The greeting of a client that starts in the prose is no output of the block.
+            if number > 0 || !console.client().is_some_and(|client| client.is_implied) {
+                for (all, one) in whole.iter_mut().zip(&ended) {
+                    all.lines.extend_from_slice(&one.lines);
+                }
+            }
+            for (node, one) in self.nodes(block).iter().zip(&ended) {
+                http_errors.extend(http::errors(number, node, &one.signs));
             }
             self.watch_jobs(block, console, step, &ended);
             self.note(block, console, step, &ended, seen)?;
@@ -128,6 +142,11 @@ impl Player<'_> {
             if self.lifetime() == Lifetime::Command {
                 self.capture(block, console, seen)?;
             }
+        }
+
+        // A later step may show the error, so this waits for the end of the block.
+        if let Some(finding) = http_errors.iter().find_map(|it| it.finding(block, &seen.steps)) {
+            seen.findings.push(Finding { text: self.stage.generalise(&finding.text), ..finding });
         }
         Ok(())
     }

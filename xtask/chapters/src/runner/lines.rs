@@ -47,11 +47,16 @@ impl<'a> Player<'a> {
                 |(at, line)| {
                     let text =
                         format!("the output has another indentation: `{}`", record.lines[*line]);
-                    Finding::new(step.first + at, text, "correct the line, or let `accept` do that")
+                    Finding::new(
+                        step.line_of(*at),
+                        text,
+                        "correct the line, or let `accept` do that",
+                    )
                 },
             ));
         }
-        if step.exit == Some(0) && record.exit == 0 {
+        let may_succeed = console.page.as_ref().is_some_and(|page| page.failure.is_some());
+        if step.exit.is_some_and(|exit| exit == 0 || may_succeed) && record.exit == 0 {
             seen.findings.extend(self.inner_failure(block, step, ended, &record.lines));
         }
         seen.steps.push(record);

@@ -5,7 +5,9 @@ mod as_written;
 mod background;
 mod captured_values;
 mod commands;
+mod dialogue;
 mod files;
+mod http;
 pub(crate) mod input_files;
 mod lines;
 pub(crate) mod parallel;
@@ -116,6 +118,8 @@ pub(crate) struct Left {
     states: BTreeMap<Seat, String>,
     /// The lasting shells of a page.
     shells: BTreeMap<Seat, Shared>,
+    /// The clients whose sessions a later block continues.
+    clients: Vec<dialogue::OpenClient>,
     /// The background commands of version 2.
     background: Vec<survival::Background>,
     /// The jobs that commands have started with `&`.
@@ -156,7 +160,9 @@ impl Left {
 pub(crate) fn go_back(stage: &dyn Stage, left: &mut Vec<Left>, first: usize) {
     let Some(mut last) = left.drain(first.min(left.len())..).next_back() else { return };
     last.end_servers(stage, &(first..usize::MAX));
+    last.clients.iter().for_each(dialogue::OpenClient::kill);
     if let Some(kept) = left.last_mut() {
+        kept.clients.clear();
         // A shell stays only for its jobs. A new one starts from the state before the block.
         last.shells.retain(|seat, _| last.jobs.iter().any(|job| job.seat == *seat));
         (kept.shells, kept.background, kept.jobs) = (last.shells, last.background, last.jobs);
@@ -185,6 +191,9 @@ pub(crate) fn resume(
         _ => None,
     };
     let clips: Vec<Range<usize>> = chapter.blocks.iter().filter_map(clip).collect();
+    if left.is_empty() && chapter.header.machines.is_some() {
+        http::watch(stage);
+    }
     if left.is_empty() && !clips.is_empty() {
         stage.record();
     }
@@ -201,7 +210,7 @@ pub(crate) fn resume(
         let is_new = run.new.contains(&index);
         player.index = index;
         player.release(block);
-        let mut seen = player.block(block, is_new);
+        let seen = player.block(block, is_new);
         left.push(player.left.clone());
         let has_failed = compare::has_failed(block, &seen);
         let is_judged = index >= run.blocks.start;
@@ -211,7 +220,7 @@ pub(crate) fn resume(
             continue;
         }
         let drift = compare::run(chapter, block, &seen).filter(|_| has_failed || !is_new);
-        let findings = std::mem::take(&mut seen.findings);
+        let findings = seen.findings.clone();
         outcome.seen.insert(index, seen);
         let before = outcome.drifts.len();
         outcome.drifts.extend(drift);

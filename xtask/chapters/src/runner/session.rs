@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use lab::{Attachment, COMMAND_MARK, Next};
 use regex::Regex;
 
+use super::http;
 use super::single::Echo;
 use super::stage::{Process, Stage};
 use super::traps::{self, Sign};
@@ -55,6 +56,8 @@ impl Script {
         text.push_str(&start(self.restore.as_deref(), self.user.as_deref(), mark));
         if self.is_watched {
             let _ok = write!(text, "; {}", traps::install());
+        } else {
+            let _ok = write!(text, "; {}", http::open_notes());
         }
         for (number, (command, expected)) in self.commands.iter().enumerate() {
             let save = self.save.as_ref().filter(|_| number + 1 == self.commands.len());
@@ -67,6 +70,7 @@ impl Script {
                 true => (traps::depth(command), format!("{} {save}", traps::REPORT)),
                 false => (String::new(), save),
             };
+            let save = format!("{} {save}", http::REPORT);
             let command = format!("{}\"$__command_{number}\"", traps::replay(command));
             let _ok = write!(text, "; {depth}{}", run(&command, self.stderr, &save, &stop));
         }
@@ -197,7 +201,7 @@ pub(crate) struct Session {
     /// The lines of the current command. They keep their colours.
     pub(crate) lines: Vec<String>,
     /// What the traps have seen during the current command.
-    signs: Vec<Sign>,
+    pub(crate) signs: Vec<Sign>,
     /// The last lines that the jobs of a lasting shell have printed between its commands.
     pub(crate) between: Vec<String>,
     /// Whether the last line was empty. That line is held back, because each mark starts with a
@@ -269,7 +273,7 @@ impl Session {
         self.set_aside();
         let text = lab::quoted(&traps::completed(command));
         let quoted = format!("{}{text} </dev/null", traps::replay(command));
-        let before = format!("{} {}", traps::REPORT, copy_state(save));
+        let before = format!("{} {} {}", traps::REPORT, http::REPORT, copy_state(save));
         self.type_in(&format!("{}{}\n", traps::depth(command), run(&quoted, stderr, &before, "")));
     }
 

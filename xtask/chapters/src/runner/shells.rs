@@ -4,18 +4,14 @@ use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::anyhow;
 
 use super::session::{Ended, Progress, Script, Session};
 use super::{HOME, Player, Seat, locked};
 use crate::chapter::attributes;
-use crate::chapter::block::{Block, Console, Place, Role, SECOND, Stderr, Step};
+use crate::chapter::block::{Block, Console, Place, SECOND, Stderr, Step};
 use crate::chapter::dialect::Lifetime;
-use crate::records::compare::Seen;
 use lab::Output;
-
-/// With so many rows, no program starts a pager.
-const TERMINAL: (u16, u16) = (80, 10_000);
 
 impl Player<'_> {
     pub(super) fn lifetime(&self) -> Lifetime {
@@ -173,71 +169,6 @@ impl Player<'_> {
             user: seat.1,
             ..Script::default()
         })
-    }
-
-    /// Starts a command that the next steps type into.
-    pub(super) fn open_dialogue(
-        &self,
-        block: &Block,
-        console: &Console,
-        step: &Step,
-    ) -> anyhow::Result<Session> {
-        let node = self.nodes(block).pop().context("the block has no node")?;
-        let script = self.script(&node, console, std::slice::from_ref(step))?;
-        let script = Script { terminal: Some(TERMINAL), is_dumb: true, ..script };
-        self.start_shell(&node, &script)
-    }
-
-    /// Types a line if the step is one, and reads up to the next prompt. Ends the dialogue after
-    /// its last line.
-    pub(super) fn converse(
-        &mut self,
-        session: &mut Session,
-        (block, console): (&Block, &Console),
-        (step, is_last): (&Step, bool),
-        limit: Duration,
-        seen: &mut Seen,
-    ) -> anyhow::Result<Ended> {
-        let until = Instant::now() + limit;
-        let prompt = console.page.as_ref().and_then(|page| page.prompt.as_ref());
-        let is_prompt = |line: &str| {
-            let line = self.stage.generalise(line);
-            prompt
-                .and_then(|it| it.find(&line))
-                .is_some_and(|it| line[it.end()..].trim().is_empty())
-        };
-        let mut end = None;
-        // A last prompt that stands alone only shows that the program waits.
-        if !(is_last && step.command.is_empty()) {
-            if step.role == Role::Typed {
-                let text = self.with_values(&step.command, &self.nodes(block)[0])?;
-                session.type_in(&format!("{}\n", self.filled(&self.stage.localise(&text))));
-            }
-            end = session.wait_for_prompt(&is_prompt, until);
-        }
-        let lines = std::mem::take(&mut session.lines);
-        let why = match end {
-            None if is_last => {
-                session.type_in("\u{4}");
-                return Ok(Ended::new(session.finish(until).end, lines));
-            }
-            None => return Ok(Ended::new(Progress::Done(0), lines)),
-            Some(Progress::Done(code)) if !is_last => {
-                format!("the command has ended with exit code {code}, before its next prompt")
-            }
-            Some(Progress::Late) => {
-                self.is_stuck = true;
-                let limit = humantime::format_duration(console.timeout);
-                let last = lines.last().map_or("", String::as_str);
-                format!(
-                    "no prompt within {limit}; the last line is `{}`",
-                    self.stage.generalise(last)
-                )
-            }
-            Some(end) => return Ok(Ended::new(end, lines)),
-        };
-        seen.unfinished = lines.iter().map(|line| self.stage.generalise(line)).collect();
-        bail!(why)
     }
 }
 

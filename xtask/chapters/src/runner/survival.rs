@@ -10,7 +10,7 @@ use lab::{EventKind, Power};
 use super::session::{Ended, Progress, Session};
 use super::stage::Stage;
 use super::traps::Sign;
-use super::{ASK, Left, Outcome, Player, Seat, Shared, locked};
+use super::{ASK, Left, Outcome, Player, Seat, Shared, http, locked};
 use crate::chapter::block::{Action, Block, Console, Finding, Mode, Place, Step};
 use crate::chapter::syntax::{self, Command};
 use crate::output::colour;
@@ -204,6 +204,7 @@ impl Player<'_> {
     pub(super) fn release(&mut self, block: &Block) {
         self.left.shells.retain(|(node, _), _| !clears(block, node));
         self.left.jobs.retain(|job| !clears(block, &job.seat.0));
+        self.left.clients.retain(|client| !clears(block, &client.seat.0));
         if self.left.background.is_empty() && self.left.jobs.is_empty() {
             return;
         }
@@ -278,6 +279,16 @@ impl Player<'_> {
         let printed = command.shown.iter().chain(&session.lines);
         let output = Vec::from_iter(printed.map(|it| self.line(block, it, false).compared()));
         if code == 0 {
+            let errors = http::errors(steps(block).len() - 1, &command.node, &session.signs);
+            let got = outcome.seen.get(&command.block).map_or(&[][..], |seen| &seen.steps);
+            let is_shown_later = stop.is_some_and(Step::expects_text);
+            if !is_shown_later
+                && let Some(finding) = errors.iter().find_map(|it| it.finding(block, got))
+            {
+                let text = self.stage.generalise(&finding.text);
+                return self.report(block, Finding { text, output, ..finding }, outcome);
+            }
+
             // A `stop` that shows output waits for the result of a command.
             let is_awaited = stop.is_some_and(|it| !it.expected.is_empty() || it.exit.is_none());
             if !is_awaited && !command.is_asked && !is_client(step) {

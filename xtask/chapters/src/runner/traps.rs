@@ -3,10 +3,11 @@
 //! Traps of bash note each failure, the exit codes of each pipeline, and each new job. They change
 //! no exit code and no output, which `set -e` and `pipefail` would. Other shells report only jobs.
 
+use super::http;
 use crate::chapter::syntax::{self, Command};
 
 /// For all shells. The notes go into a file, because the output of a subshell may be captured.
-const JOBS: &str = r#"__log=/dev/shm/.quorate-book-signs-$$; __job=;
+const JOBS: &str = r#"__log=/dev/shm/.quorate-book-signs-$$; __job=; __http=;
 __jobs() { [ "${!:-}" = "$__job" ] || { __job=$!; echo "job $!" >>"$__log"; }; }"#;
 
 /// For bash. `__ran` holds the programs of the last commands. A failure in a file that the page
@@ -39,15 +40,22 @@ const BROKEN_PIPE: i64 = 141;
 
 /// Shell text of one line that sets the traps.
 pub(super) fn install() -> String {
-    let traps = lab::quoted(&format!("{TRAPS}; {ON_ERROR}"));
+    let http = http::open_notes();
+    let traps = lab::quoted(&format!("{http}; {TRAPS}; {ON_ERROR}"));
     format!("{JOBS}; [ -z \"${{BASH-}}\" ] || eval {traps}").replace('\n', " ")
 }
 
 /// Shell text that lets the traps look into the functions and subshells of this command. A job
-/// with traps would not replace its subshell, and `kill $!` would miss it.
+/// with traps would not replace its subshell, and `kill $!` would miss it. Also lists the jobs
+/// whose requests `curl.sh` must ignore.
 pub(super) fn depth(command: &str) -> String {
-    let sign = if Command::of(command).has_job() { '+' } else { '-' };
-    format!("{{ [ -z \"${{BASH-}}\" ] || set {sign}ET; }} 2>/dev/null; ")
+    let has_job = Command::of(command).has_job();
+    let sign = if has_job { '+' } else { '-' };
+    let ignored = if has_job { "echo off" } else { "jobs -rp; echo ${!:-}" };
+    format!(
+        "{{ [ -z \"${{BASH-}}\" ] || set {sign}ET; \
+         [ -z \"$__http\" ] || {{ {ignored}; }} >|\"$__http\"; }} 2>/dev/null; "
+    )
 }
 
 /// The command, followed by one that keeps `$?`, `$_` and `PIPESTATUS`. `eval` would replace them.
@@ -77,6 +85,8 @@ pub(crate) enum Sign {
     Pipe { codes: Vec<i64>, ran: Vec<String> },
     /// A job with this process ID has started.
     Job(i64),
+    /// `curl` has received an answer.
+    Http(http::Answer),
 }
 
 impl Sign {
@@ -89,6 +99,7 @@ impl Sign {
                 codes: number.split(',').map(|code| code.parse().ok()).collect::<Option<_>>()?,
                 ran: text.split(' ').map(str::to_owned).collect(),
             }),
+            "http" => http::Answer::parse(rest).map(Sign::Http),
             "job" => number.parse().ok().map(Sign::Job),
             _ => None,
         }
@@ -122,7 +133,7 @@ pub(super) fn failure(text: &str, signs: &[Sign], output: &[String]) -> Option<F
             is_failure.then(|| Failure { command: command.clone(), code: *code })
         }
         Sign::Pipe { codes, ran } => in_pipeline(&whole, codes, ran, output),
-        Sign::Job(_) => None,
+        Sign::Job(_) | Sign::Http(_) => None,
     })
 }
 

@@ -12,7 +12,7 @@ use super::{Options, Played, Purpose, chosen, held, note, play, prepare};
 use crate::chapter::block::Chapter;
 use crate::library::{Files, Library, Page};
 use crate::problem::printable;
-use crate::records::{bless, compare};
+use crate::records::{bless, compare, hidden};
 use crate::runner::{Outcome, parallel};
 use crate::{plain, provenance, records};
 
@@ -29,12 +29,19 @@ pub struct Manner {
     /// that the pages show
     #[arg(long)]
     pub fresh: bool,
+    /// In pages, also record the output of the blocks that show none, in comments that readers do
+    /// not see
+    #[arg(long)]
+    pub hidden: bool,
 }
 
 /// Runs chapters, shows the differences, and writes the new output into each chapter's text and
 /// record file.
 pub fn bless(library: &Library, options: &Options, manner: Manner) -> anyhow::Result<ExitCode> {
-    let pages = chosen(&library.pages_with(&options.chapter)?, options)?;
+    let mut pages = chosen(&library.pages_with(&options.chapter)?, options)?;
+    if manner.hidden {
+        pages.iter_mut().for_each(|page| hidden::collect(&mut page.chapter));
+    }
     if !manner.yes && library.is_own() && provenance::changed(library, "examples") == Some(true) {
         let text = "examples/ has uncommitted changes; commit them, or pass --yes";
         return Err(Exit::error(Exit::FAILED, text));
@@ -62,17 +69,35 @@ pub fn bless(library: &Library, options: &Options, manner: Manner) -> anyhow::Re
             std::thread::sleep(LATER);
             outcome.again = play(library, page, options, Purpose::AcceptAgain)?.outcome.seen;
         }
-        let _alone = held(&writing);
+
+        // The new output may have settled a finding. A hidden one may vary more than two runs show.
+        let needs_check = (library.is_strict(chapter) && !outcome.warnings.is_empty())
+            || (manner.hidden && changes_text);
+        let alone = held(&writing);
         let played = Played { outcome, ..Played::idle(page) };
-        match accept(library, played, &files, manner)? {
-            Some(Accepted { page, is_whole: true }) if chapter.header.dialect.is_recorded => {
-                write_plain(library, &page.chapter, manner)
-            }
-            accepted => Ok(accepted.is_some_and(|accepted| accepted.is_whole)),
+        let Some(Accepted { page, is_whole: true }) = accept(library, played, &files, manner)?
+        else {
+            return Ok(false);
+        };
+        if chapter.header.dialect.is_recorded && !write_plain(library, &page.chapter, manner)? {
+            return Ok(false);
         }
+        drop(alone);
+        if needs_check { passes_check(library, &page, options) } else { Ok(true) }
     };
     let good = parallel::each(&pages, options.jobs, &one)?.into_iter().all(|good| good);
     Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
+}
+
+/// Checks a chapter that has just been accepted, and reports what still fails.
+fn passes_check(library: &Library, page: &Page, options: &Options) -> anyhow::Result<bool> {
+    note(options, &format!("{}: checking the result", page.chapter.name));
+    let options = &Options { keep_going: true, ..options.clone() };
+    let drifts = play(library, page, options, Purpose::Check(&Mutex::default()))?.drifts;
+    for drift in &drifts {
+        eprintln!("a check still fails: {}", library.report(drift).trim_end());
+    }
+    Ok(drifts.is_empty())
 }
 
 /// Writes the listings and tables into a recorded chapter. Returns false if wrong ones stay.

@@ -220,7 +220,7 @@ pub fn verify(
             return Ok(Played { lacking: Some(why), ..Played::idle(page) });
         }
         let key = held(&memory).key(library, page, &image);
-        let inputs = whole.then(|| checked::inputs(library, &page.chapter));
+        let inputs = (whole || !library.is_book()).then(|| checked::inputs(library, &page.chapter));
         let tried = play(library, page, options, Purpose::Check(&stamp));
         let mut played = second_try::playable(page, &logs, options, tried)?;
         if page.chapter.header.dialect.is_recorded {
@@ -257,7 +257,9 @@ pub fn verify(
         let wrong = overall(library, have_all_run.then_some(&fired))?;
         wrong.iter().for_each(|wrong| eprintln!("error: {wrong}"));
         good &= wrong.is_empty();
-        if good && memory.passed == 0 && options.skip.is_empty() {
+        // The stamp of quorate's own book names the programs of its nodes, so these must have run.
+        let is_complete = memory.passed == 0 || !library.is_own();
+        if good && is_complete && options.skip.is_empty() {
             let stamp = stamp.into_inner().unwrap_or_else(PoisonError::into_inner);
             provenance::finish(library, stamp, all.iter().map(Played::parts))?;
         }
@@ -277,6 +279,18 @@ fn prepare(library: &Library, pages: &[Page], options: &Options) -> anyhow::Resu
             "nothing would run; a page needs `<!-- quorate: nodes = 1 -->` and a shell block";
         let at = pages.first().map(|page| format!("{}:1: ", problem::printable(&page.path)));
         return Err(Exit::error(Exit::FAILED, at.unwrap_or_default() + text));
+    }
+    let lacks_header = |page: &Page| page.chapter.header.making == Making::Nothing;
+    if library.has_marks() && library.pages()?.iter().all(lacks_header) {
+        let sources = library.sources();
+        let here = std::env::current_dir().unwrap_or_default();
+        let short = sources.strip_prefix(here).ok().filter(|it| !it.as_os_str().is_empty());
+        let text = format!(
+            "nothing would run, because no page has a header; let `{} draft {}` propose the comments",
+            lab::surroundings::Hint::Book,
+            short.unwrap_or(&sources).display()
+        );
+        return Err(Exit::error(Exit::FAILED, problem::printable(&text)));
     }
     if library.is_book() && library.language() == Language::Two {
         check_scopes(library)?;
@@ -429,7 +443,8 @@ impl Memory {
         let Some(known) = self.cache.of(&chapter.name, &key).cloned() else { return false };
         let recorded = library
             .record(&chapter.name)
-            .is_ok_and(|record| library.stale(chapter, &record).is_empty());
+            .is_ok_and(|record| library.stale(chapter, &record).is_empty())
+            && checked::has_passed(library, chapter);
         if recorded {
             self.fired.extend(known.fired);
             self.passed += 1;
@@ -541,7 +556,7 @@ fn play(
     let stage = Real::up(library, chapter)?;
     let mut software = None;
     match purpose {
-        Purpose::Check(stamp) if library.is_book() => {
+        Purpose::Check(stamp) => {
             if chapter.header.needs_toolkit() {
                 held(stamp).versions(&stage);
             }
@@ -552,7 +567,7 @@ fn play(
                 stage.exec(&node, SKIP_PROCESSES, lab::STEP_LIMIT)?;
             }
         }
-        Purpose::Check(_) | Purpose::Accept | Purpose::AcceptAgain => {}
+        Purpose::Accept | Purpose::AcceptAgain => {}
     }
     let is_check = matches!(purpose, Purpose::Check(_));
     let stop = if !is_check && chapter.header.dialect.stops_at_failure {
@@ -611,7 +626,13 @@ fn note(options: &Options, text: &str) {
 
 /// The folder where the nodes' logs are saved if the chapter `name` fails.
 pub fn failed(library: &Library, name: &str) -> PathBuf {
-    library.work().join("failed").join(name.replace('/', "-"))
+    let mut folder = name.replace('/', "-");
+    if !library.is_book() {
+        // The pages of all projects share one cache, and many are called README.md.
+        let sum = chapter::digest(&[library.root().join(name).display().to_string()]);
+        folder = format!("{folder}-{}", &sum[..8]);
+    }
+    library.work().join("failed").join(folder)
 }
 
 /// Saves the logs of a failed chapter's nodes, and the output of its servers.
@@ -699,5 +720,11 @@ mod tests {
         let expected = "block b-block is in chapter b, which the other options exclude";
         assert_eq!(choose(&["a"], None), Err(expected.into()));
         assert!(choose(&[], Some("a-block")).is_err());
+    }
+
+    #[test]
+    fn pages_with_one_name_have_their_own_logs() {
+        let library = Library::of_pages(&["src".into()], None).unwrap();
+        assert_ne!(failed(&library, "a/b.md"), failed(&library, "a-b.md"));
     }
 }

@@ -4,8 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Played, second_try};
-use crate::chapter::block::{Action, Block, Chapter, Mode};
+use crate::chapter::block::{Action, Block, Chapter, Mode, Step};
 use crate::chapter::header::Making;
+use crate::chapter::pattern::Match;
 use crate::problem::printable;
 use crate::records::compare::Drift;
 
@@ -53,11 +54,16 @@ fn lacks_header(chapter: &Chapter) -> bool {
         && (chapter.header.dialect.has_marks || !chapter.skipped.is_empty())
 }
 
-/// Whether a page shows the commands of a block, but none of their output.
-fn is_exit_only(block: &Block) -> bool {
-    matches!(&block.action, Action::Console(console)
-        if !block.hide && !matches!(console.mode, Mode::Stop { .. })
-            && console.steps.iter().all(|step| !step.is_checked))
+/// Whether a wrong output would fail a block. `None` if readers see no commands in it.
+fn is_compared(block: &Block) -> Option<bool> {
+    let console = block.console().filter(|_| !block.hide)?;
+    let compares = |step: &Step| {
+        let demands_silence =
+            step.expected.is_empty() && console.how != Match::Subset && console.mode == Mode::Run;
+        step.is_checked && (step.expects_text() || demands_silence)
+    };
+    let is_compared = console.steps.iter().any(compares);
+    (is_compared || !matches!(console.mode, Mode::Stop { .. })).then_some(is_compared)
 }
 
 fn made_by_run(block: &Block) -> bool {
@@ -82,7 +88,9 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     let skipped = || others.iter().flat_map(|chapter| &chapter.skipped);
     let marked = blocks().filter(|block| matches!(block.action, Action::NotRun(_)));
     let not_run = marked.count() + skipped().count();
-    let exit_only = all.iter().flat_map(matched).filter(|block| is_exit_only(block)).count();
+    let passed = Vec::from_iter(all.iter().flat_map(matched).filter_map(is_compared));
+    let compared = passed.iter().filter(|is_compared| **is_compared).count();
+    let exit_only = passed.len() - compared;
     let counts = Counts::of(all);
     let warnings: Vec<&Drift> = all.iter().flat_map(|one| &one.outcome.warnings).collect();
     let absent: Vec<_> = all
@@ -96,7 +104,7 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
                 "label": drift.label, "diff": drift.diff, "next": drift.next})
         };
         let report = serde_json::json!({"v": 1, "blocks": counts.total, "ran": ran,
-            "hidden": hidden, "not_run": not_run, "exit_only": exit_only,
+            "hidden": hidden, "not_run": not_run, "exit_only": exit_only, "compared": compared,
             "without_header": without_header.len(), "lacking": BTreeMap::from_iter(absent),
             "warnings": warnings.iter().map(entry).collect::<Vec<_>>(),
             "second_try": second, "drifted": drifted.iter().map(entry).collect::<Vec<_>>()});
@@ -125,16 +133,17 @@ pub(crate) fn print(all: &[Played], second: &[String], json: bool, took: Duratio
     let pages = some(without_header.len(), &format!("{pages} without a header"));
     let Counts { total, drifted: wrong, matched, .. } = counts;
     let start = format!("{wrong} of {total} blocks drifted");
+    let ran = format!("{compared} compared, {exit_only} only by exit code");
     let took = took.as_secs_f64();
     if chapters().any(|chapter| chapter.header.dialect.has_marks) {
         // Readers do not see a hidden step, so it proves nothing about the page.
         let unseen = all.iter().flat_map(self::matched).filter(|block| block.hide).count();
         let (matched, hidden) = (matched - unseen, some(hidden, "hidden"));
-        let rest = format!("{exit_only} only by exit code{hidden}, {not_run} not run{pages}");
+        let rest = format!("{ran}{hidden}, {not_run} not run{pages}{known}");
         println!("{start}, {matched} matched in {took:.0} s{other}{absent}, {rest}");
     } else {
         let rest = format!("{not_run} not run{pages}{other}{known}{absent}");
-        println!("{start}, {matched} matched, {hidden} hidden, {rest}, {took:.0} s");
+        println!("{start}, {matched} matched, {ran}, {hidden} hidden, {rest}, {took:.0} s");
     }
     drifted.is_empty()
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use super::NO_HEADER;
+use super::shared::Shared;
 use crate::chapter::dialect::Dialect;
 use crate::chapter::header::{self, Header};
 use crate::chapter::markup::Part;
@@ -20,19 +21,23 @@ pub(super) struct Link {
     pub(super) header: Option<Header>,
 }
 
+/// A page with all that runs before it.
+pub(super) struct Chain {
+    pub(super) source: Source,
+    pub(super) links: Vec<Link>,
+    /// The script of the shared settings.
+    pub(super) setup: Option<Part>,
+}
+
 /// The keys of a header, and where it stands.
 type Keys = (toml::Table, At);
 
 /// Returns the pages in the order in which they run. The source starts with the page at `path`.
-pub(super) fn load(
-    path: &str,
-    text: &str,
-    read: Read<'_>,
-) -> Result<(Source, Vec<Link>), Vec<Problem>> {
+pub(super) fn load(path: &str, text: &str, read: Read<'_>) -> Result<Chain, Vec<Problem>> {
     let mut source = Source::of(path, text);
     let Some(keys) = keys_of(&source)? else {
         let lines = 0..source.lines.len();
-        return Ok((source, vec![Link { lines, header: None }]));
+        return Ok(Chain { source, links: vec![Link { lines, header: None }], setup: None });
     };
     let mut pages = vec![(0..source.lines.len(), keys)];
     while let Some((_, (table, at))) = pages.last_mut()
@@ -53,10 +58,19 @@ pub(super) fn load(
         source.lines.extend(earlier.lines);
         source.origins.extend(earlier.origins);
     }
-    let (mut links, mut keys) = (Vec::new(), toml::Table::new());
+
+    let shared = Shared::of(path, read)?;
+    let mut keys = shared.keys.clone();
+    for (_, (own, _)) in &pages {
+        let excluded = header::excluded_by(own);
+        keys.retain(|key, _| !excluded.contains(&key));
+    }
+
+    let mut links = Vec::new();
     let mut time = std::time::Duration::ZERO;
     for (lines, (own, at)) in pages.into_iter().rev() {
         keys.remove("timeout");
+        keys.extend(shared.keys.get("timeout").map(|limit| ("timeout".to_owned(), limit.clone())));
         inherit(&mut keys, own, &relative(path, &at.file));
         let header = header::of_table(&keys, &at)?;
         time += header.timeout;
@@ -65,11 +79,12 @@ pub(super) fn load(
             header: Some(Header { dialect: Dialect::PAGE, timeout: time, ..header }),
         });
     }
-    Ok((source, links))
+    let setup = shared.append_setup(&mut source);
+    Ok(Chain { source, links, setup })
 }
 
 /// The path of `other`, seen from the directory of `page`.
-fn relative(page: &str, other: &str) -> String {
+pub(crate) fn relative(page: &str, other: &str) -> String {
     let (page, other) = (Vec::from_iter(page.split('/')), Vec::from_iter(other.split('/')));
     let directory = &page[..page.len() - 1];
     let common = directory.iter().zip(&other).take_while(|(a, b)| a == b).count();
@@ -77,7 +92,7 @@ fn relative(page: &str, other: &str) -> String {
 }
 
 /// Adds the keys of a page to those of the pages before it. Its files start beside `page`.
-fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
+pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
     for (key, mut value) in own {
         for item in value.as_array_mut().into_iter().flatten() {
             let is_file = |name: &&str| key == "programs" || name.ends_with(".deb");

@@ -1,7 +1,10 @@
-//! Reads a page: a Markdown file outside any book, whose marks stand in comments.
+//! Reads a page: a Markdown file whose marks stand in comments.
 
 mod chain;
+pub(crate) mod comments;
 pub(crate) mod places;
+pub(crate) mod sessions;
+pub(crate) mod shared;
 pub(crate) mod steps;
 #[cfg(test)]
 mod tests;
@@ -10,13 +13,18 @@ use std::collections::BTreeMap;
 
 use regex::Regex;
 
+pub(crate) use self::chain::relative;
 use self::places::{Divider, Share};
 use self::steps::Prompt;
 use super::attributes::{self, Attribute};
-use super::block::{Action, Block, Chapter, Finding, InPage, Mode, Place, Role, Skipped, Step};
+use super::block::{
+    Action, Block, Chapter, Client, Failure, Finding, InPage, Layout, Mode, Place, Role, Skipped,
+    Step,
+};
 use super::dialect::Dialect;
 use super::header::{self, Header, Language, Making};
 use super::markup::{self, Part, is_remark, margin, starts_commands};
+use super::own_programs::OwnPrograms;
 use super::pattern::{Match, Pattern};
 use super::source::{Read, Source};
 use super::syntax::{Command, Login};
@@ -24,16 +32,17 @@ use super::{Reader, digest, sequence};
 use crate::problem::{At, Problem};
 
 /// Each mark with its words.
-pub(super) const MARKS: [(&str, &str); 7] = [
+pub(super) const MARKS: [(&str, &str); 8] = [
     (
         "run",
         "node exit eventually every timeout match stderr capture bg prompt vary user split into \
-         lenient",
+         lenient http",
     ),
     ("output", "match vary"),
+    ("expect", "match vary"),
     ("file", "to node mode owner append replace"),
     ("skip", "reason"),
-    ("setup", "node exit eventually every timeout stderr capture bg user lenient"),
+    ("setup", "node exit eventually every timeout stderr capture bg user lenient http"),
     ("event", "event"),
     ("stop", "stop signal exit timeout"),
 ];
@@ -46,7 +55,7 @@ pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: n
 
 /// Reads a page, with the pages that run before it. A page without a header has no blocks.
 pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Vec<Problem>> {
-    let (source, links) = chain::load(path, text, read)?;
+    let chain::Chain { source, links, setup } = chain::load(path, text, read)?;
     let idle = Header { dialect: Dialect::PAGE, ..header::idle(Language::Two) };
     let mut page = Page {
         source: &source,
@@ -56,18 +65,28 @@ pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Ve
         blocks: Vec::new(),
         skipped: Vec::new(),
         first_shell: None,
+        setup,
+        other_code: Vec::new(),
         problems: Vec::new(),
     };
     for link in links {
         (page.header, page.coming) = (idle.clone(), link.header);
         page.lines = &source.lines[..link.lines.end];
         page.skipped.clear();
+        page.other_code.clear();
         let mut line = link.lines.start + after_front_matter(&source.lines[link.lines]);
         while line < page.lines.len() {
             line = page.part(line)? + 1;
         }
     }
-    let Page { header, mut blocks, skipped, mut problems, .. } = page;
+    let Page { header, mut blocks, mut skipped, other_code, mut problems, .. } = page;
+    let own = OwnPrograms::of(&header, &blocks);
+    for (line, code) in other_code.iter().filter(|(_, code)| own.are_called_in(code)) {
+        skipped.push(Skipped { at: source.at(*line), ..code.skipped(&source, NO_SHELL_BLOCK) });
+    }
+    skipped.sort_by(|a, b| a.at.cmp(&b.at));
+
+    sessions::join(&mut blocks);
     if problems.is_empty() {
         problems = sequence::resolve(&header, &mut blocks);
     }
@@ -80,6 +99,45 @@ pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Ve
         return Err(problems);
     }
     Ok(Chapter { name: path.to_owned(), header, source, blocks, fences: Vec::new(), skipped })
+}
+
+/// The sorts of files in a book.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sort {
+    /// It has no header, and no words in braces.
+    Ordinary,
+    /// It has words in braces.
+    Chapter,
+    /// It has marks, or a header that a chapter cannot have.
+    Page,
+    /// It has only a header in its first line, so the book decides.
+    Either,
+}
+
+impl Sort {
+    pub(crate) fn of(text: &str) -> Sort {
+        let lines = Source::of("", text).lines;
+        let mut sort = Sort::Ordinary;
+        let mut line = 0;
+        while line < lines.len() {
+            if let Some(code) = Part::fence(&lines, line) {
+                if attributes::has_known_word(&code.info) {
+                    return Sort::Chapter;
+                }
+                line = code.span.1;
+            } else if let Some((comment, true)) = Part::comment(&lines, line) {
+                match own_text(&comment) {
+                    Some(text) if super::plain::is_fence(&text) => return Sort::Chapter,
+                    Some(_) if comment.span == (0, 0) || !comment.is_closed => sort = Sort::Either,
+                    Some(_) => sort = Sort::Page,
+                    None => {}
+                }
+                line = comment.span.1;
+            }
+            line += 1;
+        }
+        sort
+    }
 }
 
 /// The text of a header or a mark.
@@ -107,6 +165,10 @@ struct Page<'s> {
     coming: Option<Header>,
     blocks: Vec<Block>,
     skipped: Vec<Skipped>,
+    /// The code that has not the shape of commands, each with its first line.
+    other_code: Vec<(usize, Part)>,
+    /// The script of the shared settings, until it has become a block.
+    setup: Option<Part>,
     /// A shell block that stands before any header.
     first_shell: Option<At>,
     problems: Vec<Problem>,
@@ -153,6 +215,13 @@ impl Words {
         self.values.remove(key).map(Option::unwrap_or_default)
     }
 
+    fn check_dialogue(&self) -> Result<(), Vec<Problem>> {
+        if ["bg", "stderr"].iter().any(|word| self.values.contains_key(*word)) {
+            return Err(one(&self.at, "`prompt` cannot be combined with `bg` or `stderr`"));
+        }
+        Ok(())
+    }
+
     /// The regular expression of a word, after `start`, as the first group.
     fn regex(&mut self, key: &str, start: &str) -> Result<Option<Regex>, Vec<Problem>> {
         let Some(text) = self.take(key) else { return Ok(None) };
@@ -163,6 +232,11 @@ impl Words {
             found => found.map(Some).map_err(|error| one(&self.at, format!("`{key}`: {error}"))),
         }
     }
+}
+
+/// [`sessions::join`] completes the client.
+fn new_client(command: &str, is_implied: bool) -> Client {
+    Client { command: command.to_owned(), is_implied, since: 0, stays_open: false }
 }
 
 fn one(at: &At, message: impl Into<String>) -> Vec<Problem> {
@@ -187,6 +261,10 @@ impl Page<'_> {
             if is_prompt(&lines[line]) && !lines[..line].last().is_some_and(is_prompt) {
                 let command = markup::first_command(&[margin(&lines[line]).1.to_owned()]);
                 self.skipped.push(Skipped { at, command, why: NO_SHELL_BLOCK });
+            } else if let Some(code) = comments::indented_code(lines, line)
+                && !lines[line..=code.span.1].iter().any(is_prompt)
+            {
+                self.other_code.push((line, code));
             }
             return Ok(line);
         };
@@ -222,6 +300,9 @@ impl Page<'_> {
                 format!("the header must stand before the shell block at {first}"),
             ));
         }
+        if let Some(script) = self.setup.take() {
+            self.run(Words::parse("node=all hide", "node hide", at)?, &script)?;
+        }
         Ok(())
     }
 
@@ -243,6 +324,8 @@ impl Page<'_> {
             }
             if code.looks_runnable() {
                 self.skipped.push(code.skipped(self.source, NO_SHELL_BLOCK));
+            } else {
+                self.other_code.push((code.span.0, code.clone()));
             }
         } else if !self.has_header() {
             self.first_shell.get_or_insert_with(|| at.clone());
@@ -280,6 +363,13 @@ impl Page<'_> {
                 let first = rest.lines().next().unwrap_or_default();
                 return self.run(words(first)?.with("hide", None), comment);
             }
+            "expect" => {
+                let expectation =
+                    comments::Expectation::read(comment).map_err(|why| one(&at, why))?;
+                let mut code = comment.clone();
+                code.frame.body = expectation.lines;
+                return self.output(words(&expectation.words)?, &code, expectation.layout);
+            }
             "event" => return self.add(words("")?.with("event", Some(rest.trim())), comment, None),
             "stop" => {
                 let step = Step { is_checked: false, ..Step::new(String::new(), comment.span.0) };
@@ -300,7 +390,7 @@ impl Page<'_> {
         let has = |key: &str| words.values.contains_key(key);
         match name {
             "run" => self.run(words, &code),
-            "output" => self.output(words, &code),
+            "output" => self.output(words, &code, Layout::Visible),
             "file" if has("to") => {
                 let label = format!("at line {}", code.span.0 + 1);
                 self.add(words.with("file", Some(&label)), &code, None)
@@ -319,14 +409,14 @@ impl Page<'_> {
             return Err(one(&words.at, "`user` needs the name of a user"));
         }
         let (own, vary) = (words.regex("prompt", "^")?, words.regex("vary", "")?);
-        if let Some(client) = words.take("into") {
-            if client.trim().is_empty() || own.is_some() || words.take("split").is_some() {
-                return Err(one(&words.at, "`into` needs a command, and no `prompt` or `split`"));
-            }
-            let mut page = InPage { user, ..InPage::default() };
-            page.rules.vary(vary);
-            return self.add(words, code, Some((vec![steps::fed(code, &client)], page)));
+        let is_fenced = Part::fence(&self.source.lines, code.span.0).is_some();
+        let code_start = Some(code.span.0 + usize::from(!is_fenced));
+        let mut page = InPage { user, code_start, ..InPage::default() };
+        page.rules.vary(vary);
+        if let Some(client) = self.client(&mut words, code, own.as_ref(), &mut page) {
+            return self.add_for_client(words, code, &client, InPage { prompt: own, ..page });
         }
+
         let is_node = |host: &str| self.header.node_called(host).is_some();
         let prompt = Prompt::of(code, own.as_ref(), &is_node);
         let dialogue = own.clone().filter(|_| !matches!(prompt, Prompt::Own(_)));
@@ -335,8 +425,8 @@ impl Page<'_> {
         if dialogue.is_some() && steps.iter().all(|step| step.role != Role::Typed) {
             return Err(one(&words.at, "no line below a `$ ` command starts with this `prompt`"));
         }
-        if dialogue.is_some() && ["bg", "stderr"].iter().any(|it| words.values.contains_key(*it)) {
-            return Err(one(&words.at, "`prompt` cannot be combined with `bg` or `stderr`"));
+        if dialogue.is_some() {
+            words.check_dialogue()?;
         }
         let divider = match words.take("split") {
             Some(_) if places::comments(code, &steps, &self.header).is_empty() => {
@@ -351,8 +441,13 @@ impl Page<'_> {
             }
             None => Divider::Nothing,
         };
-        let mut page = InPage { user, prompt: dialogue, ..InPage::default() };
-        page.rules.vary(vary);
+        page.prompt = dialogue;
+        if !matches!(prompt, Prompt::None)
+            && !words.values.contains_key("bg")
+            && let Some(Some(exit)) = words.values.get("exit")
+        {
+            page.failure = Some(Failure { code: exit.parse().ok(), may_be_elsewhere: false });
+        }
         if divider == Divider::Nothing {
             let nodes = self.nodes_of(&words);
             page.findings.extend(places::ignored_comment(code, &steps, &self.header, &nodes));
@@ -367,6 +462,55 @@ impl Page<'_> {
         let shares = places::divide(code, steps, &self.header, divider)
             .map_err(|(line, why)| one(&self.source.at(line), why))?;
         self.add_shares(&words, code, shares, page)
+    }
+
+    /// The command of the client that a block is for, if the block does not show it. A block that
+    /// continues a session inherits its node and its user.
+    fn client(
+        &self,
+        words: &mut Words,
+        code: &Part,
+        prompt: Option<&Regex>,
+        page: &mut InPage,
+    ) -> Option<String> {
+        if let Some(client) = words.take("into") {
+            return Some(client);
+        }
+        let Prompt::Own(prompt) = Prompt::of(code, prompt, &|_| false) else { return None };
+        let earlier = sessions::with_prompt(&self.blocks, prompt)?;
+        let session = earlier.console()?.page.as_ref()?;
+
+        words.values.entry("node".to_owned()).or_insert(Some(earlier.place_name()));
+        if page.user.is_none() {
+            page.user.clone_from(&session.user);
+            page.is_user_optional = session.is_user_optional;
+        }
+        Some(session.client.as_ref()?.command.clone())
+    }
+
+    /// Adds a block that is the input of a client. With a prompt, its lines are typed.
+    fn add_for_client(
+        &mut self,
+        words: Words,
+        code: &Part,
+        command: &str,
+        mut page: InPage,
+    ) -> Result<(), Vec<Problem>> {
+        if command.trim().is_empty() || words.values.contains_key("split") {
+            return Err(one(&words.at, "`into` needs a command, and no `split`"));
+        }
+        let Some(prompt) = &page.prompt else {
+            return self.add(words, code, Some((vec![steps::fed(code, command)], page)));
+        };
+
+        let steps = steps::of(code, &Prompt::Client(command), Some(prompt))
+            .map_err(|(line, why)| one(&self.source.at(line), why))?;
+        if steps[0].role != Role::Dialogue {
+            return Err(one(&words.at, "with `into`, the first command must follow the `prompt`"));
+        }
+        words.check_dialogue()?;
+        page.client = Some(new_client(command, true));
+        self.add(words, code, Some((steps, page)))
     }
 
     /// The nodes that a mark names.
@@ -404,6 +548,7 @@ impl Page<'_> {
             share.nodes = self.nodes_of(words);
         }
         let (mut code, close, is_divided) = (code.clone(), code.span.1, shares.len() > 1);
+        let mut has_shown_output = false;
         while !shares.is_empty() {
             let Share { mut steps, nodes, user } = shares.remove(0);
             let mut words = words.clone();
@@ -422,7 +567,13 @@ impl Page<'_> {
             {
                 last.command = command.to_owned();
             }
+            let dialogue = steps.iter().rfind(|step| step.role == Role::Dialogue);
+            let may_be_elsewhere = has_shown_output || !shares.is_empty();
+            has_shown_output |= steps.iter().any(Step::expects_text);
             let own = InPage {
+                client: dialogue.map(|step| new_client(&step.command, false)),
+                failure: page.failure.map(|failure| Failure { may_be_elsewhere, ..failure }),
+                code_start: page.code_start.filter(|_| shares.is_empty()),
                 is_user_optional: page.user.is_none(),
                 user: page.user.clone().or(user),
                 findings: std::mem::take(&mut page.findings),
@@ -457,16 +608,22 @@ impl Page<'_> {
         code: &Part,
         in_page: Option<(Vec<Step>, InPage)>,
     ) -> Result<(), Vec<Problem>> {
+        let client = in_page.as_ref().and_then(|(_, page)| page.client.clone());
         let mut block = Reader { in_page, ..self.reader(&words, code) }.read(code.language())?;
         // The mark counts for an edit too, but not the label of a file, which has a line number.
         let marked = Vec::from_iter(words.values.iter().filter(|(key, _)| *key != "file"));
-        block.digest = digest(&[block.digest, format!("{marked:?}")]);
+        block.digest = digest(&[block.digest, format!("{marked:?} {client:?}")]);
         self.blocks.push(block);
         Ok(())
     }
 
     /// Gives the last block with commands its expected output.
-    fn output(&mut self, mut words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+    fn output(
+        &mut self,
+        mut words: Words,
+        code: &Part,
+        layout: Layout,
+    ) -> Result<(), Vec<Problem>> {
         let vary = words.regex("vary", "")?;
         let mut reader = self.reader(&words, code);
         let how = reader.has("match").then(|| reader.how());
@@ -480,19 +637,21 @@ impl Page<'_> {
         });
         let last = last.filter(|(console, _)| console.steps.iter().all(|step| !step.is_checked));
         let Some((console, sum)) = last else {
-            return Err(one(
-                &words.at,
-                "`output` needs a block before it that runs, and shows no output",
-            ));
+            let mark = if layout == Layout::Visible { "output" } else { "expect" };
+            let text = format!("`{mark}` needs a block before it that runs, and shows no output");
+            return Err(one(&words.at, text));
         };
         *sum = digest(&[sum.clone(), format!("{how:?} {vary:?}"), code.frame.body.join("\n")]);
         let waits = matches!(console.mode, Mode::Start(_)) && console.how == Match::Exact;
         console.how = how.unwrap_or(if waits { Match::Subset } else { console.how });
         if let (Mode::Run, Some(last)) = (&console.mode, console.steps.last()) {
-            console.steps.push(Step { role: Role::Output, exit: None, ..last.clone() });
+            console.steps.push(last.whole_output(layout));
         }
         if let (Some(step), Some(page)) = (console.steps.last_mut(), &mut console.page) {
-            (step.expected, step.first) = (code.frame.body.clone(), code.span.0 + 1);
+            step.expected.clone_from(&code.frame.body);
+            step.first = code.span.0 + usize::from(layout != Layout::HiddenList);
+            step.layout = layout;
+            page.expectation = Some(code.span).filter(|_| layout != Layout::Visible);
             step.is_checked = true;
             steps::trim(step, false);
             page.output = Some(code.frame.clone());
@@ -514,7 +673,7 @@ fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
     for step in &mut console.steps {
         step.expected.iter_mut().for_each(|line| *line = page.rules.masked(line));
         if let Err((line, why)) = Pattern::parse(&step.expected) {
-            problems.extend(one(&source.at(step.first + line), why));
+            problems.extend(one(&source.at(step.line_of(line)), why));
         }
         let is_plain = step.role == Role::Command && step.exit.is_none_or(|exit| exit == 0);
         if let Some(login) = Command::of(&step.command).login().filter(|_| is_plain) {

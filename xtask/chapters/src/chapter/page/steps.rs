@@ -15,6 +15,8 @@ pub(crate) enum Prompt<'p> {
     Named(&'p dyn Fn(&str) -> bool),
     /// What the author's regular expression matches.
     Own(&'p Regex),
+    /// The prompt of the client that this command starts, although the block does not show it.
+    Client(&'p str),
 }
 
 impl<'p> Prompt<'p> {
@@ -40,7 +42,9 @@ impl<'p> Prompt<'p> {
     fn command<'l>(&self, line: &'l str) -> Option<&'l str> {
         match self {
             Prompt::None => Some(line).filter(|line| !is_remark(line)),
-            Prompt::Dollar => line.strip_prefix("$ ").filter(|rest| !rest.trim().is_empty()),
+            Prompt::Dollar | Prompt::Client(_) => {
+                line.strip_prefix("$ ").filter(|rest| !rest.trim().is_empty())
+            }
             Prompt::Named(is_node) => {
                 let prompt =
                     NamedPrompt::of(line).filter(|it| it.user.is_some() || is_node(it.host));
@@ -60,6 +64,9 @@ pub(crate) fn of(
 ) -> Result<Vec<Step>, (usize, &'static str)> {
     let is_transcript = !matches!(prompt, Prompt::None);
     let mut steps: Vec<Step> = Vec::new();
+    if let Prompt::Client(command) = prompt {
+        steps.push(Step::new((*command).to_owned(), code.span.0));
+    }
     let mut lines = (code.span.0 + 1..).zip(&code.frame.body);
     while let Some((index, line)) = lines.next() {
         let start = prompt.command(line);
@@ -82,7 +89,10 @@ pub(crate) fn of(
             steps.last_mut().into_iter().for_each(|before| trim(before, true));
             steps.push(step);
         } else if let Some(before) = steps.last_mut().filter(|_| is_transcript) {
-            let Some(typed) = dialogue.and_then(|prompt| typed(prompt, line)) else {
+            // Python's second prompt looks like the wildcard, but it never follows an output.
+            let is_gap = line.trim_end() == "..." && !before.expected.is_empty();
+            let Some(typed) = dialogue.and_then(|prompt| typed(prompt, line)).filter(|_| !is_gap)
+            else {
                 before.expected.push(line.clone());
                 continue;
             };
@@ -97,6 +107,11 @@ pub(crate) fn of(
     steps.iter_mut().for_each(|step| trim(step, false));
     let shows_output = steps.iter().any(|step| !step.expected.is_empty());
     steps.iter_mut().for_each(|step| step.is_checked = shows_output);
+    if matches!(prompt, Prompt::Client(_)) {
+        // A page need not show the client's greeting, or the remarks before the first prompt.
+        trim(&mut steps[0], true);
+        steps[0].is_checked = !steps[0].expected.is_empty();
+    }
     let none = "the block has only comments; if `# ` is its prompt, mark it with \
                 `run prompt='# '`, or else with `skip`";
     if steps.is_empty() { Err((code.span.0, none)) } else { Ok(steps) }

@@ -5,6 +5,7 @@ use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
 use super::*;
+use crate::records::{StepRecord, compare};
 
 /// Reads `body` from line 2. `@WORDS@` is a mark, and `|` a line break.
 fn page(header: &str, body: &str) -> Result<Chapter, Vec<Problem>> {
@@ -143,6 +144,9 @@ fn each_mistake_has_its_line() {
         ("", "text @skip@", "2: a header or a mark starts"),
         ("", "@run@|text|```sh|a|```", "2: the mark `run` has no block"),
         ("", "@output@|```|a|```", "2: `output` needs a block"),
+        ("", "```sh|a|```|@expect [1]@", "5: `expect` needs either"),
+        ("", "@run http=200@|```sh|a|```", "2: `http` needs status codes"),
+        ("", "@run into=a prompt=b@|```|c|```", "2: with `into`, the first"),
         ("", "@stop a@", "2: unknown bg name"),
         ("", "@run prompt='> '@|```sh|$ a|```", "2: no line below"),
         ("", "```sh|a|if b; then|```", "4: the command is not complete"),
@@ -156,6 +160,67 @@ fn each_mistake_has_its_line() {
         let found = page(header, body).unwrap_err()[0].to_string();
         assert!(found.starts_with(&format!("p.md:{expected}")), "{found}");
     }
+}
+
+#[test]
+fn block_that_calls_an_own_program_is_counted() {
+    let header = "packages = ['shop-cli', 'out/till_1.0_all.deb'], programs = ['bin/tea']";
+    for (body, count) in [
+        ("```|shop send \\| a|```|```text|# why|A=1 till 'a|b'|```", 2),
+        ("```powershell|cls|tea.exe brew|```||    shopctl open", 2),
+        ("```|pot fill|```|```sh|pot empty|```|```|calc> 1|```", 2),
+        ("```|shop 1.2.3|```|```yaml|shop: a|```|```toml|tea = 1|```|- a||    tea time", 0),
+    ] {
+        assert_eq!(page(header, body).unwrap().skipped.len(), count, "{body}");
+    }
+}
+
+#[test]
+fn any_command_of_a_transcript_may_be_the_failing_one() {
+    for (exit, body, codes, passes) in [
+        ("1", "$ a|error|$ b", [1, 0], true),
+        ("1", "$ a|$ b", [1, 0], true),
+        ("any", "$ a|error|$ b|error", [2, 1], true),
+        ("1", "$ a|error|$ b", [2, 0], false),
+        ("1", "$ a|error|$ b", [0, 0], false),
+        ("1", "$ a|$ b|error", [1, 1], false),
+        ("1", "a|b", [1, 0], false),
+    ] {
+        let chapter = page("", &format!("@run exit={exit}@|```sh|{body}|```")).unwrap();
+        let steps = codes.map(|exit| StepRecord { exit, ..StepRecord::default() }).to_vec();
+        let seen = compare::Seen { steps, ..Default::default() };
+        assert_eq!(!compare::has_failed(&chapter.blocks[0], &seen), passes, "{body} {codes:?}");
+    }
+}
+
+#[test]
+fn session_goes_on_until_its_client_is_left() {
+    let block = |line| format!("@run into=calc prompt='> '@|```|> {line}|```|");
+    let blocks = page("", &["a", "quit", "b", "c"].map(block).concat()).unwrap().blocks;
+    assert_eq!([0, 1, 2, 3].map(|first| sessions::start_for(&blocks, first)), [0, 0, 2, 2]);
+}
+
+#[test]
+fn hidden_output_reads_as_it_was_written() {
+    for line in ["plain", "a ---> b", "<!-- `c` \\<", "{{{#include a}}", "\" [\"", "```"] {
+        for margin in ["", "    ", "> "] {
+            let lines = ["first", "", line].map(str::to_owned).to_vec();
+            let expectation = comments::Expectation {
+                words: "match=subset".to_owned(),
+                lines,
+                layout: Layout::Hidden,
+            };
+            let comment = expectation.written("p.md", margin).join("|");
+            assert_eq!(steps(&format!("```sh|a|```|{comment}"))[1].expected, expectation.lines);
+        }
+    }
+}
+
+#[test]
+fn empty_line_is_missing_only_if_no_other_is() {
+    let pattern = Pattern::parse(&["a", "", "b"].map(str::to_owned)).unwrap();
+    assert_eq!(pattern.first_missing(&["a".to_owned()], Match::Exact), Some(2));
+    assert_eq!(pattern.first_missing(&["a", "b"].map(str::to_owned), Match::Exact), Some(1));
 }
 
 const PIECES: &str = "|~|~|```sh|~|```|~```~|@run@|~|@output@|~|@setup|~@~\

@@ -189,15 +189,22 @@ impl Pattern {
         Some(pairs)
     }
 
-    /// The index of the first expected line that no line matches, in its place.
+    /// The index of the first expected line that no line matches, in its place. An empty line says
+    /// little, so it counts only if all others are there.
     pub(crate) fn first_missing(&self, actual: &[String], how: Match) -> Option<usize> {
         let fits = self.matcher(actual);
-        let mut rest = 0..actual.len();
-        let mut is_found = |at: usize| match how {
-            Match::Unordered => (0..actual.len()).any(|line| fits(at, line)),
-            _ => rest.any(|line| fits(at, line)),
+        let among = |wanted: &[usize]| {
+            let mut rest = 0..actual.len();
+            wanted.iter().copied().find(|at| match how {
+                Match::Unordered => !(0..actual.len()).any(|line| fits(*at, line)),
+                _ => !rest.any(|line| fits(*at, line)),
+            })
         };
-        self.lines().map(|(at, _)| at).find(|at| !is_found(*at))
+
+        let all = Vec::from_iter(self.lines().map(|(at, _)| at));
+        let mut with_text = all.clone();
+        with_text.retain(|at| !self.texts[*at].trim().is_empty());
+        among(&with_text).or_else(|| among(&all))
     }
 
     fn unordered(&self, actual: &[String]) -> Option<Vec<Checked>> {
