@@ -163,7 +163,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Verb::New { directory } => new::run(&directory),
         Verb::Write { page: Some(page), .. } => live::run(&open(&[page])?, &|| Ok(())),
         Verb::Write { serve, .. } | Verb::Serve { serve, live: true } => write(&library()?, &serve),
-        Verb::Draft(args) => draft::run(&open(std::slice::from_ref(&args.page))?, &args),
+        Verb::Draft(args) => draft::run(&open(&args.paths)?, &args),
         Verb::Check(Selection { paths, options }) => {
             let library = open(&paths)?;
             let chosen = verify::chosen(&library.pages()?, &options)?;

@@ -37,7 +37,8 @@ pub(super) struct Machines {
 
 /// The nodes of the header. Without one, those that the prompts name, or else the text.
 pub(super) fn of(page: &Page<'_>) -> Machines {
-    if let Some(header) = &page.header {
+    let shared = Some(&page.defaults).filter(|header| header.names != ["h1"]);
+    if let Some(header) = page.header.as_ref().or(shared) {
         let hosts = header.machines.as_ref().map(|it| it.hosts.clone()).unwrap_or_default();
         return Machines { names: header.names.clone(), hosts };
     }
@@ -58,8 +59,15 @@ pub(super) fn of(page: &Page<'_>) -> Machines {
     }
     machines.add_addresses(page, &code);
     if machines.names.is_empty() {
-        let text = page.lines.join(" ");
-        let count = if EVERY.is_match(&text) { 3 } else { 1 };
+        // "On all my servers" is an anecdote, and no instruction.
+        let instructs = |text: &str| {
+            EVERY
+                .find_iter(text)
+                .any(|it| !it.as_str().contains(" my ") && !it.as_str().contains(" our "))
+        };
+        let mut commands = page.codes.iter().filter(|code| code.commands.is_some());
+        let count =
+            if commands.any(|code| instructs(&code.prose.replace('\n', " "))) { 3 } else { 1 };
         machines.names = (1..=count).map(|number| format!("node{number}")).collect();
     }
     machines
@@ -71,6 +79,14 @@ static EVERY: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 impl Machines {
+    /// Keeps only the first node, which also gets the names of the others.
+    pub(super) fn merge(&mut self) {
+        let first = &self.names[0];
+        self.hosts.retain(|host, node| node == first || host.parse::<Ipv4Addr>().is_err());
+        self.hosts.values_mut().for_each(|node| node.clone_from(first));
+        self.names.truncate(1);
+    }
+
     /// Adds a node for a host name, unless there is one. Returns the node.
     fn add(&mut self, host: &str) -> Option<String> {
         let short = host.split('.').next()?.to_lowercase().replace(['_', ' '], "-");

@@ -1,37 +1,129 @@
 //! Chooses the mark of each block, and the keys of the header.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use regex::Regex;
 
-use super::machines::Machines;
+use super::clients::Session;
+use super::machines::{self, Machines};
 use super::placeholders;
 use super::programs::{self, Kind};
 use super::scan::{self, Code, Page};
-use crate::chapter::block::Step;
+use super::site::Site;
+use crate::chapter::attributes;
+use crate::chapter::block::{Role, Step};
 use crate::chapter::markup::{FOR_CLIENTS, NamedPrompt};
 use crate::chapter::page::places::nodes_in_comment;
+use crate::chapter::page::sessions;
 use crate::chapter::syntax::{self, Command};
 
+/// The nodes of a page, and the marks for them. A page that only speaks of several machines, but
+/// uses one, gets one.
+pub(super) fn with_machines(page: &Page<'_>, site: &Site) -> (Machines, Vec<Option<String>>) {
+    let mut machines = machines::of(page);
+    let marks = of(page, &machines, site);
+
+    let is_placed = |mark: &String| mark.contains(" node=") || mark.contains(" split");
+    let mut code = page.codes.iter().flat_map(|code| &code.part.frame.body);
+    let named = machines.named_in(&commands(page, &marks).join("\n").replace('.', " "));
+    let uses_others = marks.iter().flatten().any(is_placed)
+        || code.any(|line| NamedPrompt::of(line).is_some())
+        || named.iter().any(|node| *node != machines.names[0]);
+    if !uses_others && machines.names != page.defaults.names {
+        machines.merge();
+    }
+    (machines, marks)
+}
+
+/// Whether a page has anything that a reader would run.
+pub(super) fn has_commands(page: &Page<'_>, marks: &[Option<String>]) -> bool {
+    page.codes.iter().any(|code| code.commands.is_some() || code.has_mark)
+        || marks.iter().flatten().any(|mark| mark.starts_with("run"))
+}
+
+/// The commands that run with these marks, including those that start a client.
+pub(super) fn commands(page: &Page<'_>, marks: &[Option<String>]) -> Vec<String> {
+    let mut commands = Vec::new();
+    for (code, mark) in page.codes.iter().zip(marks) {
+        let mark = mark.as_deref().unwrap_or("run");
+        if mark.starts_with("run") {
+            commands.extend(code.steps().iter().map(|step| step.command.clone()));
+            commands.extend(client_in(mark));
+        }
+    }
+    commands
+}
+
+fn client_in(mark: &str) -> Option<String> {
+    attributes::split(mark)?.iter().find_map(|word| word.strip_prefix("into=")).map(str::to_owned)
+}
+
 /// The mark for each block that needs one.
-pub(super) fn of(page: &Page<'_>, machines: &Machines) -> Vec<Option<String>> {
+fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Option<String>> {
     let text = page.lines.join(" ").to_lowercase();
     let sql_client = if text.contains("postgres") {
         "user=postgres into='psql -v ON_ERROR_STOP=1'"
     } else {
         "into=mysql"
     };
-    let (place, edited) = (None, None);
-    let mut author =
-        Author { machines, sql_client, place, edited, servers: 0, has_new_server: false };
-    let mark = |code: &Code| author.mark(code).filter(|_| !code.has_mark);
-    page.codes.iter().map(mark).collect()
+    let mut author = Author {
+        machines,
+        site,
+        sql_client,
+        place: None,
+        edited: None,
+        servers: 0,
+        has_new_server: false,
+        clients: BTreeMap::new(),
+    };
+
+    let mut marks = Vec::new();
+    let mut lacks_output = false;
+    for (index, code) in page.codes.iter().enumerate() {
+        let mut mark = author.mark(code);
+        if author.note_client_for(code, page.codes.get(index + 1)) {
+            mark = Some(skip("the next block starts this client"));
+        } else if lacks_output && mark.is_none() && is_output(code) {
+            mark = Some("output".to_owned());
+        }
+
+        let runs = !code.has_mark && mark.as_ref().is_none_or(|it| it.starts_with("run"));
+        lacks_output = runs
+            && !code.has_expectation
+            && code.all_steps().first().is_some_and(|step| !step.is_checked);
+        marks.push(mark.filter(|_| !code.has_mark));
+    }
+    marks
+}
+
+/// Whether the text presents a block as the output of the one before it.
+fn is_output(code: &Code) -> bool {
+    static INTRODUCTION: LazyLock<Regex> = LazyLock::new(|| {
+        let words = "outputs?|prints?|results?|returns?|shows|lists|produces?|(?:should|will) see";
+        Regex::new(&format!(r"(?i)\b(?:{words})\b")).expect("a constant")
+    });
+    let is_near = code.heading.is_none() && !code.prose.trim().contains("\n\n");
+    let is_data =
+        code.part.is_bare() || ["json", "output"].contains(&code.part.language().as_str());
+    is_near && is_data && code.commands.is_none() && INTRODUCTION.is_match(&code.prose)
+}
+
+/// Whether a transcript shows that a command fails.
+fn shows_error(step: &Step) -> bool {
+    static ERROR: LazyLock<Regex> = LazyLock::new(|| {
+        let causes = "No such file or directory|Permission denied|command not found";
+        Regex::new(&format!(r"^(?:\S+: )?(?i:error|fatal)\b|: (?:{causes})$")).expect("a constant")
+    });
+    step.role == Role::Command && step.expected.iter().any(|line| ERROR.is_match(line))
 }
 
 /// Goes through the blocks in their order.
 struct Author<'m> {
     machines: &'m Machines,
+    site: &'m Site,
+    /// The command for each prompt. `None` if a block has started that client, and left it open.
+    clients: BTreeMap<String, Option<String>>,
     /// The nodes that the text has named last. They hold until the next heading.
     place: Option<Vec<String>>,
     /// The words for a block of SQL.
@@ -56,6 +148,9 @@ impl Author<'_> {
         let edited = std::mem::replace(&mut self.edited, opened.cloned());
         let node = self.node_word(self.place.clone()).map(|word| format!(" {word}"));
         let (node, language) = (node.unwrap_or_default(), code.part.language());
+        if let Some(session) = code.session.as_ref().filter(|session| session.is_implied) {
+            return Some(format!("run{node} {}", self.session_words(code, session)));
+        }
         let steps = match &code.commands {
             None if FOR_CLIENTS.contains(&language.as_str()) && has_client_prompt(code) => {
                 return Some(skip("it is a dialogue"));
@@ -64,7 +159,13 @@ impl Author<'_> {
             None if FOR_CLIENTS.contains(&language.as_str()) => {
                 return Some(format!("run{node} {}", self.sql_client));
             }
-            None => return Some(file(code, last_paragraph, edited)? + &node),
+            None => {
+                // A pattern names no single file.
+                let mark = file(code, last_paragraph, edited)
+                    .filter(|it| !it.contains(['*', '?', '[', '{', '$', '~', '<']));
+                let instead = || code.part.is_shell().then(|| skip("it shows a file"));
+                return mark.map(|mark| mark + &node).or_else(instead);
+            }
             Some(Err(why)) => return Some(skip(why.split(';').next().unwrap_or(why))),
             Some(Ok(steps)) => steps,
         };
@@ -72,7 +173,7 @@ impl Author<'_> {
             return Some(skip(reason));
         }
         let mut words = Vec::new();
-        let server = steps.last().and_then(server_of);
+        let server = steps.last().filter(|_| code.session.is_none()).and_then(server_of);
         let own = steps.last().filter(|_| server.is_some() && named.is_none());
         let own = own.and_then(|step| self.machines.with_address_in(&step.command));
         let has_prompts = code.part.frame.body.iter().any(|it| NamedPrompt::of(it).is_some());
@@ -84,16 +185,53 @@ impl Author<'_> {
         if code.has_root_prompt {
             words.push("prompt='# '".to_owned());
         }
+        if let Some(session) = &code.session {
+            words.push(format!("prompt='{}'", session.prompt));
+            if sessions::is_left_open(steps) {
+                self.clients.insert(session.prompt.clone(), None);
+            } else {
+                self.clients.remove(&session.prompt);
+            }
+        }
+        let may_fail = server.is_none() && steps.iter().any(shows_error);
+        if may_fail {
+            words.push("exit=any".to_owned());
+        }
         let starts_job = steps.iter().any(|step| Command::of(&step.command).has_job());
         if let Some(name) = &server {
             self.servers += 1;
             words.push(format!("bg={name}-{}", self.servers));
-        } else if self.has_new_server && !starts_job {
+        } else if self.has_new_server && !starts_job && !may_fail {
             words.push("eventually=20s".to_owned());
         }
         self.has_new_server = server.is_some() || starts_job;
         let needs_mark = !words.is_empty() || !code.part.is_shell();
         needs_mark.then(|| format!("run {}", words.join(" ")).trim_end().to_owned())
+    }
+
+    /// The words for a block that starts at the prompt of a client.
+    fn session_words(&mut self, code: &Code, session: &Session) -> String {
+        let guess = || {
+            // A project with a language of its own names its fences after its program.
+            let own = self.site.names.get(&code.part.language()).cloned();
+            session.command_in(code).or(own).or(Some(session.usual_command().to_owned()))
+        };
+        match self.clients.entry(session.prompt.clone()).or_insert_with(guess) {
+            Some(command) => format!("into='{command}' prompt='{}'", session.prompt),
+            None => format!("prompt='{}'", session.prompt),
+        }
+    }
+
+    /// Notes the command of a block that only starts the client of the next block. False for others.
+    fn note_client_for(&mut self, code: &Code, next: Option<&Code>) -> bool {
+        let session = next.and_then(|next| next.session.as_ref()).filter(|it| it.is_implied);
+        let (Some(session), [step]) = (session, code.all_steps()) else { return false };
+        let starts =
+            session.is_started_by(&step.command) && !step.command.contains(['\'', '"', '<', '\n']);
+        if starts {
+            self.clients.insert(session.prompt.clone(), Some(step.command.clone()));
+        }
+        starts
     }
 
     fn has_places_in_comments(&self, code: &Code) -> bool {
@@ -115,13 +253,22 @@ impl Author<'_> {
 /// The mark for a block without commands, if its first line, an editor or the text before it says
 /// where to save it.
 fn file(code: &Code, text: &str, edited: Option<String>) -> Option<String> {
+    static TITLE: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"title="([\w./-]*\.[a-z]+)""#).expect("a constant"));
+    static SAVED: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(?i)\b(?:save|create)\b[^.`]*`(\w[\w/-]*\.[a-z]+)`").expect("a constant")
+    });
     static PATH: LazyLock<Regex> = LazyLock::new(|| {
-        let path = r"/etc/[\w./-]*\w|/(?:opt|srv|usr/local|root)/[\w/-]*\.\w+";
+        let path = r"/etc/[\w./-]*\w(?:[/.-][*<{$])?|/(?:opt|srv|usr/local|root)/[\w/-]*\.\w+";
         Regex::new(&format!("[`*_ ]({path})")).expect("a constant")
     });
     if let Some(name) = scan::file_in_comment(&code.part).filter(|_| edited.is_none()) {
         let directory = if name.starts_with('/') { "" } else { "/root/" };
         return Some(format!("file to={directory}{name}"));
+    }
+    if let Some(name) = TITLE.captures(&code.part.info).or_else(|| SAVED.captures(text)) {
+        let directory = if name[1].starts_with('/') { "" } else { "/root/" };
+        return Some(format!("file to={directory}{}", &name[1]));
     }
     let named = || PATH.captures_iter(text).last().map(|found| found[1].to_owned());
     let (is_edited, lower) = (edited.is_some(), text.to_lowercase());
@@ -150,7 +297,15 @@ fn skip(reason: &str) -> String {
 }
 
 fn reason_to_skip(steps: &[Step]) -> Option<&'static str> {
-    let commands = Vec::from_iter(steps.iter().map(|step| Command::of(&step.command)));
+    static SYNOPSIS: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#"^[^'"\#]* \[(?:--?\w|[A-Z]{3}|options|flags)"#).expect("a constant")
+    });
+    if steps.iter().any(|step| step.role == Role::Command && SYNOPSIS.is_match(&step.command)) {
+        return Some("it only shows the syntax");
+    }
+
+    let alone = steps.iter().filter(|step| step.role == Role::Command);
+    let commands = Vec::from_iter(alone.map(|step| Command::of(&step.command)));
     let kinds = Vec::from_iter(commands.iter().flat_map(Command::calls).map(programs::kind));
     if kinds.contains(&Kind::Download) {
         Some("it needs the internet")
@@ -176,7 +331,7 @@ pub(super) fn header(
     page: &Page<'_>,
     machines: &Machines,
     marks: &[Option<String>],
-) -> Vec<String> {
+) -> toml::Table {
     let (mut packages, mut values) = (BTreeSet::new(), BTreeSet::new());
     let mut has_systemd = false;
     for (code, mark) in page.codes.iter().zip(marks) {
@@ -189,28 +344,36 @@ pub(super) fn header(
             has_systemd |= runs && command.runs_any(&["systemctl", "journalctl"]);
             values.extend(placeholders(&step.command).filter(|_| runs).map(str::to_owned));
         }
-        if mark.starts_with("file") || mark.contains("into=") {
+        if let Some(client) = client_in(mark).filter(|_| code.session.is_some()) {
+            packages.extend(
+                Command::of(&client).calls().flat_map(programs::packages).map(str::to_owned),
+            );
+        } else if mark.starts_with("file") || mark.contains("into=") {
             values.extend(placeholders(&code.part.frame.body.join("\n")).map(str::to_owned));
         }
     }
-    let table = |pairs: Vec<String>| format!("{{ {} }}", pairs.join(", "));
-    let mut keys = vec![format!("nodes = {:?}", machines.names), "strict = true".to_owned()];
+
+    let mut keys = toml::Table::new();
+    let mut set = |key: &str, value: toml::Value| keys.insert(key.to_owned(), value);
+    set("nodes", machines.names.clone().into());
+    set("strict", true.into());
     if !packages.is_empty() {
-        keys.push(format!("packages = {:?}", Vec::from_iter(packages)));
+        set("packages", Vec::from_iter(packages).into());
     }
     if has_systemd {
-        keys.extend(["systemd = true", "command_timeout = \"60s\""].map(str::to_owned));
+        set("systemd", true.into());
+        set("command_timeout", "60s".into());
     }
     if has_systemd || marks.len() > 10 {
-        keys.push("timeout = \"10m\"".to_owned());
+        set("timeout", "10m".into());
     }
     if !machines.hosts.is_empty() {
-        let pairs = machines.hosts.iter().map(|(host, node)| format!("{host:?} = {node:?}"));
-        keys.push(format!("hosts = {}", table(pairs.collect())));
+        set("hosts", machines.hosts.clone().into());
     }
+    values.retain(|placeholder| !page.defaults.values.has(placeholder));
     if !values.is_empty() {
-        let pairs = values.iter().map(|it| format!("{it:?} = {:?}", value(it, machines)));
-        keys.push(format!("values = {}", table(pairs.collect())));
+        let pairs = values.iter().map(|it| (it.clone(), value(it, machines)));
+        set("values", BTreeMap::from_iter(pairs).into());
     }
     keys
 }

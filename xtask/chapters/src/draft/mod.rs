@@ -1,91 +1,179 @@
 //! Implements `draft`: proposes the comments that make a page run. It runs nothing.
 
+mod clients;
 mod machines;
 mod marks;
 mod programs;
 mod scan;
+mod site;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::LazyLock;
 
 use anyhow::Context as _;
-use lab::paths::Exit;
 use regex::Regex;
 use similar::TextDiff;
 
-use crate::chapter::source::Source;
+use self::site::Site;
+use crate::chapter::page::comments;
+use crate::chapter::page::shared::Shared;
+use crate::chapter::source::{Read, Source};
 use crate::library::Library;
-use crate::problem::printable;
+use crate::problem::{self, Problem, printable};
 use crate::records::bless::{self, Edit};
 
 /// The arguments of `draft`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// A Markdown file outside a book
-    pub page: PathBuf,
-    /// Write the comments into the page
+    /// Markdown files, or directories with them
+    #[arg(value_name = "PATH", required = true)]
+    pub paths: Vec<PathBuf>,
+    /// Write the comments into the pages
     #[arg(long)]
     write: bool,
 }
 
+/// The text of each file, by its path.
+type Texts = BTreeMap<String, String>;
+
 /// Runs the command.
 pub fn run(library: &Library, args: &Args) -> anyhow::Result<ExitCode> {
-    let Some(path) = library.page_files().next().filter(|_| !args.page.is_dir()) else {
-        return Err(Exit::error(Exit::USAGE, "`draft` takes one page"));
-    };
-    let old = library.read(path).with_context(|| format!("cannot read {path}"))?;
-    let new = drafted(path, &old);
-    if new == old {
-        eprintln!("{}: there is no comment to add", printable(path));
+    let mut old = Texts::new();
+    for path in library.page_files() {
+        match library.read(path).with_context(|| format!("cannot read {path}")) {
+            Ok(text) => drop(old.insert(path.to_owned(), text)),
+            Err(error) if library.page_files().count() == 1 => return Err(error),
+            Err(error) => eprintln!("left out: {}", printable(&format!("{error:#}"))),
+        }
+    }
+
+    let site = Site::find(library, &args.paths);
+    let new = drafted(&old, site, &|path| library.read(path)).map_err(problem::error)?;
+    if new.is_empty() {
+        eprintln!("there is no comment to add");
         return Ok(ExitCode::SUCCESS);
     }
-    let diff = TextDiff::from_lines(&old, &new).unified_diff().header(path, path).to_string();
-    diff.lines().for_each(|line| println!("{}", printable(line)));
+
+    for (path, text) in &new {
+        let diff = TextDiff::from_lines(old.get(path).map_or("", String::as_str), text.as_str());
+        for line in diff.unified_diff().header(path, path).to_string().lines() {
+            println!("{}", printable(line));
+        }
+        if args.write {
+            library.write(path, text)?;
+        }
+    }
     if args.write {
-        library.write(path, &new)?;
         eprintln!("these comments are guesses; read them, and then run `write` or `check`");
     } else {
-        eprintln!("these comments are guesses; --write adds them to the page");
+        eprintln!("these comments are guesses; --write adds them");
     }
     Ok(ExitCode::SUCCESS)
 }
 
-/// The text of a page with the comments that it lacks.
-fn drafted(path: &str, text: &str) -> String {
-    let source = Source::of(path, text);
-    let page = scan::page(&source);
-    let (open, close) = if path.ends_with(".mdx") { ("{/*", "*/}") } else { ("<!--", "-->") };
-    let machines = machines::of(&page);
-    let marks = marks::of(&page, &machines);
-    let mut edits: Vec<Edit> = Vec::new();
-    for (code, mark) in page.codes.iter().zip(&marks) {
-        let (Some(mark), line) = (mark, code.first_line) else { continue };
-        // In the first line of a list item, the comment takes over the item's sign.
-        let prefix = code.mark_prefix();
-        let own = code.part.frame.indented(&source.lines[line][prefix.len()..]);
-        let own = if code.is_fenced { own } else { source.lines[line].clone() };
-        let mut lines = vec![format!("{prefix}{open} quorate: {mark} {close}"), own];
-        if !code.is_fenced {
-            lines.insert(1, prefix.trim_end().to_owned());
-        }
-        edits.push(Edit { at: source.at(line), remove: 1, lines });
+/// What one page gets.
+struct Draft<'s> {
+    path: &'s str,
+    source: &'s Source,
+    marks: Vec<Edit>,
+    /// The keys of a new header.
+    keys: Option<toml::Table>,
+    /// The index of the line before which that header goes.
+    header_line: usize,
+}
+
+/// The new text of each page that lacks comments, and of the file with their shared settings.
+fn drafted(texts: &Texts, mut site: Site, read: Read<'_>) -> Result<Texts, Vec<Problem>> {
+    let mut pages = Vec::new();
+    for (path, text) in texts {
+        let source = Source::of(path, text);
+        let shared = Shared::of(path, read)?;
+        site.learn(&source, &shared);
+        pages.push((path, source, shared));
     }
-    if page.header.is_none() && !page.codes.is_empty() {
-        let keys = marks::header(&page, &machines, &marks);
-        let mut lines = vec![format!("{open} quorate: {} {close}", keys.join(", "))];
-        if lines[0].len() > 100 {
-            lines = [vec![format!("{open} quorate:")], keys, vec![close.to_owned()]].concat();
+
+    let mut drafts = Vec::new();
+    for (path, source, shared) in &pages {
+        let page = scan::page(source, &site.programs, &shared.keys);
+        let (machines, marks) = marks::with_machines(&page, &site);
+        let needs_header = page.header.is_none() && marks::has_commands(&page, &marks);
+        if page.header.is_none() && !needs_header {
+            continue;
         }
-        match edits.first_mut().filter(|first| first.at == source.at(page.start)) {
-            Some(first) => drop(first.lines.splice(..0, lines)),
-            None => edits.push(Edit { at: source.at(page.start), remove: 0, lines }),
+
+        let mut keys = marks::header(&page, &machines, &marks);
+        site.add_own_programs(&page, &marks, path, &mut keys);
+        site::remove_shared(&mut keys, &shared.keys);
+        let edit = |(code, mark): (&scan::Code, &Option<String>)| {
+            Some(comments::before(source, code.first_line, mark.as_ref()?, site.has_inline_fences))
+        };
+        let marks = page.codes.iter().zip(&marks).filter_map(edit).collect();
+        drafts.push(Draft {
+            path,
+            source,
+            marks,
+            keys: needs_header.then_some(keys),
+            header_line: page.header_line(),
+        });
+    }
+
+    let mut new = Texts::from_iter(site.share(&mut drafts));
+    for draft in drafts {
+        let path = draft.path;
+        let text = draft.applied(&texts[path], &site);
+        if text != texts[path] {
+            new.insert(path.to_owned(), text);
         }
     }
-    let (mark, text) = text.split_at(text.len() - text.trim_start_matches('\u{feff}').len());
-    format!("{mark}{}", bless::apply(text, &Vec::from_iter(&edits)))
+    Ok(new)
+}
+
+impl Draft<'_> {
+    fn applied(self, text: &str, site: &Site) -> String {
+        let mut edits = self.marks;
+        if let Some(keys) = &self.keys {
+            let [open, close] = comments::signs(self.path);
+            let keys = key_lines(keys);
+            let mut lines = vec![format!("{open} {} {close}", keys.join(", "))];
+            // In an mdBook, a header of one line at the top would make the page a chapter.
+            if lines[0].len() > 100 || (site.is_mdbook && self.header_line == 0) {
+                lines = [vec![open.to_owned()], keys, vec![close.to_owned()]].concat();
+            }
+
+            let at = self.source.at(self.header_line);
+            match edits.first_mut().filter(|first| first.at == at) {
+                Some(first) => drop(first.lines.splice(..0, lines)),
+                None => edits.push(Edit { at, remove: 0, lines }),
+            }
+        }
+        let (mark, text) = text.split_at(text.len() - text.trim_start_matches('\u{feff}').len());
+        format!("{mark}{}", bless::apply(text, &Vec::from_iter(&edits)))
+    }
+}
+
+/// One line of TOML for each key, the most important ones first.
+fn key_lines(keys: &toml::Table) -> Vec<String> {
+    const ORDER: &str =
+        "nodes strict packages programs systemd command_timeout timeout hosts values";
+    ORDER.split(' ').filter_map(|key| Some(format!("{key} = {}", inline(keys.get(key)?)))).collect()
+}
+
+fn inline(value: &toml::Value) -> String {
+    match value {
+        toml::Value::Array(items) => {
+            format!("[{}]", Vec::from_iter(items.iter().map(inline)).join(", "))
+        }
+        toml::Value::Table(table) => {
+            let pairs = table.iter().map(|(key, value)| format!("{key:?} = {}", inline(value)));
+            format!("{{ {} }}", Vec::from_iter(pairs).join(", "))
+        }
+        // TOML writes texts, numbers and switches as JSON does.
+        other => serde_json::to_string(other).unwrap_or_default(),
+    }
 }
 
 /// The words in `text` that a reader must replace, such as `<node1-ip>` or `YOUR_TOKEN`.

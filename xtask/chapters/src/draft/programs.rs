@@ -3,7 +3,7 @@
 use crate::chapter::syntax::program;
 
 /// Packages of Debian, each with the programs that tutorials start.
-const PACKAGES: [(&str, &str); 34] = [
+const PACKAGES: [(&str, &str); 39] = [
     ("apache2", "apache2ctl a2enmod a2ensite"),
     ("bind9-dnsutils", "dig nslookup"),
     ("chrony", "chronyd chronyc"),
@@ -11,6 +11,8 @@ const PACKAGES: [(&str, &str); 34] = [
     ("dnsmasq", "dnsmasq"),
     ("etcd-client", "etcdctl"),
     ("etcd-server", "etcd"),
+    ("gdb", "gdb"),
+    ("ghc", "ghci"),
     ("git", "git"),
     ("glusterfs-server", "gluster glusterd"),
     ("haproxy", "haproxy"),
@@ -25,6 +27,7 @@ const PACKAGES: [(&str, &str); 34] = [
     ("nebula", "nebula nebula-cert"),
     ("netcat-openbsd", "nc"),
     ("nginx", "nginx"),
+    ("nix-bin", "nix"),
     ("openssh-client", "ssh scp ssh-keygen ssh-copy-id"),
     ("openssl", "openssl"),
     ("postgresql", "psql createdb createuser pg_basebackup pg_ctlcluster"),
@@ -34,7 +37,9 @@ const PACKAGES: [(&str, &str); 34] = [
     ("redis-sentinel", "redis-sentinel"),
     ("redis-server", "redis-server redis-cli"),
     ("rsync", "rsync"),
+    ("ruby", "irb"),
     ("socat", "socat"),
+    ("sqlite3", "sqlite3"),
     ("valkey-server", "valkey-server valkey-cli"),
     ("wget", "wget"),
     ("wireguard-tools", "wg wg-quick"),
@@ -48,7 +53,7 @@ const RETURNING: &str = "-h --help -V --version -d --daemon --daemonize -detache
 const INSTALLERS: &str =
     "apt apt-get aptitude add-apt-repository apt-key dnf yum zypper apk pacman";
 const DOWNLOADERS: &str = "docker docker-compose podman brew snap helm kubectl vagrant multipass \
-    pip pip3 npm gem";
+    pip pip3 pipx npm gem";
 const EDITORS: &str = "vi vim nano emacs editor less more top watch";
 
 fn has(list: &str, word: &str) -> bool {
@@ -83,7 +88,7 @@ pub(super) fn kind(words: &[String]) -> Kind {
     {
         Kind::Download
     } else if has(EDITORS, name)
-        || (has("mysql mariadb psql redis-cli", name) && arguments.is_empty())
+        || (has("mysql mariadb psql redis-cli python3 sqlite3", name) && arguments.is_empty())
     {
         Kind::Interactive
     } else if serves && !returns {

@@ -1,10 +1,16 @@
 //! Finds the blocks of a page, each with the text that leads to it.
 
-use crate::chapter::block::Step;
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::clients::Session;
+use crate::chapter::block::{Role, Step};
 use crate::chapter::header::Header;
 use crate::chapter::markup::{self, Part, margin};
+use crate::chapter::own_programs::OwnPrograms;
 use crate::chapter::page::steps::{self, Prompt};
-use crate::chapter::page::{after_front_matter, is_mark, own_text};
+use crate::chapter::page::{after_front_matter, comments, is_mark, own_text};
 use crate::chapter::source::Source;
 
 /// What a draft needs to know of a page.
@@ -14,14 +20,61 @@ pub(super) struct Page<'s> {
     pub(super) start: usize,
     /// The header that the page has.
     pub(super) header: Option<Header>,
+    /// What the shared settings alone say.
+    pub(super) defaults: Header,
     pub(super) codes: Vec<Code>,
+}
+
+impl Page<'_> {
+    /// The index of the line before which a header goes. MkDocs finds its `Key: value` lines and
+    /// its title only if nothing stands before them.
+    pub(super) fn header_line(&self) -> usize {
+        static KEY: LazyLock<Regex> =
+            LazyLock::new(|| Regex::new(r"^ {0,3}[\w-]+:").expect("a constant"));
+        let is_mark = |line: &String| line.contains(" quorate:");
+        let first_code = self.codes.first().map_or(self.lines.len(), |code| code.first_line);
+        let marked = self.lines[self.start..first_code].iter().position(is_mark);
+        let lines = &self.lines[..marked.map_or(first_code, |at| self.start + at)];
+
+        let mut start = self.start;
+        if start == 0 && lines.first().is_some_and(|line| KEY.is_match(line)) {
+            start =
+                lines.iter().take_while(|it| KEY.is_match(it) || it.starts_with("    ")).count();
+            start += usize::from(lines.get(start).is_some_and(|line| line.trim().is_empty()));
+        }
+
+        let mut line = start;
+        while let Some(text) = lines.get(line).map(|text| text.trim()) {
+            let next = lines.get(line + 1).map_or("", |next| next.trim_end());
+            let is_underlined = !next.is_empty() && next.trim_matches(['=', '-']).is_empty();
+            // These lines leave nothing before the title in the built page.
+            let is_unseen = text.is_empty()
+                || text.starts_with("import ")
+                || (text.starts_with(['[', '*']) && text.contains("]: "));
+            if let Some((comment, true)) = Part::comment(lines, line) {
+                line = comment.span.1;
+            } else if ["#", "--8<-- ", "{{#include", "{!", "{% include"]
+                .iter()
+                .any(|it| text.starts_with(it))
+            {
+                return line + 1;
+            } else if !is_unseen {
+                return if is_underlined { line + 2 } else { start };
+            }
+            line += 1;
+        }
+        start
+    }
 }
 
 /// A block of code.
 pub(super) struct Code {
     pub(super) part: Part,
     pub(super) first_line: usize,
-    pub(super) is_fenced: bool,
+    /// The lines that it types into a client.
+    pub(super) session: Option<Session>,
+    /// Whether a comment after it holds its output.
+    pub(super) has_expectation: bool,
     pub(super) has_mark: bool,
     /// The heading, if the block is the first one below it.
     pub(super) heading: Option<String>,
@@ -34,35 +87,44 @@ pub(super) struct Code {
 }
 
 impl Code {
-    pub(super) fn steps(&self) -> &[Step] {
-        self.commands.as_ref().and_then(|it| it.as_deref().ok()).unwrap_or_default()
+    /// The commands for the shell.
+    pub(super) fn steps(&self) -> Vec<&Step> {
+        self.all_steps().iter().filter(|step| step.role != Role::Typed).collect()
     }
 
-    /// What stands before a comment that belongs to the block.
-    pub(super) fn mark_prefix(&self) -> &str {
-        let prefix = self.part.frame.prefix.as_str();
-        let outer = || prefix.strip_suffix("    ").or(prefix.strip_suffix('\t')).unwrap_or(prefix);
-        if self.is_fenced { prefix } else { outer() }
+    /// The commands, and the lines that are typed into them.
+    pub(super) fn all_steps(&self) -> &[Step] {
+        self.commands.as_ref().and_then(|it| it.as_deref().ok()).unwrap_or_default()
     }
 }
 
-pub(super) fn page(source: &Source) -> Page<'_> {
+/// `shared` has the keys that the page need not repeat.
+pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Table) -> Page<'s> {
     let lines = source.lines.as_slice();
-    let mut page =
-        Page { lines, start: after_front_matter(lines), header: None, codes: Vec::new() };
+    let mut page = Page {
+        lines,
+        start: after_front_matter(lines),
+        header: None,
+        defaults: header("", source, shared),
+        codes: Vec::new(),
+    };
     let (mut heading, mut prose, mut has_mark) = (None, String::new(), false);
     let mut line = page.start;
     while line < lines.len() {
-        let fence = Part::fence(lines, line);
-        let is_fenced = fence.is_some();
-        if let Some(part) = fence.or_else(|| indented(lines, line)) {
+        if let Some(part) = Part::fence(lines, line).or_else(|| indented(lines, line, own)) {
             let (first_line, has_root_prompt) = (line, has_root_prompt(&part));
             line = part.span.1;
+            let first = part.frame.body.iter().find(|line| !markup::is_remark(line));
+            let has_login = first
+                .and_then(|it| markup::NamedPrompt::of(it))
+                .is_some_and(|it| it.user.is_some());
+            let session = Session::of(&part.frame.body, part.is_transcript() || has_login);
             page.codes.push(Code {
-                commands: commands(&part, has_root_prompt),
+                commands: commands(&part, has_root_prompt, own, session.as_ref()),
                 part,
                 first_line,
-                is_fenced,
+                session,
+                has_expectation: false,
                 has_mark: std::mem::take(&mut has_mark),
                 heading: heading.take(),
                 prose: std::mem::take(&mut prose),
@@ -73,8 +135,11 @@ pub(super) fn page(source: &Source) -> Page<'_> {
                 Some(text) if is_mark(&text) => {
                     let name = text.split_whitespace().next().unwrap_or_default();
                     has_mark = ["run", "output", "file", "skip"].contains(&name);
+                    if let Some(last) = page.codes.last_mut() {
+                        last.has_expectation |= name == "expect";
+                    }
                 }
-                Some(keys) => page.header = Some(header(&keys, source, line)),
+                Some(keys) => page.header = Some(header(&keys, source, shared)),
                 None => {}
             }
             line = comment.span.1;
@@ -90,23 +155,27 @@ pub(super) fn page(source: &Source) -> Page<'_> {
 }
 
 /// A wrong header counts as one with a single node. A check reports it.
-fn header(keys: &str, source: &Source, line: usize) -> Header {
+fn header(keys: &str, source: &Source, shared: &toml::Table) -> Header {
     use crate::chapter::header::{Language, idle, keys_of_page, of_table};
-    let at = source.at(line);
+    let at = source.at(0);
     let header = keys_of_page(keys, &at).and_then(|mut table| {
         table.remove("after");
+        for (key, value) in shared {
+            table.entry(key).or_insert_with(|| value.clone());
+        }
         of_table(&table, &at)
     });
     header.unwrap_or_else(|_| idle(Language::Two))
 }
 
 /// The indented commands that start at this line, after an empty one.
-fn indented(lines: &[String], line: usize) -> Option<Part> {
-    let follows_gap = line > 0 && margin(&lines[line - 1]).1.is_empty();
-    if !follows_gap || !markup::starts_commands(&lines[line]) {
-        return None;
-    }
-    Part::indented(lines, line, "")
+fn indented(lines: &[String], line: usize, own: &OwnPrograms) -> Option<Part> {
+    let code = comments::indented_code(lines, line)?;
+    let text = lines[line].trim_start();
+    let has_commands = markup::starts_commands(&lines[line])
+        || own.are_called_by(text)
+        || markup::client_prompt(text).is_some();
+    has_commands.then_some(code)
 }
 
 /// The file whose name is the first line of a block, as in `# redis.conf`.
@@ -126,18 +195,28 @@ fn has_root_prompt(part: &Part) -> bool {
     first.is_some_and(markup::looks_like_command) && !lines.any(has_other)
 }
 
-fn commands(part: &Part, has_root_prompt: bool) -> Option<Result<Vec<Step>, &'static str>> {
-    if markup::FOR_CLIENTS.contains(&part.language().as_str()) || file_in_comment(part).is_some() {
+fn commands(
+    part: &Part,
+    has_root_prompt: bool,
+    own: &OwnPrograms,
+    session: Option<&Session>,
+) -> Option<Result<Vec<Step>, &'static str>> {
+    let is_for_client =
+        markup::FOR_CLIENTS.contains(&part.language().as_str()) && !part.is_transcript();
+    if is_for_client || session.is_some_and(|it| it.is_implied) || file_in_comment(part).is_some() {
         return None;
     }
     let part = &part.unindented();
-    let is_bare = part.language().is_empty();
-    let words = crate::chapter::attributes::split(&markup::first_command(&part.frame.body));
-    let is_known = words.is_some_and(|words| super::programs::is_known(&words));
+    let is_bare = part.is_bare() || part.language() == "cli";
+    let first = markup::first_command(&part.frame.body);
+    let words = crate::chapter::attributes::split(&first);
+    let is_known =
+        words.is_some_and(|words| super::programs::is_known(&words)) || own.are_called_by(&first);
     if !(part.is_shell() || part.looks_runnable() || has_root_prompt || (is_bare && is_known)) {
         return None;
     }
-    let root = regex::Regex::new("^# ").ok().filter(|_| has_root_prompt);
+    let root = Regex::new("^# ").ok().filter(|_| has_root_prompt);
     let prompt = Prompt::of(part, root.as_ref(), &|_| true);
-    Some(steps::of(part, &prompt, None).map_err(|(_, why)| why))
+    let dialogue = session.and_then(|it| Regex::new(&format!("^(?:{})", it.prompt)).ok());
+    Some(steps::of(part, &prompt, dialogue.as_ref()).map_err(|(_, why)| why))
 }

@@ -4,8 +4,20 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
-use super::drafted;
+use super::{Site, Texts};
 use crate::chapter::page;
+
+fn no_file(_: &str) -> std::io::Result<String> {
+    Err(std::io::ErrorKind::NotFound.into())
+}
+
+fn drafted(path: &str, text: &str) -> String {
+    let texts = Texts::from([(path.to_owned(), text.to_owned())]);
+    super::drafted(&texts, Site::default(), &no_file)
+        .unwrap()
+        .remove(path)
+        .unwrap_or(text.to_owned())
+}
 
 /// The comments for a page, in which `|` is a line break. The page must be valid with them.
 fn comments(text: &str) -> String {
@@ -52,6 +64,67 @@ fn draft_finds_nodes_packages_placeholders_and_servers() {
     ] {
         assert_eq!(comments(text), Vec::from_iter(expected.split_whitespace()).join(" "));
     }
+}
+
+#[test]
+fn draft_finds_sessions_errors_and_outputs() {
+    for (text, expected) in [
+        ("Start `calc -q`.|```|calc> 1|1|```", "run into='calc -q' prompt='calc> ';"),
+        ("```sh|$ calc|calc> 1|```|```|calc> 2|```", "run prompt='calc> '; run prompt='calc> ';"),
+        ("```sh|$ cat a|cat: a: Permission denied|$ ls|```", "run exit=any;"),
+        ("```sh|shop list|```|It prints:|```|tea|```|```|shop add tea|```", "output; run;"),
+        ("```sh|shop [OPTIONS]|```", "skip reason=\"it only shows the syntax\";"),
+        ("On all my servers, like host2:|```sh|a|```", ""),
+        ("```sh|a|```|```yaml|# /etc/a/*.yml|b|```|Add to `/etc/c/*`:|```ini|d|```", ""),
+    ] {
+        let found = comments(text);
+        let (header, marks) = found.split_once(';').unwrap();
+        assert_eq!(marks.trim(), expected, "{text}");
+        assert_eq!(header.matches(',').count(), 1, "one node: {header}");
+    }
+}
+
+#[test]
+fn comments_stand_where_they_change_no_built_page() {
+    // `H` is the header, and `M` a mark. `_` is an empty line that comes with it.
+    for marked in [
+        "# A|H||```sh|a|```",
+        "---|a: b|---||A|===|H|```sh|a|```",
+        "Title: A|    B||H|Text||```sh|a|```",
+        "[a]: b||# A|H|M|```|$ a|```",
+        "H|=== \"Tab\"|    M|_|    ```|    $ a|    ```",
+        "H|!!! note||    sudo is needed||    M|_|    ```|    $ a|    ```",
+        "H|1. Tight|   M|   ```|   $ a|   ```|2. List",
+        "H|Text||M|_|        $ a",
+    ] {
+        for end in ["\n", "\r\n"] {
+            let old = marked.split('|').filter(|line| !matches!(line.trim(), "H" | "M" | "_"));
+            let expected = marked
+                .replace('|', end)
+                .replace('_', "")
+                .replace('M', "<!-- quorate: run -->")
+                .replace('H', "<!-- quorate: nodes = [\"node1\"], strict = true -->");
+            assert_eq!(drafted("p.md", &Vec::from_iter(old).join(end)), expected);
+        }
+    }
+}
+
+#[test]
+fn keys_that_all_pages_have_go_into_one_file() {
+    let pages = [("d/a.md", "```\nshop list | jq .\n```"), ("d/e/b.md", "```sh\nshop add\n```")];
+    let texts = Texts::from(pages.map(|(path, text)| (path.to_owned(), text.to_owned())));
+    let mut site = Site::default();
+    site.settings = Some("d/.quorate-book.toml".to_owned());
+    site.names.insert("shop".to_owned());
+
+    let new = super::drafted(&texts, site, &no_file).unwrap();
+    assert!(new["d/.quorate-book.toml"].ends_with("\nstrict = true\npackages = [\"shop\"]\n"));
+    assert!(new["d/e/b.md"].starts_with("<!-- quorate: nodes = [\"node1\"] -->\n"));
+
+    let read = |path: &str| new.get(path).cloned().map_or_else(|| no_file(path), Ok);
+    let header = page::read("d/a.md", &new["d/a.md"], &read).unwrap().header;
+    assert!(header.is_strict);
+    assert_eq!(header.machines.unwrap().packages, ["shop", "jq"]);
 }
 
 const PIECES: &str = "\n~\n~\n```sh\n~\n```\n~\n# ~    ~- ~> ~$ ~root@é:/# ~on node1~On the client~\
