@@ -137,7 +137,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
         Verb::List { paths, json } => list::run(open(&paths)?, json),
         Verb::Tour(tour) => viewer::tour::run(open(&tour.paths)?, &tour, args.allow_systemd),
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
-        Verb::Draft(args) => draft::run(&open(std::slice::from_ref(&args.page))?, &args),
+        Verb::Draft(args) => draft::run(&open(&args.paths)?, &args),
         Verb::Build(_) | Verb::Serve { .. } | Verb::Write { .. } | Verb::Preprocess { .. } => {
             let mut command = Command::new(build_program()?);
             command.arg("--toolkit").arg(paths::program()?).args(std::env::args_os().skip(2));
