@@ -65,7 +65,6 @@ fn engine_finding_is_a_warning_unless_the_check_is_strict() {
 
 #[test]
 fn engine_page_for_several_machines_runs_as_it_is_written() {
-    // The tests share a cache, which keeps the logs under the name of the page.
     let project = Book::empty("p");
     project.write("machines.md", include_str!("pages/machines.md"));
     project.write("before.md", include_str!("pages/before.md"));
@@ -139,8 +138,48 @@ fn engine_page_starts_and_breaks_a_cluster() {
     project(include_str!("pages/etcd.md")).run("check p.md", 0);
 }
 
+#[test]
+fn engine_ordinary_mdbook_is_adopted_and_published() {
+    let book = Book::empty("a");
+    book.write("book.toml", "[book]\ntitle = 'Shop'\n");
+    book.write("src/SUMMARY.md", "- [A](a.md)\n");
+    book.write("src/a.md", "# A\n\n```sh\necho $TEA costs 4\n```\n");
+    assert_has(&book.run("check", 1), &["`quorate-book draft src`"]);
+
+    book.write("book.toml", "[preprocessor.quorate]\nmarks = true\n");
+    book.write(".quorate-book.toml", "setup = 'TEA=assam'\n");
+    book.run("draft --write src", 0);
+    book.run("accept --hidden --yes src", 0);
+    assert!(book.read("src/a.md").ends_with("```\n<!-- quorate: expect\nassam costs 4\n-->\n"));
+
+    let publish = "git init -q; git add -A; unset CI
+        git -c user.name=a -c user.email=a@b.test commit -q --allow-empty -m a
+        quorate-book check; quorate-book build --require-provenance --out ../site";
+    assert_has(&run(&mut book.shell(publish), 0), &["1 compared, 0 only by exit code"]);
+    assert_has(&run(&mut book.shell(publish), 0), &["1 unchanged"]);
+    assert_has(&book.read("../site/a.html"), &[">Checked on "]);
+
+    // mdBook 0.4 and 0.5 have different names for the list of pages.
+    for list in ["sections", "items"] {
+        let page = r##"{"Chapter": {"source_path": "a.md", "content": "# A"}}"##;
+        book.write("in.json", format!(r#"[{{"root": "."}}, {{"{list}": ["Separator", {page}]}}]"#));
+        assert_has(&book.run("preprocess <in.json", 0), &[list, ">Checked on "]);
+    }
+    book.write(".quorate-book.toml", "setup = 'TEA=mint'\n");
+    assert!(!book.page().contains("Checked on"));
+}
+
 mod long {
+
     use super::*;
+
+    #[test]
+    fn engine_accept_fails_if_a_strict_check_would() {
+        let text = "<!-- quorate: strict = true -->\n```sh\nbusybox httpd\ncurl -s h1/none\n```\n";
+        let project = project(text);
+        assert_has(&project.run("accept --hidden --yes p.md", 1), &["still fails", "status 404"]);
+        assert_eq!(project.read("p.md"), text);
+    }
 
     #[test]
     fn engine_page_talks_to_real_clients() {
