@@ -94,7 +94,7 @@ fn comments_stand_where_they_change_no_built_page() {
         "[a]: b||# A|H|M|```|$ a|```",
         "H|=== \"Tab\"|    M|_|    ```|    $ a|    ```",
         "H|!!! note||    sudo is needed||    M|_|    ```|    $ a|    ```",
-        "H|1. Tight|   M|   ```|   $ a|   ```|2. List",
+        "H|1. Tight|    M|   ```|   $ a|   ```|2. List",
         "H|Text||M|_|        $ a",
     ] {
         for end in ["\n", "\r\n"] {

@@ -85,6 +85,11 @@ fn margin_for(lines: &[String], first: usize) -> String {
         // At that depth, the comment would be code. MkDocs indents a list item by four.
         return " ".repeat(column.next_multiple_of(4).min(depth - 4));
     }
+    let starts_item = !is_empty(margin(&lines[first]).0);
+    if column > 0 && depth < 4 && !starts_item && !stands_alone(lines, first) {
+        // With less indentation, MkDocs would end the list at the comment.
+        return " ".repeat(4);
+    }
     margin(&lines[first]).0.replace(|c| !matches!(c, '>' | '\t'), " ")
 }
 
@@ -119,10 +124,12 @@ pub(crate) fn before(source: &Source, first: usize, mark: &str, has_inline_fence
         // In the first line of a list item, the comment takes over the item's sign.
         return Edit { at, remove: 1, lines: vec![format!("{prefix}{comment}"), own + text] };
     }
-    let follows_prose = source.lines[..first].last().is_some_and(|above| is_prose(above));
+    let follows_prose = source.lines[..first]
+        .last()
+        .is_some_and(|above| is_prose(margin(above).1) && !opens_box(above));
     let lines = if !prefix.is_empty() && stands_alone(&source.lines, first) {
         vec![format!("{own}{comment}"), own.trim_end().to_owned()]
-    } else if has_inline_fences && follows_prose {
+    } else if has_inline_fences && follows_prose && own.len() < 4 && !own.contains(['>', '\t']) {
         // The indentation keeps the comment from dividing the paragraph.
         vec![format!("    {comment}")]
     } else {
@@ -193,24 +200,36 @@ impl Expectation {
     /// Puts the comment after the code in the lines from `first` to `last`.
     pub(crate) fn after(&self, source: &Source, first: usize, last: usize) -> Edit {
         let mut at = source.at(last);
-        let own = margin_for(&source.lines, first);
-        let mut lines = self.written(&at.file, &own);
+        let mut own = margin_for(&source.lines, first);
         let below = &source.lines[last + 1..];
         let below =
             &below[..source.origins[last + 1..].iter().take_while(|it| it.file == at.file).count()];
 
+        let is_touched = below.first().is_some_and(|next| !is_empty(next) && !opens_box(next));
+        let is_alone = stands_alone(&source.lines, first) && !is_touched;
+
+        let mut lines = Vec::new();
         if own.is_empty() {
-            // MkDocs may keep the text that touches a fence in one paragraph with it.
+            // MkDocs may keep the text that touches a fence in one paragraph with it, and continue a
+            // list after it.
             let prose = below.iter().take_while(|line| is_prose(line)).count();
-            if below.get(prose).is_none_or(|next| is_empty(next)) {
+            let next = prose + below[prose..].iter().take_while(|line| is_empty(line)).count();
+            let is_item = |line: &String| {
+                indentation(line) == 0 && !is_empty(margin(line).0) && is_prose(margin(line).1)
+            };
+            if !is_alone && below.get(next).is_some_and(is_item) {
+                at.line += next + 1;
+                own = " ".repeat(4);
+            } else if below.get(prose).is_none_or(|next| is_empty(next)) {
                 at.line += prose;
             }
-        } else {
-            let goes_on = |next: &String| !is_empty(next) && next.starts_with(&own);
-            if stands_alone(&source.lines, first) && !below.first().is_some_and(goes_on) {
-                lines.insert(0, own.trim_end().to_owned());
-            }
+        } else if is_alone {
+            lines.push(own.trim_end().to_owned());
+        } else if content_column(&source.lines, first) > 0 && width(&own) < 4 {
+            own = format!("{own:4}");
         }
+
+        lines.extend(self.written(&at.file, &own));
         at.line += 1;
         Edit { at, remove: 0, lines }
     }

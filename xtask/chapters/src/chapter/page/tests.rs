@@ -217,6 +217,21 @@ fn hidden_output_reads_as_it_was_written() {
 }
 
 #[test]
+fn hidden_output_divides_no_paragraph_and_no_list() {
+    let expectation =
+        comments::Expectation { words: String::new(), lines: Vec::new(), layout: Layout::Hidden };
+    for (text, expected) in [
+        ("|```|```|more", "5:@expect []@"),
+        ("!!! note|    ```|    ```", "4:|    @expect []@"),
+        ("- a|  ```|  ```|- b", "4:    @expect []@"),
+        ("1. a|```|```||2. b", "6:    @expect []@"),
+    ] {
+        let edit = expectation.after(&Source::of("p.md", &markdown(text)), 1, 2);
+        assert_eq!(format!("{}:{}", edit.at.line, edit.lines.join("\n")), markdown(expected));
+    }
+}
+
+#[test]
 fn empty_line_is_missing_only_if_no_other_is() {
     let pattern = Pattern::parse(&["a", "", "b"].map(str::to_owned)).unwrap();
     assert_eq!(pattern.first_missing(&["a".to_owned()], Match::Exact), Some(2));
