@@ -222,7 +222,7 @@ impl Author<'_> {
         }
     }
 
-    /// Notes the command of a block that only starts the client of the next block. False for others.
+    /// Notes the command of a block that only starts the client of the next one. Else false.
     fn note_client_for(&mut self, code: &Code, next: Option<&Code>) -> bool {
         let session = next.and_then(|next| next.session.as_ref()).filter(|it| it.is_implied);
         let (Some(session), [step]) = (session, code.all_steps()) else { return false };

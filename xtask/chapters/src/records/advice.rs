@@ -20,8 +20,8 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
         true => format!("if this exit code is right, add exit={} to the block", got.exit),
         false if chapter.header.dialect.has_marks => {
             format!(
-                "if this exit code is right, mark the block with `run exit={}`; in a script without \
-                 prompts, only the last command may fail",
+                "if this exit code is right, mark the block with `run exit={}`; in a script \
+                 without prompts, only the last command may fail",
                 got.exit
             )
         }

@@ -183,6 +183,9 @@ pub fn verify(
     let full = full && library.is_book();
     if full {
         library.check_listed(&library.pages()?)?;
+        if library.language() == Language::Two {
+            check_any_header(library)?;
+        }
     }
     prepare(library, pages, options)?;
     let stamp = library.is_book().then(|| provenance::begin(library));
@@ -280,17 +283,8 @@ fn prepare(library: &Library, pages: &[Page], options: &Options) -> anyhow::Resu
         let at = pages.first().map(|page| format!("{}:1: ", problem::printable(&page.path)));
         return Err(Exit::error(Exit::FAILED, at.unwrap_or_default() + text));
     }
-    let lacks_header = |page: &Page| page.chapter.header.making == Making::Nothing;
-    if library.has_marks() && library.pages()?.iter().all(lacks_header) {
-        let sources = library.sources();
-        let here = std::env::current_dir().unwrap_or_default();
-        let short = sources.strip_prefix(here).ok().filter(|it| !it.as_os_str().is_empty());
-        let text = format!(
-            "nothing would run, because no page has a header; let `{} draft {}` propose the comments",
-            lab::surroundings::Hint::Book,
-            short.unwrap_or(&sources).display()
-        );
-        return Err(Exit::error(Exit::FAILED, problem::printable(&text)));
+    if library.has_marks() {
+        check_any_header(library)?;
     }
     if library.is_book() && library.language() == Language::Two {
         check_scopes(library)?;
@@ -302,6 +296,21 @@ fn prepare(library: &Library, pages: &[Page], options: &Options) -> anyhow::Resu
         lab::update_machines(Ui::new(options.json, false))?;
     }
     Ok(())
+}
+
+/// Says how to start, if no page of a book has a header yet.
+fn check_any_header(library: &Library) -> anyhow::Result<()> {
+    if library.pages()?.iter().any(|page| page.chapter.header.making != Making::Nothing) {
+        return Ok(());
+    }
+
+    let sources = library.sources();
+    let here = std::env::current_dir().unwrap_or_default();
+    let short = sources.strip_prefix(here).ok().filter(|it| !it.as_os_str().is_empty());
+    let draft =
+        format!("{} draft {}", lab::surroundings::Hint::Book, short.unwrap_or(&sources).display());
+    let text = format!("no page has a header, so nothing would run; start with `{draft}`");
+    Err(Exit::error(Exit::FAILED, problem::printable(&text)))
 }
 
 /// Reports the rules whose `scope` names no chapter or block.

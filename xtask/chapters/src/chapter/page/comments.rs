@@ -210,8 +210,8 @@ impl Expectation {
 
         let mut lines = Vec::new();
         if own.is_empty() {
-            // MkDocs may keep the text that touches a fence in one paragraph with it, and continue a
-            // list after it.
+            // MkDocs may keep the text that touches a fence in one paragraph with it, and continue
+            // a list after it.
             let prose = below.iter().take_while(|line| is_prose(line)).count();
             let next = prose + below[prose..].iter().take_while(|line| is_empty(line)).count();
             let is_item = |line: &String| {
