@@ -11,7 +11,7 @@ pub fn render(report: &Report) -> String {
     let mut out = Lines::default();
     let etcd = report.etcd.as_ref().map(|v| format!(", etcd {v}")).unwrap_or_default();
     if !report.host.is_empty() {
-        out.fact("host", &format!("{} ({}{etcd})", report.host, Role::shown(report.role.as_str())));
+        out.fact("host", &format!("{} ({}{etcd})", report.host, report.role.as_str()));
     }
     if let Some(reason) = &report.reason {
         out.fact("", reason);

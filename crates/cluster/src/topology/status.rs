@@ -57,10 +57,11 @@ impl Role {
         }
     }
 
-    /// The word that a status shows for the role called `name` in JSON, metrics and log fields.
+    /// How a status shows the role called `name`. Scripts match the name, so it stays in front of
+    /// the book's word.
     #[doc(hidden)]
     pub fn shown(name: &str) -> &str {
-        if name == Role::Volunteer.as_str() { "spare" } else { name }
+        if name == Role::Volunteer.as_str() { "volunteer (spare)" } else { name }
     }
 }
 
