@@ -62,6 +62,7 @@ impl Player<'_> {
         }
         let shared = running.as_ref().context("no command takes this line")?;
         let mut session = locked(shared);
+        session.echo = self.echo(&node);
 
         // A last prompt that stands alone only shows that the program waits. But after Python's
         // `...`, the empty line completes a statement.

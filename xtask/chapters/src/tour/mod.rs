@@ -12,7 +12,7 @@ pub mod worker;
 
 use serde::Serialize;
 
-pub use self::text::{Part, Text};
+pub use self::text::Text;
 use crate::chapter::block::{Action, Block, Chapter};
 use crate::chapter::digest;
 use crate::library::{Library, Page};

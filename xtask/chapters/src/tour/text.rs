@@ -33,7 +33,7 @@ pub struct Text {
 
 /// A block of a [`Text`].
 #[derive(Serialize)]
-pub struct Part {
+struct Part {
     id: String,
     role: Role,
     html: String,

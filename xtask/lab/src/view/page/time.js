@@ -14,6 +14,8 @@ const STEPS_MAX = 2000;
 const WAITING_MAX = 8;
 /** The shortest and the longest time for which a step stays, in milliseconds. */
 const [SHORTEST, LONGEST] = [1500, 2500];
+/** The same time while the live page is several steps behind the cluster. */
+const CATCH_UP_STEP = 500;
 const ICONS = {
   back: "M2 2h2v12H2zM14 2v12L5 8z",
   next: "M12 2h2v12h-2zM2 2v12l9-6z",
@@ -108,7 +110,8 @@ const createPlayer = (root, listener) => {
     if (waiting <= 0) return setMode(listener ? "live" : "paused");
     show(mode === "live" && waiting > WAITING_MAX ? steps.length - 1 : at + 1, true);
     const gap = mode === "live" || at + 1 === steps.length ? 0 : steps[at + 1].t - steps[at].t;
-    timer = window.setTimeout(advance, Math.max(SHORTEST, Math.min(LONGEST, gap)));
+    const isBehind = mode === "live" && waiting > 2;
+    timer = window.setTimeout(advance, isBehind ? CATCH_UP_STEP : Math.max(SHORTEST, Math.min(LONGEST, gap)));
   };
 
   /** @type {(step: Step) => void} */

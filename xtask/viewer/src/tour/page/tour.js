@@ -1,5 +1,5 @@
 // One page of the tour: loads its text, and follows the server's board, which has the nodes and the results of all blocks.
-/* global html, counted, createPlayer, harmlessCopy, addAnchors, createBlock, createResult */
+/* global html, counted, createPlayer, harmlessCopy, addAnchors, action, createBlock, createResult */
 "use strict";
 
 /**
@@ -125,7 +125,11 @@ const drawPrompt = (nodes, wish) => {
   if (nodes.length > 1) choice.append(new Option("all nodes", ""));
 
   const result = createResult(element("prompt"), "typed", wish);
-  element("prompt").prepend(result.output, html("div", { class: "controls" }, result.sentence, result.stop));
+  const hide = action("Hide the output", "hide", () => {
+    result.show();
+    command.focus();
+  });
+  element("prompt").prepend(result.output, html("div", { class: "controls" }, result.sentence, result.stop, hide));
   element("prompt").addEventListener("submit", async (event) => {
     event.preventDefault();
     command.select();
