@@ -24,7 +24,7 @@ impl Agent {
 
     pub(super) async fn take_file(&mut self, loaded: Loaded) {
         self.offer(loaded).await;
-        match self.graph_file.read_ended() {
+        match self.graph_file.read.ended() {
             AfterRead::ReadAgain => self.graph_file.read_again(self.desired.source()),
             AfterRead::Revive => self.feed(Event::Revive).await,
             AfterRead::Nothing => {}

@@ -123,7 +123,7 @@ impl Agent {
             // All branches are cancel-safe: an event that is not selected stays for the next round.
             let event = tokio::select! {
                 event = self.executor.next() => LoopEvent::Executor(event),
-                loaded = self.graph_file.next() => LoopEvent::FileRead(Box::new(loaded)),
+                loaded = self.graph_file.read.next() => LoopEvent::FileRead(Box::new(loaded)),
                 event = next_deploy(&mut self.deploys) => LoopEvent::Deploy(event),
                 event = self.exchange.next() => LoopEvent::Exchange(event),
                 Ok(()) = self.facts.changed() => LoopEvent::Facts,

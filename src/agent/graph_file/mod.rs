@@ -21,12 +21,12 @@ pub(super) type Loaded = Result<FileChange, FileRefused>;
 pub(super) struct GraphFile {
     input: Input,
     pub(super) extras: Extras,
-    read: PendingRead,
+    pub(super) read: PendingRead,
 }
 
 /// Tracks a read of the graph file while the read is in progress.
 #[derive(Default)]
-struct PendingRead {
+pub(super) struct PendingRead {
     task: Option<JoinHandle<Loaded>>,
     /// True if the file may have changed since the read began, and must be read again.
     again: bool,
@@ -56,7 +56,7 @@ impl PendingRead {
 
     /// Chooses the next step: read the file again, retry failed resources, or do nothing. Call this
     /// after handling the result of a read.
-    fn ended(&mut self) -> AfterRead {
+    pub(super) fn ended(&mut self) -> AfterRead {
         if std::mem::take(&mut self.again) {
             return AfterRead::ReadAgain;
         }
@@ -67,7 +67,7 @@ impl PendingRead {
     }
 
     /// Waits for the result of the running read. If no read is running, waits for ever.
-    async fn next(&mut self) -> Loaded {
+    pub(super) async fn next(&mut self) -> Loaded {
         let Some(task) = &mut self.task else { return std::future::pending().await };
         let done = task.await;
         self.task = None;
@@ -81,12 +81,6 @@ impl PendingRead {
 impl GraphFile {
     pub(super) fn new(settings: &Settings, extras: Extras) -> Self {
         GraphFile { input: settings.input.clone(), extras, read: PendingRead::default() }
-    }
-
-    /// Waits until the file has been read, and returns the result. If no read is running, waits for
-    /// ever.
-    pub(super) async fn next(&mut self) -> Loaded {
-        self.read.next().await
     }
 
     /// Starts to read the file again. Call this when the file may have changed.
@@ -123,11 +117,6 @@ impl GraphFile {
     pub(super) fn revives_after_read(&mut self) -> bool {
         self.read.revive = self.read.task.is_some();
         self.read.revive
-    }
-
-    /// Returns what the caller must do next. Call this after handling the result of a read.
-    pub(super) fn read_ended(&mut self) -> AfterRead {
-        self.read.ended()
     }
 
     /// Logs that the file was changed.
