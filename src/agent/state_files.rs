@@ -7,6 +7,7 @@ use std::time::Duration;
 use super::desired::{Desired, Memory, StateFile};
 use quorate_base::disk::CHANGES;
 use quorate_base::state_file::{remove, write_durably};
+use quorate_base::task;
 
 const KEEPS_FILES: &str = "this host might keep files that are no longer exported";
 
@@ -37,7 +38,7 @@ pub(super) async fn save(
 ) {
     let path = state_dir.join(file.name());
     let target = path.clone();
-    let written = tokio::task::spawn_blocking(move || write(&target, file, content)).await;
+    let written = task::spawn_blocking(move || write(&target, file, content)).await;
     let Err(error) = written.unwrap_or_else(|failure| Err(failure.into())) else { return };
 
     let path = path.display();

@@ -11,6 +11,7 @@ use super::known::silent;
 use crate::stderr::tell;
 use quorate_base::ident::shown;
 use quorate_base::store::{Change, Compare, LeaseId, Op, Snapshot, Store, Txn};
+use quorate_base::task;
 
 /// If a command is killed, its lock expires after this time.
 const LEASE: Duration = Duration::from_secs(30);
@@ -103,7 +104,7 @@ impl Lock {
             release().await;
             return Ok(Err(found));
         };
-        let renewal = tokio::spawn(renew(store.clone(), lease)).abort_handle();
+        let renewal = task::spawn(renew(store.clone(), lease)).abort_handle();
         Ok(Ok(Lock { key, lease, revision: entry.revision, renewal }))
     }
 

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use super::ask::plain_up_to;
 use super::{CommandError, EXIT_INTERRUPTED};
 use crate::stderr::tell;
+use quorate_base::task;
 
 /// The time between two looks at something that sends no events.
 const INTERVAL: Duration = Duration::from_millis(250);
@@ -42,7 +43,7 @@ pub(crate) fn numbered(steps: &[String]) -> String {
 /// Asks on standard input. Unless the answer is yes, fails with `otherwise`.
 pub(crate) async fn confirm(question: &str, otherwise: &str) -> Result<(), CommandError> {
     tell(format_args!("{question} [y/N] "));
-    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
+    let answer = task::spawn_blocking(|| std::io::stdin().lines().next()).await;
     let Ok(Some(Ok(answer))) = answer else {
         tell("\n");
         let next = "to go on without a question, pass --yes";

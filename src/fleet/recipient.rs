@@ -8,6 +8,7 @@ use serde::de::DeserializeOwned;
 use super::ask::plain;
 use super::{CommandError, voter};
 use crate::protocol::socket::{self, Question};
+use quorate_base::task;
 use quorate_cluster::report::Report;
 use quorate_cluster::requests::{Answer, Request, StoreAccess};
 use quorate_cluster::runtime::store_access;
@@ -94,7 +95,7 @@ pub(crate) fn ask_agent(folder: &Path, request: &Request) -> Result<Answer, Comm
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
 ) -> Result<T, CommandError> {
-    tokio::task::spawn_blocking(work).await.map_err(CommandError::of("ask the agent"))?
+    task::spawn_blocking(work).await.map_err(CommandError::of("ask the agent"))?
 }
 
 fn silence(folder: &Path) -> impl FnOnce(std::io::Error) -> CommandError {

@@ -21,3 +21,4 @@ pub mod secrets;
 pub mod spec;
 pub mod state_file;
 pub mod store;
+pub mod task;

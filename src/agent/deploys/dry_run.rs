@@ -25,6 +25,7 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
+use quorate_base::task;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::desired::{Input, Overrides, Planner};
 use quorate_exchange::exchange::Site;
@@ -319,7 +320,7 @@ async fn lines_of(previews: Vec<kind::Preview>, comparer: &mut Option<Comparer>)
     let Some(mut taken) = comparer.take_if(|_| !previews.is_empty()) else { return Vec::new() };
     let compare = move || (previews.iter().flat_map(|it| taken.lines(it)).collect(), Some(taken));
     let lines;
-    (lines, *comparer) = tokio::task::spawn_blocking(compare).await.unwrap_or_default();
+    (lines, *comparer) = task::spawn_blocking(compare).await.unwrap_or_default();
     lines
 }
 

@@ -25,6 +25,7 @@ use super::settings::{Input, Settings};
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::spec::CollectRule;
 use quorate_base::store::Store;
+use quorate_base::task;
 use quorate_cluster::ClusterStatus;
 use quorate_cluster::runtime::fault;
 use quorate_exchange::deploy::RunningDeploy;
@@ -173,7 +174,7 @@ impl DeployFollower {
             saved: saves,
             accepted,
         };
-        tokio::spawn(follower.run(cluster?));
+        task::spawn(follower.run(cluster?));
         let (rejected, tried) = (None, None);
         Some(DeployFollower {
             events,

@@ -11,6 +11,7 @@ use crate::agent::graph_file::site::{self, LoadedSite, Secrets};
 use quorate_base::ident::HostName;
 use quorate_base::spec::CollectRule;
 use quorate_base::store::Store;
+use quorate_base::task;
 use quorate_cluster::runtime::fault;
 use quorate_exchange::deploy::sealed::Sealed;
 use quorate_exchange::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
@@ -34,7 +35,7 @@ impl Reader {
     /// use a newer one.
     pub(super) async fn stored(&self, deploy: Option<RunningDeploy>) -> Option<Prepared> {
         let (storage, wanted) = (self.storage.clone(), deploy.clone()?);
-        let read = tokio::task::spawn_blocking(move || storage.data(&wanted));
+        let read = task::spawn_blocking(move || storage.data(&wanted));
         let data = read.await.ok().flatten()?;
         match self.load(deploy, Some(data)).await {
             Ok(prepared) => Some(prepared),
@@ -58,7 +59,7 @@ impl Reader {
     ) -> Result<Prepared, String> {
         let Some(deploy) = wanted else { return self.load(None, None).await };
         let (storage, of) = (self.storage.clone(), deploy.clone());
-        let stored = tokio::task::spawn_blocking(move || storage.data(&of)).await.ok().flatten();
+        let stored = task::spawn_blocking(move || storage.data(&of)).await.ok().flatten();
         if stored.is_some() {
             return self.load(Some(deploy), stored).await;
         }
@@ -72,7 +73,7 @@ impl Reader {
             Ok(directory) => {
                 fault::point("deploy-fetched");
                 let (storage, id, data) = (self.storage.clone(), deploy.id, directory.clone());
-                let save = tokio::task::spawn_blocking(move || storage.save(id, &data));
+                let save = task::spawn_blocking(move || storage.save(id, &data));
                 let saved = save.await.unwrap_or_else(|failure| Err(io::Error::other(failure)));
                 saved.map_err(|why| format!("cannot write to the state directory: {why}"))?;
                 fault::point("deploy-saved");
@@ -92,7 +93,7 @@ impl Reader {
     ) -> Result<Prepared, String> {
         let reader = self.clone();
         let read = move || reader.parse(data.as_ref());
-        let read = tokio::task::spawn_blocking(read).await;
+        let read = task::spawn_blocking(read).await;
         let (loaded, inputs) = read.map_err(|failure| failure.to_string())??;
         fault::point("deploy-loaded");
         let loaded = loaded.map(|(mut source, warnings)| {
@@ -154,7 +155,7 @@ impl Reader {
         change: impl FnOnce(Storage) -> io::Result<()> + Send + 'static,
     ) {
         let storage = self.storage.clone();
-        let saved = tokio::task::spawn_blocking(move || change(storage)).await;
+        let saved = task::spawn_blocking(move || change(storage)).await;
         if let Err(error) = saved.unwrap_or_else(|failure| Err(io::Error::other(failure))) {
             let problem = "cannot save the deploy to disk; after a restart, the agent must fetch \
                  it from the store";

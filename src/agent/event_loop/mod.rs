@@ -46,6 +46,7 @@ use quorate_base::deadline::until;
 use quorate_base::events::Cause;
 use quorate_base::facts::Facts;
 use quorate_base::store::Store;
+use quorate_base::task;
 use quorate_cluster::ClusterStatus;
 use quorate_cluster::runtime::AgentOrder;
 use quorate_resources::engine::Event;
@@ -229,7 +230,7 @@ impl Agent {
             LoopEvent::Signal(SignalMeaning::End(signal)) => {
                 if systemd::is_service() {
                     systemd::ask_for_time();
-                    tokio::spawn(quorate_resources::kind::end_waits_for_the_agent());
+                    task::spawn(quorate_resources::kind::end_waits_for_the_agent());
                     self.shutdown.limit_wait(Instant::now() + systemd::LONGEST_WAIT);
                 }
                 let event = self.shutdown.signal(signal);

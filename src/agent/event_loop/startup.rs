@@ -42,6 +42,7 @@ use quorate_base::store::follow::{self, FollowEvent};
 use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::memory::MemoryStore;
 use quorate_base::store::{self, Store};
+use quorate_base::task;
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_cluster::runtime::{StopMode, state_folder};
 use quorate_cluster::{ClusterStatus, Role, runtime as cluster};
@@ -206,7 +207,7 @@ impl Membership {
     fn is_voter(&self) -> watch::Receiver<bool> {
         let (sender, is_voter) = watch::channel(false);
         let Some(mut status) = self.status() else { return is_voter };
-        tokio::spawn(async move {
+        task::spawn(async move {
             loop {
                 let role = status.borrow_and_update().role;
                 let votes = matches!(role, Role::Voter | Role::Waiting);
@@ -569,7 +570,7 @@ async fn membership(
         match folder.keep_alone() {
             Err(error) if error.is_disk_full() => {
                 tracing::warn!("{error}. The agent keeps managing this host, and retries");
-                tokio::spawn(keep_later(Arc::downgrade(&folder)));
+                task::spawn(keep_later(Arc::downgrade(&folder)));
             }
             kept => kept?,
         }

@@ -22,6 +22,7 @@ use crate::protocol::status::{
 use quorate_base::ident::ResourceId;
 use quorate_base::metrics::{self, Cluster, Reading};
 use quorate_base::secrets;
+use quorate_base::task;
 use quorate_cluster::{ClusterStatus, Role};
 use quorate_exchange::desired;
 use quorate_exchange::exchange::requests::document;
@@ -61,7 +62,7 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
         (agent.desired.inputs().me.clone(), Arc::clone(&agent.desired.inputs().site));
     let known = agent.exchange.tasks.exports.borrow().exports.clone();
     let collected = agent.desired.planner().collected().to_vec();
-    tokio::spawn(async move {
+    task::spawn(async move {
         // If the store does not answer, use the exports that this host knows.
         let exports = match timeout(READ, exchange::read_all(&*store)).await {
             Ok(Ok(exports)) => exports,

@@ -13,6 +13,7 @@ use quorate_base::deadline::until;
 use quorate_base::store::follow::{FollowEvent, follow, follow_quietly};
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, Op, Store, Txn};
+use quorate_base::task;
 use quorate_cluster::records::keys::{self as records, HostRecord, PerHost};
 use quorate_exchange::deploy::{self, Deploys};
 use quorate_exchange::exchange::records::keys;
@@ -29,9 +30,9 @@ pub(in crate::agent) fn start(
     needs_digest.send_replace(false);
     let (key_exists, for_voter) = watch::channel(None);
     if !noop {
-        tokio::spawn(while_voter(store.clone(), is_voter.clone(), for_voter));
+        task::spawn(while_voter(store.clone(), is_voter.clone(), for_voter));
     }
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut events = follow_quietly(store, &keys::optional_digests());
         loop {
             tokio::select! {

@@ -18,6 +18,7 @@ use super::{ExportsView, Trust, unix_now};
 use quorate_base::deadline::until;
 use quorate_base::store::Store;
 use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::task;
 use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::records::keys;
@@ -137,7 +138,7 @@ impl Follower {
     ) -> AbortOnDropHandle<()> {
         let mut events = follow(self.store.clone(), prefix);
         let prefix = prefix.to_owned();
-        AbortOnDropHandle::new(tokio::spawn(async move {
+        AbortOnDropHandle::new(task::spawn(async move {
             while let Some(event) = events.recv().await {
                 if let FollowEvent::Lost(error) = &event {
                     tracing::debug!(%error, prefix, "cannot watch the store");

@@ -20,6 +20,7 @@ pub use self::tracker::{OwnRecords, Tracker};
 use quorate_base::ident::HostName;
 use quorate_base::seal::PrivateKey;
 use quorate_base::store::{Store, StoreError};
+use quorate_base::task;
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_exchange::exchange::collector::AwaitedExport;
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
@@ -266,8 +267,8 @@ pub fn start(
         };
         publisher.run(sealer, stop, &leave).await;
     };
-    let mut tasks = vec![tokio::spawn(following), tokio::spawn(publishing)];
-    tasks.push(tokio::spawn(shown));
+    let mut tasks = vec![task::spawn(following), task::spawn(publishing)];
+    tasks.push(task::spawn(shown));
     let follower = FollowerSettings { interest, accept, needs_digest };
     ExchangeTasks {
         publish,

@@ -16,6 +16,7 @@ use crate::agent::FULL_DISK_RETRY;
 use quorate_base::disk::Places;
 use quorate_base::state_file;
 use quorate_base::store::retry::Backoff;
+use quorate_base::task;
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::working_set::WorkingSet;
 use quorate_exchange::exchange::working_set::saved::{self, Header, SavedExports};
@@ -198,5 +199,5 @@ fn load(path: &Path) -> io::Result<(File, Vec<u8>)> {
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|failure| Err(failure.into()))
+    task::spawn_blocking(work).await.unwrap_or_else(|failure| Err(failure.into()))
 }

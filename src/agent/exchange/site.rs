@@ -20,6 +20,7 @@ use quorate_base::store::host_settings;
 use quorate_base::store::read_only::ReadOnlyStore;
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, Entry, Store};
+use quorate_base::task;
 use quorate_cluster::etcd::users::{self, AuthRecord};
 use quorate_cluster::records::keys::{self, PerHost};
 use quorate_cluster::runtime::Operator;
@@ -55,7 +56,7 @@ pub(crate) fn start(
     // A standalone agent keeps its store in memory, so the store is empty after a restart. A cache
     // file would only bring back data that no longer exists.
     let file = store.leases_expire().then(|| state_dir.join(FILE));
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut known = read_file(file.as_deref()).await;
         let first = known.grants();
         if first.complete {
@@ -128,7 +129,7 @@ async fn write_file(file: Option<&Path>, known: &SiteRecords) {
     if let Err(error) = written.await {
         tracing::warn!(path = %file.display(), %error, "cannot save host labels and policy");
         let file = file.to_owned();
-        drop(tokio::task::spawn_blocking(move || state_file::remove(&file)).await);
+        drop(task::spawn_blocking(move || state_file::remove(&file)).await);
     }
 }
 
@@ -165,7 +166,7 @@ pub(crate) fn keep_permissions(requests: SiteRequests, mut is_voter: watch::Rece
     let Some(cluster) = requests.cluster.clone() else { return };
     let mut granted = requests.granted.clone();
     granted.mark_changed();
-    tokio::spawn(async move {
+    task::spawn(async move {
         // Only voters watch the list of hosts, and only if authentication is enabled. The watch is
         // costly: for each new host, etcd sends an event to every watching agent.
         let (mut hosts, mut before) = (None, None);

@@ -8,6 +8,7 @@ use tokio::sync::{mpsc, watch};
 use super::tracker::{StoreVersion, doubt};
 use quorate_base::store::Store;
 use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::task;
 
 #[derive(Default)]
 pub(super) struct Verdict {
@@ -70,7 +71,7 @@ impl Trust {
     ) -> mpsc::Receiver<FollowEvent> {
         let (to, events) = mpsc::channel(1);
         let work = self.clone().pass_on(Arc::clone(store), prefix.to_owned(), to.clone());
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::select! {
                 () = to.closed() => {}
                 _ = work => {}

@@ -6,11 +6,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use tokio::task::JoinHandle;
-
 use super::Executor;
 use crate::agent::settings::Settings;
 use quorate_base::disk::FileSystems;
+use quorate_base::task::{self, BlockingTask};
 use quorate_resources::kind::{Hints, Outcome};
 
 /// The result of a sync. The error is a full sentence.
@@ -20,7 +19,7 @@ pub(crate) type Synced = Result<(), String>;
 #[derive(Default)]
 pub(crate) struct DiskSync {
     unsynced: Unsynced,
-    task: Option<JoinHandle<Synced>>,
+    task: Option<BlockingTask<Synced>>,
 }
 
 /// Tracks which directories still need a sync. [`DiskSync`] performs the syncs.
@@ -120,7 +119,7 @@ impl Executor {
         let at_rest = !self.engine_says.is_ending && self.engine.is_quiescent();
         let Some(disks) = &mut self.disk_sync else { return };
         if let Some(folders) = disks.unsynced.begin(at_rest) {
-            disks.task = Some(tokio::task::spawn_blocking(move || sync(&folders)));
+            disks.task = Some(task::spawn_blocking(move || sync(&folders)));
         }
     }
 

@@ -9,6 +9,7 @@ use super::runs::RunEnd;
 use quorate_base::disk::CHANGES;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::ResourceId;
+use quorate_base::task;
 use quorate_resources::engine::Engine;
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::{GraphView, Notes, Outcome, Refreshes};
@@ -115,6 +116,6 @@ impl Executor {
     pub(in crate::agent) async fn keep_refreshes(&mut self) {
         let Some(refreshes) = self.notes.refreshes().cloned() else { return };
         refreshes.revise(&self.pending_refreshes(), |_| false);
-        drop(tokio::task::spawn_blocking(move || refreshes.close()).await);
+        drop(task::spawn_blocking(move || refreshes.close()).await);
     }
 }

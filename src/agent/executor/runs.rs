@@ -17,6 +17,7 @@ use super::threads::pool::Pool;
 use super::threads::relay::LoopPoll;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
+use quorate_base::task;
 use quorate_resources::engine::{RunId, VertexId};
 use quorate_resources::kind::{
     Context, DirectoryTurns, OpenDirectories, Outcome, Replaced, Resource, Withheld,
@@ -238,7 +239,7 @@ async fn begin_refresh(context: &Context) {
         && let Some(refreshes) = context.in_graph.notes.refreshes().cloned()
     {
         let id = context.in_graph.id().clone();
-        drop(tokio::task::spawn_blocking(move || refreshes.begin(&id)).await);
+        drop(task::spawn_blocking(move || refreshes.begin(&id)).await);
     }
 }
 

@@ -10,6 +10,7 @@ use super::watch::{Aside, FileWatcherHandle};
 use quorate_base::facts::{Facts, Limits, Machine, Network, OsRelease};
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
+use quorate_base::task;
 use quorate_exchange::exchange::Site;
 
 mod netlink;
@@ -41,9 +42,9 @@ pub(crate) fn start(
     // The publisher has its own channel, because its receiver must not keep the tasks alive.
     let (to_publisher, to_publish) = watch::channel(facts.borrow().clone());
     if !noop {
-        tokio::spawn(publisher::run(store, host, to_publish, site));
+        task::spawn(publisher::run(store, host, to_publish, site));
     }
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             () = sender.closed() => {}
             () = follow(known, changes, files, [&sender, &to_publisher]) => {}
@@ -74,7 +75,7 @@ async fn follow(
         }
         tokio::time::sleep(COLLECT).await;
         changes.take();
-        let reading = tokio::task::spawn_blocking(move || {
+        let reading = task::spawn_blocking(move || {
             known.read_os();
             known.read_network();
             known

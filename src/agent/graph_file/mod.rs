@@ -9,10 +9,9 @@ pub mod site;
 
 use std::sync::Arc;
 
-use tokio::task::JoinHandle;
-
 use self::read::{Extras, FileChange, FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
+use quorate_base::task::{self, BlockingTask};
 
 /// The result of reading the graph file again.
 pub(super) type Loaded = Result<FileChange, FileRefused>;
@@ -27,7 +26,7 @@ pub(super) struct GraphFile {
 /// Tracks a read of the graph file while the read is in progress.
 #[derive(Default)]
 pub(super) struct PendingRead {
-    task: Option<JoinHandle<Loaded>>,
+    task: Option<BlockingTask<Loaded>>,
     /// True if the file may have changed since the read began, and must be read again.
     again: bool,
     /// Whether to retry failed resources after the read.
@@ -50,7 +49,7 @@ impl PendingRead {
     fn begin(&mut self, read: impl FnOnce() -> Loaded + Send + 'static) {
         match self.task {
             Some(_) => self.again = true,
-            None => self.task = Some(tokio::task::spawn_blocking(read)),
+            None => self.task = Some(task::spawn_blocking(read)),
         }
     }
 

@@ -24,6 +24,7 @@ use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::ident::{HostName, shown};
 use quorate_base::secrets;
 use quorate_base::store::{Store, StoreError};
+use quorate_base::task;
 use quorate_cluster::tls::token::digest;
 use quorate_exchange::exchange::convergence::Pause;
 use quorate_exchange::jobs::{
@@ -117,7 +118,7 @@ impl Jobs {
                 folder.claim(&job, &package)
             }
         };
-        let claimed = tokio::task::spawn_blocking(claim).await.map_err(io::Error::other)??;
+        let claimed = task::spawn_blocking(claim).await.map_err(io::Error::other)??;
         let Some(lock) = claimed else { return Ok(()) };
         // The claim comes first. So a job that is absent after its question has gone never starts.
         let started = match self.store.keys(&(questions::prefix() + question)).await {

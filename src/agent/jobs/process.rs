@@ -10,6 +10,7 @@ use tokio::process::Command;
 use super::{JobFolder, command, reboot, removal, upgrade};
 use crate::agent::restart;
 use crate::installation::{self, controls_systemd};
+use quorate_base::task;
 use quorate_exchange::jobs::{End, Outcome, Task};
 
 fn scope(folder: &JobFolder, pid: &str) -> String {
@@ -33,7 +34,7 @@ pub(crate) fn spawn(folder: &JobFolder, lock: File) -> io::Result<()> {
     });
     command.env_clear().envs(inherited).current_dir("/").process_group(0);
     let mut child = command.stdin(lock).stdout(Stdio::null()).stderr(Stdio::null()).spawn()?;
-    tokio::spawn(async move { child.wait().await });
+    task::spawn(async move { drop(child.wait().await) });
     Ok(())
 }
 

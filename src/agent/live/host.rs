@@ -9,11 +9,11 @@ use std::time::{Duration, SystemTime};
 use jiff::tz::TimeZone;
 use nix::fcntl::OFlag;
 use nix::unistd::{Uid, User};
-use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 use super::{ANSWER_BYTES_MAX, Slot, Sources, text};
 use crate::agent::watch::Aside;
+use quorate_base::task;
 use quorate_resources::kind::file::clean;
 use quorate_resources::kind::led_to;
 use quorate_site::mcl::{Answer, Query, Value};
@@ -63,7 +63,8 @@ async fn follow_path(
 ) -> Option<()> {
     loop {
         let path = path.clone();
-        let paths = slot.wait(spawn_blocking(move || [led_to(&path), vec![path]].concat())).await?;
+        let paths =
+            slot.wait(task::spawn_blocking(move || [led_to(&path), vec![path]].concat())).await?;
         // A link may have changed before it had its watch.
         if !aside.watch(paths.ok()?).await {
             answer(slot, sources).await?;
@@ -76,7 +77,7 @@ async fn follow_path(
 async fn answer(slot: &Slot, sources: &Sources) -> Option<()> {
     let query = slot.query.clone();
     let state_dir = sources.state_dir.clone();
-    let answer = slot.wait(spawn_blocking(move || read(&query, &state_dir))).await?.ok()?;
+    let answer = slot.wait(task::spawn_blocking(move || read(&query, &state_dir))).await?.ok()?;
     slot.put(answer.unwrap_or_else(|why| Answer::Failed(why.to_string())));
     Some(())
 }

@@ -21,6 +21,7 @@ use super::watch::FileWatcherHandle;
 use quorate_base::ident::HostName;
 use quorate_base::spec::{self, Fields};
 use quorate_base::store::Store;
+use quorate_base::task;
 use quorate_exchange::exchange::Site;
 use quorate_resources::kind::value::{ANY, SECRET};
 use quorate_site::expand::mcl::{Answers, Queries};
@@ -164,7 +165,7 @@ impl Live {
                 slot.put(self.sent.get(name).cloned().unwrap_or_else(|| optional(None, "ready")));
             } else {
                 let task = slot.follow(self.sources.clone());
-                self.tasks.spawn(async { _ = task.await });
+                task::spawn_in(&mut self.tasks, async { _ = task.await });
             }
         }
     }

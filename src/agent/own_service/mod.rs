@@ -21,6 +21,7 @@ use crate::protocol::EXIT_FAILED;
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
 use quorate_base::store::retry::Backoff;
+use quorate_base::task;
 use quorate_cluster::runtime::Operator;
 use quorate_cluster::{ClusterStatus, Role};
 use quorate_resources::kind::{InGraph, OwnRestart};
@@ -51,7 +52,7 @@ pub(super) fn note_change(path: impl FnOnce() -> Option<std::path::PathBuf>) {
 /// Ends the process if new settings keep it from its cluster. systemd then starts it again.
 pub(super) fn limit_trial() -> Option<JoinHandle<()>> {
     fallback::is_on_trial().then(|| {
-        tokio::spawn(async {
+        task::spawn(async {
             tokio::time::sleep(TRIAL_LIMIT).await;
             let why = format!("it has not reached its cluster within {} s", TRIAL_LIMIT.as_secs());
             tracing::error!("the agent returns to its last settings, because {why}");
@@ -86,7 +87,7 @@ impl OwnService {
         let own = Arc::new(OwnService { host, store, operator, is_restarting: false.into() });
         if systemd::is_service() {
             let own = own.clone();
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Some(status) = status {
                     own.until_back(status).await;
                 }

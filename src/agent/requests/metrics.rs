@@ -21,6 +21,7 @@ use tokio::task::AbortHandle;
 use super::socket;
 use crate::protocol::socket::Topic;
 use quorate_base::metrics;
+use quorate_base::task;
 
 /// How many clients are served at the same time. Further ones wait.
 const CONNECTIONS_MAX: usize = 16;
@@ -50,7 +51,7 @@ pub(crate) fn listen(
 ) -> std::io::Result<Listener> {
     // Log the actual port, since the system chooses one for port 0.
     tracing::info!("metrics on http://{}/metrics", listener.local_addr()?);
-    Ok(Listener { task: tokio::spawn(accept(listener, sender)).abort_handle() })
+    Ok(Listener { task: task::spawn(accept(listener, sender)).abort_handle() })
 }
 
 async fn accept(listener: TcpListener, sender: mpsc::Sender<socket::Request>) {
@@ -68,7 +69,7 @@ async fn accept(listener: TcpListener, sender: mpsc::Sender<socket::Request>) {
             }
         };
         let sender = sender.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             match tokio::time::timeout(PATIENCE, serve(stream, sender)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(failure)) => tracing::debug!("cannot answer a metrics request: {failure}"),

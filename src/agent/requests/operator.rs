@@ -16,6 +16,7 @@ use crate::protocol::socket::Topic;
 use crate::protocol::status::Status;
 use quorate_base::events::journal;
 use quorate_base::ident::{shown, shown_up_to};
+use quorate_base::task;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::exchange::convergence::{Pause, WHY_MAX};
 use quorate_exchange::questions::{Decision, Query, Reply};
@@ -58,7 +59,7 @@ impl Answerer {
             Query::Events(selection) => Ok(json!(journal::read(selection).await)),
             Query::Copy { n, diff } => {
                 let folder = self.state_dir.clone();
-                let read = tokio::task::spawn_blocking(move || copies::read(&folder, n, diff));
+                let read = task::spawn_blocking(move || copies::read(&folder, n, diff));
                 Ok(json!(read.await.map_err(|_| STOPPING)??))
             }
             Query::Retry => self.control(Control::Retry).await?,

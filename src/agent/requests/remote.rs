@@ -20,6 +20,7 @@ use quorate_base::secrets::new_key;
 use quorate_base::store::follow::{FollowEvent, follow_quietly};
 use quorate_base::store::host_settings::check_label;
 use quorate_base::store::{Change, Entry, Op, Store, StoreError, Txn};
+use quorate_base::task;
 use quorate_cluster::leader::writes::NameClaim;
 use quorate_cluster::requests as cluster;
 use quorate_cluster::runtime::Operator;
@@ -67,7 +68,7 @@ pub(in crate::agent) fn start(
         claim,
         dry_run: Semaphore::new(1),
     });
-    tokio::spawn(async move {
+    task::spawn(async move {
         tokio::select! {
             () = remote.answerer.controls.closed() => {}
             () = listen(&remote) => {}
@@ -103,7 +104,7 @@ async fn listen(remote: &Arc<Remote>) {
             count += 1;
             let place = places.clone().try_acquire_owned().ok().filter(|_| count <= RATE);
             let (Some(place), remote) = (place, remote.clone()) else { continue };
-            tokio::spawn(async move {
+            task::spawn(async move {
                 if let Err(error) = remote.serve(&id, question, may_be_answered).await {
                     tracing::warn!(%error, "cannot answer the question of an operator");
                 }
@@ -142,7 +143,7 @@ impl Remote {
             && self.store.txn(put(claim.lease)).await.is_ok()
         {
             let (store, delete) = (self.store.clone(), write(Op::Delete { key }));
-            tokio::spawn(async move {
+            task::spawn(async move {
                 for _ in 0..LONGEST.as_secs() / LEASE.as_secs() {
                     tokio::time::sleep(LEASE).await;
                     if store.txn(delete.clone()).await.is_ok() {

@@ -17,6 +17,7 @@ use super::operator::{Answerer, Control};
 use super::site::SiteRequests as Site;
 use crate::protocol::socket::{Accept, NAME, PATIENCE, Question, Topic, with_short_name};
 use quorate_base::events::{Listing, Selection, journal};
+use quorate_base::task;
 use quorate_cluster::runtime::Operator;
 use quorate_cluster::{is_disk_full, requests};
 
@@ -111,7 +112,7 @@ impl Socket {
             sender,
             controls,
             answerer,
-            task: tokio::spawn(serve).abort_handle(),
+            task: task::spawn(serve).abort_handle(),
         })
     }
 }
@@ -175,7 +176,7 @@ async fn accept(listener: UnixListener, server: SocketServer) {
             }
         };
         let server = server.clone();
-        tokio::spawn(async move {
+        task::spawn(async move {
             if let Err(failure) = serve(stream, server).await {
                 tracing::debug!("cannot answer a request on the agent's socket: {failure}");
             }

@@ -22,6 +22,7 @@ use tokio::time::{Duration, Instant, sleep, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::WatchEvent;
+use quorate_base::task;
 use quorate_resources::kind::process::{Ended, Line, Running, Tail};
 use quorate_resources::kind::{Reporter, Source};
 
@@ -79,7 +80,7 @@ impl Commands {
         let queue = self.queue.clone();
         let mut watcher =
             Watcher { id, line, queue, has_reported: false, error: None, scan: Scan::default() };
-        self.tasks.spawn(async move {
+        task::spawn_in(&mut self.tasks, async move {
             watcher.run(&cancel).await;
         });
     }
@@ -90,7 +91,7 @@ impl Commands {
         let cancel = CancellationToken::new();
         self.tokens.insert(id, cancel.clone());
         let reporter = SourceReporter { id, queue: self.queue.clone() };
-        self.tasks.spawn(async move {
+        task::spawn_in(&mut self.tasks, async move {
             cancel.run_until_cancelled(source.follow(&reporter)).await;
         });
     }

@@ -28,6 +28,7 @@ use super::polling::{POLL, Polled};
 use super::queue::{Event, InotifyQueue, Moved};
 use super::unclosed::Unclosed;
 use quorate_base::deadline::until;
+use quorate_base::task;
 use quorate_resources::kind::{MoveAnnouncer, OwnMoves};
 
 /// The capacity of the event channel: large enough to deliver events in batches. Further events
@@ -124,7 +125,7 @@ impl FileWatcherHandle {
     #[cfg(test)]
     pub fn answering(answer: impl Fn(&str) -> Option<WatchError> + Send + 'static) -> Self {
         let (commands, mut requests) = mpsc::channel(COMMAND_QUEUE);
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Some(command) = requests.recv().await {
                 if let Command::Add { wanted, done } = command {
                     let errors = wanted.iter().map(|one| answer(&one.path.to_string_lossy()));
@@ -213,7 +214,7 @@ impl FileWatcher {
             poll_at: None,
             watches_max,
         };
-        tokio::spawn(watcher.run(requests, events));
+        task::spawn(watcher.run(requests, events));
         Ok((FileWatcherHandle { commands, moves, aside }, receiver))
     }
 

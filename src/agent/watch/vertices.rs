@@ -13,6 +13,7 @@ use tokio::time::{Duration, Instant};
 
 use super::id_map::IdMap;
 use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, WatchRequest};
+use quorate_base::task;
 use quorate_resources::engine::VertexId;
 use quorate_resources::kind::{MoveAnnouncer, Watch, led_to};
 
@@ -182,7 +183,7 @@ impl Watches {
     pub(crate) async fn follow_links(&mut self) {
         let paths: Vec<Arc<Path>> = self.sources.iter().map(|(path, _)| path.clone()).collect();
         let follow = move || paths.iter().map(|path| led_to(path)).collect::<Vec<_>>();
-        let all = tokio::task::spawn_blocking(follow).await.unwrap_or_default();
+        let all = task::spawn_blocking(follow).await.unwrap_or_default();
         for (at, mut found) in all.into_iter().enumerate() {
             let known = self.sources[at].1.clone();
             found.truncate(IDS_PER_SOURCE as usize - 1);

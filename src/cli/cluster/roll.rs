@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::task::spawn_blocking;
 
 use super::{CommandError, EXIT_CODES, plain, tell_line};
 use crate::cli::connection::Connection;
@@ -13,6 +12,7 @@ use crate::fleet::lock;
 use crate::fleet::progress::interruptible;
 use crate::fleet::recipient::Recipient;
 use crate::fleet::roll::restart::Restart;
+use quorate_base::task;
 use quorate_cluster::requests::roll;
 
 const EXAMPLES: &str = "\
@@ -95,7 +95,7 @@ pub(super) fn on_thread<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, CommandError> + Send + 'static,
 ) -> Result<T, CommandError> {
     let work =
-        async { spawn_blocking(work).await.map_err(CommandError::of("restart the agents"))? };
+        async { task::spawn_blocking(work).await.map_err(CommandError::of("restart the agents"))? };
     block_on(async {
         let done = interruptible("see `quorate cluster status`", work).await;
         lock::release().await;

@@ -11,6 +11,7 @@ use crate::fleet::deploy::check::shown_command;
 use crate::fleet::deploy::failed;
 use crate::stderr::tell;
 use quorate_base::ident::shown;
+use quorate_base::task;
 use quorate_exchange::deploy::consent::{Demand, ShownCommands, UndoCommand, code};
 use quorate_exchange::deploy::progress::grouped;
 
@@ -66,7 +67,7 @@ fn needs_consent(commands: &[UndoCommand]) -> bool {
 
 async fn ask() -> Result<(), CommandError> {
     tell("Run these commands? [y/N] ");
-    let answer = tokio::task::spawn_blocking(|| std::io::stdin().lines().next()).await;
+    let answer = task::spawn_blocking(|| std::io::stdin().lines().next()).await;
     match answer {
         Ok(Some(Ok(answer))) if matches!(&*answer.trim().to_lowercase(), "y" | "yes") => Ok(()),
         _ => Err(failed("nothing was changed")),

@@ -24,6 +24,7 @@ use crate::fleet::known::{Known, read_deploys};
 use crate::protocol::status::Status;
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, shown};
+use quorate_base::task;
 use quorate_exchange::deploy::consent::{ShownCommands, UndoCommand};
 use quorate_exchange::deploy::progress::{HostState, grouped};
 use quorate_exchange::deploy::rollout::Expectation;
@@ -51,7 +52,7 @@ pub(super) async fn run(
     }
     connected.announce();
     let folder = path.to_owned();
-    let git = tokio::task::spawn_blocking(move || source::checkout(&folder));
+    let git = task::spawn_blocking(move || source::checkout(&folder));
     let known = Known::read(&*connected.store).await?;
     let mut source = read_source(path, &submit.on, submit.allow_incomplete, &known)?;
     submit.age_identity.iter().try_for_each(|identity| source.must_lack(identity))?;

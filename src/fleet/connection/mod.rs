@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 
+use futures_util::future::LocalBoxFuture;
+
 use self::certificate::{Remembered, Saved};
 pub(crate) use self::certificate::{
     choose, name_of_authority, names_with_seed, parse_name, replace_seeds, replaced_by,
@@ -116,6 +118,8 @@ pub(crate) fn block_on<T>(
 ) -> Result<T, CommandError> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|why| CommandError::failed(why.to_string()))?;
+    // With the box, commands of the same result type share one copy of the scheduler's code.
+    let work: LocalBoxFuture<'_, _> = Box::pin(work);
     let done = runtime.block_on(work);
     runtime.shutdown_background();
     done

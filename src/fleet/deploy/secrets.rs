@@ -16,6 +16,7 @@ use quorate_base::ident::HostName;
 use quorate_base::seal::PrivateKey;
 use quorate_base::secrets::age;
 use quorate_base::store::{Compare, Op, Store, Txn};
+use quorate_base::task;
 use quorate_exchange::deploy::accepted::AcceptedKeys;
 use quorate_exchange::deploy::sealed::{Sealed, Wanted};
 use quorate_exchange::deploy::{DeployRecord, Deploys, Directory};
@@ -254,7 +255,7 @@ async fn decrypt(
         failed(format!("{path} {why}{NOTHING_DEPLOYED}; pass `--age-identity FILE`"))
     })?;
     // `age` may wait for a passphrase or a hardware key, and Ctrl-C must work meanwhile.
-    let text = tokio::task::spawn_blocking(move || age::decrypt(&encrypted, &identity)).await;
+    let text = task::spawn_blocking(move || age::decrypt(&encrypted, &identity)).await;
     let text = text.map_err(|why| why.to_string()).flatten();
     text.map(Zeroizing::new).map_err(|why| failed(format!("cannot decrypt {path}: {why}")))
 }

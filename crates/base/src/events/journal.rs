@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use crate::events::{Event, History, Listing, Selection};
 use crate::state_file::{self, Survives};
+use crate::task;
 
 const FILE: &str = "events.jsonl";
 /// Events are collected for this time, and then written together. A killed agent loses them.
@@ -67,7 +68,7 @@ pub async fn read(selection: Selection) -> Listing {
         }
         lock(&HISTORY).select(selection, now_ms())
     };
-    tokio::task::spawn_blocking(read).await.unwrap_or_default()
+    task::spawn_blocking(read).await.unwrap_or_default()
 }
 
 /// Continues the file in `state_dir`, and starts the task that writes it.
@@ -78,12 +79,12 @@ pub fn open(state_dir: &Path) {
     lock(&HISTORY).follow(newest);
     let mut news = subscribe();
     news.mark_changed();
-    tokio::spawn(async move {
+    task::spawn(async move {
         while news.changed().await.is_ok() {
             tokio::time::sleep(COLLECT).await;
             news.mark_unchanged();
             let save = || lock(&SAVED).iter_mut().for_each(Saved::save);
-            drop(tokio::task::spawn_blocking(save).await);
+            drop(task::spawn_blocking(save).await);
         }
     });
 }

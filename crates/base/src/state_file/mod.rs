@@ -13,6 +13,7 @@ use nix::sys::stat::Mode;
 pub use self::log::{Log, is_torn};
 pub use crate::disk::Survives;
 use crate::disk::{self, Places, Temporary};
+use crate::task;
 
 /// Writes the file. Its directory has to exist.
 ///
@@ -75,7 +76,7 @@ pub fn remove_leftovers(state_dir: &Path) {
 /// Fails in the same cases as [`write()`].
 pub async fn write_from_task(path: &Path, content: Vec<u8>, survives: Survives) -> io::Result<()> {
     let path = path.to_owned();
-    let written = tokio::task::spawn_blocking(move || write(&path, &content, survives));
+    let written = task::spawn_blocking(move || write(&path, &content, survives));
     written.await.unwrap_or_else(|failure| Err(io::Error::other(failure)))
 }
 

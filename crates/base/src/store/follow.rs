@@ -10,6 +10,7 @@ use tokio::sync::mpsc;
 
 use super::retry::Backoff;
 use super::{Batch, Change, Snapshot, Store, StoreError};
+use crate::task;
 
 /// How many events are queued for a slow reader, in addition to the watch's own queue.
 const QUEUE: usize = 16;
@@ -41,7 +42,7 @@ pub fn follow_quietly(store: Arc<dyn Store>, prefix: &str) -> mpsc::Receiver<Fol
 fn start(store: Arc<dyn Store>, prefix: &str, is_quiet: bool) -> mpsc::Receiver<FollowEvent> {
     let (to, messages) = mpsc::channel(QUEUE);
     let prefix = prefix.to_owned();
-    tokio::spawn(async move {
+    task::spawn(async move {
         let mut follower =
             Follower { store: &*store, prefix: &prefix, events: &to, reported: None, is_quiet };
         tokio::select! {

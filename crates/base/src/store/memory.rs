@@ -13,6 +13,7 @@ use super::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Rejection, Snapshot, Store, StoreError,
     Txn, WATCH_QUEUE, WatchReceiver,
 };
+use crate::task;
 
 /// How many changes the store keeps. A watch needs these changes if it starts at a past revision or
 /// if its reader is slow. The agent's own readers are at most a few thousand changes behind. A
@@ -72,7 +73,7 @@ impl Store for MemoryStore {
         let news = self.shared.revisions.subscribe();
         let from = if from == 0 { self.shared.lock().revision + 1 } else { from };
         let shared = Arc::downgrade(&self.shared);
-        tokio::spawn(send_changes(shared, prefix.to_owned(), from, news, to));
+        task::spawn(send_changes(shared, prefix.to_owned(), from, news, to));
         Ok(batches)
     }
 
@@ -90,7 +91,7 @@ impl Store for MemoryStore {
             id
         };
         if self.shared.leases_expire {
-            tokio::spawn(expire(Arc::downgrade(&self.shared), id));
+            task::spawn(expire(Arc::downgrade(&self.shared), id));
         }
         Ok(LeaseId(id))
     }

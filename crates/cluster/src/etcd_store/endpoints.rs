@@ -23,6 +23,7 @@ use super::error::{Cause, is_silence, requires_root, tls_error};
 use super::login::ConnectError;
 use quorate_base::store::PREFIX;
 use quorate_base::store::retry::{SHORTEST_LIMIT, SLOW_WINDOW, jittered};
+use quorate_base::task;
 
 /// After so many slow calls in a row, a search also asks each member for a key. A member can report
 /// a good state, and still serve no request.
@@ -359,7 +360,7 @@ impl Endpoints {
             let this = self.this.upgrade().expect("the endpoints exist only in an `Arc`");
             // The caller that has waited longest gets the lock, and is the next to give up. Its
             // search must go on then, or no search would last until a slow member has answered.
-            let search = tokio::spawn(async move {
+            let search = task::spawn(async move {
                 this.search().await;
                 drop(choosing);
             });

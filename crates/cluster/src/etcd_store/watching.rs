@@ -14,6 +14,7 @@ use tokio::time::timeout;
 use super::endpoints::{Bound, Endpoints};
 use super::{Failure, MAX_MESSAGE_BYTES, classify, entry};
 use quorate_base::store::{Batch, Change, StoreError, WATCH_QUEUE, WatchReceiver};
+use quorate_base::task;
 
 /// etcd may take so many time limits to confirm a watch, or to show that it still answers.
 const PATIENCE: u32 = 4;
@@ -68,7 +69,7 @@ pub(super) async fn open(
     }
     let (sender, receiver) = mpsc::channel(WATCH_QUEUE);
     let (endpoints, bound) = (Arc::clone(endpoints), bound.clone());
-    tokio::spawn(async move {
+    task::spawn(async move {
         let error = tokio::select! {
             error = forward((stream, first), &endpoints, &bound, &sender, manner) => error,
             () = endpoints.left(&bound), if manner == Manner::Quiet => {

@@ -23,6 +23,7 @@ use crate::state_folder::Phase;
 use crate::topology::status::Role;
 use quorate_base::deadline::until;
 use quorate_base::store::Store;
+use quorate_base::task;
 
 /// After a clean stop, a host may be absent for this long before it counts as dead.
 const AWAY: Duration = Duration::from_secs(600);
@@ -55,7 +56,7 @@ pub(super) async fn run(
                 Command::Exit => return,
                 Command::Tell(what) => {
                     if let (LeaveReport::HandsOn, Some(serving)) = (what, &serving) {
-                        tokio::spawn(remember_heirs(Arc::clone(agent), serving.member));
+                        task::spawn(remember_heirs(Arc::clone(agent), serving.member));
                     }
                     tell(what);
                 }

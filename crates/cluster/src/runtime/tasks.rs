@@ -6,6 +6,8 @@ use std::collections::HashMap;
 
 use tokio::task::{Id, JoinError, JoinSet};
 
+use quorate_base::task;
+
 /// A set of tasks that should all run until the agent shuts down.
 #[derive(Default)]
 pub(super) struct Tasks {
@@ -20,7 +22,7 @@ impl Tasks {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        self.names.insert(self.tasks.spawn(task).id(), name);
+        self.names.insert(task::spawn_in(&mut self.tasks, task).id(), name);
     }
 
     /// Waits until a task ends by itself, and returns its name and the reason. Without tasks, it

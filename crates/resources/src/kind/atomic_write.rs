@@ -24,6 +24,7 @@ use super::{Context, Outcome, selinux};
 use quorate_base::disk::{CHANGES, Temporary};
 use quorate_base::ident::ResourceId;
 use quorate_base::state_file;
+use quorate_base::task;
 
 /// The bits of a mode that are permissions.
 const MODE_MASK: u32 = 0o7777;
@@ -259,7 +260,7 @@ impl<W: Write> Write for Guarded<'_, W> {
 pub(super) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
-    let done = tokio::task::spawn_blocking(work).await;
+    let done = task::spawn_blocking(work).await;
     done.map_err(|error| format!("internal error while accessing the file: {error}"))?
 }
 

@@ -14,6 +14,7 @@ use super::{
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
+use quorate_base::task;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef { name: "msg", ty: FieldType::Str, doc: "the message; default: the resource's name" },
@@ -68,7 +69,7 @@ impl Resource for Print {
         let line = quorate_base::secrets::hide(&line).into_owned() + "\n";
         // Write on the blocking pool. Standard output may be a full pipe, and waiting for it must
         // not block the event loop.
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             let mut out = std::io::stdout().lock();
             out.write_all(line.as_bytes()).and_then(|()| out.flush())
         })

@@ -16,6 +16,7 @@ use super::atomic_write::{blocking, reason};
 use quorate_base::disk::{self, CHANGES, RECORDS};
 use quorate_base::ident::ResourceId;
 use quorate_base::state_file::{self, Log, is_torn};
+use quorate_base::task;
 
 const FILE: &str = "refreshes.jsonl";
 const VERSION: u32 = 2;
@@ -297,7 +298,7 @@ impl Refreshes {
             return;
         }
         let refreshes = self.clone();
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             loop {
                 refreshes.catch_up();
                 let mut book = refreshes.lock();

@@ -19,6 +19,7 @@ use crate::etcd_store::Access;
 use crate::member_id::parse_id;
 use crate::runtime::tls;
 use crate::topology::Member;
+use quorate_base::task;
 
 const PATH: &str = "/members";
 const CLUSTER: &str = "x-etcd-cluster-id";
@@ -75,7 +76,7 @@ where
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.ok()?;
     // This task drives the HTTP connection. It ends after the response, or when `sender` is
     // dropped.
-    tokio::spawn(connection);
+    task::spawn(async { drop(connection.await) });
     let request = Request::get(PATH).header(HOST, host).body(Empty::<Bytes>::new()).ok()?;
     let answer = sender.send_request(request).await.ok()?;
     if answer.status() != StatusCode::OK {

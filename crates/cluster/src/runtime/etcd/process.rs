@@ -25,6 +25,7 @@ use crate::StartError;
 use crate::etcd::flags::{OLDEST, Version, keeps_variable};
 use crate::etcd::log::{self, Line};
 use crate::membership::after_exit::Cause;
+use quorate_base::task;
 
 /// The hidden quorate subcommand that sets the parent-death signal and then executes etcd.
 pub const SUBCOMMAND: &str = "etcd-child";
@@ -351,7 +352,7 @@ pub(crate) async fn spawn(spawner: &Spawner, start: Start<'_>) -> io::Result<Run
     let (orders, inbox) = mpsc::channel(ORDERS);
     let (tell, exit) = watch::channel(None);
     let log = Log::open(start.log)?;
-    tokio::spawn(async move {
+    task::spawn(async move {
         let ended = supervise(child, inbox, log).await;
         tell.send_replace(Some(ended));
     });

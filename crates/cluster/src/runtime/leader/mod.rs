@@ -25,6 +25,7 @@ use crate::topology::Topology;
 use crate::topology::records::{Records, Versioned};
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Store, StoreError};
+use quorate_base::task;
 
 mod space;
 
@@ -167,7 +168,10 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
     let hosts =
         [PerHost::Host, PerHost::Volunteer, PerHost::Leave, PerHost::Site].map(PerHost::all);
     for prefix in hosts.into_iter().chain([keys::size(), keys::controller()]) {
-        watchers.spawn(topology::rouse(Arc::clone(&agent.store), prefix, Arc::clone(&wake)));
+        task::spawn_in(
+            &mut watchers,
+            topology::rouse(Arc::clone(&agent.store), prefix, Arc::clone(&wake)),
+        );
     }
     let mut memory = LeaderMemory::new(agent);
     let mut claim = agent.signals.claim.subscribe();

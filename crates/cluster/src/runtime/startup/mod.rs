@@ -34,6 +34,7 @@ use crate::startup::{self, Contact, DataOwner, Start, StartFacts};
 use crate::state_folder::Phase;
 use crate::tls::{TlsError, TlsFlags};
 use crate::{ClusterStatus, Role, StartError};
+use quorate_base::task;
 
 /// How long a starting agent tries to reserve its host name in the store. If this time runs out,
 /// the start continues and a background task reserves the name later.
@@ -425,7 +426,7 @@ fn run(agent: Arc<Context>, first: FirstStep, orders: mpsc::Receiver<AgentOrder>
         Operator::new(&agent),
     );
     let name_claim = agent.signals.claim.subscribe();
-    let task = tokio::spawn(supervise(agent, first, stopped));
+    let task = task::spawn(supervise(agent, first, stopped));
     let (store, status, state, operator) = handle_parts;
     ClusterHandle { store, status, name_claim, state, operator, orders, stop, task }
 }

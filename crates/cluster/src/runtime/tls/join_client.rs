@@ -21,6 +21,7 @@ use super::probe;
 use crate::address::Url;
 use crate::tls::TlsError;
 use crate::tls::join::JoinRefused;
+use quorate_base::task;
 
 /// The time limit for one request, including the time to connect. The member that handles the
 /// request needs part of this time to write to the store.
@@ -95,7 +96,7 @@ async fn send(
         http1::handshake(TokioIo::new(stream)).await.map_err(|why| silent(&why))?;
     // Drive the connection in its own task. That task ends after the response, or when `sender` is
     // dropped.
-    tokio::spawn(connection);
+    task::spawn(async { drop(connection.await) });
     let body = serde_json::to_vec(body).map_err(|why| silent(&why))?;
     let request = Request::post(path).header(HOST, at.host.as_str());
     let request = request.body(Full::new(Bytes::from(body))).map_err(|why| silent(&why))?;

@@ -33,6 +33,7 @@ use crate::tls::lifetime::Validity;
 use crate::tls::token::{self, JoinRefusal, Judged, TokenRecord};
 use crate::tls::{Secret, names};
 use quorate_base::store::{Compare, Op, Store, Txn};
+use quorate_base::task;
 
 /// The maximum number of concurrent clients. This is enough for a few racks of hosts that start
 /// together.
@@ -56,7 +57,7 @@ pub(super) async fn serve(agent: &Arc<Context>) {
     for url in &agent.listen.join {
         let at = url.split_once("://").and_then(|(_, at)| at.parse::<SocketAddr>().ok());
         if let Some(at) = at {
-            listeners.spawn(listen(Arc::clone(agent), at, Arc::clone(&refusals)));
+            task::spawn_in(&mut listeners, listen(Arc::clone(agent), at, Arc::clone(&refusals)));
         }
     }
     tracing::info!(urls = %agent.listen.join.join(", "), "listening for join requests");
@@ -93,7 +94,7 @@ async fn listen(agent: Arc<Context>, at: SocketAddr, refusals: Arc<Refusals>) {
             served.remove(crowding(&from)).1.abort();
         }
         let (agent, refusals, from) = (Arc::clone(&agent), Arc::clone(&refusals), from.ip());
-        let client = clients.spawn(async move {
+        let client = task::spawn_in(&mut clients, async move {
             match timeout(PATIENCE, converse(agent, stream, from, refusals)).await {
                 Ok(Ok(())) => {}
                 Ok(Err(why)) => tracing::debug!("cannot answer a join request: {why}"),

@@ -22,6 +22,7 @@ use super::{Consents, Context, Outcome, Watch, needs_root};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Consent;
 use quorate_base::spec::{Fields, Value};
+use quorate_base::task;
 
 /// The longest name that the tools accept, in bytes.
 const NAME_MAX: usize = 32;
@@ -122,7 +123,7 @@ async fn look(wanted: &Arc<impl Plan>) -> Result<Result<Vec<Step>, Obstacle>, St
     let wanted = Arc::clone(wanted);
     // A directory service may answer slowly.
     let plan = move || Ok(wanted.steps(&*Database::read()?, &ThisHost));
-    let planned = tokio::task::spawn_blocking(plan).await;
+    let planned = task::spawn_blocking(plan).await;
     planned.map_err(|error| format!("cannot check the account: {error}"))?
 }
 

@@ -14,6 +14,7 @@ use ureq::http::Uri;
 use crate::kind::atomic_write::reason;
 use crate::kind::fields::Reader;
 use crate::kind::file::download::{client, parse_url, request, server_of};
+use quorate_base::task;
 
 /// How much of an answer is searched for `contains`.
 const BODY_BYTES_MAX: u64 = 1 << 20;
@@ -102,7 +103,7 @@ impl Target {
                 Target::Page(page) => {
                     let page = page.clone();
                     let client = client.0.clone();
-                    let fetched = tokio::task::spawn_blocking(move || page.fetch(&client, limit));
+                    let fetched = task::spawn_blocking(move || page.fetch(&client, limit));
                     fetched.await.map_err(std::io::Error::other)??;
                 }
             }

@@ -6,6 +6,8 @@ use std::path::{Path, PathBuf};
 
 use nix::unistd::{Gid, Group, Uid, User};
 
+use quorate_base::task;
+
 /// The user and group that a process runs as. If `uid` or `gid` is `None`, the process inherits
 /// that ID from the agent.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -54,7 +56,7 @@ pub(super) async fn of(user: Option<String>, group: Option<String>) -> Result<Id
         let gid = group.as_deref().map(group_id).transpose()?;
         decide(account, gid, Uid::effective().as_raw(), Gid::effective().as_raw())
     };
-    tokio::task::spawn_blocking(look)
+    task::spawn_blocking(look)
         .await
         .map_err(|error| format!("internal error while looking up the user: {error}"))?
 }

@@ -23,6 +23,7 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use self::identity::Identity;
+use quorate_base::task;
 
 pub mod environment;
 mod groups;
@@ -260,10 +261,10 @@ async fn finish_with(
     let said_so_far = Arc::new(Mutex::new(CapturedOutput::default()));
     let mut pumps = JoinSet::new();
     if let Some(stdout) = running.stdout.take() {
-        pumps.spawn(pump(stdout, keep_stdout, Arc::clone(&said_so_far)));
+        task::spawn_in(&mut pumps, pump(stdout, keep_stdout, Arc::clone(&said_so_far)));
     }
     if let Some(stderr) = running.stderr.take() {
-        pumps.spawn(pump(stderr, CapturedOutput::stderr, Arc::clone(&said_so_far)));
+        task::spawn_in(&mut pumps, pump(stderr, CapturedOutput::stderr, Arc::clone(&said_so_far)));
     }
     let too_late = async {
         match limits.time {
@@ -484,7 +485,7 @@ impl Running {
         let group = Group::of(&child);
         if let Some((mut stdin, input)) = child.stdin.take().zip(line.input.clone()) {
             // A process that does not read its input reports that with its exit code.
-            tokio::spawn(async move { stdin.write_all(input.as_bytes()).await });
+            task::spawn(async move { drop(stdin.write_all(input.as_bytes()).await) });
         }
         let (stdout, stderr) = (child.stdout.take(), child.stderr.take());
         Ok(Running { group, child, stdout, stderr })

@@ -16,6 +16,7 @@ use super::{native, quoted};
 use crate::kind::{
     self, Context, Hints, Name, Outcome, Replaced, Resource, Watch, pkg, read_content,
 };
+use quorate_base::task;
 
 /// How often in a row a resource may change what it has just written. It is then not idempotent,
 /// and would wake itself for ever.
@@ -93,7 +94,7 @@ impl Applied {
             None if self.name_as("svc").is_some() => None,
             None if self.declared.is_tree => {
                 let paths = self.declared.watches.clone();
-                tokio::task::spawn_blocking(move || stamp_of(&paths, true)).await.ok()
+                task::spawn_blocking(move || stamp_of(&paths, true)).await.ok()
             }
             None => self.observe(),
         }
@@ -119,7 +120,7 @@ impl Applied {
     /// The content of the file that a run may replace.
     async fn content(&self) -> Option<Vec<u8>> {
         let path = self.declared.path.clone().filter(|_| !self.declared.is_sensitive)?;
-        tokio::task::spawn_blocking(move || read_content(Path::new(&path))).await.ok()?
+        task::spawn_blocking(move || read_content(Path::new(&path))).await.ok()?
     }
 
     async fn ask(&self, cx: &Context) -> Result<Report, String> {

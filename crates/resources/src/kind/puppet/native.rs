@@ -9,6 +9,7 @@ use super::{Applied, texts};
 use crate::kind::{Context, Hints, Outcome, Resource, Watch};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
+use quorate_base::task;
 
 /// A resource that manages the same package, unit, account or mount. It never runs.
 pub(crate) fn like(declared: &Declared) -> Option<(ResourceId, Fields)> {
@@ -76,7 +77,7 @@ impl Resource for File {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let (native, is_link, own) = (self.native.clone(), self.is_link, cx.clone());
-        let run = tokio::task::spawn_blocking(move || {
+        let run = task::spawn_blocking(move || {
             let Hints { path, directory } = native.hints();
             let found = path?.symlink_metadata().ok();
             let fits =

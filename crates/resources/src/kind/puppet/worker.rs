@@ -18,6 +18,7 @@ use super::applied::stamp_of;
 use super::catalog::{Catalog, Inputs, Problem};
 use super::process::{Base, Parent};
 use crate::kind::{Context, Outcome, Resource, Watch};
+use quorate_base::task;
 
 /// The time limit of a compilation.
 const COMPILATION: Duration = Duration::from_mins(5);
@@ -257,7 +258,7 @@ impl Worker {
     fn keep(self: &Arc<Self>, runner: Runner) {
         self.state().runner = Some(runner);
         let worker = Arc::clone(self);
-        tokio::spawn(async move {
+        task::spawn(async move {
             tokio::time::sleep(PASS_GAP).await;
             worker.state().runner.take_if(|runner| runner.idle_since.elapsed() >= PASS_GAP);
         });

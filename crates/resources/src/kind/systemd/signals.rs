@@ -11,6 +11,7 @@ use zbus::message::{Sequence, Type};
 use zbus::{Message, MessageStream, ObjectPath, Variant};
 
 use super::status::Properties;
+use quorate_base::task;
 
 /// How many ends of jobs may wait for a run to read them. A boot has a few hundred jobs.
 const JOBS_MAX: usize = 1024;
@@ -99,7 +100,7 @@ impl Signals {
             position: watch::Sender::default(),
         });
         let shared = Arc::clone(&signals);
-        tokio::spawn(async move {
+        task::spawn(async move {
             while let Some(Ok(message)) = messages.next().await {
                 if message.message_type() == Type::Signal {
                     shared.pass_on(&message);
