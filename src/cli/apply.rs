@@ -15,6 +15,7 @@ use crate::fleet::progress::{interruptible, line};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::stderr::tell;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::Facts;
 use quorate_base::ident::HostName;
 use quorate_base::secrets::age;
@@ -138,7 +139,7 @@ impl Args {
         let name = self.name(&session.destination)?;
         let facts = Facts::from_json(&session.json(&[program, "facts"], Input::None).await?);
         let me = ThisHost {
-            labels: self.label.iter().cloned().collect(),
+            labels: self.label.iter().cloned().collect_map(),
             ..ThisHost::new(name.clone())
         };
         let host = Listed { me, facts };

@@ -11,6 +11,7 @@ use super::remote::{self, Hosts, plain};
 use super::request::CommandError;
 use crate::protocol::socket;
 use crate::stderr::tell;
+use quorate_base::collections::OrderBy as _;
 use quorate_base::events::{Event, Listing, Selection, word};
 use quorate_base::ident::{HostName, counted};
 use quorate_cluster::time;
@@ -150,7 +151,7 @@ impl Args {
                 ));
             }
         }
-        rows.sort_by_key(|(at_ms, _)| *at_ms);
+        rows.order_by_key(|(at_ms, _)| *at_ms);
         rows.into_iter().map(|(_, line)| line).collect()
     }
 }

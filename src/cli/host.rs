@@ -10,6 +10,7 @@ use super::request::{CommandError, EXIT_CODES, document, read, request_change, t
 use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
 use crate::stderr::tell;
+use quorate_base::collections::CollectMap as _;
 use quorate_cluster::leader::eligible::check_vote_label;
 use quorate_exchange::exchange::records::record::shown;
 use quorate_exchange::exchange::requests::{Answer, HostRow, Request};
@@ -200,7 +201,7 @@ fn label(
     let set: BTreeMap<String, String> = labels
         .iter()
         .filter_map(|Change(key, value)| Some((key.clone(), value.clone()?)))
-        .collect();
+        .collect_map();
     let gone = labels.iter().filter(|Change(_, value)| value.is_none());
     let unset: Vec<String> = gone.map(|Change(key, _)| key.clone()).collect();
     if let Some(both) = unset.iter().find(|key| set.contains_key(*key)) {

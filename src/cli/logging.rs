@@ -11,6 +11,7 @@ use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 
 use crate::agent;
+use quorate_base::collections::OrderBy as _;
 use quorate_base::secrets;
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -109,7 +110,7 @@ const MOVED: &[(&str, &str)] = &[
 fn with_old_targets(filter: &str) -> String {
     let mut directives: Vec<&str> = filter.split(',').map(str::trim).collect();
     // Of two directives for one target, the later one wins. That must be the more specific one.
-    directives.sort_by_key(|directive| split_target(directive).0.len());
+    directives.order_by_key(|directive| split_target(directive).0.len());
 
     let mut translated = filter.to_owned();
     for (target, rest) in directives.into_iter().map(split_target) {

@@ -14,6 +14,7 @@ use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::known::Known;
 use crate::fleet::select::select;
 use crate::protocol::socket;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::deploy::progress::{KnownHost, grouped};
@@ -152,7 +153,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
 ) -> Result<Answers<T>, CommandError> {
     let obstacles =
         hosts.iter().filter_map(|(name, host)| Some((name.clone(), Err(obstacle(host)?))));
-    let mut answers: Answers<T> = obstacles.collect();
+    let mut answers: Answers<T> = obstacles.collect_map();
     let asked: Vec<HostName> =
         hosts.keys().filter(|host| !answers.contains_key(host)).cloned().collect();
     let data = directory.map_or(&[][..], Directory::data);

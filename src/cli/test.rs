@@ -20,6 +20,7 @@ use super::request::CommandError;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::source;
 use crate::stderr::tell;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::Facts;
 use quorate_base::ident::HostName;
 use quorate_site::expand::Story;
@@ -195,8 +196,7 @@ impl Args {
     /// Replaces this process, so that signals and the exit code need no passing on.
     fn hand_over(&self) -> Result<Infallible, CommandError> {
         let nodes = self.nodes()?;
-        let hosts: BTreeMap<_, _> =
-            nodes.iter().map(|node| (node.me.host.as_str(), &node.me.labels)).collect();
+        let hosts = nodes.iter().map(|node| (node.me.host.as_str(), &node.me.labels)).collect_map();
         if hosts.len() != nodes.len() || !(1..=30).contains(&nodes.len()) {
             return Err(CommandError::usage("a test needs 1 to 30 hosts with different names"));
         }

@@ -5,13 +5,14 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::CommandError;
 use super::known::silent;
 use super::lock::Lock;
 use crate::stderr::tell;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, shown_up_to};
 use quorate_base::secrets::new_key;
 use quorate_base::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn};
@@ -105,14 +106,32 @@ impl<'a> Asking<'a> {
         hosts: &[HostName],
         query: &Query,
     ) -> Result<Answers<T>, CommandError> {
+        let mut answers = Answers::new();
+        for host in hosts {
+            answers.insert(host.clone(), Err(NoAnswer::Late));
+        }
+
+        let mut take = |host: &HostName, reply: Result<Value, String>| {
+            let reply = reply.and_then(|it| serde_json::from_value(it).map_err(|_| unreadable()));
+            answers.insert(host.clone(), reply.map_err(NoAnswer::Failed));
+        };
+        self.for_each_reply(hosts, query, &mut take).await?;
+        Ok(answers)
+    }
+
+    /// The part of [`Self::ask`] that need not be compiled for each type of answer.
+    async fn for_each_reply(
+        &self,
+        hosts: &[HostName],
+        query: &Query,
+        take: &mut dyn FnMut(&HostName, Result<Value, String>),
+    ) -> Result<(), CommandError> {
         let Asking { store, limit, data, lock, shows_progress, signer } = *self;
         let id = uuid::Uuid::new_v4().simple().to_string();
-        let mut answers: Answers<T> =
-            hosts.iter().map(|host| (host.clone(), Err(NoAnswer::Late))).collect();
-        let mut open: BTreeMap<_, _> =
-            hosts.iter().map(|host| (questions::answer_key(host, &id), host)).collect();
+        let mut open =
+            hosts.iter().map(|host| (questions::answer_key(host, &id), host)).collect_map();
         if open.is_empty() {
-            return Ok(answers);
+            return Ok(());
         }
         let key = new_key().ok_or_else(|| CommandError::failed("cannot get random numbers"))?;
         let question = Question {
@@ -160,13 +179,9 @@ impl<'a> Asking<'a> {
                 for change in batch.changes {
                     let Change::Put(entry) = change else { continue };
                     let Some(host) = open.remove(&entry.key) else { continue };
-                    let unreadable = || super::UNEXPECTED_ANSWER.to_owned();
                     let reply =
                         questions::open(&key, &entry.key, &entry.value).ok_or_else(unreadable);
-                    let reply = reply
-                        .flatten()
-                        .and_then(|it| serde_json::from_value(it).map_err(|_| unreadable()));
-                    answers.insert(host.clone(), reply.map_err(NoAnswer::Failed));
+                    take(host, reply.flatten());
                 }
             }
             Ok(())
@@ -179,7 +194,7 @@ impl<'a> Asking<'a> {
         } else {
             drop(timeout(PROGRESS, store.revoke(lease)).await);
         }
-        waited.map(|()| answers).map_err(refusal)
+        waited.map_err(refusal)
     }
 }
 
@@ -187,6 +202,10 @@ impl<'a> Asking<'a> {
 pub(super) async fn check_right(store: &dyn Store) -> Result<(), CommandError> {
     let then = vec![Op::Delete { key: questions::prefix() }];
     store.txn(Txn { when: Vec::new(), then }).await.map(drop).map_err(refusal)
+}
+
+fn unreadable() -> String {
+    super::UNEXPECTED_ANSWER.to_owned()
 }
 
 fn refusal(error: StoreError) -> CommandError {

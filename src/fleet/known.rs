@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::CommandError;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::{self, Ability, Facts, FactsRecord, Needs};
 use quorate_base::ident::HostName;
 use quorate_base::store::host_settings::{self, HostSettings};
@@ -66,14 +67,14 @@ impl Known {
         let roster = roster_of(export_prefixes().map(|_| next()));
         let (exports, digest) = (roster.exports(), roster.digest());
         let record = |it: Entry| Some((facts::host_of(&it.key)?, FactsRecord::decode(&it.value)?));
-        let facts = next().entries.into_iter().filter_map(record).collect();
+        let facts = next().entries.into_iter().filter_map(record).collect_map();
         let mut records = next().entries;
         let accepted_keys = records.extract_if(.., |it| it.key == AcceptedKeys::key()).next();
         for host in site.hosts.keys() {
             hosts.entry(host.clone()).or_default();
         }
         let retired = hosts.extract_if(.., |host, _| site.is_decommissioned(host));
-        let retired = retired.filter(|(_, host)| host.online).collect();
+        let retired = retired.filter(|(_, host)| host.online).collect_map();
         let deploys = Deploys::new(&records);
         Ok(Known {
             deploys,
@@ -117,7 +118,10 @@ impl Known {
         &self,
         names: impl IntoIterator<Item = &'a HostName>,
     ) -> BTreeMap<HostName, KnownHost> {
-        names.into_iter().filter_map(|it| Some((it.clone(), self.hosts.get(it)?.clone()))).collect()
+        names
+            .into_iter()
+            .filter_map(|it| Some((it.clone(), self.hosts.get(it)?.clone())))
+            .collect_map()
     }
 
     /// The site settings as an agent would know them.

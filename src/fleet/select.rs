@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::CommandError;
 use super::known::{Known, read_directory};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, listed, shown};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::progress::KnownHost;
@@ -54,8 +55,7 @@ pub(crate) fn patterns(
         let (found, next): (Vec<String>, _) = match one.split_once('=') {
             None if let Some(group) = one.strip_prefix("group:") => {
                 let sites = directory.map(sites).unwrap_or_default();
-                let groups: BTreeMap<_, _> =
-                    sites.values().flat_map(|site| site.groups()).collect();
+                let groups = sites.values().flat_map(|site| site.groups()).collect_map();
                 let all = groups.get(group).copied().unwrap_or_default();
                 let members = Globs::new(all).map_err(invalid)?;
                 let matches = hosts.iter().any(|host| members.matches(host.as_str()));
@@ -107,7 +107,7 @@ pub(crate) fn sites(directory: &Directory) -> BTreeMap<&str, expand::Source> {
     let read = |(name, text)| {
         Some((name, expand::Source::read(name, text, files.clone(), Roles::Used).source?))
     };
-    graphs.filter_map(|name| directory.site(name)).filter_map(read).collect()
+    graphs.filter_map(|name| directory.site(name)).filter_map(read).collect_map()
 }
 
 fn invalid(why: impl ToString) -> CommandError {

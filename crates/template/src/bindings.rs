@@ -9,6 +9,7 @@ use super::value::Float;
 use super::{
     AtLine, Bound, CompileError, Dialect, Includes, Named, Origin, SiteTemplate, Texts, Value,
 };
+use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::Span;
 use quorate_base::spec::{FullRule, Value as Field};
 
@@ -139,7 +140,7 @@ impl Bindings {
     /// Makes `rule` the rule of a site, whose templates read these values.
     pub fn attach_to(self, rule: &mut FullRule) {
         let map = |named: Named| {
-            Field::Map(named.into_iter().map(|(name, value)| (name, pack(&value))).collect())
+            Field::Map(named.into_iter().map(|(name, value)| (name, pack(&value))).collect_map())
         };
         let parts = [
             ("language", Field::Int(self.dialect.language().into())),
@@ -166,7 +167,7 @@ impl Bindings {
         };
         let map = |name: &str| match parts.get(name) {
             Some(Field::Map(map)) => {
-                map.iter().map(|(name, value)| (name.clone(), unpack(value).into())).collect()
+                map.iter().map(|(name, value)| (name.clone(), unpack(value).into())).collect_map()
             }
             _ => Named::new(),
         };

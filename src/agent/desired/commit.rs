@@ -8,6 +8,7 @@ use super::prepare::{Amendment, Candidate, Change, GraphChange, Obstacle, Omissi
 use super::{Desired, Effect, Message, Newest, Run, Task};
 use crate::agent::graph_file::read::{FileRefused, ParsedFile};
 use crate::agent::puppet::exports_for;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::spec::CollectRule;
 use quorate_exchange::desired::Plan;
 use quorate_resources::engine::Engine;
@@ -189,7 +190,7 @@ impl Desired {
         if !outputs.is_empty() {
             let declared = self.active.source.program.resources.iter().map(|spec| &spec.id);
             let declared = declared.filter(|id| id.kind() == OUTPUT);
-            *outputs = declared.filter_map(|id| outputs.remove_entry(id)).collect();
+            *outputs = declared.filter_map(|id| outputs.remove_entry(id)).collect_map();
         }
     }
 

@@ -13,6 +13,7 @@ use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::own_service::fallback;
 use crate::protocol::status::StoreState;
 use crate::protocol::{EXIT_DONE, EXIT_PARTIAL};
+use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::{counted, shown, shown_up_to};
 use quorate_exchange::exchange::convergence::{
     ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX,
@@ -124,7 +125,7 @@ impl Agent {
         let running: HashSet<_> = self.executor.engine.running().map(|one| &one.resource).collect();
         // The running resources come first, because the others usually wait for them.
         let mut open: Vec<_> = open.collect();
-        open.sort_by_key(|one| !running.contains(&one.id.resource));
+        open.order_by_key(|one| !running.contains(&one.id.resource));
         for one in open {
             let what = match one.state {
                 State::Running => "is running",

@@ -19,6 +19,7 @@ use crate::protocol::socket::{Accepted, Topic};
 use crate::protocol::status::{
     self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreState, StoreStatus,
 };
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::metrics::{self, Cluster, Reading};
 use quorate_base::secrets;
@@ -224,7 +225,7 @@ impl Agent {
             .engine
             .vertices()
             .map(|one| (&one.id.resource, one.state.as_str()))
-            .collect();
+            .collect_map();
         let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
         let picture = picture::of(self.desired.program(), &self.executor.running.graph, state);
         serde_json::to_value(picture).unwrap_or_else(|why| json!({"error": why.to_string()}))

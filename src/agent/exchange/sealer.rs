@@ -10,6 +10,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::seal_keys::SealKeys;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::seal::{PrivateKey, PublicKey};
 use quorate_base::spec::HostSelector;
@@ -116,5 +117,5 @@ fn recipients(wanted: &[WantedExport], keys: &Keys, since: Option<i64>) -> Recip
         HostSelector::Labels(_) => &[],
     });
     let hosts = names.filter_map(|name| HostName::parse(name).ok());
-    hosts.map(|host| (host.clone(), keys.get(&host, since).copied())).collect()
+    hosts.map(|host| (host.clone(), keys.get(&host, since).copied())).collect_map()
 }

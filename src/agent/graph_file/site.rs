@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::read::{Destination, FileRefused, ParsedFile, duplicate_name};
 use crate::agent::private_files;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
@@ -138,7 +139,7 @@ impl LoadedSite {
                 .open(&me.host, key)
                 .into_iter()
                 .map(|(path, text)| (path, Ok(text)))
-                .collect(),
+                .collect_map(),
             (Secrets::Sealed(_), None) => BTreeMap::new(),
         };
         for (secret, text) in

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::agent::exchange::body_fetcher;
 use crate::agent::exchange::convergence::{Reports, read_reports};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::facts;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::store::host_settings::{self, HostSettings, LabelError};
@@ -434,7 +435,7 @@ impl SiteRequests {
             grants: grants
                 .into_iter()
                 .map(|(host, slots)| (host, slots.into_iter().map(row).collect()))
-                .collect(),
+                .collect_map(),
             deployers,
             readers,
             obstacle: view.obstacle,
@@ -477,7 +478,7 @@ impl SiteRequests {
         names.extend(listing::hosts(&parts).into_iter().map(|row| row.host));
         let hosts = names.iter().filter_map(|name| HostName::parse(name).ok()).collect();
         let slots = rights::slots(&parts, &hosts, channels);
-        Ok(slots.into_iter().map(|(host, slots)| (host.to_string(), slots)).collect())
+        Ok(slots.into_iter().map(|(host, slots)| (host.to_string(), slots)).collect_map())
     }
 
     async fn purge(&self, from: Option<&str>, dry: bool) -> Result<Answer, Refusal> {
@@ -507,8 +508,12 @@ impl SiteRequests {
     /// Removes the export records listed in `rows`. Fails if the agent of a host in `rows` has
     /// started since `parts` was read.
     async fn remove(&self, parts: &StoredSite, rows: &[Row]) -> Result<(), Refusal> {
-        let online: BTreeMap<&str, i64> =
-            parts.presences.entries.iter().map(|one| (one.key.as_str(), one.revision)).collect();
+        let online: BTreeMap<&str, i64> = parts
+            .presences
+            .entries
+            .iter()
+            .map(|one| (one.key.as_str(), one.revision))
+            .collect_map();
         for of_host in rows.chunk_by(|a, b| a.from == b.from) {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 pub(super) use self::requests::Preview;
 use super::graph_file::read::ParsedFile;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::events::{Action, Event, Kind, journal};
 use quorate_base::facts::Facts;
 use quorate_base::ident::{ResourceId, counted};
@@ -106,7 +107,7 @@ pub(super) fn held<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> BTreeMap
         Fate::Held(hold) => Some((&*entry.owner.resource, hold)),
         _ => None,
     };
-    entries.into_iter().filter_map(hold).collect()
+    entries.into_iter().filter_map(hold).collect_map()
 }
 
 /// Makes the chosen entries due.

@@ -10,6 +10,7 @@ use crate::cli::connection::Connection;
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::store::host_settings::check_label;
 use quorate_cluster::address::Url;
 use quorate_cluster::requests::{Answer, LoginTerms, Request};
@@ -143,7 +144,7 @@ async fn create(args: &Args) -> Result<NewToken, CommandError> {
         seconds,
         uses,
         shared: args.shared.clone(),
-        labels: args.label.iter().cloned().collect(),
+        labels: args.label.iter().cloned().collect_map(),
     };
     let mut connected = None;
     let mut made = match args.connection.target()? {

@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 use crate::cli::remote;
 use crate::fleet::connection::Connected;
 use crate::fleet::known::Known;
+use quorate_base::collections::{CollectMap as _, OrderBy as _};
 use quorate_base::events::{Action, Event, Listing, Selection};
 use quorate_base::ident::HostName;
 use quorate_exchange::questions::Query;
@@ -36,11 +37,11 @@ impl Undos {
             let start = events.iter().rposition(|event| event.action == Action::RolledBack);
             events.drain(..start.unwrap_or_default());
             events.retain(|event| event.action == Action::Undone || event.action == Action::Kept);
-            events.sort_by(|left, right| left.text.cmp(&right.text));
+            events.order_by(|left, right| left.text.cmp(&right.text));
             events
         };
         Some(Undos(
-            answers.into_iter().filter_map(|(host, it)| Some((host, own(it.ok()?)))).collect(),
+            answers.into_iter().filter_map(|(host, it)| Some((host, own(it.ok()?)))).collect_map(),
         ))
     }
 

@@ -9,6 +9,7 @@ use super::counted;
 use crate::cli::check;
 use crate::cli::connection::Connection;
 use crate::cli::request::{CommandError, EXIT_CODES, document, read as read_site, request_change};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::spec::rule::PolicyRule;
 use quorate_exchange::exchange::records::record::shown;
@@ -166,7 +167,7 @@ fn check(args: &WithFile) -> Result<String, CommandError> {
         let info = HostInfo { labels: row.labels, ..HostInfo::default() };
         Some((HostName::parse(&row.host).ok()?, info))
     });
-    let hosts: std::collections::BTreeMap<HostName, HostInfo> = hosts.collect();
+    let hosts: std::collections::BTreeMap<HostName, HostInfo> = hosts.collect_map();
     let mut denied = Vec::new();
     for row in &listing.rows {
         let Ok(from) = HostName::parse(&row.from) else { continue };

@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use super::Setup;
 use crate::installation::PROGRAM;
 use crate::installation::service::Variables;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_cluster::address::{CLIENT_PORT, Url};
 
@@ -33,7 +34,7 @@ impl Settings {
         let assignments = text.lines().filter_map(|line| line.strip_prefix("Environment="));
         let assignments = assignments.filter_map(|assignment| assignment.split_once('='));
         Settings {
-            variables: assignments.map(|(name, value)| (name.into(), value.into())).collect(),
+            variables: assignments.map(|(name, value)| (name.into(), value.into())).collect_map(),
             follows: text.lines().any(|line| line.starts_with("ExecStart=")),
         }
     }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
 use crate::protocol::socket::{self, Topic};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 pub use quorate_base::ident::Lenient;
 pub use quorate_cluster::{ClusterView, MemberView, Role};
@@ -240,9 +241,9 @@ impl Status {
         Status::deserialize(document).unwrap_or_else(|_| {
             let mut keys = document.as_object().cloned().unwrap_or_default();
             keys.retain(|key, value| {
-                Status::deserialize(serde_json::json!({key.as_str(): value})).is_ok()
+                Status::deserialize(&serde_json::json!({key.as_str(): value})).is_ok()
             });
-            Status::deserialize(Value::Object(keys)).unwrap_or_default()
+            Status::deserialize(&Value::Object(keys)).unwrap_or_default()
         })
     }
 
@@ -266,7 +267,7 @@ impl Status {
         Status {
             cluster_converged: Some(!present.is_empty() && missing.is_empty()),
             cluster_missing: Some(missing),
-            deploys: Some(deploys.collect()),
+            deploys: Some(deploys.collect_map()),
             ..self
         }
     }

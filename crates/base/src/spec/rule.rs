@@ -8,6 +8,7 @@ use std::time::Duration;
 
 pub use super::lifetime::{Lifetime, duration, seconds};
 use super::{Meta, Value};
+use crate::collections::CollectMap as _;
 use crate::diag::Span;
 use crate::ident::ResourceId;
 
@@ -76,7 +77,7 @@ impl FullRule {
     #[doc(hidden)]
     pub fn settings(&self) -> BTreeMap<String, Value> {
         let fields = self.set.iter().filter(|(name, _)| *name != FullRule::BINDINGS);
-        fields.map(|(name, value)| (name.clone(), value.clone())).collect()
+        fields.map(|(name, value)| (name.clone(), value.clone())).collect_map()
     }
 
     /// Whether `other`, another version of this rule, selects the same exports.

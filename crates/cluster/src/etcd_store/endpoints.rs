@@ -21,6 +21,7 @@ use super::Access;
 use super::connections::Connections;
 use super::error::{Cause, is_silence, requires_root, tls_error};
 use super::login::ConnectError;
+use quorate_base::collections::OrderBy as _;
 use quorate_base::store::PREFIX;
 use quorate_base::store::retry::{SHORTEST_LIMIT, SLOW_WINDOW, jittered};
 use quorate_base::task;
@@ -221,7 +222,7 @@ impl Endpoints {
     pub(crate) fn urls_active_first(&self) -> Vec<String> {
         let inner = self.guard();
         let mut urls = inner.urls.clone();
-        urls.sort_by_key(|url| inner.active.as_ref().is_none_or(|active| *active.url != **url));
+        urls.order_by_key(|url| inner.active.as_ref().is_none_or(|active| *active.url != **url));
         urls
     }
 
@@ -608,7 +609,7 @@ fn in_stable_order(known: &[String], mut new: Vec<String>) -> Vec<String> {
     new.sort();
     new.dedup();
     let place = |url: &String| known.iter().position(|k| k == url).unwrap_or(usize::MAX);
-    new.sort_by_key(place);
+    new.order_by_key(place);
     new
 }
 

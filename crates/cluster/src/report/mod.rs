@@ -13,6 +13,7 @@ use super::time;
 use super::topology::MemberStatus;
 use super::topology::records::Records;
 use super::topology::status::{ClusterStatus, ClusterView, MemberView, Role};
+use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::counted;
 
 pub mod text;
@@ -320,7 +321,7 @@ fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostRe
         }
         host.why = reasons(host, facts, records, &held);
     }
-    hosts.sort_by_key(|one| (one.role.map_or(9, rank), one.host.clone()));
+    hosts.order_by_key(|one| (one.role.map_or(9, rank), one.host.clone()));
     hosts
 }
 

@@ -15,6 +15,7 @@ use crate::requests::StoreAccess;
 use crate::tls::Secret;
 use crate::topology::records::Records;
 use crate::{ClusterStatus, ClusterView, Role};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::store::Store;
 
 /// Returns this agent's store URLs and credentials, for use by a CLI command.
@@ -60,7 +61,8 @@ pub async fn report(access: StoreAccess) -> Option<Report> {
     records.iter().for_each(|records| view.add_records(records));
     view.note = view.missing();
     let status = ClusterStatus { cluster: Some(view), ..ClusterStatus::new(Role::Client, "") };
-    let answers = members.into_iter().filter_map(|it| Some((show_id(it.id), it.status?))).collect();
+    let answers =
+        members.into_iter().filter_map(|it| Some((show_id(it.id), it.status?))).collect_map();
     let records = records.as_ref();
     Some(report::assemble(&Facts { now, host: "", status: &status, members: &answers, records }))
 }

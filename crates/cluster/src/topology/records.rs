@@ -8,6 +8,7 @@ use crate::records::keys::{
     self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord, HostRecord,
     LeaveRecord, NominateRecord, PerHost, QuarantineRecord, SizeRecord, VolunteerRecord,
 };
+use quorate_base::collections::CollectMap as _;
 use quorate_base::store::host_settings::HostSettings;
 use quorate_base::store::{Entry, LeaseId};
 
@@ -137,7 +138,7 @@ fn one<T: keys::StoredRecord>(list: &[Entry]) -> Option<Versioned<T>> {
 }
 
 fn by_host<T: keys::StoredRecord>(kind: PerHost, list: &[Entry]) -> ByHost<T> {
-    list.iter().filter_map(|entry| Some((kind.host(&entry.key)?, versioned(entry)?))).collect()
+    list.iter().filter_map(|entry| Some((kind.host(&entry.key)?, versioned(entry)?))).collect_map()
 }
 
 fn versioned<T: keys::StoredRecord>(entry: &Entry) -> Option<Versioned<T>> {

@@ -6,6 +6,7 @@ use super::choice::Deploys;
 use crate::exchange::convergence::{
     ConvergenceRecord, DeployStatus, Problem, RejectedDeploy, WHY_MAX,
 };
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, Lenient, counted, shown, shown_up_to};
 
 /// A host's state according to the store.
@@ -275,7 +276,7 @@ pub fn states(
     let mut states: BTreeMap<HostName, HostState> = hosts
         .iter()
         .map(|(name, known)| (name.clone(), HostState::of(name, known, deploys)))
-        .collect();
+        .collect_map();
     // A host that distrusts the store has finished only if it neither exports nor collects.
     let seen: Vec<(&HostName, &str)> = (hosts.iter())
         .filter(|(name, known)| states[*name].is_done() && !known.distrusts_store())

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::directory::digest;
 use super::{Directory, DirectoryError, SourceFile};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::seal::{PrivateKey, PublicKey};
 use quorate_site::expand::Secret;
@@ -94,7 +95,7 @@ impl Sealed {
             let text = key.open(&context(path, &entry.sha256), host.as_str(), &own, &data)?;
             Some((path.clone(), String::from_utf8(text.to_vec()).ok()?))
         };
-        self.secrets.iter().filter_map(open).collect()
+        self.secrets.iter().filter_map(open).collect_map()
     }
 
     /// The hosts that can read any secret, each with the key for which it is sealed.
@@ -102,7 +103,7 @@ impl Sealed {
         let readers = self.secrets.values().flat_map(|entry| &entry.readers);
         readers
             .filter_map(|(name, it)| HostName::parse(name).ok().zip(PublicKey::parse(&it.public)))
-            .collect()
+            .collect_map()
     }
 
     /// The digest that a directory has without its sealed secrets.
@@ -144,13 +145,13 @@ impl Sealed {
     /// The name of a host whose public key is invalid.
     pub fn seal(&mut self, wanted: &Wanted, text: &str, sender: &PrivateKey) -> Result<(), String> {
         let (path, sha256) = (&wanted.secret.path, digest(&wanted.secret.encrypted));
-        let hosts = wanted.readers.iter().map(|(host, key)| (host.to_string(), *key)).collect();
+        let hosts = wanted.readers.iter().map(|(host, key)| (host.to_string(), *key)).collect_map();
         let sealed = sender.seal(&context(path, &sha256), text.as_bytes(), &hosts)?;
         let reader = |(host, key): (String, Vec<u8>)| {
             let reader = Reader { public: hosts[&host].to_string(), key: STANDARD.encode(key) };
             (host, reader)
         };
-        let readers = sealed.keys.into_iter().map(reader).collect();
+        let readers = sealed.keys.into_iter().map(reader).collect_map();
         let entry = Entry { sha256, readers, data: STANDARD.encode(sealed.bytes) };
         self.secrets.insert(path.clone(), entry);
         Ok(())

@@ -13,6 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use quorate_base::collections::CollectMap as _;
 use quorate_base::seal::{PrivateKey, PublicKey};
 
 /// The format version of a [`Job`] and of an [`Outcome`].
@@ -273,7 +274,7 @@ impl Job {
     ) -> Option<SealedJob> {
         let sealed = sender.seal(CONTEXT, &serde_json::to_vec(self).ok()?, hosts).ok()?;
         let keys = sealed.keys.into_iter().map(|(host, key)| (host, STANDARD.encode(key)));
-        Some(SealedJob { keys: keys.collect(), data: STANDARD.encode(sealed.bytes) })
+        Some(SealedJob { keys: keys.collect_map(), data: STANDARD.encode(sealed.bytes) })
     }
 
     /// Returns `None` if the format is invalid or unknown.

@@ -40,6 +40,9 @@ pub(super) struct Edit {
 /// content, and follows the words `cannot edit PATH: `.
 pub(super) type Plan = Result<Option<Edit>, String>;
 
+/// Runs before a write. It gets the old content if the file exists, and the new one if it changes.
+type SaveHook<'a> = dyn Fn(Option<&[u8]>, Option<&[u8]>) -> Result<(), String> + 'a;
+
 /// Says how to reach a file, and how to create it.
 pub(super) trait Location {
     /// The absolute path of the file.
@@ -76,7 +79,7 @@ pub(super) fn file(
     apply: bool,
     plan: impl Fn(&[u8]) -> Plan,
 ) -> Result<Outcome, String> {
-    change(at, at.new_file(), apply, plan, |_, _| Ok(()), None)
+    change(at, at.new_file(), apply, &plan, &|_, _| Ok(()), None)
 }
 
 /// Like [`file`], for a run that has not called [`Context::before_change`] yet.
@@ -88,7 +91,7 @@ pub(super) fn announced(
     let announce = |_: Option<&[u8]>, new: Option<&[u8]>| {
         if cx.apply && new.is_some() { cx.before_change() } else { Ok(()) }
     };
-    change(at, at.new_file(), cx.apply, plan, announce, None)
+    change(at, at.new_file(), cx.apply, &plan, &announce, None)
 }
 
 /// The content of a file, or nothing if it cannot be read. This does not wait for other edits.
@@ -141,7 +144,7 @@ pub(super) fn part(
     };
     let private =
         cx.in_graph.notes.is_private_file(path).then_some(NewFile { mode: 0o600, owner: None });
-    change(&at, private.unwrap_or(at.new_file()), cx.apply, plan, save, cx.validation.as_deref())
+    change(&at, private.unwrap_or(at.new_file()), cx.apply, &plan, &save, cx.validation.as_deref())
 }
 
 /// The real path of the existing file behind a link. Fails if another user controls a link.
@@ -208,8 +211,8 @@ fn change(
     at: &impl Location,
     new_file: NewFile,
     apply: bool,
-    plan: impl Fn(&[u8]) -> Plan,
-    save: impl Fn(Option<&[u8]>, Option<&[u8]>) -> Result<(), String>,
+    plan: &dyn Fn(&[u8]) -> Plan,
+    save: &SaveHook<'_>,
     validation: Option<&Validation>,
 ) -> Result<Outcome, String> {
     let path = at.path();

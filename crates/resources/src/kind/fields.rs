@@ -10,6 +10,7 @@ use std::path::PathBuf;
 
 use super::file::clean;
 use super::{FieldError, str_field};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::spec::{Fields, Value};
 
 /// The longest path that the kernel accepts, in bytes, without the final NUL byte.
@@ -171,7 +172,7 @@ impl<'a> Reader<'a> {
     pub(super) fn map(&self, name: &str) -> BTreeMap<String, String> {
         let Some(Value::Map(items)) = self.fields.get(name) else { return BTreeMap::new() };
         let items = items.iter();
-        items.filter_map(|(key, value)| Some((key.clone(), as_text(value)?))).collect()
+        items.filter_map(|(key, value)| Some((key.clone(), as_text(value)?))).collect_map()
     }
 
     /// Rejects each field in `names` whose value contains a NUL byte. The kernel would ignore the

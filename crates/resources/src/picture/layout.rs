@@ -3,6 +3,8 @@
 
 use std::ops::Range;
 
+use quorate_base::collections::OrderBy as _;
+
 /// The maximum number of bends in all edges together. If a picture needs more bends, its edges are
 /// drawn as straight lines.
 ///
@@ -111,7 +113,7 @@ fn order(spots: &mut [Spot], columns: &mut [Vec<usize>], forward: bool) {
     for column in in_direction(columns.len(), forward) {
         let mut wanted: Vec<(f64, usize)> =
             columns[column].iter().map(|at| (mean(spots, *at, forward), *at)).collect();
-        wanted.sort_by(|one, other| one.0.total_cmp(&other.0));
+        wanted.order_by(|one, other| one.0.total_cmp(&other.0));
         columns[column] = wanted.into_iter().map(|(_, at)| at).collect();
         stack(spots, &columns[column]);
     }

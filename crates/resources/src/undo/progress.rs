@@ -6,6 +6,7 @@ use crate::graph::{Graph, Vertex};
 use crate::kind::VALIDATE;
 use crate::kind::ledger::{self, Entries, Fate, Part};
 use crate::kind::validate::set_of;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 
 /// How many failed resources the ledger remembers.
@@ -38,7 +39,7 @@ fn digest(vertex: &Vertex) -> String {
 pub fn failing<'a>(vertices: impl Iterator<Item = &'a Vertex>) -> BTreeMap<String, String> {
     let is_validated = |it: &&Vertex| it.id.kind() == VALIDATE || it.fields.contains_key(VALIDATE);
     let plain = vertices.filter(|vertex| !is_validated(vertex)).take(FAILING_MAX);
-    plain.map(|vertex| (vertex.id.to_string(), digest(vertex))).collect()
+    plain.map(|vertex| (vertex.id.to_string(), digest(vertex))).collect_map()
 }
 
 impl Progress {

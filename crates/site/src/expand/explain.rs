@@ -13,6 +13,7 @@ use super::values::{Action, Applied, Override, one_line};
 use super::walk::{Placed, Walk};
 use super::{Host, Memo, Source};
 use crate::mcl::Input;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_template::{Read, Value, Work, known};
@@ -148,11 +149,13 @@ impl Walk<'_> {
             (key.to_owned(), one_line(&value.into()))
         };
         let fields = match &item.made {
-            Made::Resource(spec) | Made::Failure(spec) => spec.fields.iter().map(field).collect(),
+            Made::Resource(spec) | Made::Failure(spec) => {
+                spec.fields.iter().map(field).collect_map()
+            }
             Made::Rule(rule) => {
                 let fields =
                     rule.gather.as_ref().map_or_else(|| rule.settings(), |it| it.fields.clone());
-                fields.iter().map(|(key, value)| field((key, value))).collect()
+                fields.iter().map(|(key, value)| field((key, value))).collect_map()
             }
             Made::Edge(_) | Made::Use(..) | Made::Refresh => BTreeMap::new(),
         };
@@ -170,7 +173,7 @@ impl Walk<'_> {
             role: used.map(|_| self.path(*frame)),
             used_at: used.map(|span| self.place(span)),
             item: item.item.as_ref().map(one_line),
-            inputs: declaration.inputs().iter().map(input).collect(),
+            inputs: declaration.inputs().iter().map(input).collect_map(),
             fields,
         }
     }

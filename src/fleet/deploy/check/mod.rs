@@ -22,6 +22,7 @@ use crate::fleet::CommandError;
 use crate::fleet::deploy::names;
 use crate::fleet::findings::{Findings, Mistake};
 use crate::fleet::known::{Known, read_directory};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::Diagnostic;
 use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
@@ -172,7 +173,7 @@ pub(crate) async fn check(
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let hosts: Vec<HostName> = follows.map(|(host, _)| host.clone()).collect();
     let switches = hosts.iter().map(|host| (host, switch(known, &change, host)));
-    let switches: BTreeMap<&HostName, Switch> = switches.collect();
+    let switches: BTreeMap<&HostName, Switch> = switches.collect_map();
     let needed = |(host, switch): (&&HostName, &Switch)| {
         let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
         let records = |id: &u64| known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some());
@@ -189,7 +190,7 @@ pub(crate) async fn check(
     let new = change
         .new
         .map(|(id, source)| parts(id, source.directory.clone(), Some(source.path.as_path())));
-    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect();
+    let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect_map();
     let (mut unreadable, mut damaged) = (String::new(), BTreeSet::new());
     for id in switches.iter().flat_map(needed).flatten().collect::<BTreeSet<u64>>() {
         if deploys.contains_key(&id) {
@@ -255,7 +256,7 @@ fn compare(
     let part = |id: Option<u64>, host| deploys.get(&id?)?.of_host(host);
     let program = |id, host| part(id, host).and_then(|it| it.program.clone()).unwrap_or_default();
     let (site, exports) = (known.site.clone(), known.exports.clone());
-    let inputs = deploys.values().flat_map(|parts| parts.inputs.clone()).collect();
+    let inputs = deploys.values().flat_map(|parts| parts.inputs.clone()).collect_map();
     let mut scene = Scene { site, exports, inputs, ..Scene::default() };
     let (mut checked, mut found) = (Checked::default(), Findings::default());
     let mut emptied = Vec::new();

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::parts::Part;
+use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::shown;
 use quorate_base::spec::UndoWhen;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
@@ -105,5 +106,5 @@ pub(super) fn merge(changes: &mut Vec<ResourceChange>, fates: Vec<ResourceChange
         }
     }
     changes.extend(more);
-    changes.sort_by(|left, right| left.id.cmp(&right.id));
+    changes.order_by(|left, right| left.id.cmp(&right.id));
 }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
+use quorate_base::collections::CollectMap as _;
 use quorate_exchange::deploy::Checkout;
 
 /// What git's index says about a path.
@@ -42,7 +43,7 @@ pub(super) fn index(root: &Path) -> BTreeMap<String, Tracked> {
         };
         Some((path.to_owned(), tracked))
     };
-    listed.flatten().unwrap_or_default().split('\0').filter_map(one).collect()
+    listed.flatten().unwrap_or_default().split('\0').filter_map(one).collect_map()
 }
 
 /// The entries below `root` that git ignores. Git does not look into other repositories.

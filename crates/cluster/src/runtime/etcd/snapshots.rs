@@ -12,6 +12,7 @@ use crate::etcd::snapshot::{self, Check, Origin, RESERVE, Snapshot};
 use crate::report::text::bytes;
 use crate::runtime::{Context, now_seconds};
 use crate::topology::status::Role;
+use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::counted;
 
 /// The name of the snapshot directory in the state directory.
@@ -117,7 +118,7 @@ pub(in crate::runtime) async fn save_from_any(
 ) -> Result<Snapshot, String> {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
     let mut voters: Vec<_> = view.voters().filter(|one| one.answers).collect();
-    voters.sort_by_key(|one| (one.host != agent.host, one.leader));
+    voters.order_by_key(|one| (one.host != agent.host, one.leader));
     let urls = voters.iter().filter_map(|one| one.client.first());
     let mut last = "no voter answers".to_owned();
     for url in urls {

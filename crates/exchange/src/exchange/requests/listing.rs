@@ -13,6 +13,7 @@ use crate::exchange::records::record::{self, Body, SEALED, json_fields};
 use crate::exchange::sealing::Keys;
 use crate::exchange::site::policy::{self, Policy, Ruling};
 use crate::exchange::{Address, Content};
+use quorate_base::collections::{CollectMap as _, OrderBy as _};
 use quorate_base::facts::{self, FactsRecord};
 use quorate_base::ident::{HostName, encode_segment};
 use quorate_base::spec::HostSelector;
@@ -205,7 +206,7 @@ pub fn add_facts(rows: &mut [HostRow], stored: &Snapshot) {
     let records = stored.entries.iter().filter_map(|entry| {
         Some((facts::host_of(&entry.key)?.to_string(), FactsRecord::decode(&entry.value)?))
     });
-    let records: BTreeMap<String, FactsRecord> = records.collect();
+    let records: BTreeMap<String, FactsRecord> = records.collect_map();
     for row in rows.iter_mut().filter(|row| !row.decommissioned) {
         if let Some(FactsRecord { language, facts, .. }) = records.get(&row.host) {
             (row.language, row.facts) = (Some(*language), Some(facts.to_json()));
@@ -280,7 +281,7 @@ pub fn list(parts: &StoredSite, wanted: ListFilter<'_>) -> Listing {
             missing_body: decoded.body.filter(|_| in_full),
         });
     }
-    rows.sort_by(|a, b| {
+    rows.order_by(|a, b| {
         (&a.from, &a.kind, &a.name, &a.channel).cmp(&(&b.from, &b.kind, &b.name, &b.channel))
     });
     Listing { revision: parts.records.revision, rows }

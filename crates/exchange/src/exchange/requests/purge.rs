@@ -10,6 +10,7 @@ use crate::exchange::records::host::Publisher;
 use crate::exchange::records::keys::{self, Key};
 use crate::exchange::records::record;
 use crate::exchange::records::set_sum::Sum;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::store::{Compare, Entry, Op};
 
@@ -69,7 +70,7 @@ pub fn closing(
     let op = match count {
         0 => Op::Delete { key },
         _ => {
-            let sets = sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect();
+            let sets = sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect_map();
             let value = publisher.with_sets(count, sets).encode();
             Op::Put { key, value, lease: None }
         }

@@ -22,6 +22,7 @@ use super::records::record::{
     About, HOSTS_MAX, SEALED, Seal, Sealed, digest_of, fields_json, fields_of, shown,
 };
 use super::{Address, Export, ReasonCode};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::seal::{PrivateKey, PublicKey, SealedData};
 use quorate_base::spec::{Fields, HostSelector, Value};
@@ -152,7 +153,7 @@ impl Sealer<'_> {
                      public key"
                 )
             })?;
-        let keys = keys.into_iter().map(|(host, key)| (host, BASE64.encode(key))).collect();
+        let keys = keys.into_iter().map(|(host, key)| (host, BASE64.encode(key))).collect_map();
         sealed.fields.insert(SEALED, Value::Str(BASE64.encode(bytes)));
         sealed.sealing = Sealing::Done(Seal { fields: names.clone(), keys });
         Ok(sealed)

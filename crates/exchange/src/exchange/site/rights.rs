@@ -11,6 +11,7 @@ use super::policy::{self, Policy};
 use crate::exchange::DEFAULT_CHANNEL;
 use crate::exchange::records::keys;
 use crate::exchange::requests::listing::StoredSite;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_resources::kind::{self, Power};
@@ -33,7 +34,7 @@ pub fn slots(
         .filter_map(|entry| {
             Some((host_settings::host_of(&entry.key)?, HostSettings::in_effect(&entry.value)?))
         })
-        .collect();
+        .collect_map();
     let of_host = |host: &HostName| {
         let said = said.get(host).cloned().unwrap_or_default();
         let mut slots = BTreeSet::new();
@@ -47,7 +48,7 @@ pub fn slots(
         }
         (host.clone(), slots)
     };
-    hosts.iter().map(of_host).collect()
+    hosts.iter().map(of_host).collect_map()
 }
 
 /// Lists all known channels: the default channel, the channels of stored exports, the channels

@@ -9,6 +9,7 @@ use serde_json::Value as Json;
 
 use crate::kind::ARCHIVE;
 use crate::kind::file::snapshot::{DIRECTORY, LINK, MISSING};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -302,11 +303,11 @@ pub(crate) fn fields_of(stored: &BTreeMap<String, Json>) -> Fields {
 /// The fields with these names, in their form in the ledger.
 pub(crate) fn stored(fields: &Fields, names: &[&str]) -> BTreeMap<String, Json> {
     let chosen = fields.iter().filter(|(name, _)| names.contains(name));
-    chosen.map(|(name, value)| (name.to_owned(), value.to_json())).collect()
+    chosen.map(|(name, value)| (name.to_owned(), value.to_json())).collect_map()
 }
 
 fn map_of<'a>(map: impl IntoIterator<Item = (&'a String, &'a Json)>) -> BTreeMap<String, Value> {
-    map.into_iter().filter_map(|(name, json)| Some((name.clone(), value_of(json)?))).collect()
+    map.into_iter().filter_map(|(name, json)| Some((name.clone(), value_of(json)?))).collect_map()
 }
 
 fn value_of(json: &Json) -> Option<Value> {

@@ -12,6 +12,7 @@ use crate::kind::atomic_write::blocking;
 use crate::kind::file::snapshot::{MISSING, Snapshot};
 use crate::kind::validate::run_apart;
 use crate::kind::{Context, Hints, Outcome, Resource, Watch, edit};
+use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::listed;
 
 /// How much content of old files the agent holds in memory, in bytes.
@@ -193,7 +194,7 @@ impl Replacement {
         let mut done = step.current();
         done.retain(|entry| matches!(entry.fate, Fate::Done { .. }));
         // A directory comes before its files.
-        done.sort_by(|left, right| left.claim.path().cmp(&right.claim.path()));
+        done.order_by(|left, right| left.claim.path().cmp(&right.claim.path()));
 
         // After a power loss, an object that has come back must still have its undo.
         let due = done.iter().map(|it| Entry { fate: Fate::Due(Reason::Gone), ..it.clone() });

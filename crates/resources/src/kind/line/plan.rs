@@ -10,6 +10,7 @@ use super::pattern::{LinePattern, LineTemplate};
 use crate::kind::edit::Edit;
 use crate::kind::setting::split_mark;
 use crate::kind::{line_end, lines};
+use quorate_base::collections::OrderBy as _;
 
 /// The declaration of a `line` resource.
 #[derive(Clone, Debug)]
@@ -186,7 +187,7 @@ impl Wanted {
                 break;
             }
         }
-        splices.sort_by_key(|splice| splice.old.start);
+        splices.order_by_key(|splice| splice.old.start);
         Ok(splices)
     }
 

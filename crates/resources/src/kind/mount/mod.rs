@@ -24,6 +24,7 @@ use super::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource,
     Source, Watch, edit,
 };
+use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -125,7 +126,7 @@ fn read_options(reader: &mut Reader<'_>) -> Vec<String> {
         reader.refuse("options", format!("the option {name:?} {problem}"), help);
     }
     // These imply options such as `noexec`, which only a later option can override.
-    options.sort_by_key(|option| !["user", "users", "owner", "group"].contains(&option.as_str()));
+    options.order_by_key(|option| !["user", "users", "owner", "group"].contains(&option.as_str()));
     options
 }
 

@@ -16,6 +16,7 @@ use super::goal::Goal;
 use super::manager::Manager;
 use super::{locks, transaction};
 use crate::kind::{Context, Name, Outcome};
+use quorate_base::collections::OrderBy as _;
 
 /// How long the first run of a batch waits for others.
 const GATHER: Duration = Duration::from_millis(20);
@@ -143,7 +144,7 @@ fn next_batch() -> Option<Vec<Request>> {
         None => vec![queue.requests.remove(0)],
         key => queue.requests.extract_if(.., |request| request.batch_key() == key).collect(),
     };
-    batch.sort_by(|left, right| left.goal.name.cmp(&right.goal.name));
+    batch.order_by(|left, right| left.goal.name.cmp(&right.goal.name));
     Some(batch)
 }
 

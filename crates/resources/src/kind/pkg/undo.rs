@@ -16,6 +16,7 @@ use crate::kind::ledger::{
     Stage, Undo,
 };
 use crate::kind::{Context, Resource};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{Fields, Value};
 
@@ -47,7 +48,7 @@ pub(in crate::kind) fn owners<'p>(
         return BTreeMap::new();
     };
     let found = manager.files(&|path| paths.contains_key(merged(path))).into_iter();
-    found.map(|(path, package)| (paths[merged(&path)].to_owned(), package)).collect()
+    found.map(|(path, package)| (paths[merged(&path)].to_owned(), package)).collect_map()
 }
 
 pub(in crate::kind) fn object(name: &str) -> String {

@@ -17,6 +17,7 @@ pub(crate) use self::applied::Applied;
 pub(crate) use self::worker::Compiler;
 pub use self::worker::{Exports, Recheck, Worker};
 use super::{Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch, str_field};
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, Value};
 
@@ -79,7 +80,7 @@ pub(crate) fn texts<'a>(all: impl IntoIterator<Item = (&'static str, &'a str)>) 
 /// The value of the field [`TWIN`].
 pub(crate) fn twin_field(declared: &catalog::Declared) -> Option<Value> {
     let (kind, name, fields) = declared.twin.clone()?;
-    let fields = fields.into_iter().map(|(name, text)| (name, Value::Str(text))).collect();
+    let fields = fields.into_iter().map(|(name, text)| (name, Value::Str(text))).collect_map();
     Some(Value::List(vec![Value::Str(kind), Value::Str(name), Value::Map(fields)]))
 }
 

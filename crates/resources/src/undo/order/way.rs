@@ -12,6 +12,7 @@ use crate::kind::VALIDATE;
 use crate::kind::ledger::{self, Fate, Hindrance, Obstacles, Reason, Refusal, Room, Step};
 use crate::kind::validate::set_of;
 use crate::undo::steps::AtPath;
+use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -178,7 +179,7 @@ impl<'a> Order<'a> {
         let contested =
             contenders.iter().filter_map(|(room, all)| Some((room, occupied.get(room)?, all)));
         let mut contested: Vec<_> = contested.collect();
-        contested.sort_by_key(|(room, ..)| *room);
+        contested.order_by_key(|(room, ..)| *room);
 
         let (mut waits, mut clears) = (Edges::new(), Edges::new());
         for (number, (room, steps, vertices)) in contested.into_iter().enumerate() {

@@ -128,8 +128,10 @@ fn object(
     value: impl Fn(&'static str) -> Value,
     required: &[&str],
 ) -> Value {
-    let properties: Map<String, Value> =
-        keys.iter().map(|key| ((*key).to_owned(), value(key))).collect();
+    let mut properties = Map::new();
+    for key in keys {
+        properties.insert((*key).to_owned(), value(key));
+    }
     json!({"type": "object", "properties": properties, "required": required,
         "additionalProperties": false})
 }

@@ -20,6 +20,7 @@ use crate::exchange::records::record::{
     self, BODY_BYTES_MAX, Body, Life, RECORD_BYTES_MAX, Record,
 };
 use crate::exchange::records::set_sum::Sum;
+use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, NAME_BYTES_MAX};
 use quorate_base::spec::{Fields, HostSelector, Value};
 use quorate_base::store::{Compare, Op, Txn};
@@ -191,7 +192,7 @@ pub fn plan(
     }
     set.deletes =
         gone.into_iter().map(|address| Op::Delete { key: keys::record(address) }).collect();
-    let sets = sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect();
+    let sets = sums.into_iter().map(|(slot, sum)| (slot, sum.text())).collect_map();
     let publisher = Publisher::new(session, writer.generation).with_sets(exports, sets).encode();
     let (put, deleted) = (set.puts.len(), set.deletes.len());
     let garbage = writer.garbage(me, &named);
