@@ -5,6 +5,7 @@
 
 mod aliases;
 mod cluster;
+mod code;
 mod collect;
 mod engine;
 mod file_events;
@@ -70,7 +71,7 @@ const SERVER_ROUNDS: u32 = 3;
 /// runs first twice.
 const SITE_ROUNDS: u32 = 6;
 
-const ROWS: [Row; 7] = [
+const ROWS: [Row; 8] = [
     Row {
         name: "heal",
         about: "time to restore a deleted or edited file",
@@ -117,6 +118,11 @@ const ROWS: [Row; 7] = [
             let rounds = args.rounds.unwrap_or(SITE_ROUNDS);
             site::run(agent, &args.cluster.rows, &args.site, json, rounds)
         },
+    },
+    Row {
+        name: "code",
+        about: "size of the debug agent's machine code, which decides the time of a build",
+        run: |agent, args| code::run(agent, args.engine.json.as_deref()),
     },
 ];
 
@@ -177,6 +183,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         })?;
         let agent = match &args.agent {
             Some(agent) => agent.clone(),
+            None if row.name == "code" => code::debug_agent()?,
             None => image::dist_agent()?,
         };
         return (row.run)(&agent, &args);
