@@ -47,8 +47,8 @@ impl Desired {
     }
 
     pub(super) fn publish(&mut self, engine: &Engine) {
-        // An empty list would withdraw the exports from before the restart.
-        if self.lacks_program() {
+        // The exports and rules from before the restart stay until a version has a graph.
+        if !self.active.has_graph() {
             return;
         }
         let Inputs { me, site, .. } = &self.inputs;

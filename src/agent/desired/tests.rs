@@ -199,3 +199,18 @@ fn purge_is_sure_once_exports_were_collected_by_the_same_rules() {
     assert!(memory.knows_collected_files(true, true));
     assert!(!memory.knows_collected_files(false, false), "--collect is missing");
 }
+
+#[test]
+fn file_without_a_graph_publishes_nothing_after_a_start() {
+    let text = format!("{PLAIN}  - {{name: /a, hosts: ['h*']}}\n");
+    let Ok(FileChange::Whole(source, _)) =
+        change_to(Path::new("/g.yaml"), text, &ParsedFile::empty())
+    else {
+        panic!("the file parses")
+    };
+    let inputs = Inputs::new(Options::default(), ThisHost::new(host("h1")), Arc::default());
+    let mut desired = Desired::new(source, inputs, Memory::default());
+    set_role(&mut desired, "web");
+    assert_eq!(effects(&mut desired), [""; 0]);
+    assert!(desired.error().is_some());
+}
