@@ -38,7 +38,7 @@ use quorate_exchange::exchange::publish::presence::{
 use quorate_exchange::exchange::records::host::{Presence, SESSION_SECONDS};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::records::record::{Life, shown};
-use quorate_exchange::exchange::{ExportTopic, Site};
+use quorate_exchange::exchange::{Address, ExportTopic, Site};
 
 /// How long the store keeps a host's exports after the host's agent has stopped.
 const TTL: Duration = Duration::from_secs(SESSION_SECONDS);
@@ -88,7 +88,7 @@ pub struct PublisherState {
     /// than its counterpart here, the watch event for that write has not arrived yet.
     exports_written: i64,
     presence_written: i64,
-    slots_written: BTreeMap<ExportTopic, i64>,
+    slots_written: BTreeMap<ExportTopic, RecordWrite>,
     /// The fields of a large export are stored in numbered chunks. This map records which chunks
     /// are in the store. Each key is the digest of an export's fields, and each value is a set of
     /// chunk numbers. `None` until the stored chunks are known.
@@ -124,6 +124,13 @@ pub struct PublisherState {
     refusal: Option<Refusal>,
     /// The result of the last plan. The status shows it when there is no `refusal`.
     report: PublishView,
+}
+
+/// The last write to a record of one topic.
+struct RecordWrite {
+    revision: i64,
+    /// The record, if the write has deleted it.
+    deleted: Option<Address>,
 }
 
 /// A write that keeps failing.
@@ -800,12 +807,17 @@ impl PublisherState {
     /// Whether `own` is outdated: this host wrote to the store, and the watch event for that write
     /// has not arrived yet.
     fn is_ahead_of(&self, own: &OwnRecords) -> bool {
-        let lags = |(slot, written): (&ExportTopic, &i64)| {
-            own.slots.get(slot).is_some_and(|revision| revision < written)
+        let lags = |(slot, write): (&ExportTopic, &RecordWrite)| {
+            // No event comes for the deletion of a record that was gone already.
+            let has_event =
+                write.deleted.as_ref().is_none_or(|it| own.own.records.contains_key(it));
+            has_event && own.slots.get(slot).is_some_and(|revision| *revision < write.revision)
         };
+        // The checksums say nothing about a topic with a damaged record.
+        let is_proven = || own.whole && own.own.records.values().all(|it| it.digest.is_some());
         own.exports_revision < self.exports_written
             || own.presence_revision < self.presence_written.max(self.lifetimes.written)
-            || (!own.whole && self.slots_written.iter().any(lags))
+            || (self.slots_written.iter().any(lags) && !is_proven())
     }
 
     /// Remembers that the transaction with the operations `ops` was committed at `revision`.
@@ -817,7 +829,9 @@ impl PublisherState {
             };
             match keys::parse(key) {
                 Some(keys::Key::Record(address)) => {
-                    self.slots_written.insert(address.slot(), revision);
+                    let slot = address.slot();
+                    let deleted = (!is_put).then_some(address);
+                    self.slots_written.insert(slot, RecordWrite { revision, deleted });
                 }
                 Some(keys::Key::Publisher(_)) => {
                     (self.exports_written, self.exported_at) = (revision, Some(Instant::now()));
@@ -889,4 +903,51 @@ fn export_event(op: &Op) -> Option<Event> {
     let keys::Key::Record(address) = keys::parse(key)? else { return None };
     let export = format!("{}[{}]", address.kind, address.name);
     Some(Event::new(Kind::Export, action, &export, format!("{export} {}", word(&action))))
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate_exchange::exchange::DEFAULT_CHANNEL;
+    use quorate_exchange::exchange::publish::plan::OwnRecord;
+
+    use super::*;
+
+    fn address() -> Address {
+        let from = HostName::parse("h1").unwrap();
+        Address { channel: DEFAULT_CHANNEL.into(), kind: "file".into(), from, name: "a".into() }
+    }
+
+    /// What the watches have reported at revision 1: a damaged record.
+    fn damaged() -> OwnRecords {
+        let record = OwnRecord {
+            generation: 0,
+            life: Life::Session,
+            digest: None,
+            body: None,
+            revision: 1,
+            sealed: false,
+            doubted: false,
+        };
+        let own = StoredExports { records: [(address(), record)].into(), ..Default::default() };
+        OwnRecords { own, slots: [(address().slot(), 1)].into(), ..OwnRecords::default() }
+    }
+
+    fn after(op: Op) -> PublisherState {
+        let mut state = PublisherState::default();
+        state.note(&address().from, &[op], 2);
+        state
+    }
+
+    #[test]
+    fn repair_of_a_damaged_record_is_awaited() {
+        let state = after(Op::Put { key: keys::record(&address()), value: vec![], lease: None });
+        assert!(state.is_ahead_of(&OwnRecords { whole: true, ..damaged() }));
+    }
+
+    #[test]
+    fn deletion_is_awaited_only_while_the_record_is_known() {
+        let state = after(Op::Delete { key: keys::record(&address()) });
+        assert!(state.is_ahead_of(&damaged()));
+        assert!(!state.is_ahead_of(&OwnRecords { own: StoredExports::default(), ..damaged() }));
+    }
 }
