@@ -110,7 +110,7 @@ fn commands_and_files(demo: &Named) {
     demo.expect(0, &["cp", "h1:/etc/quorate/site.yaml", back.to_str().unwrap()]);
     assert!(std::fs::read_to_string(back).unwrap().starts_with("graph: site\n"));
     assert!(demo.expect(0, &["logs", "--node", "h1", "--utc"]).contains("Z h1 | "));
-    super::passes_input_and_tails_logs(&demo);
+    super::passes_input_and_tails_logs(demo);
 }
 
 fn power(demo: &Named) {

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::session::{Progress, Script, Session};
 use super::stage::Stage;
-use super::{Left, Player, Run};
+use super::{Left, Player, Run, locked};
 use crate::chapter::block::{Block, Chapter};
 use crate::records::compare::Seen;
 
@@ -55,6 +55,8 @@ pub(crate) fn block(
 ) -> Seen {
     // An earlier run of the block may still occupy a port.
     left.end_servers(stage, &run.blocks);
+    // The reader may have killed a node since the last block.
+    left.shells.retain(|_, shell| locked(shell).peek(Instant::now()).is_none());
 
     let mut player = Player::new(chapter, stage, run, std::mem::take(left));
     player.index = run.blocks.start;

@@ -1,8 +1,9 @@
 //! Passes the output of a job on to the server, within limits and without secrets.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use super::protocol::{Job, Line, Report, Verdict};
 use crate::output::colour;
@@ -29,6 +30,8 @@ pub(super) struct Transcript {
     /// `None` for a typed command, whose reader may have asked for a token.
     secrets: Option<Secrets>,
     has_several_nodes: bool,
+    /// The words that only the reader's edits can have brought into the output.
+    edited_words: OnceLock<BTreeSet<String>>,
     has_given_up: AtomicBool,
     attempt: Mutex<Attempt>,
 }
@@ -40,8 +43,10 @@ struct Attempt {
     is_cut: bool,
     /// The node that has printed the last line.
     node: String,
-    /// A repetition is sent as a whole, so that the page does not flicker.
-    is_repetition: bool,
+    shows_edit: bool,
+    /// The lines of the attempt before this one. A repetition is sent as a whole, so that the page
+    /// does not flicker.
+    previous: Option<Vec<Line>>,
 }
 
 impl Transcript {
@@ -56,9 +61,18 @@ impl Transcript {
             reports,
             secrets,
             has_several_nodes: nodes > 1,
+            edited_words: OnceLock::new(),
             has_given_up: AtomicBool::new(false),
             attempt: Mutex::default(),
         })
+    }
+
+    pub(super) fn look_for(&self, edited_words: BTreeSet<String>) {
+        self.edited_words.get_or_init(|| edited_words);
+    }
+
+    pub(super) fn shows_edit(&self) -> bool {
+        self.attempt().shows_edit
     }
 
     pub(super) fn give_up(&self) {
@@ -67,7 +81,7 @@ impl Transcript {
 
     pub(super) fn finish(&self, verdict: Verdict) {
         let attempt = self.attempt();
-        if attempt.is_repetition {
+        if attempt.previous.is_some() {
             self.send(Report::Repeated(self.job, attempt.lines.clone()));
         }
         self.send(Report::Finished(self.job, verdict));
@@ -78,7 +92,7 @@ impl Transcript {
     }
 
     fn add(&self, attempt: &mut Attempt, line: Line) {
-        if !attempt.is_repetition {
+        if attempt.previous.is_none() {
             self.send(Report::Printed(self.job, line.clone()));
         }
         attempt.lines.push(line);
@@ -118,18 +132,30 @@ impl Audience for Transcript {
         if let Some(Secrets { rules, chapter, block }) = &self.secrets {
             text = rules.shown(&text, &[chapter, block]);
         }
+        attempt.shows_edit |=
+            self.edited_words.get().is_some_and(|it| !it.is_disjoint(&words(&text)));
         self.add(&mut attempt, Line::Output(text));
     }
 
     fn repeats(&self) {
-        let next = Attempt { is_repetition: true, ..Attempt::default() };
-        let last = std::mem::replace(&mut *self.attempt(), next);
+        let mut attempt = self.attempt();
+        let last = std::mem::take(&mut *attempt);
+        // Once an edit has arrived everywhere, the book's output will not come any more.
+        if last.shows_edit && last.previous.as_ref() == Some(&last.lines) {
+            self.give_up();
+        }
+        attempt.previous = Some(last.lines.clone());
         self.send(Report::Repeated(self.job, last.lines));
     }
 
     fn has_given_up(&self) -> bool {
         self.has_given_up.load(Ordering::SeqCst)
     }
+}
+
+pub(super) fn words(text: &str) -> BTreeSet<String> {
+    let words = text.split(|c: char| c.is_whitespace() || "\"'\\,:{}[]/".contains(c));
+    words.filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }
 
 #[cfg(test)]
@@ -173,6 +199,19 @@ mod tests {
             Report::Finished(Job::Typed, verdict),
         ];
         assert_eq!(all, wanted);
+    }
+
+    #[test]
+    fn wait_ends_when_the_readers_edit_stays_in_the_output() {
+        reports(1, None, |transcript| {
+            transcript.look_for(words("\"mine\\n\""));
+            for line in ["old", "old", "mine, old", "mine, mine", "mine, mine"] {
+                assert!(!transcript.has_given_up(), "before {line}");
+                transcript.line("h1", line);
+                transcript.repeats();
+            }
+            assert!(transcript.has_given_up());
+        });
     }
 
     #[test]

@@ -20,7 +20,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use super::protocol::{Assignment, Job, Mark, Order, Report, Verdict};
-use super::transcript::{Secrets, Transcript};
+use super::transcript::{Secrets, Transcript, words};
 use super::{NEEDS_ALLOW_SYSTEMD, mistakes};
 use crate::chapter::block::{Action, Block, Chapter, Mode, Place};
 use crate::chapter::digest;
@@ -118,8 +118,8 @@ impl Worker<'_> {
                             transcript.finish(verdict.unwrap_or_else(failure));
                         });
                     }
-                    Order::Event(words) => {
-                        scope.spawn(move || self.reports.send(Report::Caused(self.cause(&words))));
+                    Order::Event(event) => {
+                        scope.spawn(move || self.reports.send(Report::Caused(self.cause(&event))));
                     }
                     Order::Stop(job) => {
                         if let Some(transcript) = transcripts.get(&job) {
@@ -148,10 +148,16 @@ impl Worker<'_> {
 
     fn run_blocks(&self, turns: &Receiver<Turn>) {
         let mut left = Left::default();
+        let mut edits = BTreeMap::new();
         loop {
             let pause = if left.read_background() { BACKGROUND_INTERVAL } else { Duration::MAX };
             match turns.recv_timeout(pause) {
                 Ok(turn) => {
+                    edits.insert(turn.index, self.new_words(&turn));
+                    let expected = words(&self.chapter.blocks[turn.index].frame.body.join("\n"));
+                    let edited = edits.values().flat_map(|it| it.difference(&expected));
+                    turn.transcript.look_for(edited.cloned().collect());
+
                     let verdict = self.run_block(&turn, &mut left);
                     turn.transcript.finish(verdict.unwrap_or_else(failure));
                 }
@@ -159,6 +165,16 @@ impl Worker<'_> {
                 Err(RecvTimeoutError::Disconnected) => return,
             }
         }
+    }
+
+    /// The words that the reader has added to the file of a block.
+    fn new_words(&self, turn: &Turn) -> BTreeSet<String> {
+        let Some(edited) = &turn.edited else { return BTreeSet::new() };
+        &words(edited) - &words(&self.original(&self.chapter.blocks[turn.index]))
+    }
+
+    fn original(&self, block: &Block) -> String {
+        super::text::of_file(self.library, self.chapter, block).unwrap_or_default()
     }
 
     fn run_block(&self, turn: &Turn, left: &mut Left) -> anyhow::Result<Verdict> {
@@ -190,6 +206,9 @@ impl Worker<'_> {
         let audience = turn.transcript.clone();
         let seen = single::block(self.chapter, &block, &self.stage, &run, left, audience);
         let mut verdict = judge(self.chapter, &block, &seen);
+        if verdict.mark == Mark::Differs && turn.transcript.shows_edit() {
+            verdict.sentence = "Your edit has arrived, so this differs from the book".to_owned();
+        }
         if verdict.mark == Mark::Passed && turn.edited.is_some() {
             self.check_file(&self.chapter.blocks[turn.index], &mut verdict)?;
         }
@@ -206,7 +225,7 @@ impl Worker<'_> {
             return Ok(());
         }
 
-        let original = super::text::of_file(self.library, self.chapter, block).unwrap_or_default();
+        let original = self.original(block);
         let output = self.stage.exec(&node, &mistakes::script(path, &original), lab::STEP_LIMIT)?;
         verdict.mistakes = mistakes::in_output(path, &output.lines);
         let errors = verdict.mistakes.iter().filter(|mistake| mistake.is_error).count();

@@ -40,7 +40,7 @@ fn engine_edited_export_reaches_other_hosts() {
     page.picture_shows("h2", "i am fB, edited by the reader");
 
     page.click(&format!("{files} .run"));
-    page.click(&format!("{files} .stop:not([hidden])"));
+    page.shows(&files, "Your edit has arrived");
     page.gets_mark(&files, "differs");
     page.assert_console_is_empty();
     assert_eq!(tour.end(Signal::SIGINT), Some(0));
@@ -86,6 +86,32 @@ fn engine_tabs_reloads_and_kills_leave_no_stray_nodes() {
     tour.end(Signal::SIGKILL);
     wait_for("the removal of the nodes", || tour.objects().is_empty());
     page.shows("#alert", "The tour has stopped");
+}
+
+#[test]
+fn engine_page_goes_on_after_the_reader_has_killed_its_node() {
+    need_engine();
+    let Some(mut page) = Page::blank() else { return };
+    let book = book(
+        "```console\n$ echo a\na\n```\n\n\
+         <!-- quorate: run eventually=1h -->\n```console\n$ echo b\nnever\n```\n",
+    );
+    let file = book.path().join("src/a.md");
+    let tour = Tour::start(xtask(&["book", "tour", file.to_str().unwrap()]));
+    page.0.go(&tour.url).unwrap();
+    let first = "section.block:first-of-type";
+    page.click(&format!("{first} .run"));
+    page.gets_mark(first, "passed");
+
+    for word in ["kill", "start"] {
+        let body = json!({"word": word, "node": "h1"}).to_string();
+        let headers = ["Host: localhost", &tour.token()];
+        wait_for(word, || tour.send("POST /view/act", &headers, &body).status() == Some(200));
+    }
+    let second = "section.block:last-of-type";
+    page.click(&format!("{second} .run"));
+    page.click(&format!("{second} .stop:not([hidden])"));
+    page.gets_mark(second, "differs");
 }
 
 #[test]

@@ -38,8 +38,8 @@ const createResult = (root, job, wish) => {
   const sentence = html("p", { class: "sentence", role: "status" });
   const stop = action(job === "typed" ? "Stop" : "Stop waiting", "stop", () => wish({ stop: job }));
   const lines = html("pre");
-  const difference = html("details", { class: "difference" },
-    html("summary", {}, "Show the difference: \u2212 is the book, + is your output"), lines);
+  const difference = html("details", { class: "difference", open: true },
+    html("summary", {}, "The difference: \u2212 is the book, + is your output"), lines);
 
   /** @type {(entry?: Entry) => void} */
   const show = (entry = { state: "idle", lines: [], edited: null }) => {
@@ -93,7 +93,7 @@ const createBlock = (part, index, content, { wish, canRun, canEdit }) => {
     editor = text === null ? undefined : createEditor(part.id, text, run);
     if (editor) written.after(editor.root);
     root.classList.toggle("editing", Boolean(editor));
-    editButton.textContent = editor ? "Discard your edits" : "Edit";
+    editButton.textContent = editor ? "Restore the book's version" : "Edit";
   };
 
   const runButton = action(part.verb, "primary run", () => run());

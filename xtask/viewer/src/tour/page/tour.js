@@ -48,15 +48,26 @@ const theme = () => localStorage.getItem("theme") || (matchMedia("(prefers-color
 
 const drawTheme = () => {
   document.documentElement.style.colorScheme = theme();
+  if (frames.length) frames[0].document.documentElement.style.colorScheme = theme();
   element("theme").textContent = theme() === "dark" ? "Light theme" : "Dark theme";
+};
+
+/**
+ * Sends the reader's next command to the host that they have clicked in the picture.
+ * @type {(click: Event) => void}
+ */
+const chooseNode = ({ target }) => {
+  const host = /** @type {Element} */ (target).closest("[data-host]");
+  if (host) /** @type {HTMLSelectElement} */ (element("node")).value = host.getAttribute("data-host") || "";
 };
 
 /** @type {(isShown: boolean) => void} */
 const drawPicture = (isShown) => {
-  const src = `view/?beside&theme=${theme()}${location.hash}`;
-  const frame = element("picture").firstElementChild;
-  if (!isShown) element("picture").replaceChildren();
-  else if (!frame || frame.getAttribute("src") !== src) element("picture").replaceChildren(html("iframe", { src, title: "Live picture" }));
+  if (!isShown) return element("picture").replaceChildren();
+  if (element("picture").hasChildNodes()) return;
+  const frame = html("iframe", { src: `view/?beside&theme=${theme()}${location.hash}`, title: "Live picture" });
+  frame.addEventListener("load", () => frames[0].addEventListener("click", chooseNode, true));
+  element("picture").append(frame);
 };
 
 /** @type {(contents: Listed[], path: string) => void} */
@@ -71,7 +82,9 @@ const drawNavigation = (contents, path) => {
   const previous = contents[at - 1];
   const next = contents[at + 1];
   if (previous) element("neighbours").append(link(previous, `\u2190 ${previous.title}`, { rel: "prev", class: "action" }));
-  if (next) element("neighbours").append(link(next, `${next.title} \u2192`, { rel: "next", class: "action" }));
+  if (!next) return;
+  element("neighbours").append(link(next, `${next.title} \u2192`, { rel: "next", class: "action" }));
+  element("theme").before(link(next, `Next: ${next.title} \u2192`, { id: "next", class: "action" }));
 };
 
 /**
@@ -136,6 +149,9 @@ const drawPrompt = (nodes, wish) => {
     const { refusal } = await wish({ type: { nodes: choice.value ? [choice.value] : nodes, command: command.value } });
     if (refusal) result.sentence.textContent = refusal;
   });
+  command.addEventListener("keydown", ({ key, ctrlKey }) => {
+    if (key === "c" && ctrlKey && !result.stop.hidden) result.stop.click();
+  });
   return result;
 };
 
@@ -169,7 +185,10 @@ const followBoard = async (draw) => {
       for (const line of lines.filter(Boolean)) draw(JSON.parse(line));
     }
   } catch (error) {
-    if (!signal.aborted) element("alert").textContent = NO_ANSWER;
+    if (!signal.aborted) {
+      element("alert").textContent = NO_ANSWER;
+      element("phase").textContent = "Not connected";
+    }
   }
   connection.abort();
   drawPicture(false);
@@ -231,9 +250,9 @@ const load = async () => {
 element("theme").addEventListener("click", () => {
   localStorage.setItem("theme", theme() === "dark" ? "light" : "dark");
   drawTheme();
-  drawPicture(element("picture").hasChildNodes());
 });
 addEventListener("keydown", ({ key }) => key === "Escape" && element("menu").removeAttribute("open"));
+element("skip").addEventListener("click", () => element("text").focus());
 addEventListener("hashchange", () => location.reload());
 drawTheme();
 load().catch((error) => element("alert").textContent = error.message);
