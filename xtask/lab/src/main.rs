@@ -20,6 +20,9 @@ struct Cli {
 enum Verb {
     /// Start and manage test clusters in containers
     Cluster(Box<cluster::Args>),
+    /// Prepare as much of the image for a `cluster` command as is possible without the agent
+    #[command(hide = true)]
+    Prefetch(Box<cluster::Args>),
     /// Supervise a node's main process when the node runs without a container
     #[command(hide = true)]
     RunNode { folder: PathBuf },
@@ -28,6 +31,7 @@ enum Verb {
 fn main() -> ExitCode {
     let result = match Cli::parse().verb {
         Verb::Cluster(args) => cluster::run(*args, |_| hand_over(), async |_| hand_over()),
+        Verb::Prefetch(args) => cluster::prefetch(*args),
         Verb::RunNode { folder } => engine::local::supervise(folder),
     };
     paths::exit_code(result)

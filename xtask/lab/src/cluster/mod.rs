@@ -137,6 +137,21 @@ pub fn run(
     })
 }
 
+/// Prepares as much of the image for a subcommand as is possible without the agent.
+pub fn prefetch(Args { global, verb }: Args) -> anyhow::Result<ExitCode> {
+    let (debian, given) = match verb {
+        Verb::Up(up) if !up.plan => (up.shape.debian(), up.shape.given),
+        Verb::View(_) => (None, image::Given::from_environment()),
+        _ => return Ok(ExitCode::SUCCESS),
+    };
+    given.debian_image.select();
+    crate::interrupt::block_on(async move |_| {
+        let engine = choose::one(global.engine, &global.name, true).await?;
+        image::prefetch(&engine, &given, debian.as_ref(), &global.ui()).await?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
 async fn act(
     engine: &Engine,
     global: &Global,

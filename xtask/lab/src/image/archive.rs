@@ -30,6 +30,20 @@ pub(crate) struct Runtime {
     pub(crate) stop_signal: &'static str,
 }
 
+const NODE: Runtime = Runtime { environment: &ENVIRONMENT, stop_signal: "SIGTERM" };
+
+/// A layer as a tar archive, with the digest of that archive.
+struct Layer {
+    bytes: Vec<u8>,
+    digest: String,
+}
+
+impl Layer {
+    fn new(bytes: Vec<u8>) -> Layer {
+        Layer { digest: hex::encode(Sha256::digest(&bytes)), bytes }
+    }
+}
+
 /// An archive and its key, which is a digest of its content.
 pub(crate) struct Built {
     /// A digest of the image's layers and architecture, as twelve hex digits.
@@ -43,11 +57,19 @@ pub(crate) struct Built {
 /// # Errors
 /// Fails if a path does not fit into a tar archive.
 pub(crate) fn build(contents: &Contents, arch: &str) -> anyhow::Result<Built> {
-    let layers = [tar(&contents.base)?, tar(&contents.agent)?];
-    let digests = layers.each_ref().map(|layer| hex::encode(Sha256::digest(layer)));
-    let key = key(format!("{}{}{arch}", digests[0], digests[1]).as_bytes());
+    let base = Layer::new(tar(&contents.base)?);
+    let agent = Layer::new(tar(&contents.agent)?);
+    let key = key(format!("{}{}{arch}", base.digest, agent.digest).as_bytes());
     let tags = [format!("{NODE_IMAGE}:{key}"), format!("{NODE_IMAGE}:latest")];
-    let bytes = pack(contents, arch, &key, &tags)?;
+    let bytes = assemble(vec![base, agent], &NODE, arch, &key, &tags)?;
+    Ok(Built { key, bytes })
+}
+
+/// Like [`build`], but without the agent's layer, and so without the tag `latest`.
+pub(crate) fn lower_layer(contents: &Contents, arch: &str) -> anyhow::Result<Built> {
+    let base = Layer::new(tar(&contents.base)?);
+    let key = key(format!("{}{arch}", base.digest).as_bytes());
+    let bytes = assemble(vec![base], &NODE, arch, &key, &[format!("{NODE_IMAGE}:{key}")])?;
     Ok(Built { key, bytes })
 }
 
@@ -62,8 +84,7 @@ pub(crate) fn pack(
     tags: &[String],
 ) -> anyhow::Result<Vec<u8>> {
     let layers = vec![tar(&contents.base)?, tar(&contents.agent)?];
-    let runtime = Runtime { environment: &ENVIRONMENT, stop_signal: "SIGTERM" };
-    pack_layers(layers, &runtime, arch, key, tags)
+    pack_layers(layers, &NODE, arch, key, tags)
 }
 
 /// Like [`pack`], for layers that are already tar archives. The lowest layer comes first.
@@ -77,8 +98,17 @@ pub(crate) fn pack_layers(
     key: &str,
     tags: &[String],
 ) -> anyhow::Result<Vec<u8>> {
-    let digests: Vec<String> =
-        layers.iter().map(|layer| hex::encode(Sha256::digest(layer))).collect();
+    assemble(layers.into_iter().map(Layer::new).collect(), runtime, arch, key, tags)
+}
+
+fn assemble(
+    layers: Vec<Layer>,
+    runtime: &Runtime,
+    arch: &str,
+    key: &str,
+    tags: &[String],
+) -> anyhow::Result<Vec<u8>> {
+    let digests: Vec<&String> = layers.iter().map(|layer| &layer.digest).collect();
     let ids: Vec<String> = digests.iter().map(|digest| format!("sha256:{digest}")).collect();
     let paths: Vec<String> = digests.iter().map(|digest| format!("{digest}/layer.tar")).collect();
     let mut labels: serde_json::Map<String, serde_json::Value> =
@@ -109,9 +139,9 @@ pub(crate) fn pack_layers(
         "Layers": paths,
     }]);
     let mut entries = Entries::new();
-    for (digest, layer) in digests.iter().zip(layers) {
+    for Layer { bytes, digest } in layers {
         entries.insert(digest.clone(), Entry::Folder(0o755));
-        entries.insert(format!("{digest}/layer.tar"), Entry::File(0o644, layer));
+        entries.insert(format!("{digest}/layer.tar"), Entry::File(0o644, bytes));
     }
     entries.insert(config_name, Entry::File(0o644, config));
     entries.insert("manifest.json".to_owned(), Entry::File(0o644, serde_json::to_vec(&manifest)?));
@@ -146,6 +176,22 @@ mod tests {
         assert_eq!(first.key.len(), 12);
         assert_ne!(first.key, build(&contents(b"two"), "amd64").unwrap().key);
         assert_ne!(first.key, build(&contents(b"one"), "arm64").unwrap().key);
+    }
+
+    #[test]
+    fn early_image_has_the_lower_layer_and_is_not_latest() {
+        let manifest = |built: Built| -> serde_json::Value {
+            let mut archive = tar::Archive::new(built.bytes.as_slice());
+            let mut entries = archive.entries().unwrap().map(Result::unwrap);
+            let entry = entries.find(|entry| entry.path().unwrap().ends_with("manifest.json"));
+            serde_json::from_reader(entry.unwrap()).unwrap()
+        };
+        let whole = manifest(build(&contents(b"one"), "amd64").unwrap());
+        let early = lower_layer(&contents(b""), "amd64").unwrap();
+        let tag = format!("{NODE_IMAGE}:{}", early.key);
+        let early = manifest(early);
+        assert_eq!(early[0]["Layers"], json!([whole[0]["Layers"][0]]));
+        assert_eq!(early[0]["RepoTags"], json!([tag]));
     }
 
     #[test]

@@ -197,13 +197,7 @@ pub async fn prepare(
         return plain::prepare(given, ui).await;
     }
     let arch = engine.about().arch.clone();
-    let programs = match sources::find(given, &arch)? {
-        found if found.complete() => found,
-        _ => {
-            fetch::programs(ui).await?;
-            sources::find(given, &arch)?.checked(&arch)?
-        }
-    };
+    let programs = programs_without_agent(given, &arch, ui).await?;
     let agent = match agent::fresh(given) {
         Some(path) => path,
         None => {
@@ -211,13 +205,7 @@ pub async fn prepare(
             agent::build().await?
         }
     };
-    let given = Given {
-        etcd: programs.etcd,
-        etcdctl: programs.etcdctl,
-        busybox: programs.busybox,
-        agent: Some(agent),
-        ..Given::default()
-    };
+    let given = Given { agent: Some(agent), ..programs };
     if let Some(debian) = debian {
         return debian::prepare(debian, given);
     }
@@ -227,6 +215,43 @@ pub async fn prepare(
     let task = given.clone();
     let built = tokio::task::spawn_blocking(move || build(&task, &arch)).await??;
     Ok(named(built.key, given, Some(built.bytes)))
+}
+
+/// Does those steps of [`prepare`] and [`ensure`] that need no agent, so that they can run while
+/// cargo compiles it.
+pub(crate) async fn prefetch(
+    engine: &Engine,
+    given: &Given,
+    debian: Option<&Debian>,
+    ui: &Ui,
+) -> anyhow::Result<()> {
+    if engine.is_local() {
+        return etcd_of(given, ui).await.map(drop);
+    }
+    let arch = &engine.about().arch;
+    let programs = programs_without_agent(given, arch, ui).await?;
+    if let Some(debian) = debian {
+        return debian::prefetch(engine, debian, ui).await;
+    }
+
+    // The engine will not unpack the lower layer again. Later, this image is removed as an old one.
+    let lower = archive::lower_layer(&files::collect(&programs, arch)?, arch)?;
+    ensure(engine, &mut named(lower.key, programs, Some(lower.bytes)), ui).await.map(drop)
+}
+
+/// Finds etcd, etcdctl and busybox, and fetches them if one is missing.
+async fn programs_without_agent(given: &Given, arch: &str, ui: &Ui) -> anyhow::Result<Given> {
+    let mut found = sources::find(given, arch)?;
+    if !found.complete() {
+        fetch::programs(ui).await?;
+        found = sources::find(given, arch)?.checked(arch)?;
+    }
+    Ok(Given {
+        etcd: found.etcd,
+        etcdctl: found.etcdctl,
+        busybox: found.busybox,
+        ..Given::default()
+    })
 }
 
 /// Returns the path of the agent binary for the nodes. Builds the binary first if it is missing or

@@ -127,6 +127,14 @@ pub(super) fn prepare(debian: &Debian, given: Given) -> anyhow::Result<Prepared>
     Ok(Prepared { key, tag, given, archive: None, debian: Some(debian.clone()) })
 }
 
+/// Builds the layers that hold Debian and its packages, unless the target folder has them.
+pub(super) async fn prefetch(engine: &Engine, debian: &Debian, ui: &Ui) -> anyhow::Result<()> {
+    check(engine)?;
+    let _lock = downloads::lock().await?;
+    let system = downloads::system(ui).await?;
+    downloads::repository(&system, &debian.offered(), ui).await.map(drop)
+}
+
 /// Builds the image and loads it into the engine.
 pub(super) async fn load(
     engine: &Engine,
