@@ -5,9 +5,12 @@
 //! agent are always built with the Cargo features of the whole workspace. With different features,
 //! cargo would compile their common dependencies twice.
 
+mod prefetch;
+mod wrapper;
+
 use std::ffi::OsString;
 use std::fs::{File, TryLockError};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, ExitCode};
 
 // `.cargo/config.toml` sets this variable to the path of the checkout. The program reads the
@@ -69,11 +72,22 @@ fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
             eprintln!("waiting for another cargo to finish its build");
         }
     }
-    let status = cargo.status().map_err(|e| format!("cannot start cargo: {e}"))?;
+    wrapper::set(&mut cargo, root());
+    let status = match &plan.prefetch {
+        Some(arguments) => {
+            let program = folder.join(CLUSTER);
+            prefetch::during_build(&mut cargo, &program, arguments, &mut std::io::stdout())
+        }
+        None => cargo.status(),
+    };
+    let status = status.map_err(|e| format!("cannot start cargo: {e}"))?;
     if !status.success() {
         return Ok(ExitCode::from(u8::try_from(status.code().unwrap_or(101)).unwrap_or(101)));
     }
-    let failure = become_program(without_package(Command::new(&toolkit)).args(arguments));
+
+    let mut command = without_package(Command::new(&toolkit));
+    wrapper::set(&mut command, root());
+    let failure = become_program(command.args(arguments));
     Err(format!("cannot start {}: {failure}", toolkit.display()))
 }
 
@@ -108,6 +122,8 @@ fn become_program(_: &mut Command) -> std::io::Error {
 struct Plan {
     programs: Vec<&'static str>,
     message: Option<&'static str>,
+    /// The arguments of a `cluster` command, whose image is prepared during the build.
+    prefetch: Option<Vec<OsString>>,
 }
 
 /// Decides which programs to build. Usually that is only the toolkit, which builds the agent on
@@ -116,22 +132,36 @@ struct Plan {
 /// `cluster` builds only its own part.
 fn plan(arguments: &[OsString], built: &[&str], is_agent_given: bool) -> Plan {
     let subcommand = arguments.first().and_then(|word| word.to_str()).unwrap_or_default();
-    let toolkit =
-        if subcommand == "cluster" && !built.contains(&TOOLKIT) { CLUSTER } else { TOOLKIT };
+    let own_words = arguments.split(|word| word == "--").next().unwrap_or_default();
+    let has_word = |wanted: &str| own_words.iter().any(|word| word == wanted);
+    // This is a guess. If the part turns out to need the whole toolkit, it builds that itself.
+    let needs_only_part = subcommand == "cluster" && !has_word("view") && !has_word("--example");
+    let toolkit = if needs_only_part && !built.contains(&TOOLKIT) { CLUSTER } else { TOOLKIT };
+    let mut programs = vec![toolkit];
     if built.contains(&toolkit) {
-        return Plan { programs: vec![toolkit], message: None };
+        return Plan { programs, message: None, prefetch: None };
     }
 
-    let wants_help = arguments.iter().any(|word| word == "--help" || word == "-h");
+    let wants_help = has_word("--help") || has_word("-h");
     let has_agent = is_agent_given || built.contains(&AGENT);
-    if START_AGENTS.contains(&subcommand) && !has_agent && !wants_help {
-        let message = "First start: cargo compiles the toolkit and the agent. This takes 3 to 7 \
-            minutes on 2 processors. Later starts take a second.";
-        return Plan { programs: vec![toolkit, AGENT], message: Some(message) };
+    if !START_AGENTS.contains(&subcommand) || has_agent || wants_help {
+        let message = "First start: cargo compiles the toolkit. This takes up to 3 minutes on 2 \
+            processors. Later starts take a second.";
+        return Plan { programs, message: Some(message), prefetch: None };
     }
-    let message = "First start: cargo compiles the toolkit. This takes up to 3 minutes on 2 \
-        processors. Later starts take a second.";
-    Plan { programs: vec![toolkit], message: Some(message) }
+
+    programs.push(AGENT);
+    let prefetch = match subcommand {
+        "cluster" => Some(arguments[1..].to_vec()),
+        "tour" => Some(vec!["up".into(), "--quiet".into(), "--engine=docker".into()]),
+        _ => None,
+    };
+    if prefetch.is_some() && toolkit != CLUSTER {
+        programs.push(CLUSTER);
+    }
+    let message = "First start: cargo compiles the toolkit and the agent. This takes about 4 \
+        minutes on 2 processors. Later starts take a second.";
+    Plan { programs, message: Some(message), prefetch }
 }
 
 /// Whether the user set `QUORATE_AGENT`. If so, the agent does not need to be built.
@@ -157,29 +187,72 @@ fn without_package(mut command: Command) -> Command {
 }
 
 /// The folder of the workspace.
-fn root() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+fn root() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).unwrap_or(Path::new("."))
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+    use std::path::PathBuf;
+
     use super::*;
+
+    /// A temporary directory.
+    pub(crate) struct Scratch {
+        pub(crate) path: PathBuf,
+    }
+
+    impl Scratch {
+        pub(crate) fn new(name: &str) -> Scratch {
+            let path = std::env::temp_dir().join(format!("start-{name}-{}", std::process::id()));
+            fs::create_dir(&path).unwrap();
+            Scratch { path }
+        }
+
+        pub(crate) fn write(&self, place: &str, text: &str) {
+            let path = self.path.join(place);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+    }
+
+    impl Drop for Scratch {
+        fn drop(&mut self) {
+            drop(fs::remove_dir_all(&self.path));
+        }
+    }
+
+    fn words(command: &str) -> Vec<OsString> {
+        command.split(' ').map(Into::into).collect()
+    }
 
     #[test]
     fn lock_of_another_build_is_noticed() {
-        let folder = std::env::temp_dir().join(format!("quorate-start-{}", std::process::id()));
-        std::fs::create_dir_all(&folder).unwrap();
-        assert!(!is_building(&folder));
-        let lock = File::create(folder.join(".cargo-lock")).unwrap();
-        assert!(!is_building(&folder));
+        let scratch = Scratch::new("lock");
+        assert!(!is_building(&scratch.path));
+        let lock = File::create(scratch.path.join(".cargo-lock")).unwrap();
+        assert!(!is_building(&scratch.path));
         lock.lock().unwrap();
-        assert!(is_building(&folder));
-        std::fs::remove_dir_all(folder).unwrap();
+        assert!(is_building(&scratch.path));
+    }
+
+    #[test]
+    fn first_build_prefetches_with_the_users_flags() {
+        let prefetch = |command, built| plan(&words(command), built, false).prefetch;
+        assert_eq!(prefetch("cluster up --etcd mine", &[]), Some(words("up --etcd mine")));
+        assert_eq!(prefetch("cluster up", &[CLUSTER, AGENT]), None);
+        assert_eq!(prefetch("cluster up --help", &[]), None);
+        assert_eq!(prefetch("book build", &[]), None);
     }
 
     #[test]
     fn first_build_has_only_what_the_command_needs() {
-        let cases: [(&str, &[&str], bool, &[&str]); 9] = [
+        let cases: [(&str, &[&str], bool, &[&str]); 13] = [
+            ("cluster exec h1 -- view", &[CLUSTER, AGENT], false, &[CLUSTER]),
+            ("cluster view", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
+            ("cluster up --example etcd1", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
+            ("tour", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
             ("cluster up", &[], false, &[CLUSTER, AGENT]),
             ("test", &[], false, &[TOOLKIT, AGENT]),
             ("tidy", &[], false, &[TOOLKIT]),
@@ -191,8 +264,7 @@ mod tests {
             ("cluster up", &[CLUSTER, TOOLKIT], false, &[TOOLKIT]),
         ];
         for (command, built, is_agent_given, programs) in cases {
-            let words: Vec<OsString> = command.split(' ').map(Into::into).collect();
-            let plan = plan(&words, built, is_agent_given);
+            let plan = plan(&words(command), built, is_agent_given);
             assert_eq!(plan.programs, programs, "{command}, with {built:?}");
             assert_eq!(plan.message.is_some(), !built.contains(&programs[0]), "{command}");
         }
