@@ -5,14 +5,30 @@ use std::path::Path;
 use std::time::Duration;
 
 use super::desired::{Desired, Memory, StateFile};
+use super::exchange::{saved_exports, site};
 use quorate_base::disk::CHANGES;
 use quorate_base::state_file::{remove, write_durably};
 use quorate_base::task;
+use quorate_exchange::exchange::collector::FirstResults;
 
 const KEEPS_FILES: &str = "this host might keep files that are no longer exported";
 
+/// Gives a new state directory an empty list of results. Only so can a later start tell it from
+/// that of an older agent. Call this before any task saves labels or exports.
+pub(super) fn prepare(state_dir: &Path) {
+    let results = StateFile::Results;
+    let traces = [results.name(), StateFile::Heard.name(), saved_exports::FILE, site::FILE];
+    if !traces.iter().any(|name| state_dir.join(name).exists()) {
+        // The first plan writes the file again, and reports a failure.
+        drop(write(&state_dir.join(results.name()), results, FirstResults::default().encode()));
+    }
+}
+
 pub(super) fn recall(state_dir: &Path, has_lasting_store: bool, start: Duration) -> Memory {
     let mut memory = Memory::new(start);
+    if has_lasting_store {
+        memory.assume_results();
+    }
     for file in StateFile::ALL {
         let path = state_dir.join(file.name());
         if (has_lasting_store || file == StateFile::Heard)
@@ -22,6 +38,7 @@ pub(super) fn recall(state_dir: &Path, has_lasting_store: bool, start: Duration)
             let effect = match file {
                 StateFile::Guards => "`max_drop` starts with the present exports",
                 StateFile::Heard | StateFile::Removals => KEEPS_FILES,
+                StateFile::Results => "the present rules count as having had a result",
             };
             tracing::warn!(path = %path.display(), "ignoring a damaged state file; {effect}");
         }
@@ -48,6 +65,11 @@ pub(super) async fn save(
             desired.note_unsaved(file, Some(format!("cannot save {path}: {error}; {effect}")));
         }
         StateFile::Heard => tracing::warn!(%path, %error, "cannot update a state file"),
+        StateFile::Results => {
+            let effect = "after a restart, resources may wait for their rules again";
+            tracing::warn!(%path, %error, "cannot save a state file; {effect}");
+            desired.note_unsaved(file, None);
+        }
         StateFile::Removals => {
             let effect = format!("after a restart, {KEEPS_FILES}");
             tracing::warn!(%path, %error, "cannot save a state file; {effect}");
@@ -61,7 +83,7 @@ fn write(path: &Path, file: StateFile, content: Option<Vec<u8>>) -> io::Result<(
     match file {
         // An outdated file could bring back older exports, so a failure leaves none.
         StateFile::Guards => write_durably(path, &content).inspect_err(|_| drop(remove(path))),
-        StateFile::Heard => write_durably(path, &content),
+        StateFile::Heard | StateFile::Results => write_durably(path, &content),
         // A removal leaves the list only when it is on the disk.
         StateFile::Removals => CHANGES.flush().and_then(|()| write_durably(path, &content)),
     }

@@ -75,11 +75,11 @@ enum Verb {
 
 const ACCEPT_HELP: &str = "\
 If the store was emptied, restored or replaced, exports may be missing by mistake. To be safe, the \
-agent keeps applying the exports that it collected earlier. The agent also keeps them if too many \
-exports disappear at once (see `max_drop`). And it leaves a file alone if it has no usable version \
+agent keeps applying the exports that it collected earlier. The agent also keeps them if a rule \
+finds fewer exports than `expect` allows. And it leaves a file alone if it has no usable version \
 of an export, for example after it has lost its key. `quorate status` reports these cases. To go \
 on without the missing exports, run this command. The agent then uses only the exports that it can \
-read in the store now.
+read in the store now, even if they are fewer than `expect.min`.
 
 Exit codes:
   0  done
@@ -156,7 +156,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
 ///
 /// With `--store`, the command asks the agent to trust the current store.
 ///
-/// A rule with `max_drop` may keep exports for a while after they have disappeared. If you pass
+/// A rule with `expect` may keep exports for a while after they have disappeared. If you pass
 /// that rule's name, the command tells the agent that the exports are really gone.
 fn accept(args: &AcceptArgs) -> CommandResult {
     let folder = args.which.folder().map_err(CommandError::failed)?;

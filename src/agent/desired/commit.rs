@@ -151,6 +151,8 @@ impl Desired {
         }
         self.effects.push_back(Effect::Run(Run {
             graph: self.planner().graph().clone(),
+            rules: Vec::new(),
+            only_collected: None,
             removals: BTreeSet::new(),
             may_change_paths: false,
             may_change_exports: changes_exports,
@@ -158,6 +160,8 @@ impl Desired {
     }
 
     fn run_planned(&mut self, plan: Plan) {
+        let amended = plan.amendment.iter().map(|vertex| vertex.id.clone()).collect();
+        let plan = self.active.planner.finish(plan);
         let Plan { graph, is_whole, is_amended, messages, problems, notes, .. } = plan;
         self.failure = None;
         self.active.omissions = Some(Omissions { messages, problems, prevents_purge: !is_whole });
@@ -174,11 +178,23 @@ impl Desired {
         self.check_wholeness();
 
         // After a crash, the saved state must not be older than the files of this host.
+        if self.source().is_whole() {
+            self.active.planner.first_results().complete();
+        }
+        let results = self.active.planner.first_results().clone();
         let collected = self.active.planner.collected();
-        let saves = self.memory.update(plan.guards, plan.pending_removals, collected, &self.inputs);
+        let saves = self.memory.update(
+            plan.guards,
+            results,
+            plan.pending_removals,
+            collected,
+            &self.inputs,
+        );
         self.effects.extend(saves);
         self.effects.push_back(Effect::Run(Run {
             graph,
+            rules: plan.rules,
+            only_collected: is_amended.then_some(amended),
             removals: collected.iter().filter(|it| it.gone).map(|it| it.id.clone()).collect(),
             may_change_paths: !is_amended,
             may_change_exports: true,

@@ -8,7 +8,7 @@ use super::StateFile;
 use quorate_base::ident::ResourceId;
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::roster::interest::Interest;
-use quorate_resources::graph::Graph;
+use quorate_resources::graph::{Graph, RulePlace};
 use quorate_resources::kind::puppet::{Exports, Worker};
 use quorate_site::expand::mcl::Queries;
 
@@ -43,6 +43,10 @@ pub enum Effect {
 /// The graph to run. It may be the one that runs already.
 pub struct Run {
     pub graph: Arc<Graph>,
+    /// The places of the collect rules in it.
+    pub rules: Vec<RulePlace>,
+    /// Set if only these collected resources have changed.
+    pub only_collected: Option<Vec<ResourceId>>,
     /// The resources that remove what no host exports any more.
     pub removals: BTreeSet<ResourceId>,
     /// Whether resources may have come or gone.

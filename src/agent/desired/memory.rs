@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use super::{Effect, Inputs};
 use quorate_exchange::desired::Planner;
-use quorate_exchange::exchange::collector::{SavedGuards, read_removals, write_removals};
+use quorate_exchange::exchange::collector::{
+    FirstResults, SavedGuards, read_removals, write_removals,
+};
 use quorate_resources::graph::Collected;
 
 /// The lines of [`StateFile::Heard`].
@@ -21,16 +23,20 @@ pub enum StateFile {
     Heard,
     /// What `gone: remove` must do if an export is withdrawn while the agent is stopped.
     Removals,
+    /// The rules that have had their first result.
+    Results,
 }
 
 impl StateFile {
-    pub const ALL: [StateFile; 3] = [StateFile::Guards, StateFile::Heard, StateFile::Removals];
+    pub const ALL: [StateFile; 4] =
+        [StateFile::Guards, StateFile::Heard, StateFile::Removals, StateFile::Results];
 
     pub fn name(self) -> &'static str {
         match self {
             StateFile::Guards => "guards.json",
             StateFile::Heard => "heard",
             StateFile::Removals => "removes.json",
+            StateFile::Results => "results.json",
         }
     }
 }
@@ -46,6 +52,7 @@ pub struct Memory {
     guards: SavedGuards,
     heard: Vec<&'static str>,
     removals: Vec<Collected>,
+    results: FirstResults,
     /// The files whose last write has failed, with a message for the status.
     pub(super) unsaved: BTreeMap<StateFile, Option<String>>,
 }
@@ -55,6 +62,11 @@ impl Memory {
         Memory { start, ..Memory::default() }
     }
 
+    /// Lets the rules of the first graph count as old, unless [`StateFile::Results`] is recalled.
+    pub fn assume_results(&mut self) {
+        self.results = FirstResults::unknown();
+    }
+
     /// Takes a file that an earlier agent has saved.
     pub fn recall(&mut self, file: StateFile, bytes: &[u8]) -> Result<(), Damaged> {
         match file {
@@ -62,6 +74,7 @@ impl Memory {
                 self.guards = SavedGuards::decode(bytes, self.start).ok_or(Damaged)?
             }
             StateFile::Removals => self.removals = read_removals(bytes).ok_or(Damaged)?,
+            StateFile::Results => self.results = FirstResults::decode(bytes).ok_or(Damaged)?,
             StateFile::Heard => {
                 let text = String::from_utf8_lossy(bytes);
                 self.heard = vec![FROM_OTHERS, BY_RULES_FILE];
@@ -72,7 +85,9 @@ impl Memory {
     }
 
     pub(super) fn planner(&self) -> Planner {
-        Planner::new(self.removals.clone(), self.guards.clone())
+        let mut planner = Planner::new(self.removals.clone(), self.guards.clone());
+        planner.first_results().clone_from(&self.results);
+        planner
     }
 
     /// False if the graph may lack files that this host has collected earlier: `--collect` is
@@ -86,6 +101,7 @@ impl Memory {
     pub(super) fn update(
         &mut self,
         guards: SavedGuards,
+        results: FirstResults,
         removals: Vec<Collected>,
         collected: &[Collected],
         inputs: &Inputs,
@@ -114,6 +130,10 @@ impl Memory {
             self.removals = removals;
             changed.insert(StateFile::Removals, None);
         }
+        if options.has_lasting_store && results != self.results {
+            self.results = results;
+            changed.insert(StateFile::Results, None);
+        }
         if options.overrides.noop {
             return Vec::new();
         }
@@ -126,6 +146,7 @@ impl Memory {
             StateFile::Guards => Some(self.guards.encode(self.start)),
             StateFile::Heard => Some((self.heard.join("\n") + "\n").into()),
             StateFile::Removals => Some(write_removals(&self.removals)),
+            StateFile::Results => self.results.encode(),
         }
     }
 }

@@ -259,7 +259,13 @@ impl Desired {
 
     /// Lets the rules with `gather` go on without the exports of this host that will not come.
     pub fn review_own_exports(&mut self, engine: &Engine) {
-        let is_stuck = engine.is_quiescent() && self.awaited_answers().next().is_none();
+        // An export may come after another rule, which is about to get its first result.
+        let is_under_way = |own: &OwnExport| !self.publication.delays(own);
+        let expects_result = engine.awaiting_rules() > 0
+            && (self.planner().is_unread()
+                || self.active.own_exports.missing().iter().any(is_under_way));
+        let is_stuck =
+            engine.is_quiescent() && !expects_result && self.awaited_answers().next().is_none();
         let will_not_come = |own: &OwnExport| {
             let state = engine.state_of(&own.resource);
             let has_failed = is_stuck || matches!(state, Some(State::Failed | State::Blocked));

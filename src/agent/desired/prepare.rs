@@ -233,7 +233,7 @@ impl Version {
         let version = self.number;
         let overrides = &options.overrides;
         let input = Input { program, version, me, site, exports: &view.exports, known, overrides };
-        self.planner.step(inputs.now, input)
+        self.planner.prepare(inputs.now, input)
     }
 }
 

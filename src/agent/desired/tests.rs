@@ -122,7 +122,7 @@ fn nothing_is_published_before_the_first_deploy() {
 fn state_is_saved_before_the_graph_runs() {
     let mut desired = running(&format!("{PLAIN}{RULE}"));
     desired.set_exports(one_export());
-    assert_eq!(effects(&mut desired), ["heard", "removes.json", "run"]);
+    assert_eq!(effects(&mut desired), ["heard", "removes.json", "results.json", "run"]);
 }
 
 #[test]

@@ -125,14 +125,26 @@ impl Agent {
         // The engine must know about missing exports before it can converge on the graph.
         self.report_completeness().await;
         self.executor.surroundings.is_graph_whole = self.desired.is_whole();
+        self.executor.engine.place_rules(run.rules);
         if self.executor.running.generation > 0 && Arc::ptr_eq(&run.graph, self.base_graph()) {
+            if self.executor.engine.has_new_rules() {
+                self.feed(Event::Due).await;
+            }
             return;
         }
 
         if run.may_change_exports {
-            self.keep_sealed_values();
+            self.keep_collected_secrets();
+            if run.only_collected.is_none() {
+                self.keep_exported_secrets();
+            }
         }
-        self.run_with_undos(run.graph, !run.may_change_paths).await;
+        match run.only_collected {
+            Some(changed) if self.spares_undos(&run.graph, &changed) => {
+                self.run_without_undos(run.graph).await;
+            }
+            _ => self.run_with_undos(run.graph, !run.may_change_paths).await,
+        }
         if run.may_change_paths {
             self.executor.managed_paths_changed().await;
         }

@@ -6,8 +6,9 @@ use tokio::time::Instant;
 
 use super::Agent;
 use quorate_base::events::Cause;
-use quorate_resources::engine::Timestamp;
+use quorate_base::ident::ResourceId;
 use quorate_resources::engine::brake::Series;
+use quorate_resources::engine::{Engine, Timestamp};
 
 /// An input that makes a new graph.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,8 +22,10 @@ pub(super) struct BusyInputs {
     series: Series,
     /// Since when which inputs have waited.
     waiting: Option<(Timestamp, BTreeSet<Input>)>,
-    /// Whether the engine has not been idle since the last graph of the series.
-    is_at_work: bool,
+    /// The resources that the graphs of the series have affected, until all of them are idle.
+    affected: BTreeSet<ResourceId>,
+    /// One of them that was busy at the last look. Most events need no look at the others.
+    busy: Option<ResourceId>,
 }
 
 impl BusyInputs {
@@ -30,8 +33,23 @@ impl BusyInputs {
         self.waiting.is_some()
     }
 
+    fn is_at_work(&self) -> bool {
+        self.busy.is_some()
+    }
+
+    fn follow_work(&mut self, engine: &Engine) {
+        if self.busy.as_ref().is_some_and(|id| engine.is_busy(id)) {
+            return;
+        }
+        // Resources mostly run in the order of their IDs, so the last one stays busy longest.
+        self.busy = self.affected.iter().rfind(|id| engine.is_busy(id)).cloned();
+        if self.busy.is_none() {
+            self.affected.clear();
+        }
+    }
+
     fn next_turn(&self) -> Option<Timestamp> {
-        Some(self.series.next_turn(self.waiting.as_ref()?.0, self.is_at_work))
+        Some(self.series.next_turn(self.waiting.as_ref()?.0, self.is_at_work()))
     }
 
     pub(super) fn next_due(&self, start: Instant) -> Option<Instant> {
@@ -42,19 +60,21 @@ impl BusyInputs {
 impl Agent {
     pub(super) fn input_changed(&mut self, input: Input) {
         let (now, inputs) = (self.executor.now(), &mut self.inputs);
-        inputs.series.arrives(now, inputs.is_at_work || inputs.is_waiting());
+        inputs.series.arrives(now, inputs.is_at_work() || inputs.is_waiting());
         inputs.waiting.get_or_insert((now, BTreeSet::new())).1.insert(input);
     }
 
     /// Applies the inputs whose turn has come. Call this after each event.
     pub(super) async fn take_inputs(&mut self) {
-        if !self.inputs.is_at_work && !self.inputs.is_waiting() {
+        if !self.inputs.is_at_work() && !self.inputs.is_waiting() {
             return;
         }
         let now = self.executor.now();
-        if self.inputs.is_at_work && self.executor.engine.is_quiescent() {
-            self.inputs.is_at_work = false;
-            self.inputs.series.works(now);
+        if self.inputs.is_at_work() {
+            self.inputs.follow_work(&self.executor.engine);
+            if !self.inputs.is_at_work() {
+                self.inputs.series.works(now);
+            }
         }
         if self.inputs.next_turn().is_none_or(|turn| turn > now) {
             return;
@@ -70,10 +90,13 @@ impl Agent {
                 Input::Answers => self.answers_changed().await,
                 Input::Exports => self.exports_changed().await,
             }
+            if self.executor.running.generation != generation {
+                self.inputs.affected.extend(self.executor.engine.affected_by_graph().cloned());
+            }
         }
         if self.executor.running.generation != generation {
             self.inputs.series.count(self.executor.now());
-            self.inputs.is_at_work = !self.executor.engine.is_quiescent();
+            self.inputs.follow_work(&self.executor.engine);
         }
     }
 }

@@ -15,11 +15,13 @@ use crate::protocol::status::StoreState;
 use crate::protocol::{EXIT_DONE, EXIT_PARTIAL};
 use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::{counted, shown, shown_up_to};
+use quorate_base::spec::rule::mention;
 use quorate_exchange::exchange::convergence::{
     ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX,
 };
 use quorate_exchange::questions::Willingness;
 use quorate_resources::engine::{Event, State, VertexView};
+use quorate_resources::graph::RulePlace;
 
 /// A busy host reports what it waits for after this delay. Finding the reason takes a look at all
 /// resources, which would be too slow after every event.
@@ -70,6 +72,14 @@ impl Default for Convergence {
             waits: None,
             waits_due: None,
         }
+    }
+}
+
+fn describe_wait(place: &RulePlace) -> String {
+    let rule = mention(&place.rule);
+    match place.wait.as_ref().and_then(|wait| wait.min) {
+        Some(min) => format!("is waiting until {rule} has {}", counted(min, "export")),
+        None => format!("is waiting for the first result of {rule}"),
     }
 }
 
@@ -127,6 +137,12 @@ impl Agent {
         let mut open: Vec<_> = open.collect();
         open.order_by_key(|one| !running.contains(&one.id.resource));
         for one in open {
+            if one.state == State::Pending
+                && let Some(place) = self.executor.engine.awaited_rule(&one.id.resource)
+            {
+                all.push(format!("{} {}", one.id.resource, describe_wait(place)));
+                continue;
+            }
             let what = match one.state {
                 State::Running => "is running",
                 State::Pending if running.contains(&one.id.resource) => {
@@ -172,6 +188,7 @@ impl Agent {
     pub(super) fn has_settled(&self) -> bool {
         let restarts = self.own_service.is_restarting() && !self.shutdown.is_running();
         let quiet = self.executor.engine.is_quiescent()
+            && self.executor.engine.awaiting_rules() == 0
             && self.executor.brake.waiting().next().is_none()
             && !self.inputs.is_waiting()
             && !restarts;

@@ -55,8 +55,8 @@ use quorate_resources::engine::Event;
 /// also have to run resources.
 const ROUNDS: u32 = 64;
 /// How long the agent waits for this host's labels at startup. It waits only if the graph has
-/// templates, which need the labels. The wait is usually short, because the labels are cached in
-/// the state directory.
+/// templates or collect rules, which need the labels. The wait is usually short, because the labels
+/// are cached in the state directory.
 const SITE_PATIENCE: Duration = Duration::from_secs(1);
 
 /// A running agent: its components and their shared data. No component owns another.

@@ -306,6 +306,9 @@ impl RunningAgent {
         let (mut membership, store, folder) = membership(&settings, folder).await?;
         let (state_dir, (changes, changed)) = (folder.path().to_owned(), watch::channel(0));
         let ledger = ledger(&settings, &state_dir)?;
+        if store.leases_expire() {
+            state_files::prepare(&state_dir);
+        }
         let trust = exchange::Trust::default();
         let granted = site::start(&store, membership.operator(), &state_dir, &trust);
         let is_voter = membership.is_voter();

@@ -206,6 +206,28 @@ impl Agent {
         Arc::new(graph)
     }
 
+    /// Whether the last plan of the undos also holds for a graph in which only these collected
+    /// resources differ. A plan takes a look at the whole ledger.
+    pub(super) fn spares_undos(&self, new: &Graph, changed: &[ResourceId]) -> bool {
+        let old = self.base_graph();
+        let claims = |graph: &Graph, id: &ResourceId| {
+            Some(kind::ledger::of(id.kind())?.claims(id, &graph.vertices.get(id)?.fields))
+        };
+        Arc::ptr_eq(old, &self.executor.running.graph)
+            && self.undos.held == 0
+            && !self.undos.is_undecided
+            && changed.iter().all(|id| claims(old, id) == claims(new, id))
+    }
+
+    /// Runs a graph that [spares the undos](Self::spares_undos).
+    pub(super) async fn run_without_undos(&mut self, graph: Arc<Graph>) {
+        let safeguards = &mut self.executor.safeguards;
+        safeguards.owners = Arc::new(safeguards.owners.with_same_edges(graph.clone()));
+        safeguards.collects_secrets |= !self.executor.opened_exports.is_empty();
+        self.executor.notes.set_private_files(self.desired.source().private_files(&graph));
+        self.executor.run_graph(graph).await;
+    }
+
     /// Runs a graph, together with the undos that are due. With `has_same_ids`, the graph has the
     /// same resources as the last one.
     pub(super) async fn run_with_undos(&mut self, base: Arc<Graph>, has_same_ids: bool) {

@@ -41,14 +41,15 @@ impl Exchange {
         }
     }
 
-    /// Waits up to `patience` for this host's labels, which templates need. Returns true if the
-    /// labels arrive in time. Without templates, returns false at once.
+    /// Waits up to `patience` for this host's labels, which templates and collect rules need.
+    /// Returns true if the labels arrive in time. Without either, returns false at once.
     pub(in crate::agent) async fn knows_site_within(
         &mut self,
         program: &Program,
         patience: Duration,
     ) -> bool {
-        let needed = program.resources.iter().any(|one| one.fields.contains_key("template"));
+        let needed = program.resources.iter().any(|one| one.fields.contains_key("template"))
+            || program.full_rules().next().is_some();
         let complete = self.sites.wait_for(|site| site.complete);
         needed && matches!(tokio::time::timeout(patience, complete).await, Ok(Ok(_)))
     }

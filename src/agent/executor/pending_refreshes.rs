@@ -39,7 +39,8 @@ impl Executor {
             refreshes.sent(id, &[]);
             return;
         }
-        let targets = self.running.graph.notified_by(id);
+        let mut targets = self.running.graph.notified_by(id);
+        targets.extend_from_slice(self.engine.notified_by_old_run(id));
         refreshes.sent(id, &targets);
         refreshes.sync_soon();
 
@@ -71,7 +72,11 @@ impl Executor {
         let mut pending = BTreeSet::from_iter(self.engine.unhandled_refreshes());
         let saved = self.notes.refreshes().map(|it| it.pairs()).unwrap_or_default();
         let edges = &self.running.graph.edges;
-        pending.extend(saved.into_iter().filter(|it| edges.get(it).is_some_and(|it| it.notify)));
+        pending.extend(saved.into_iter().filter(|pair @ (from, to)| {
+            edges.get(pair).is_some_and(|edge| edge.notify)
+                || self.engine.owes_refresh(from, to)
+                || self.engine.notified_by_old_run(from).contains(to)
+        }));
         pending
     }
 
@@ -91,6 +96,11 @@ impl Executor {
             if edge.notify && owed.contains(&(from, to.kind())) && !old.vertices.contains_key(to) {
                 passed.push((from.clone(), to.clone()));
             }
+        }
+        for (from, kind) in owed.into_iter().filter(|(from, _)| !new.vertices.contains_key(from)) {
+            let targets = self.engine.notified_by_rules(from.kind());
+            let heirs = targets.filter(|to| to.kind() == kind && !old.vertices.contains_key(to));
+            passed.extend(heirs.map(|to| (from.clone(), to.clone())));
         }
         if let Some(refreshes) = self.notes.refreshes() {
             refreshes.revise(&passed.iter().cloned().collect(), |_| true);

@@ -73,10 +73,21 @@ impl FullRule {
     #[doc(hidden)]
     pub const BINDINGS: &'static str = "(site)";
 
-    /// The fields that the rule sets, without the values of its site.
+    /// Likewise, the key that stands for `expect.block`.
+    #[doc(hidden)]
+    pub const BLOCK: &'static str = "(block)";
+
+    /// Whether the resources after the rule wait until it has found `expect.min` exports once.
+    #[doc(hidden)]
+    pub fn blocks(&self) -> bool {
+        self.set.get(FullRule::BLOCK) == Some(&Value::Bool(true))
+    }
+
+    /// The fields that the rule sets, without the keys above.
     #[doc(hidden)]
     pub fn settings(&self) -> BTreeMap<String, Value> {
-        let fields = self.set.iter().filter(|(name, _)| *name != FullRule::BINDINGS);
+        let reserved = [FullRule::BINDINGS, FullRule::BLOCK];
+        let fields = self.set.iter().filter(|(name, _)| !reserved.contains(&name.as_str()));
         fields.map(|(name, value)| (name.clone(), value.clone())).collect_map()
     }
 

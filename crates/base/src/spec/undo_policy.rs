@@ -28,6 +28,8 @@ pub struct UndoTerms {
 pub struct UndoPolicy {
     /// A resource is missing here if no key says anything about it.
     pub resources: HashMap<ResourceId, UndoTerms>,
+    /// The files among them that a collect rule gathers.
+    pub gathered: BTreeSet<ResourceId>,
     /// The entries of `forget`.
     pub forget: BTreeSet<String>,
     /// The roles of the host whose file is empty, as `role:ROLE`.

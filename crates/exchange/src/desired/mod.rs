@@ -5,19 +5,22 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::collector::{
-    self, AwaitedExport, Collector, KnownExports, Problems, SavedGuards, trace,
+    self, AwaitedExport, Collector, FirstResults, ImpliedEdges, KnownExports, Problems,
+    SavedGuards, trace,
 };
 use crate::exchange::publish::plan::{self, WantedExport};
 use crate::exchange::{Collection, Export, Policy, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::{CollectRule, Meta, Semaphore};
+use quorate_base::spec::{Meta, Semaphore};
 use quorate_resources::graph::{
-    self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec, Vertex,
+    self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec, RulePlace, Vertex,
 };
 use quorate_template::matching::ThisHost;
 
+pub mod deadlock;
 pub mod own_exports;
 
 /// Command-line settings that apply to every resource.
@@ -67,6 +70,8 @@ pub struct Input<'a> {
 pub struct Plan {
     /// The desired graph. If nothing has changed, this is the same `Arc` as in the previous plan.
     pub graph: Arc<Graph>,
+    /// The places of the collect rules in it.
+    pub rules: Vec<RulePlace>,
     /// Whether the graph is complete enough for a purge, which deletes unmanaged files. False if a
     /// problem, such as a conflict, keeps an export out of the graph. This host may still have
     /// files from that export, and a purge would delete them.
@@ -75,6 +80,8 @@ pub struct Plan {
     /// only the fields and meta parameters of collected resources can have changed. The graph file
     /// is unchanged, and so are the resources that this host exports.
     pub is_amended: bool,
+    /// The vertices that [`Planner::finish`] has yet to replace.
+    pub amendment: Vec<Vertex>,
     /// One line for each warning, and one for each export that is not applied.
     pub messages: Vec<String>,
     /// The problems that `messages` reports.
@@ -102,11 +109,15 @@ pub struct Planner {
     misnamed: Option<String>,
     /// The resources that this host has collected from other hosts and now applies.
     collected: Arc<Vec<Collected>>,
+    /// The edges that the rules have added to the graph.
+    edges: Arc<[EdgeSpec]>,
+    implied_edges: Arc<ImpliedEdges>,
+    kept_hosts: KeptHosts,
     /// The collected resources that the agent has removed from this host since the last call to
     /// [`Planner::step`].
     removed: Vec<ResourceId>,
     /// The collect rules that were passed to [`Planner::accept`]. The next call to
-    /// [`Planner::step`] ignores their `max_drop` limit.
+    /// [`Planner::step`] accepts their present exports.
     accepted: Vec<Arc<str>>,
     /// See [`Planner::set_awaited`].
     awaited: Vec<AwaitedExport>,
@@ -172,6 +183,12 @@ impl Planner {
     /// Plans the graph that should run now. If the program has mistakes, the planner returns them
     /// and keeps its previous graph and collected resources.
     pub fn step(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {
+        let plan = self.prepare(now, input)?;
+        Ok(self.finish(plan))
+    }
+
+    /// The half of [`Planner::step`] that can fail. The plan's graph may still be the old one.
+    pub fn prepare(&mut self, now: Duration, input: Input<'_>) -> Result<Plan, Vec<Diagnostic>> {
         let Input { program, version, me, site, exports, known, overrides } = input;
         let is_same = self.made_of.as_ref().is_some_and(|before| before.is(&input));
         if !is_same {
@@ -199,72 +216,82 @@ impl Planner {
         );
         (self.is_unread, self.is_waiting) = (!known.once, collection.is_waiting);
         (self.next_look, self.judged) = (collection.next_look, collection.judged);
-        let amended = is_same.then(|| self.amend_collected(program, &collection, overrides));
-        let amended = amended.flatten();
-        let is_amended = amended.is_some();
-        let mut messages = collection.messages;
-        let mut problems = collection.problems;
-        let (graph, notes) = match amended {
-            Some(graph) => (graph, Vec::new()),
-            None => {
-                let here = self.collector.program_here(program);
-                let resources = &collection.resources;
-                let (mut compiled, invalid) =
-                    compile(&here, resources, &collection.edges, overrides)?;
-                compiled.graph.keep(&self.graph);
-                messages.extend(compiled.messages);
-                problems.count += invalid;
-                self.misnamed = misnamed(program, me);
-                let is_other = compiled.graph != *self.graph;
-                let graph = match is_other {
-                    true => Arc::new(compiled.graph),
-                    false => Arc::clone(&self.graph),
-                };
-                (graph, compiled.notes)
+        let amendment = is_same.then(|| self.changed_collected(program, &collection, overrides));
+        let amendment = amendment.flatten();
+        let Collection { resources, edges, implied_edges, .. } = collection;
+        let Collection { mut messages, mut problems, mut places, .. } = collection;
+
+        let mut notes = Vec::new();
+        if amendment.is_none() {
+            let here = self.collector.program_here(program);
+            let (mut compiled, invalid) = compile(&here, &resources, &edges, overrides)?;
+            add_implied_edges(&mut compiled.graph, &implied_edges);
+            compiled.graph.keep(&self.graph);
+            messages.extend(compiled.messages);
+            problems.count += invalid;
+            notes = compiled.notes;
+            self.misnamed = misnamed(program, me);
+            if compiled.graph != *self.graph {
+                self.graph = Arc::new(compiled.graph);
             }
-        };
+            self.previous = None;
+            self.edges = edges.into();
+            self.implied_edges = Arc::new(implied_edges);
+        }
+        // With `--noop`, no host publishes anything, so a wait for `min` might never end.
+        if overrides.noop && known.once {
+            places.iter_mut().for_each(|place| place.wait = None);
+        }
+
         messages.extend(self.misnamed.clone());
         self.made_of = Some(MadeOf::new(&input));
-        self.graph = Arc::clone(&graph);
-        self.previous = None;
-        self.collected = Arc::new(collection.resources);
-        let (is_whole, pending_removals) = (!collection.is_withheld, collection.pending_removals);
+        self.collected = Arc::new(resources);
+        self.kept_hosts = collection.kept_hosts;
         Ok(Plan {
-            graph,
-            is_whole,
-            is_amended,
+            graph: Arc::clone(&self.graph),
+            rules: places,
+            is_whole: !collection.is_withheld,
+            is_amended: amendment.is_some(),
+            amendment: amendment.unwrap_or_default(),
             messages,
             problems,
             notes,
-            pending_removals,
+            pending_removals: collection.pending_removals,
             guards: collection.guards,
         })
     }
 
-    /// Updates the collected resources in the current graph. Returns `None` if the whole graph must
-    /// be compiled again.
-    fn amend_collected(
+    /// The second half of [`Planner::step`]. It copies no graph if the planner has no clone.
+    pub fn finish(&mut self, mut plan: Plan) -> Plan {
+        self.amend(std::mem::take(&mut plan.amendment));
+        Plan { graph: Arc::clone(&self.graph), ..plan }
+    }
+
+    /// The vertices that the collected resources change. Returns `None` if the whole graph must be
+    /// compiled again.
+    fn changed_collected(
         &self,
         program: &Program,
         collection: &Collection,
         overrides: &Overrides,
-    ) -> Option<Arc<Graph>> {
+    ) -> Option<Vec<Vertex>> {
         let collected = &collection.resources;
         let same = collected.iter().map(|one| &one.id).eq(self.collected.iter().map(|one| &one.id));
         if !same
-            || program.collect.iter().any(asks_for_order)
+            || collection.edges != *self.edges
+            || collection.implied_edges != *self.implied_edges
             || quorate_resources::graph::catalog::collects(program)
         {
             return None;
         }
         if overrides.is_usual() {
-            return graph::amend_collected(&self.graph, collected);
+            return graph::changed_collected(&self.graph, collected);
         }
         let mut applied = collected.clone();
         applied
             .iter_mut()
             .for_each(|one| overrides.apply(one.id.kind(), Arc::make_mut(&mut one.meta)));
-        graph::amend_collected(&self.graph, &applied)
+        graph::changed_collected(&self.graph, &applied)
     }
 
     /// The vertices that edited resources change. Returns `None` if the edit may affect other
@@ -319,11 +346,8 @@ impl Planner {
         self.made_of.as_ref().is_some_and(|of| of.version == version && of.me == *me)
     }
 
-    /// Makes the next plan ignore the `max_drop` limit of a collect rule.
-    ///
-    /// `max_drop` limits how many exports may disappear at once. If more disappear, the rule keeps
-    /// using its previous exports. After this call, the rule uses the current exports again.
-    /// Returns true if `max_drop` was blocking the rule.
+    /// Makes a rule use its present exports in the next plan, even if they are fewer than `expect`
+    /// allows. Returns whether the rule was holding them back.
     pub fn accept(&mut self, rule: &str) -> bool {
         let holds = self.collector.holds(rule);
         self.accepted.extend(holds.then(|| rule.into()));
@@ -333,6 +357,16 @@ impl Planner {
     /// The resources that this host has collected from other hosts and now applies.
     pub fn collected(&self) -> &[Collected] {
         &self.collected
+    }
+
+    /// See [`Collection::kept_hosts`].
+    pub fn kept_hosts(&self) -> &KeptHosts {
+        &self.kept_hosts
+    }
+
+    /// Which rules have had a result on this host. The agent saves this before it runs the graph.
+    pub fn first_results(&mut self) -> &mut FirstResults {
+        &mut self.collector.first_results
     }
 
     /// The earlier exports that the rules keep applying instead of the present ones.
@@ -386,6 +420,14 @@ fn compile(
     graph::compile_counting(&program, &collected)
 }
 
+fn add_implied_edges(graph: &mut Graph, implied: &ImpliedEdges) {
+    for (edges, notify) in [(&implied.notifying, true), (&implied.ordering, false)] {
+        let has = |id: &ResourceId| graph.vertices.contains_key(id);
+        let present = edges.iter().filter(|(from, to)| has(from) && has(to)).cloned().collect();
+        graph::add_unless_cyclic(graph, present, notify);
+    }
+}
+
 /// Returns the exports that this host should publish.
 pub fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedExport> {
     plan::wanted(program, me, policy)
@@ -433,17 +475,6 @@ fn declared_twice(program: &Program) -> Result<(), Vec<Diagnostic>> {
         })
         .collect();
     if found.is_empty() { Ok(()) } else { Err(found) }
-}
-
-/// Whether a rule has `before`, `after` or `notify`. Such a rule adds edges to the graph, and these
-/// edges can change whenever the exports change.
-fn asks_for_order(rule: &CollectRule) -> bool {
-    match rule {
-        CollectRule::Legacy { .. } => false,
-        CollectRule::Full(rule) => {
-            !(rule.before.is_empty() && rule.after.is_empty() && rule.notify.is_empty())
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,16 +1,15 @@
 //! Tracks the exports of this host that a rule with `gather` must wait for. Without the wait, a
 //! host would first write a list that lacks its own entry, and reload a service with it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use crate::exchange::collector::{AwaitedExport, EarlierVersion};
 use crate::exchange::publish::plan;
 use crate::exchange::{Address, Content, Export, Policy};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::rule::Reference;
-use quorate_base::spec::{CollectRule, FullRule};
-use quorate_resources::graph::{Program, stated_edges};
+use quorate_base::spec::FullRule;
+use quorate_resources::graph::{Program, RuleOrder};
 use quorate_site::expand::OUTPUT;
 use quorate_template::matching::ThisHost;
 
@@ -64,6 +63,11 @@ impl OwnExports {
         self.missing.iter().map(awaited).collect()
     }
 
+    /// The exports that have not come back from the store yet.
+    pub fn missing(&self) -> &[OwnExport] {
+        &self.missing
+    }
+
     /// Ends the wait for each export that `will_not_come`. Returns whether there was one.
     pub fn excuse(&mut self, will_not_come: impl Fn(&OwnExport) -> bool) -> bool {
         let mut has_excused = false;
@@ -75,21 +79,20 @@ impl OwnExports {
 }
 
 fn declared(program: &Program, me: &ThisHost) -> Vec<OwnExport> {
-    if !full_rules(program).any(|rule| rule.gather.is_some()) {
+    if !program.full_rules().any(|rule| rule.gather.is_some()) {
         return Vec::new();
     }
     let program = program.on_host(me);
-    let gathering: Vec<&FullRule> = full_rules(&program).filter(|it| it.gather.is_some()).collect();
-    let followers = followers(&program);
-    let after_rule: Vec<BTreeSet<Node>> =
-        gathering.iter().map(|rule| reachable(&followers, Node::Rule(rule.id.clone()))).collect();
+    let gathering: Vec<_> = program.full_rules().filter(|it| it.gather.is_some()).collect();
+    let order = RuleOrder::of(&program);
+    let after_rule: Vec<_> = gathering.iter().map(|rule| order.after(&rule.id).resources).collect();
 
     // The collector applies the policy. Both lists have the order of the program.
     let wanted = plan::wanted(&program, me, &Policy::Absent);
     let exporting = program.resources.iter().filter(|spec| spec.export.is_some());
     let mut all = Vec::new();
     for (spec, wanted) in exporting.zip(wanted) {
-        let is_gathered = |rule: &&FullRule| {
+        let is_gathered = |rule: &&Arc<FullRule>| {
             rule.kinds.contains(&wanted.kind) && rule.channels.contains(&wanted.channel)
         };
         if wanted.problem.is_some() || !gathering.iter().any(is_gathered) {
@@ -97,10 +100,9 @@ fn declared(program: &Program, me: &ThisHost) -> Vec<OwnExport> {
         }
         let mut rules_before = BTreeSet::new();
         for (rule, after) in gathering.iter().zip(&after_rule) {
-            let is_output = |node: &Node| matches!(node, Node::Resource(id) if id.kind() == OUTPUT);
             // A hidden resource has no edges from the outputs that it reads.
-            let may_read_output = spec.is_stand_in() && after.iter().any(is_output);
-            let is_after = after.contains(&Node::Resource(spec.id.clone()));
+            let may_read_output = spec.is_stand_in() && after.iter().any(|id| id.kind() == OUTPUT);
+            let is_after = after.contains(&spec.id);
             if wanted.awaits.is_some() && (is_after || may_read_output) {
                 rules_before.insert(rule.id.clone());
             }
@@ -120,57 +122,4 @@ fn declared(program: &Program, me: &ThisHost) -> Vec<OwnExport> {
         });
     }
     all
-}
-
-fn full_rules(program: &Program) -> impl Iterator<Item = &FullRule> {
-    program.collect.iter().filter_map(|rule| match rule {
-        CollectRule::Full(rule) => Some(&**rule),
-        CollectRule::Legacy { .. } => None,
-    })
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Node {
-    Resource(ResourceId),
-    Rule(Arc<str>),
-}
-
-impl From<&Reference> for Node {
-    fn from(reference: &Reference) -> Self {
-        match reference {
-            Reference::Resource(id) => Node::Resource(id.clone()),
-            Reference::Rule(id) => Node::Rule(id.clone()),
-        }
-    }
-}
-
-/// For each resource and rule, what the program orders directly after it.
-fn followers(program: &Program) -> BTreeMap<Node, Vec<Node>> {
-    let mut followers: BTreeMap<Node, Vec<Node>> = BTreeMap::new();
-    for edge in stated_edges(program) {
-        followers.entry(Node::Resource(edge.from)).or_default().push(Node::Resource(edge.to));
-    }
-    for rule in full_rules(program) {
-        let node = Node::Rule(rule.id.clone());
-        for earlier in &rule.after {
-            followers.entry(earlier.into()).or_default().push(node.clone());
-        }
-        let later = followers.entry(node).or_default();
-        later.extend(rule.before.iter().chain(&rule.notify).map(Node::from));
-        later.extend(rule.gather.as_ref().map(|gather| Node::Resource(gather.id.clone())));
-    }
-    followers
-}
-
-fn reachable(followers: &BTreeMap<Node, Vec<Node>>, start: Node) -> BTreeSet<Node> {
-    let mut found = BTreeSet::new();
-    let mut open = vec![&start];
-    while let Some(node) = open.pop() {
-        for next in followers.get(node).into_iter().flatten() {
-            if found.insert(next.clone()) {
-                open.push(next);
-            }
-        }
-    }
-    found
 }

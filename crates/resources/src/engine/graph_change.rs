@@ -18,6 +18,7 @@ impl Engine {
             return;
         }
         self.generation += 1;
+        self.rules.is_outdated = true;
         if let Some(changed) = self.changed_slots(&new) {
             let had_edits = self.has_edits(&changed);
             self.replace_changed_slots(now, &new, &changed);
@@ -26,10 +27,15 @@ impl Engine {
             }
             self.place(&new);
             self.graph = Some(new);
+            self.newest_slots = changed;
             return;
         }
         let (kept, removed) = self.partition_slots(&new);
+        let mut unannounced = Vec::new();
         for slot in &removed {
+            if slot.has_pending_change() && !new.vertices.contains_key(&slot.id.resource) {
+                unannounced.push((slot.id.resource.clone(), self.lasting_targets(slot)));
+            }
             self.commands.push(Command::Unwatch(slot.id.clone()));
             self.keep_removed_run(slot);
         }
@@ -40,6 +46,9 @@ impl Engine {
         self.graph = Some(new);
         self.recount_states();
         self.seat_edits();
+        for (from, targets) in unannounced {
+            self.refresh_all(&from, &targets);
+        }
     }
 
     fn has_edits(&self, slots: &[usize]) -> bool {
@@ -64,7 +73,14 @@ impl Engine {
             self.timers.add_removed_run(due, resource.clone());
         }
         let (vertex, locks) = (slot.id.clone(), slot.vertex.meta.sema.clone());
-        let gone = RemovedVertex { vertex, run: run.id, locks, deadline, cancelled: run.cancelled };
+        let gone = RemovedVertex {
+            vertex,
+            run: run.id,
+            locks,
+            deadline,
+            cancelled: run.cancelled,
+            notifies: self.lasting_targets(slot),
+        };
         self.removed_runs.insert(resource.clone(), gone);
     }
 
@@ -93,6 +109,7 @@ impl Engine {
         let mut kept = kept.into_iter().peekable();
         let mut removed = removed.into_iter().peekable();
         self.slots.reserve(new.vertices.len());
+        self.newest_slots.clear();
         for (id, vertex) in &new.vertices {
             if let Some(mut slot) = kept.next_if(|slot| slot.id.resource == *id) {
                 // Use the new graph's copy of the vertex, so that the old graph can be freed.
@@ -109,12 +126,14 @@ impl Engine {
                 }
             }
             self.commands.push(Command::Watch(slot.id.clone()));
+            self.newest_slots.push(self.slots.len());
             self.slots.push(slot);
         }
     }
 
     /// Rebuilds each vertex's predecessors and successors from the edges of the new graph. If
-    /// vertex A no longer notifies vertex B, any pending refresh from A to B is discarded.
+    /// vertex A no longer notifies vertex B, any pending refresh from A to B is discarded, unless
+    /// A was collected and has left.
     ///
     /// Returns the edges of the written order, which count only for the ranks.
     fn link(&mut self, new: &Graph) -> Vec<(usize, usize)> {
@@ -141,7 +160,7 @@ impl Engine {
                 continue;
             }
             let mut refreshes = std::mem::take(&mut self.slots[at].refreshes);
-            refreshes.retain(|from, _| self.notifies(from, at));
+            refreshes.retain(|from, _| self.notifies(from, at) || self.is_withdrawn(from));
             self.slots[at].refreshes = refreshes;
         }
         self.apply_inherited_refreshes();

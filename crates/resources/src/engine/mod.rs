@@ -19,6 +19,7 @@ mod locks;
 mod phase;
 mod rate_limit;
 mod retry;
+mod rule_places;
 mod run_end;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ use std::sync::Arc;
 use self::convergence::ConvergenceTimer;
 pub use self::event::{Command, Event, Options, RunId, Timestamp, VertexId};
 use self::locks::Locks;
+use self::rule_places::RulePlaces;
 pub use self::run_end::timeout_message;
 use self::run_end::{RemovedVertex, RunEnd};
 use self::timers::Timers;
@@ -78,6 +80,9 @@ pub struct Engine {
     removed_runs: BTreeMap<ResourceId, RemovedVertex>,
     locks: Locks,
     turns: Turns,
+    rules: RulePlaces,
+    /// The slots that the newest graph has added or replaced.
+    newest_slots: Vec<usize>,
     timers: Timers,
     /// Number of vertices in each state.
     tally: Tally,
@@ -116,6 +121,8 @@ impl Engine {
             removed_runs: BTreeMap::new(),
             locks: Locks::default(),
             turns: Turns::default(),
+            rules: RulePlaces::default(),
+            newest_slots: Vec::new(),
             timers: Timers::default(),
             tally: Tally::default(),
             limited_retries: 0,
@@ -180,6 +187,7 @@ impl Engine {
             Event::Stop => self.stop(),
             Event::Hurry => self.hurry(),
         }
+        self.follow_rules();
         self.update_states(now);
         self.pass_turns();
         let open = matches!(self.mode, Mode::Going | Mode::Paused);
@@ -187,7 +195,10 @@ impl Engine {
             if std::mem::take(&mut self.check_found_work) {
                 self.convergence.restart(now, &mut self.commands);
             }
-            let idle = self.graph.is_some() && self.complete && self.is_quiescent();
+            let idle = self.graph.is_some()
+                && self.complete
+                && self.is_quiescent()
+                && self.awaiting_rules() == 0;
             self.convergence.update(now, idle, &mut self.commands);
         }
         if self.mode == Mode::Going {
@@ -323,6 +334,9 @@ impl Engine {
         self.routine_checks -= usize::from(std::mem::replace(&mut slot.counted_as_check, is_check));
         let next = slot.next_timer();
         self.timers.set_timer(at, &mut slot.timer, next);
+        if slot.awaits_rule {
+            self.count_waiting(at);
+        }
     }
 
     fn start_ready(&mut self, now: Timestamp) {
@@ -363,11 +377,14 @@ impl Engine {
     }
 
     /// Whether the engine has no work left. That means that no vertex is pending, running or
-    /// waiting for a retry. Blocked vertices and routine checks, such as polls, do not count as
-    /// work. A scheduled retry counts as work only if the number of retries is limited.
+    /// waiting for a retry. Routine checks, such as polls, do not count as work, nor do vertices
+    /// that are blocked or wait for a rule. A scheduled retry counts as work only if the number of
+    /// retries is limited.
     pub fn is_quiescent(&self) -> bool {
         let busy = self.tally.of(State::Pending) + self.tally.of(State::Running);
-        busy == self.routine_checks && self.removed_runs.is_empty() && self.limited_retries == 0
+        busy == self.routine_checks + self.awaiting_rules()
+            && self.removed_runs.is_empty()
+            && self.limited_retries == 0
     }
 
     /// Whether the last [`Command::Converged`] was `true`.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::phase::{Phase, Run};
 use super::{Engine, RunId, Timestamp, VertexId};
 use crate::kind::Outcome;
+use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Semaphore};
 
 /// A vertex that was removed or replaced while it was running.
@@ -17,6 +18,8 @@ pub(super) struct RemovedVertex {
     /// already.
     pub(super) deadline: Option<Timestamp>,
     pub(super) cancelled: bool,
+    /// The resources that a change refreshes even if no new vertex takes over.
+    pub(super) notifies: Vec<ResourceId>,
 }
 
 /// The result of a run.
@@ -135,7 +138,8 @@ impl Engine {
     ///
     /// The result of the run is discarded, with one exception. If the run made a change and its
     /// vertex was replaced, the successors still need to know about the change. The new vertex
-    /// notifies them after its own successful run.
+    /// notifies them after its own successful run. A collected resource notifies them even if it
+    /// has left.
     fn removed_run_finished(&mut self, end: &RunEnd) -> bool {
         let resource = &end.vertex.resource;
         match self.removed_runs.get(resource) {
@@ -151,6 +155,8 @@ impl Engine {
             self.slots[at].pending_change |= matches!(end.result, Ok(Outcome::Changed(_)));
             self.slots[at].awaits_old_run = false;
             self.mark(at);
+        } else if matches!(end.result, Ok(Outcome::Changed(_))) {
+            self.refresh_all(resource, &removed.notifies);
         }
         true
     }

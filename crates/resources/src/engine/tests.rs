@@ -7,6 +7,7 @@ mod graph_changes;
 mod meta_parameters;
 mod model;
 mod random;
+mod rule_places;
 mod rules;
 mod shutdown;
 mod test_engine;

@@ -104,7 +104,10 @@ impl Engine {
             if queue.holder == Some(at) {
                 queue.next_place = seat.place + 1;
             }
-        } else if slot.state == State::Pending && (slot.is_dirty() || !slot.awaits_token) {
+        } else if slot.state == State::Pending
+            && !slot.awaits_rule
+            && (slot.is_dirty() || !slot.awaits_token)
+        {
             queue.pending.insert(seat.place);
         }
         self.turns.changed.insert(seat.queue);

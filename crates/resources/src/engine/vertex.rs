@@ -55,6 +55,8 @@ pub(super) struct VertexState {
     pub(super) awaits_old_run: bool,
     /// The vertex must wait, because another edit of its file has the turn.
     pub(super) awaits_turn: bool,
+    /// The vertex must wait, because a collect rule before it has no result yet.
+    pub(super) awaits_rule: bool,
     /// Counts the triggers that this vertex has received, such as watch events and refreshes. A
     /// flag would not be enough: clearing it after a run would lose a trigger that arrived during
     /// the run.
@@ -143,6 +145,7 @@ impl VertexState {
             phase: Phase::Idle,
             awaits_old_run: false,
             awaits_turn: false,
+            awaits_rule: false,
             reasons: 1,
             covered_reasons: 0,
             refreshes: BTreeMap::new(),
@@ -208,8 +211,7 @@ impl VertexState {
         }
     }
 
-    /// Restores a refresh that was still pending when the agent restarted. The parameter `from` is
-    /// the resource that sent the refresh.
+    /// Adds a refresh from the resource `from`, which sent it before a restart or has left since.
     pub(super) fn refresh(&mut self, from: ResourceId) {
         if self.reasons <= self.reasons_at_latest_run() {
             self.add_reason();
@@ -381,6 +383,7 @@ impl VertexState {
             && self.is_dirty()
             && !self.awaits_old_run
             && !self.awaits_turn
+            && !self.awaits_rule
             && self.unfinished_predecessors == 0
             && self.failed_predecessors == 0
     }

@@ -266,6 +266,32 @@ impl Engine {
         later
     }
 
+    /// The resources that the newest graph has changed, and those that these may trigger or delay.
+    pub fn affected_by_graph(&self) -> impl Iterator<Item = &ResourceId> {
+        let mut affected = BTreeSet::new();
+        let mut open = self.newest_slots.clone();
+        while let Some(at) = open.pop() {
+            if !affected.insert(at) {
+                continue;
+            }
+            for edge in &self.slots[at].successors {
+                let next = &self.slots[edge.to];
+                if edge.notify || next.state == State::Pending || !next.vertex.receives.is_empty() {
+                    open.push(edge.to);
+                }
+            }
+        }
+        affected.into_iter().map(|at| &self.slots[at].id.resource)
+    }
+
+    /// Whether a resource is running or about to, for more than a routine check.
+    pub fn is_busy(&self, id: &ResourceId) -> bool {
+        let Some(slot) = self.position(id).map(|at| &self.slots[at]) else { return false };
+        matches!(slot.state, State::Pending | State::Running)
+            && !slot.counted_as_check
+            && !slot.awaits_rule
+    }
+
     /// Whether more than this many runs are under way, or a resource is about to get its watch.
     pub fn has_more_work_than(&self, runs: usize) -> bool {
         self.count(State::Running) + self.removed_runs.len() > runs

@@ -3,6 +3,7 @@
 //! The functions return `None` if a change may affect other resources. That is the case if a
 //! resource is added or removed, or if its path or its `recv` changes.
 
+use std::cell::LazyCell;
 use std::sync::Arc;
 
 use super::compile::{collected_vertex, local_vertex};
@@ -19,13 +20,33 @@ pub fn amend(old: &Arc<Graph>, specs: &[ResourceSpec]) -> Option<Arc<Graph>> {
 /// The vertices that [`amend`] would replace in `old`.
 pub fn edited_vertices(old: &Graph, specs: &[ResourceSpec]) -> Option<Vec<Vertex>> {
     let here = specs.iter().filter(|spec| !spec.export.as_ref().is_some_and(|one| one.hidden));
-    differing(old, here.map(|spec| local_vertex(kind::all(), spec).ok()))
+    differing(old, here.map(|spec| local_vertex(kind::all(), spec).ok()), Origin::eq)
 }
 
 /// Copies the graph `old`, and updates the field values of the collected resources. `collected`
 /// must list all collected resources, changed or not. Returns `None` if the update may affect other
 /// resources.
 pub fn amend_collected(old: &Arc<Graph>, collected: &[Collected]) -> Option<Arc<Graph>> {
+    Some(replace(old, differing(old, rebuilt(old, collected), Origin::eq)?))
+}
+
+/// The vertices that [`amend_collected`] would replace in `old`. Here, a resource may also get
+/// other exporting hosts, if no automatic edge can depend on them.
+pub fn changed_collected(old: &Graph, collected: &[Collected]) -> Option<Vec<Vertex>> {
+    let may_order_others = |one: &Collected| {
+        let resource = old.vertices.get(&one.id).map(|vertex| &vertex.resource);
+        resource.is_none_or(|it| it.hints().directory || it.relations().is_some())
+    };
+    let hosts_count =
+        LazyCell::new(|| collected.len() > 1 && collected.iter().any(may_order_others));
+    let has_same_edges = |before: &Origin, after: &Origin| {
+        before == after || (*before != Origin::Local && !*hosts_count)
+    };
+    differing(old, rebuilt(old, collected), has_same_edges)
+}
+
+/// A new vertex for each collected resource that differs from `old`, or `None` if it is invalid.
+fn rebuilt(old: &Graph, collected: &[Collected]) -> impl Iterator<Item = Option<Vertex>> {
     let same = |one: &Collected| {
         old.vertices.get(&one.id).is_some_and(|before| {
             let (from, within) = (one.from.clone(), one.within.clone());
@@ -34,18 +55,27 @@ pub fn amend_collected(old: &Arc<Graph>, collected: &[Collected]) -> Option<Arc<
                 && before.origin == Origin::Collected { from, within }
         })
     };
-    let changed = collected.iter().filter(|one| !same(one));
-    let vertices = changed.map(|one| collected_vertex(kind::all(), one).ok());
-    Some(replace(old, differing(old, vertices)?))
+    let changed = collected.iter().filter(move |one| !same(one));
+    changed.map(|one| collected_vertex(kind::all(), one).ok())
 }
 
-fn differing(old: &Graph, vertices: impl Iterator<Item = Option<Vertex>>) -> Option<Vec<Vertex>> {
+/// `has_same_edges` compares two origins, which affect the automatic edges of a resource.
+fn differing(
+    old: &Graph,
+    vertices: impl Iterator<Item = Option<Vertex>>,
+    has_same_edges: impl Fn(&Origin, &Origin) -> bool,
+) -> Option<Vec<Vertex>> {
     let mut changed = Vec::new();
     for after in vertices {
         let after = after?;
         let before = old.vertices.get(&after.id)?;
         if **before != after {
-            changed.push(concerns_only_itself(before, &after).then_some(after)?);
+            if !has_same_edges(&before.origin, &after.origin)
+                || !concerns_only_itself(before, &after)
+            {
+                return None;
+            }
+            changed.push(after);
         }
     }
     Some(changed)
@@ -62,11 +92,8 @@ fn replace(old: &Arc<Graph>, changed: Vec<Vertex>) -> Arc<Graph> {
 }
 
 fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
-    // Compare the origins (local or collected) too, because the origin affects which automatic
-    // edges a resource gets.
     before.receives == after.receives
         && before.fields.get(kind::VALIDATE) == after.fields.get(kind::VALIDATE)
-        && before.origin == after.origin
         && before.edited_file() == after.edited_file()
         && before.meta.autoedge == after.meta.autoedge
         && before.resource.hints() == after.resource.hints()

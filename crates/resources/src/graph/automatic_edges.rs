@@ -59,7 +59,7 @@ pub fn add(graph: &mut Graph) -> Vec<String> {
 
 /// Adds edges between resources of the graph. Returns those that would be part of a cycle, and
 /// leaves them out.
-pub(crate) fn add_unless_cyclic(
+pub fn add_unless_cyclic(
     graph: &mut Graph,
     wanted: Vec<(ResourceId, ResourceId)>,
     notify: bool,

@@ -18,17 +18,19 @@ mod inputs;
 mod program;
 mod rank;
 mod related;
+mod rules;
 mod sets;
 mod written_order;
 
-pub use amend::{amend, amend_collected, edited_vertices};
-pub(crate) use automatic_edges::add_unless_cyclic;
+pub use amend::{amend, amend_collected, changed_collected, edited_vertices};
+pub use automatic_edges::add_unless_cyclic;
 pub use compile::compile_counting;
 pub use compile::{Compiled, compile, compile_with, stated_edges};
 pub use cycle::declared_cycles;
 pub use inputs::PathOf;
 pub use program::{Built, Collected, EdgeSpec, FieldMistake, Program, ResourceSpec};
 pub use rank::ranks;
+pub use rules::{RuleOrder, RulePlace, RuleWait, Successors};
 pub(crate) use sets::add_sets;
 
 pub use self::automatic_edges::add as add_automatic_edges;

@@ -10,7 +10,9 @@ use super::inputs;
 use crate::kind::{self, FieldError, Kind, Resource};
 use quorate_base::diag::{Diagnostic, Severity, Span};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, Export, Fields, HostSelector, Meta, ReceiveSpec, Value};
+use quorate_base::spec::{
+    CollectRule, Export, Fields, FullRule, HostSelector, Meta, ReceiveSpec, Value,
+};
 use quorate_template::matching::{Scope, Template, ThisHost, Vars, is_among};
 
 /// A cache for the runnable [`Resource`] that is built from a resource's fields.
@@ -291,6 +293,15 @@ impl Program {
         program.resources.shrink_to_fit();
         program.collect.retain(rule);
         Cow::Owned(program)
+    }
+
+    /// The rules that are not in the short form.
+    #[doc(hidden)]
+    pub fn full_rules(&self) -> impl Iterator<Item = &Arc<FullRule>> {
+        self.collect.iter().filter_map(|rule| match rule {
+            CollectRule::Full(rule) => Some(rule),
+            CollectRule::Legacy { .. } => None,
+        })
     }
 
     /// The resources that differ from those of `old`, if both programs have the same resources,

@@ -157,6 +157,9 @@ pub fn plan(entries: &Entries, now: &Situation<'_>) -> Plan {
     let mut gone = Vec::new();
     let mut moved = HashSet::new();
     for entry in entries.values().filter(|entry| !matches!(entry.fate, Fate::Done { .. })) {
+        if now.owners.awaits_exports(&entry.owner) {
+            continue;
+        }
         let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
         if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
             plan.clashing.insert(entry.n);
@@ -281,11 +284,13 @@ fn claimed(entry: &Entry, id: &ResourceId, now: &Situation<'_>) -> Option<Entry>
     let deploy = if is_rolled_back { &history.running } else { &entry.deploy }.clone();
     let mut next = Entry { fate: Fate::Managed, deploy, ..entry.clone() };
     next.inherited |= is_rolled_back && entry.claim.aspect == Part::Result;
-    if vertex.origin != Origin::Local || vertex.fields.contains_key(WAITS) {
+    if !owners.is_declared(vertex) || vertex.fields.contains_key(WAITS) {
         return Some(next);
     }
     next.owner = owners.of(vertex, &entry.claim.aspect);
     next.owner.removes &= entry.owner.removes;
+    // A rule that takes over a file only postpones the undo of the resource before it.
+    next.owner.gone |= entry.owner.gone && vertex.origin != Origin::Local;
     if next.owner.undocmd().is_some() {
         next.declared_by = Some(history.running.as_ref().map_or(0, |running| running.id));
     }

@@ -14,13 +14,13 @@ use quorate_base::spec::{UndoPolicy, UndoWhen};
 const INDIRECT_MAX: usize = 32;
 
 /// A graph without undos, and what its site says about each resource.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Owners {
     pub graph: Arc<Graph>,
     pub policy: Arc<UndoPolicy>,
     /// The resources that read a secret.
     secret: BTreeSet<ResourceId>,
-    neighbours: OnceLock<HashMap<ResourceId, Neighbours>>,
+    neighbours: Arc<OnceLock<HashMap<ResourceId, Neighbours>>>,
 }
 
 #[derive(Default)]
@@ -31,18 +31,38 @@ struct Neighbours {
 
 impl Owners {
     pub fn new(graph: Arc<Graph>, policy: Arc<UndoPolicy>, secret: BTreeSet<ResourceId>) -> Self {
-        Owners { graph, policy, secret, neighbours: OnceLock::new() }
+        Owners { graph, policy, secret, neighbours: Arc::default() }
+    }
+
+    /// The owners of a graph in which only the fields of some resources differ.
+    pub fn with_same_edges(&self, graph: Arc<Graph>) -> Self {
+        Owners { graph, ..self.clone() }
     }
 
     pub fn has_secret(&self, vertex: &Vertex) -> bool {
-        !vertex.receives.is_empty() || self.secret.contains(&vertex.id)
+        // Any export of a gathered file may be sealed.
+        !vertex.receives.is_empty()
+            || self.secret.contains(&vertex.id)
+            || vertex.origin != Origin::Local
+    }
+
+    /// Whether the site declares the resource, itself or as the file that a rule gathers.
+    pub(super) fn is_declared(&self, vertex: &Vertex) -> bool {
+        vertex.origin == Origin::Local || self.policy.gathered.contains(&vertex.id)
+    }
+
+    /// Whether a rule gathers this owner's file, but has no content for it at the moment.
+    pub(super) fn awaits_exports(&self, owner: &Owner) -> bool {
+        let gathered = &self.policy.gathered;
+        !gathered.is_empty()
+            && gathered.get(&owner.id()).is_some_and(|id| !self.graph.vertices.contains_key(id))
     }
 
     /// Whether the runs of a resource write to the ledger.
     pub fn records(&self, vertex: &Vertex, is_deployed: bool) -> bool {
         let least = if is_deployed { UndoWhen::RolledBack } else { UndoWhen::Gone };
         self.policy.when(&vertex.id) >= least
-            && vertex.origin == Origin::Local
+            && self.is_declared(vertex)
             && !vertex.fields.contains_key(WAITS)
             && (is_deployed || !ledger::removes(&vertex.fields))
     }

@@ -12,6 +12,7 @@ use super::walk::Walk;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar};
 use quorate_base::diag::Diagnostic;
+use quorate_base::ident::ResourceId;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
 use quorate_resources::kind;
 use quorate_template::Value;
@@ -159,8 +160,27 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
             }
         }
     }
-    for id in silent {
+    for &id in &silent {
         policy.resources.remove(id);
     }
+
+    // A gathered file stays when its rule leaves the site, so only a rollback undoes it.
+    for placed in &walk.placed {
+        let (Some(UndoWhen::RolledBack | UndoWhen::Gone), roles) = &frames[placed.frame] else {
+            continue;
+        };
+        for id in placed.expanded.items.iter().filter_map(|item| gathered_file(&item.made)) {
+            if !policy.resources.contains_key(id) && !silent.contains(&id) {
+                let terms = UndoTerms { when: UndoWhen::RolledBack, roles: roles.clone() };
+                policy.resources.insert(id.clone(), terms);
+                policy.gathered.insert(id.clone());
+            }
+        }
+    }
     policy
+}
+
+fn gathered_file(made: &Made) -> Option<&ResourceId> {
+    let Made::Rule(rule) = made else { return None };
+    rule.gather.as_ref().map(|gather| &gather.id).filter(|id| id.kind() == "file")
 }

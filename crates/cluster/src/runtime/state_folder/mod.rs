@@ -31,7 +31,7 @@ const ARCHIVES_KEPT: usize = 3;
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The entries that a state directory may contain: the agent's own files, and `lost+found`.
-const KNOWN: [&str; 32] = [
+const KNOWN: [&str; 33] = [
     "agent.sock",
     "archive",
     "collected.json",
@@ -57,6 +57,7 @@ const KNOWN: [&str; 32] = [
     "refreshes.json",
     "refreshes.jsonl",
     "removes.json",
+    "results.json",
     "seal.key",
     "secret-files",
     "site.json",

@@ -17,13 +17,14 @@ const MOVED: [&str; 6] =
 /// The files that hold data from or about other hosts, such as their exports. The list includes
 /// `tls`, which holds this host's certificate and the trusted CA certificates. If a reset left
 /// these files in place, this host would still trust all hosts of the old cluster.
-const OTHERS: [&str; 8] = [
+const OTHERS: [&str; 9] = [
     "collected.json",
     "deploy",
     "exchange.json",
     "guards.json",
     "heard",
     "removes.json",
+    "results.json",
     "site.json",
     CERTIFICATES,
 ];

@@ -40,8 +40,8 @@ pub(super) struct Waits {
     pub(super) blocked: BTreeSet<Arc<str>>,
     /// The rules that select an export whose last usable version is lost.
     pub(super) with_lost_export: BTreeSet<Arc<str>>,
-    /// Whether a rule waits for something that this host is working on.
-    pub(super) is_busy: bool,
+    /// The blocked rules that wait for something that this host is working on.
+    pub(super) busy: BTreeSet<Arc<str>>,
 }
 
 impl Waits {
@@ -62,10 +62,10 @@ impl Waits {
                 match earlier {
                     EarlierVersion::InUse => messages.push(outdated(context, export)),
                     EarlierVersion::Unpublished(before) if before.contains(&rule.name()) => {}
-                    EarlierVersion::Unpublished(_) => waits.is_busy |= waits.block(rule),
+                    EarlierVersion::Unpublished(_) => waits.postpone(rule),
                     // The download begins when the follower learns about the rule.
                     EarlierVersion::Lost if matches!(export.content, Content::Unknown(_)) => {
-                        waits.is_busy |= waits.block(rule);
+                        waits.postpone(rule);
                     }
                     EarlierVersion::Lost => {
                         waits.with_lost_export.insert(rule.name());
@@ -80,6 +80,12 @@ impl Waits {
         waits
     }
 
+    fn postpone(&mut self, rule: &Rule) {
+        if self.block(rule) {
+            self.busy.insert(rule.name());
+        }
+    }
+
     /// Returns false for a rule without `gather`, whose other exports need not wait.
     fn block(&mut self, rule: &Rule) -> bool {
         let gathers = matches!(rule, Rule::Full(rule) if rule.gather.is_some());
@@ -91,7 +97,7 @@ impl Waits {
 }
 
 /// Whether the export is for this host, and neither its host nor the policy excludes it.
-fn is_admitted(context: &Context<'_>, export: &Export) -> bool {
+pub(super) fn is_admitted(context: &Context<'_>, export: &Export) -> bool {
     let address = &export.address;
     let Ok(policy) = &*context.rules.policy else { return false };
     let ruling = policy.ruling(address, context.labels_of(&address.from));

@@ -1,26 +1,25 @@
-//! Lets a rule keep its previous resources (its "last set") even though the exports have changed.
-//! This happens in three cases:
-//! - There are too few or too many exports.
-//! - The number of exports drops suddenly.
-//! - The rule is waiting for more changes.
+//! Keeps the state of each rule across edits and restarts. With it, a rule can keep its previous
+//! resources (its "last set") although the exports have changed: because of its [`Guard`], because
+//! it waits for more changes, or with `gone: freeze`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::checks::build;
 use super::gather::Gathered;
-use super::judgements::{Judged, Judgements};
-use super::messages::accept_command;
+use super::guard::{Guard, Violation};
+use super::identity::{earlier_names, targets};
+use super::judgements::{Judged, Verdict, selected};
 use super::saved_guards::{SavedGuard, SavedGuards};
-use super::sudden_drop::{DROP_WINDOW, SuddenDrop};
-use super::trace::Trace;
-use super::{Candidate, CompiledRule, Context, Message, Rule};
+use super::sudden_drop::DROP_WINDOW;
+use super::{Candidate, CompiledRule, Context, Rule};
 use crate::exchange::site::policy::Ruling;
 use crate::exchange::{Address, Export, HeldExport, ReasonCode};
-use quorate_base::ident::{ResourceId, counted};
-use quorate_base::spec::rule::{Consent, Expect, Gone, Wait};
-use quorate_base::spec::{CollectRule, Fields, FullRule};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::rule::{Consent, Gone, Wait};
+use quorate_base::spec::{Fields, FullRule};
 use quorate_resources::graph::Collected;
 use quorate_resources::kind::{self, Kind, Power};
 
@@ -29,8 +28,8 @@ use quorate_resources::kind::{self, Kind, Power};
 #[derive(Clone, Default)]
 pub(super) struct Holds {
     rules: BTreeMap<Arc<str>, Hold>,
-    /// The state from before a restart, for the rules that have not appeared yet. The rules of a
-    /// site can appear late, when their outputs are known.
+    /// The state of the rules that have just left, or have not appeared since a restart. The rules
+    /// of a site can appear late, when their outputs are known.
     resumed: BTreeMap<Arc<str>, SavedGuard>,
     /// When to forget `resumed`.
     resumed_until: Option<Duration>,
@@ -40,31 +39,13 @@ pub(super) struct Holds {
     pub(super) going_on: BTreeSet<Arc<str>>,
 }
 
-/// A rule whose `expect` setting is violated.
-pub(super) struct Violation {
-    rule: Arc<CompiledRule>,
-    /// What is wrong. `None` while the rule's exports are not all known.
-    problem: Option<Problem>,
-    /// How many earlier exports the rule keeps using. With `None`, it keeps its resources.
-    kept: Option<usize>,
-}
-
-enum Problem {
-    TooFew { found: usize, min: usize },
-    TooMany { found: usize, max: usize },
-    SuddenDrop { found: usize, before: usize },
-}
-
 #[derive(Clone)]
 struct Hold {
     /// The rule that this state belongs to.
     rule: Arc<FullRule>,
-    drop: SuddenDrop,
-    /// The last exports that have met the rule's `expect` setting.
-    accepted: Vec<Arc<Export>>,
-    /// What the rules make of `accepted` now. The policy and expulsions also apply during a hold.
-    judgements: Judgements,
-    is_violated: bool,
+    guard: Guard,
+    /// The directories with `purge` that have contained a file of the rule.
+    purged: BTreeSet<PathBuf>,
     gathered: Gathered,
     /// The exports that a rule with `wait` is currently using. If the exports in the store change,
     /// the rule keeps using these old exports until the wait is over.
@@ -101,9 +82,7 @@ impl Holds {
     pub(super) fn to_save(&self) -> SavedGuards {
         let mut rules = self.resumed.clone();
         for (id, hold) in &self.rules {
-            let kept = if hold.is_violated { hold.accepted.clone() } else { Vec::new() };
-            let gathered = hold.gathered.kept().cloned();
-            let guard = SavedGuard { drop: hold.drop.clone(), kept, gathered };
+            let guard = hold.to_save();
             if guard != SavedGuard::default() {
                 rules.insert(Arc::clone(id), guard);
             }
@@ -113,39 +92,66 @@ impl Holds {
 
     /// The earlier exports that the rules keep applying instead of the present ones.
     pub(super) fn kept(&self) -> impl Iterator<Item = &Arc<Export>> {
-        let violated = self.rules.values().filter(|hold| hold.is_violated);
         let gathered = self.rules.values().filter_map(|hold| hold.gathered.kept());
-        violated.map(|hold| &hold.accepted).chain(gathered).flatten()
+        self.rules.values().flat_map(|hold| hold.guard.kept()).chain(gathered.flatten())
     }
 
     pub(super) fn gathered(&mut self, rule: &Arc<FullRule>) -> &mut Gathered {
         &mut self.of(rule).gathered
     }
 
-    fn of(&mut self, rule: &Arc<FullRule>) -> &mut Hold {
-        self.rules.entry(Arc::clone(&rule.id)).or_insert_with(|| {
-            let SavedGuard { drop, kept, gathered } =
-                self.resumed.remove(&rule.id).unwrap_or_default();
-            Hold {
-                rule: Arc::clone(rule),
-                drop,
-                is_violated: !kept.is_empty(),
-                accepted: kept,
-                gathered: Gathered { hides_faults: gathered.is_some(), exports: gathered },
-                judgements: Judgements::default(),
-                settled: None,
-            }
-        })
+    pub(super) fn guard(&mut self, rule: &Arc<FullRule>) -> &Guard {
+        &self.of(rule).guard
     }
 
-    /// Forgets the state of rules that were removed or that now select different exports. All other
-    /// rules keep their state when the graph file is edited.
-    pub(super) fn keep_same(&mut self, rules: &[CollectRule]) {
-        let is_same = |before: &FullRule, rule: &CollectRule| match rule {
-            CollectRule::Full(rule) => before.takes_as(rule),
-            CollectRule::Legacy { .. } => false,
-        };
-        self.rules.retain(|_, hold| rules.iter().any(|rule| is_same(&hold.rule, rule)));
+    pub(super) fn purged_directories(&mut self, rule: &Arc<FullRule>) -> &mut BTreeSet<PathBuf> {
+        &mut self.of(rule).purged
+    }
+
+    fn of(&mut self, rule: &Arc<FullRule>) -> &mut Hold {
+        let new = || Hold::resume(rule, SavedGuard::default());
+        self.rules.entry(Arc::clone(&rule.id)).or_insert_with(new)
+    }
+
+    /// Forgets the rules that have been absent for long. Call this at the start of each step.
+    pub(super) fn expire(&mut self, now: Duration) {
+        if *self.resumed_until.get_or_insert(now.saturating_add(DROP_WINDOW)) <= now {
+            self.resumed.clear();
+        }
+    }
+
+    /// Gives each rule the state of its earlier version, and returns the earlier names.
+    pub(super) fn follow(
+        &mut self,
+        rules: &[&Arc<FullRule>],
+        now: Duration,
+    ) -> BTreeMap<Arc<str>, Arc<str>> {
+        let mut old = std::mem::take(&mut self.rules);
+        let saved = self.resumed.iter().map(|(name, saved)| (name.clone(), saved.targets.clone()));
+        let running = old.iter().map(|(name, hold)| (name.clone(), targets(&hold.rule)));
+        let names = earlier_names(saved.chain(running).collect(), rules);
+
+        for &rule in rules {
+            let Some(name) = names.get(&rule.id) else { continue };
+            let saved = self.resumed.remove(name).unwrap_or_default();
+            let mut hold = old.remove(name).unwrap_or_else(|| Hold::resume(rule, saved));
+            // A template that fails for all new exports must not fall back on none of them.
+            if !hold.rule.takes_as(rule) {
+                hold.gathered = Gathered::default();
+            }
+            hold.rule = Arc::clone(rule);
+            self.rules.insert(Arc::clone(&rule.id), hold);
+        }
+
+        // A rule that returns still knows its size. Its exports may be older than the files by then.
+        for (name, hold) in old {
+            let saved = SavedGuard { kept: Vec::new(), gathered: None, ..hold.to_save() };
+            if saved != SavedGuard::default() {
+                self.resumed.insert(name, saved);
+                self.resumed_until = Some(now.saturating_add(DROP_WINDOW));
+            }
+        }
+        names
     }
 
     /// Call this when the rules or the site settings have changed. All rules with `wait` then apply
@@ -153,15 +159,15 @@ impl Holds {
     pub(super) fn rules_changed(&mut self) {
         for hold in self.rules.values_mut() {
             hold.settled = None;
-            hold.judgements = Judgements::default();
+            hold.guard.judge_again();
         }
     }
 
-    /// Lets a rule go on after a sudden drop, or without its lost exports. This does nothing for a
+    /// Lets a rule go on with fewer exports, or without its lost exports. This does nothing for a
     /// rule that holds nothing back.
     pub(super) fn accept(&mut self, rule: &Arc<str>) {
         if let Some(hold) = self.rules.get_mut(rule) {
-            hold.drop.is_accepted = hold.drop.held_until.is_some();
+            hold.guard.overrule();
         }
         if self.with_lost_export.contains(rule) {
             self.going_on.insert(Arc::clone(rule));
@@ -170,7 +176,7 @@ impl Holds {
 
     /// Whether [`Holds::accept`] would change anything for this rule.
     pub(super) fn keeps(&self, rule: &str) -> bool {
-        let has_dropped = self.rules.get(rule).is_some_and(|hold| hold.drop.held_until.is_some());
+        let has_dropped = self.rules.get(rule).is_some_and(|hold| hold.guard.can_be_overruled());
         has_dropped || (self.with_lost_export.contains(rule) && !self.going_on.contains(rule))
     }
 
@@ -189,7 +195,7 @@ impl Holds {
 
     /// The earliest time at which the `hold` or `wait` period of any rule ends.
     pub(super) fn next_look(&self, now: Duration) -> Option<Duration> {
-        let until = self.rules.values().filter_map(|hold| hold.drop.held_until);
+        let until = self.rules.values().filter_map(|hold| hold.guard.held_until());
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
     }
 
@@ -240,129 +246,57 @@ impl Holds {
         blocked: &BTreeSet<Arc<str>>,
         earlier: &mut BTreeMap<usize, Vec<Judged>>,
     ) -> Vec<Violation> {
-        let now = context.now;
-        if *self.resumed_until.get_or_insert(now.saturating_add(DROP_WINDOW)) <= now {
-            self.resumed.clear();
+        let mut found = vec![Vec::new(); context.rules.all.len()];
+        for (export, verdicts) in judged {
+            for at in verdicts.iter().filter_map(Verdict::rule) {
+                found[at].push(Arc::clone(export));
+            }
         }
-        let mut violations = Vec::new();
-        for (at, rule) in context.rules.all.iter().enumerate() {
-            let Rule::Full(rule) = rule else { continue };
-            let expect = rule.declared.expect;
-            let hold = self.of(&rule.declared);
-            if expect == Expect::default() {
-                // A guard that is added later must not bring back these exports.
-                hold.accept(Vec::new());
-                hold.drop = SuddenDrop::default();
-                continue;
-            }
-            let found = selected(earlier.get(&at).map_or(judged, Vec::as_slice), at);
-            let found: Vec<Arc<Export>> = found.map(|(export, _)| Arc::clone(export)).collect();
-            let rule = Arc::clone(rule);
+        for (at, delayed) in earlier.iter() {
+            found[*at] = delayed.iter().map(|(export, _)| Arc::clone(export)).collect();
+        }
 
-            if !context.known.once || blocked.contains(&rule.declared.id) {
-                let is_too_low = hold.drop.is_too_low(expect, found.len(), now);
-                if is_too_low || outside_range(expect, found.len()).is_some() {
-                    violations.push(Violation { rule, problem: None, kept: None });
-                } else if rule.gather.is_none() {
-                    hold.accept(found);
-                }
-                continue;
-            }
-            let problem = hold.check(expect, found, now);
-            if problem.is_none() {
-                continue;
-            }
-            let judge = |export: &Export| context.judge(export, &mut Trace::default());
-            hold.judgements.update(&hold.accepted, judge);
-            let kept: Vec<Judged> = selected(hold.judgements.all(), at).cloned().collect();
-            // A policy with a mistake must not empty the list that the guard protects.
-            if kept.is_empty() {
-                violations.push(Violation { rule, problem, kept: None });
+        let mut violations = Vec::new();
+        for (at, found) in found.into_iter().enumerate() {
+            let Rule::Full(rule) = &context.rules.all[at] else { continue };
+            let guard = &mut self.of(&rule.declared).guard;
+            let violation = if context.known.once && !blocked.contains(&rule.declared.id) {
+                guard.check(context, at, rule, found)
             } else {
-                violations.push(Violation { rule, problem, kept: Some(kept.len()) });
-                earlier.insert(at, kept);
+                guard.check_incomplete(rule, found, context.now)
+            };
+            let Some(violation) = violation else { continue };
+            if let Some(kept) = &violation.kept {
+                earlier.insert(at, kept.clone());
             }
+            violations.push(violation);
         }
         violations
     }
 }
 
 impl Hold {
-    /// Accepts the exports, or says how they violate `expect`.
-    fn check(&mut self, expect: Expect, found: Vec<Arc<Export>>, now: Duration) -> Option<Problem> {
-        let mut problem = outside_range(expect, found.len());
-        if problem.is_none() && self.drop.holds(expect, found.len(), now) {
-            problem =
-                Some(Problem::SuddenDrop { found: found.len(), before: self.drop.baseline(now) });
+    fn resume(rule: &Arc<FullRule>, saved: SavedGuard) -> Self {
+        Hold {
+            rule: Arc::clone(rule),
+            guard: Guard::resume(&saved),
+            purged: saved.purged,
+            gathered: Gathered { hides_faults: saved.gathered.is_some(), exports: saved.gathered },
+            settled: None,
         }
-        match problem {
-            Some(_) => self.is_violated = true,
-            None => self.accept(found),
+    }
+
+    fn to_save(&self) -> SavedGuard {
+        let mut saved = SavedGuard {
+            gathered: self.gathered.kept().cloned(),
+            purged: self.purged.clone(),
+            ..self.guard.to_save()
+        };
+        if saved != SavedGuard::default() {
+            saved.targets = targets(&self.rule);
         }
-        problem
+        saved
     }
-
-    fn accept(&mut self, exports: Vec<Arc<Export>>) {
-        self.accepted = exports;
-        self.is_violated = false;
-    }
-}
-
-impl Violation {
-    pub(super) fn rule(&self) -> &Arc<str> {
-        &self.rule.declared.id
-    }
-
-    pub(super) fn is_reported(&self) -> bool {
-        self.problem.is_some()
-    }
-
-    /// Gives a rule without usable earlier exports its previous resources, and reports the problem.
-    pub(super) fn enforce(
-        &self,
-        context: &Context<'_>,
-        candidates: &mut Vec<Candidate>,
-        messages: &mut Vec<Message>,
-    ) {
-        let count = self.kept.unwrap_or_else(|| {
-            let last = last_set(context, &self.rule);
-            let count = last.len();
-            candidates.retain(|one| !one.is_of(&self.rule.declared));
-            candidates.extend(last);
-            count
-        });
-        let Some(problem) = &self.problem else { return };
-        let kept = match count {
-            0 => "it applies nothing".to_owned(),
-            _ if self.kept.is_none() && self.rule.gather.is_some() => {
-                "it keeps the resource that it gathered earlier".to_owned()
-            }
-            1 => "it keeps applying the export that it collected earlier".to_owned(),
-            _ => format!("it keeps applying the {count} exports that it collected earlier"),
-        };
-        let label = self.rule.declared.mention();
-        let exports = |count: &usize| counted(*count, "export");
-        let text = match problem {
-            Problem::TooFew { found, min } => {
-                format!("{label} expects at least {}, but finds {found}; {kept}", exports(min))
-            }
-            Problem::TooMany { found, max } => {
-                format!("{label} expects at most {}, but finds {found}; {kept}", exports(max))
-            }
-            Problem::SuddenDrop { found, before } => format!(
-                "{label} found {} instead of {before}, and this drop exceeds `max_drop`; {kept}. \
-                 To accept the drop, run {}",
-                exports(found),
-                accept_command(self.rule()),
-            ),
-        };
-        messages.push(Message::new(ReasonCode::Xc08, &text));
-    }
-}
-
-/// The exports that the rule with this index selects.
-fn selected(judged: &[Judged], rule: usize) -> impl Iterator<Item = &Judged> {
-    judged.iter().filter(move |(_, verdicts)| verdicts.iter().any(|it| it.rule() == Some(rule)))
 }
 
 impl Settled {
@@ -400,19 +334,15 @@ fn same(one: &[Judged], other: &[Judged]) -> bool {
     one.len() == other.len() && one.iter().zip(other).all(alike)
 }
 
-fn outside_range(expect: Expect, found: usize) -> Option<Problem> {
-    match expect.max {
-        _ if found < expect.min => Some(Problem::TooFew { found, min: expect.min }),
-        Some(max) if found > max => Some(Problem::TooMany { found, max }),
-        _ => None,
-    }
-}
-
 /// Returns the resources in the running graph that this rule has collected. The caller can then
 /// keep these resources in the next graph, for example after their exports have disappeared. The
 /// result omits resources that are being removed or are no longer permitted.
 pub(super) fn last_set(context: &Context<'_>, rule: &Arc<CompiledRule>) -> Vec<Candidate> {
-    let its = |one: &&Collected| !one.gone && one.rule.as_ref() == Some(&rule.declared.id);
+    let its = |one: &&Collected| {
+        // A gathered resource may still carry the rule's earlier name.
+        let is_gathered = rule.declared.gather.as_ref().is_some_and(|gather| gather.id == one.id);
+        !one.gone && (is_gathered || one.rule.as_ref() == Some(&rule.declared.id))
+    };
     let again = |one: &Collected| {
         let kind = kind::find(one.id.kind())?;
         if !permits(rule, kind, one) || is_barred(context, rule, one) {

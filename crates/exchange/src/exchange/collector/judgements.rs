@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use super::awaited::is_admitted;
 use super::export::{self, OfferedExport};
 use super::outcome::held;
 use super::{Candidate, CompiledRule, Context, Rule, Trace, legacy_rule, rule, trace};
@@ -41,6 +42,11 @@ impl Verdict {
 /// An export, and what the collect rules decided about it. Several rules can select the same
 /// export, so there is a list of decisions.
 pub(super) type Judged = (Arc<Export>, Arc<[Verdict]>);
+
+/// The exports that the rule with this index selects.
+pub(super) fn selected(judged: &[Judged], rule: usize) -> impl Iterator<Item = &Judged> {
+    judged.iter().filter(move |(_, verdicts)| verdicts.iter().any(|it| it.rule() == Some(rule)))
+}
 
 /// A cache of what the collect rules last decided about each export.
 #[derive(Clone, Default)]
@@ -234,6 +240,45 @@ impl Context<'_> {
         self.ask(&one, trace)
     }
 
+    /// Applies the rule with the index `at` to an export that its guard keeps, whether the rule
+    /// still selects it or not.
+    pub(super) fn judge_kept(
+        &self,
+        at: usize,
+        rule: &Arc<CompiledRule>,
+        export: &Export,
+    ) -> Vec<Verdict> {
+        let address = &export.address;
+        let has_kind = rule.gather.is_some() || rule.declared.kinds.contains(&address.kind);
+        if has_kind
+            && is_admitted(self, export)
+            && let Some(kind) = kind::find(&address.kind)
+            && let Ok(policy) = &*self.rules.policy
+            && let Ok(opened) = export::opened(export, self.me)
+        {
+            let host_labels = self.labels_of(&address.from);
+            let ruling = policy.ruling(address, host_labels);
+            let authenticated = self.is_proved(export);
+            let one = OfferedExport { kind, export, host_labels, authenticated, ruling, opened };
+            return vec![self.apply_rule(at, rule, &one, &mut Trace::default())];
+        }
+        Vec::new()
+    }
+
+    fn apply_rule(
+        &self,
+        at: usize,
+        rule: &Arc<CompiledRule>,
+        one: &OfferedExport<'_>,
+        trace: &mut Trace,
+    ) -> Verdict {
+        let made = match rule.gather {
+            Some(_) => rule::gathers(rule, one).map(|()| Verdict::Gathered(at)),
+            None => rule::take(rule, one, self.me, trace).map(|made| Verdict::Taken(at, made)),
+        };
+        made.unwrap_or_else(Verdict::Held)
+    }
+
     /// The rules that may select an export, judging by what every host can read. Unless
     /// `trusts_fields`, or if the export has no readable fields, each condition on a field may
     /// hold.
@@ -291,12 +336,7 @@ impl Context<'_> {
                     }
                     trace.claimed = true;
                     trace.say(&rule.declared.label(), "claimed");
-                    let made = match rule.gather {
-                        Some(_) => rule::gathers(rule, one).map(|()| Verdict::Gathered(at)),
-                        None => rule::take(rule, one, self.me, trace)
-                            .map(|candidate| Verdict::Taken(at, candidate)),
-                    };
-                    verdicts.push(made.unwrap_or_else(Verdict::Held));
+                    verdicts.push(self.apply_rule(at, rule, one, trace));
                     if rule.declared.last {
                         return verdicts;
                     }

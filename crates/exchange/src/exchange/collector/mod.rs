@@ -6,11 +6,12 @@
 //! - compiles the rules that have changed
 //! - evaluates the rules for the exports that have changed ([`judgements`])
 //! - finds the rules that must wait for an export that is not usable yet ([`awaited`])
-//! - keeps a rule's previous resources if the rule finds too few or too many exports ([`hold`])
+//! - keeps a rule's previous resources if the rule finds too few or too many exports ([`guard`])
 //! - combines many exports into one resource, for rules that ask for this ([`gather`])
 //! - resolves conflicts ([`conflicts`])
 //! - removes resources that no host exports any more ([`removal`])
 //! - adds the ordering and notification edges that the rules declare ([`order`])
+//! - gives each rule its lasting place in the graph ([`places`])
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
 //! export. If the matching rule has `last: false`, the following rules can select the export too.
@@ -23,10 +24,10 @@ use std::sync::{Arc, LazyLock, OnceLock};
 use std::time::Duration;
 
 use super::site::policy::{Judge, Policy};
-use super::{DEFAULT_CHANNEL, Export, Site};
+use super::{Address, DEFAULT_CHANNEL, Export, Site};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{CollectRule, FullRule};
-use quorate_resources::graph::{Collected, Program};
+use quorate_resources::graph::{Collected, Program, RuleOrder};
 use quorate_template::matching::ThisHost;
 
 mod awaited;
@@ -34,14 +35,18 @@ mod checks;
 mod conflicts;
 mod export;
 mod faulty;
+mod first_results;
 mod gather;
+mod guard;
 mod hold;
+mod identity;
 mod judgements;
 mod legacy_rule;
 mod messages;
 mod occupied;
 mod order;
 pub mod outcome;
+mod places;
 mod removal;
 mod rule;
 mod saved_guards;
@@ -51,13 +56,16 @@ pub mod trace;
 use self::awaited::Waits;
 pub use self::awaited::{AwaitedExport, EarlierVersion};
 use self::export::Candidate;
+pub use self::first_results::FirstResults;
+use self::first_results::RuleResult;
 use self::hold::Holds;
 use self::judgements::{Judgements, Sorted};
 use self::legacy_rule::MergedRule;
 use self::messages::Message;
 pub use self::messages::Problems;
 use self::occupied::Occupied;
-use self::outcome::{Collection, HeldExport, ReasonCode};
+use self::outcome::{Collection, HeldExport, KeptHosts, ReasonCode};
+pub use self::places::ImpliedEdges;
 pub use self::removal::{read_removals, write_removals};
 use self::rule::CompiledRule;
 pub use self::saved_guards::SavedGuards;
@@ -88,7 +96,7 @@ pub struct Input<'a> {
     /// [`Collector::step`]. They were removed because their exports had been withdrawn.
     pub removed: &'a [ResourceId],
     /// The rules for which an operator ran `quorate collect accept`. If a rule loses more exports
-    /// than `max_drop` allows, it normally waits before it changes its resources. A rule in this
+    /// than `expect` allows, it normally waits before it changes its resources. A rule in this
     /// list stops waiting now, and applies the exports that still exist.
     pub accepted: &'a [Arc<str>],
 }
@@ -149,13 +157,21 @@ pub struct Collector {
     rules: Arc<Rules>,
     judgements: Judgements,
     holds: Holds,
-    /// Everything that the local graph file manages, such as paths and store keys. Computed on
-    /// first use.
-    occupied: Arc<OnceLock<Occupied>>,
+    /// Which rules have had a result. The agent saves this, and sets it before the first step.
+    pub first_results: FirstResults,
+    local: Arc<LocalIndex>,
     /// Instructions for removing collected resources later, with one entry for each resource. The
     /// agent saved this list before it restarted. The collector applies an entry when no host
     /// exports its resource any more.
     pending_removals: Vec<Collected>,
+}
+
+/// What the collector looks up in the local graph file. Each part is computed on first use.
+#[derive(Default)]
+struct LocalIndex {
+    occupied: OnceLock<Occupied>,
+    edges: OnceLock<order::Followers>,
+    order: OnceLock<RuleOrder>,
 }
 
 impl Collector {
@@ -176,17 +192,25 @@ impl Collector {
     pub fn step(&mut self, now: Duration, input: Input<'_>) -> Collection {
         self.pending_removals.retain(|one| !input.removed.contains(&one.id));
         input.accepted.iter().for_each(|rule| self.holds.accept(rule));
-        self.compile(&input);
+        self.holds.expire(now);
+        self.compile(now, &input);
         let program = self.program_here(input.program);
-        let context = Context::new(now, &input, &program, &self.rules, &self.occupied);
+        let context = Context::new(now, &input, &program, &self.rules, &self.local);
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
         let judged = self.judgements.update(input.exports, judge);
         let all = self.judgements.all();
-        let collection = context.collect(all, &mut self.holds, &mut self.pending_removals);
+        let (collection, results) =
+            context.collect(all, &mut self.holds, &mut self.pending_removals);
+        let resources = &collection.resources;
+        let places = places::of_rules(&context, resources, &results, &mut self.first_results);
+        let implied_edges = places::implied_edges(&context, resources, &mut self.holds);
+
         let pending = &self.pending_removals;
         let rules = &input.program.collect;
         Collection {
             judged,
+            places,
+            implied_edges,
             next_look: self.holds.next_look(now),
             is_waiting: collection.is_waiting || self.holds.is_waiting(now),
             guards: self.holds.to_save(),
@@ -201,7 +225,7 @@ impl Collector {
     }
 
     /// Whether this rule is holding back an update, because more exports have disappeared than
-    /// `max_drop` allows, or because an export has no usable version. An operator can release the
+    /// `expect` allows, or because an export has no usable version. An operator can release the
     /// update with `quorate collect accept`.
     pub fn holds(&self, rule: &str) -> bool {
         self.holds.keeps(rule)
@@ -220,7 +244,7 @@ impl Collector {
 
     /// Compiles the rules that have changed. If the graph file or the site settings have changed,
     /// also discards the cached results that depend on them.
-    fn compile(&mut self, input: &Input<'_>) {
+    fn compile(&mut self, now: Duration, input: &Input<'_>) {
         let Input { program, me, site, .. } = *input;
         let same_program = self.version.replace(input.version) == Some(input.version);
         let before = self.place.replace((me.clone(), Arc::clone(site)));
@@ -240,10 +264,7 @@ impl Collector {
                 Cow::Borrowed(_) => None,
                 Cow::Owned(here) => Some(Arc::new(here)),
             };
-            self.occupied = Arc::default();
-        }
-        if !same_program {
-            self.holds.keep_same(&program.collect);
+            self.local = Arc::default();
         }
         let policy = match same_policy {
             true => Arc::clone(&self.rules.policy),
@@ -252,6 +273,11 @@ impl Collector {
         let rules = Rules::new(&self.program_here(program).collect, policy, &self.rules);
         if !(same_host && same_site && same_policy && rules.ask_as(&self.rules)) {
             self.judgements = Judgements::default();
+        }
+        if !(same_program && same_host) {
+            let declared: Vec<_> = rules.full().map(|rule| &rule.declared).collect();
+            let earlier_names = self.holds.follow(&declared, now);
+            self.first_results.follow(&declared, &earlier_names);
         }
         self.rules = Arc::new(rules);
         self.holds.rules_changed();
@@ -371,7 +397,8 @@ struct Context<'a> {
     rules: &'a Rules,
     /// The part of the graph file that applies on this host.
     program: &'a Program,
-    occupied: &'a OnceLock<Occupied>,
+    local: &'a LocalIndex,
+    exports: &'a [Arc<Export>],
     applied: &'a [Collected],
     awaited: &'a [AwaitedExport],
     known: KnownExports,
@@ -386,22 +413,23 @@ impl<'a> Context<'a> {
         input: &Input<'a>,
         program: &'a Program,
         rules: &'a Rules,
-        occupied: &'a OnceLock<Occupied>,
+        local: &'a LocalIndex,
     ) -> Self {
-        let Input { me, site, applied, awaited, known, .. } = *input;
-        Context { me, site, rules, program, occupied, applied, awaited, known, now }
+        let Input { me, site, exports, applied, awaited, known, .. } = *input;
+        Context { me, site, rules, program, local, exports, applied, awaited, known, now }
     }
 }
 
 impl Context<'_> {
     /// Decides which exports become resources, and gives a reason for each export that is not
     /// applied. The parameter `judged` contains the verdict of the collect rules on each export.
+    /// Also returns the result of each rule that has one.
     fn collect(
         &self,
         judged: &[judgements::Judged],
         holds: &mut Holds,
         pending_removals: &mut Vec<Collected>,
-    ) -> Collection {
+    ) -> (Collection, BTreeMap<Arc<str>, RuleResult>) {
         let mut messages = self.rules.messages.clone();
         if let Err(why) = &*self.rules.policy {
             messages.push(Message::unreadable_policy(why));
@@ -409,7 +437,7 @@ impl Context<'_> {
             let resources = self.applied.to_vec();
             let edges = order::of(self.rules, &resources);
             let is_withheld = true;
-            return Collection {
+            let collection = Collection {
                 resources,
                 edges,
                 messages,
@@ -417,6 +445,8 @@ impl Context<'_> {
                 is_withheld,
                 ..Collection::default()
             };
+            let held = self.rules.full().map(|rule| (rule.declared.id.clone(), RuleResult::Held));
+            return (collection, held.collect());
         }
 
         let waits = Waits::of(self, &holds.going_on, &mut messages);
@@ -427,10 +457,14 @@ impl Context<'_> {
         let Sorted { mut candidates, mut held, sealed_for_others, unselected, gathered } = sorted;
         gather::all(self, gathered, &waits.blocked, holds, &mut candidates, &mut held);
         let mut guarded = BTreeSet::new();
+        let mut kept_hosts = KeptHosts::new();
         for violation in &violations {
             violation.enforce(self, &mut candidates, &mut messages);
-            guarded.insert(Arc::clone(violation.rule()));
+            if violation.kept.is_none() {
+                guarded.insert(Arc::clone(violation.rule()));
+            }
             if violation.is_reported() {
+                kept_hosts.insert(Arc::clone(violation.rule()), violation.kept_hosts.clone());
                 held_rules.insert(Arc::clone(violation.rule()));
             }
         }
@@ -445,7 +479,7 @@ impl Context<'_> {
         // hosts must not prevent a removal. So add `sealed_for_others` to `held` only after the
         // call.
         held.extend(sealed_for_others);
-        let (resources, edges) = order::apply(self.rules, resources, self.program, &mut messages);
+        let (resources, edges) = order::apply(self, resources, &mut messages);
         messages.extend(held.iter().map(Message::of));
         held.extend(unselected);
         held.sort();
@@ -459,20 +493,50 @@ impl Context<'_> {
         problems.held_rules = held_rules.len();
         let holds_back = !(guarded.is_empty() && held_rules.is_empty() && waits.blocked.is_empty());
         let is_withheld = holds_back || open || held.iter().any(HeldExport::may_be_applied);
-        Collection {
+        let results = self.results(&resources, &waits.busy, &held_rules);
+        let collection = Collection {
             resources,
             edges,
+            kept_hosts,
             held,
             messages,
             problems,
             is_withheld,
-            is_waiting: waits.is_busy,
+            is_waiting: !waits.busy.is_empty(),
             ..Collection::default()
+        };
+        (collection, results)
+    }
+
+    /// The result of each rule that has read its exports, and is not `busy` with one of them.
+    fn results(
+        &self,
+        resources: &[Collected],
+        busy: &BTreeSet<Arc<str>>,
+        held: &BTreeSet<Arc<str>>,
+    ) -> BTreeMap<Arc<str>, RuleResult> {
+        let mut results = BTreeMap::new();
+        for rule in self.rules.full().map(|rule| &rule.declared) {
+            if !self.known.once || busy.contains(&rule.id) {
+                continue;
+            }
+            let lacks_resource = rule.gather.as_ref().is_some_and(|gather| {
+                resources.binary_search_by(|one| one.id.cmp(&gather.id)).is_err()
+            });
+            let is_held = lacks_resource || held.contains(&rule.id);
+            let result = if is_held { RuleResult::Held } else { RuleResult::Applied };
+            results.insert(rule.id.clone(), result);
         }
+        results
+    }
+
+    fn export_at(&self, address: &Address) -> Option<&Arc<Export>> {
+        let at = self.exports.binary_search_by(|export| export.address.cmp(address)).ok()?;
+        Some(&self.exports[at])
     }
 
     fn occupied(&self) -> &Occupied {
-        self.occupied.get_or_init(|| Occupied::of(self.program))
+        self.local.occupied.get_or_init(|| Occupied::of(self.program))
     }
 
     fn labels_of(&self, host: &HostName) -> &BTreeMap<String, String> {

@@ -5,15 +5,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::Fields;
+use quorate_base::spec::{Fields, Value};
 use quorate_resources::graph::{Built, Program};
 use quorate_resources::kind;
 
 /// Everything that the local graph file manages: its resources, their paths, and other objects such
 /// as store keys.
+#[derive(Default)]
 pub(super) struct Occupied {
     pub(super) fields: BTreeMap<ResourceId, Fields>,
     pub(super) targets: BTreeMap<PathBuf, ResourceId>,
+    /// The directories with `purge`.
+    pub(super) purged: BTreeMap<PathBuf, ResourceId>,
     /// The managed objects other than paths, such as the store key of a `kv` resource.
     things: BTreeSet<Subject>,
 }
@@ -68,8 +71,7 @@ impl Subject {
 impl Occupied {
     /// Lists everything that the parsed graph file manages on this host.
     pub(super) fn of(program: &Program) -> Self {
-        let (fields, targets, things) = (BTreeMap::new(), BTreeMap::new(), BTreeSet::new());
-        let mut occupied = Occupied { fields, targets, things };
+        let mut occupied = Occupied::default();
         let here = program
             .resources
             .iter()
@@ -84,6 +86,9 @@ impl Occupied {
                     // If the local graph manages even one line of a file, no collected resource may
                     // edit that file.
                     Subject::Path(path) | Subject::Part(path, _) => {
+                        if resource.fields.get("purge") == Some(&Value::Bool(true)) {
+                            occupied.purged.insert(path.clone(), resource.id.clone());
+                        }
                         occupied.targets.entry(path).or_insert_with(|| resource.id.clone());
                     }
                     thing => drop(occupied.things.insert(thing)),

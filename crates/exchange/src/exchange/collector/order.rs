@@ -4,32 +4,35 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Message, Rules};
+use super::{Context, Message, Rules};
 use crate::exchange::ReasonCode;
 use quorate_base::diag::Span;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::FullRule;
 use quorate_base::spec::rule::Reference;
-use quorate_resources::graph::{Collected, EdgeSpec, Program, stated_edges};
+use quorate_resources::graph::{Collected, EdgeSpec, stated_edges};
 
 /// The maximum number of edges that one rule may add.
-const EDGES_MAX: usize = 100_000;
+pub(super) const EDGES_MAX: usize = 100_000;
 
 /// Adds the edges of all rules. If the edges of a rule would create a cycle, the result omits the
 /// resources that this rule collected.
 pub(super) fn apply(
-    rules: &Rules,
+    context: &Context<'_>,
     mut resources: Vec<Collected>,
-    local: &Program,
     messages: &mut Vec<Message>,
 ) -> (Vec<Collected>, Vec<EdgeSpec>) {
+    let rules = context.rules;
     if full(rules).all(|rule| references(rule).next().is_none()) {
         return (resources, Vec::new());
     }
+    let stated = context.local.edges.get_or_init(|| {
+        let mut stated = Followers::new();
+        stated_edges(context.program).iter().for_each(|edge| add(&mut stated, edge));
+        stated
+    });
     loop {
         let mut after: Followers = BTreeMap::new();
-        let stated = stated_edges(local);
-        stated.iter().for_each(|edge| add(&mut after, edge));
         let mut edges = Vec::new();
         let mut refused = None;
         'rules: for rule in full(rules) {
@@ -42,7 +45,7 @@ pub(super) fn apply(
                 break;
             }
             for edge in of_rule(rule, &resources) {
-                if let Some(way) = way(&after, &edge.to, &edge.from) {
+                if let Some(way) = way([stated, &after], &edge.to, &edge.from) {
                     let way: Vec<String> =
                         way.iter().chain(way.first()).map(ToString::to_string).collect();
                     refused = Some((
@@ -106,21 +109,24 @@ fn count(rule: &FullRule, resources: &[Collected]) -> usize {
     made_by(&rule.id, resources).len().saturating_mul(others)
 }
 
-fn made_by<'a>(id: &str, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
+pub(super) fn made_by<'a>(id: &str, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
     let mine = |one: &&Collected| one.rule.as_deref() == Some(id);
     resources.iter().filter(mine).map(|one| &one.id).collect()
 }
 
 /// Returns the resources that `reference` stands for. A reference names either one resource or a
 /// collect rule. A rule stands for all resources that it has collected.
-fn behind<'a>(reference: &'a Reference, resources: &'a [Collected]) -> Vec<&'a ResourceId> {
+pub(super) fn behind<'a>(
+    reference: &'a Reference,
+    resources: &'a [Collected],
+) -> Vec<&'a ResourceId> {
     match reference {
         Reference::Resource(id) => vec![id],
         Reference::Rule(rule) => made_by(rule, resources),
     }
 }
 
-type Followers = BTreeMap<ResourceId, BTreeSet<ResourceId>>;
+pub(super) type Followers = BTreeMap<ResourceId, BTreeSet<ResourceId>>;
 
 fn add(after: &mut Followers, edge: &EdgeSpec) {
     after.entry(edge.from.clone()).or_default().insert(edge.to.clone());
@@ -128,7 +134,7 @@ fn add(after: &mut Followers, edge: &EdgeSpec) {
 
 /// Follows the edges to find a path that starts at `from` and ends at `to`. The result lists every
 /// resource on that path, and begins with `to`.
-fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<ResourceId>> {
+fn way(edges: [&Followers; 2], from: &ResourceId, to: &ResourceId) -> Option<Vec<ResourceId>> {
     let mut came: BTreeMap<&ResourceId, &ResourceId> = BTreeMap::new();
     let mut open = vec![from];
     while let Some(at) = open.pop() {
@@ -146,7 +152,7 @@ fn way(after: &Followers, from: &ResourceId, to: &ResourceId) -> Option<Vec<Reso
             way.rotate_right(1);
             return Some(way);
         }
-        for next in after.get(at).into_iter().flatten() {
+        for next in edges.iter().filter_map(|after| after.get(at)).flatten() {
             if next != from && !came.contains_key(next) {
                 came.insert(next, at);
                 open.push(next);

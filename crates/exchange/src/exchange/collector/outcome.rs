@@ -1,15 +1,18 @@
 //! The results of the collect rules: resources, and the reasons why exports were not applied.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::checks::UNKNOWN_KIND;
 use super::messages::Problems;
+use super::places::ImpliedEdges;
 use super::saved_guards::SavedGuards;
 use crate::exchange::records::record::shown;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::FullRule;
-use quorate_resources::graph::{Collected, EdgeSpec};
+use quorate_resources::graph::{Collected, EdgeSpec, RulePlace};
 use quorate_resources::kind;
 
 /// Why an export was not applied, or why a rule caused a warning. The codes are a stable interface
@@ -175,6 +178,9 @@ pub(super) fn subject(id: &ResourceId) -> String {
     format!("{}[{}]", shown(id.kind()), shown(id.name()))
 }
 
+/// Hosts, by the name of a rule.
+pub type KeptHosts = BTreeMap<Arc<str>, BTreeSet<HostName>>;
+
 /// The result of one step of the collector.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
 pub struct Collection {
@@ -182,6 +188,12 @@ pub struct Collection {
     pub resources: Vec<Collected>,
     /// The graph edges that the collect rules declare.
     pub edges: Vec<EdgeSpec>,
+    /// The edges that follow from them.
+    pub implied_edges: ImpliedEdges,
+    /// The place of each rule in the graph.
+    pub places: Vec<RulePlace>,
+    /// For each rule whose guard reports a hold, the hosts that stay only because of it.
+    pub kept_hosts: KeptHosts,
     /// The exports that are not applied, sorted by kind and name.
     pub held: Vec<HeldExport>,
     /// All messages for the user, sorted and deduplicated. The list includes warnings about rules.

@@ -35,7 +35,8 @@ use quorate_resources::kind::{self, Kind};
 ///
 /// The parameter `pending` holds the removals that the agent saved before its last restart. This
 /// function drops obsolete entries from `pending`. For example, a removal is obsolete if the
-/// resource is exported again. The rules in `guarded` hold back a change, so they remove nothing.
+/// resource is exported again. The rules in `guarded` hold back a change without knowing their
+/// earlier exports, so they remove nothing.
 pub(super) fn remove(
     context: &Context<'_>,
     held: &[HeldExport],

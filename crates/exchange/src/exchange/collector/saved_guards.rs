@@ -1,14 +1,15 @@
 //! What the guards of the rules must remember across a restart, and its format on the disk.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::sudden_drop::{DROP_WINDOW, SuddenDrop};
-use crate::exchange::Export;
-use crate::exchange::working_set::saved::SavedExport;
+use crate::exchange::working_set::saved::{SavedAddress, SavedExport};
+use crate::exchange::{Address, Export};
 
 const VERSION: u64 = 1;
 
@@ -27,6 +28,14 @@ pub(super) struct SavedGuard {
     pub(super) kept: Vec<Arc<Export>>,
     /// The exports of the rule's gathered resource, while its template fails with the present ones.
     pub(super) gathered: Option<Vec<Arc<Export>>>,
+    /// The addresses of the exports in the rule's result, if it has `expect`.
+    pub(super) addresses: Option<Arc<[Address]>>,
+    /// The number below `min` that an operator has accepted.
+    pub(super) lowered_min: Option<usize>,
+    /// The directories with `purge` that have contained a file of the rule.
+    pub(super) purged: BTreeSet<PathBuf>,
+    /// See [`super::identity::targets`].
+    pub(super) targets: Vec<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -36,7 +45,7 @@ struct GuardsFile {
     going_on: Vec<String>,
 }
 
-/// Times are seconds since 1970.
+/// Times are seconds since 1970. Older agents ignore the optional keys that they do not know.
 #[derive(Serialize, Deserialize)]
 struct GuardEntry {
     applied: usize,
@@ -45,6 +54,14 @@ struct GuardEntry {
     kept: Vec<SavedExport>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     gathered: Option<Vec<SavedExport>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    addresses: Option<Vec<SavedAddress>>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    lowered_min: Option<usize>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    purged: BTreeSet<PathBuf>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    targets: Vec<String>,
 }
 
 impl SavedGuards {
@@ -52,13 +69,18 @@ impl SavedGuards {
     pub fn encode(&self, start: Duration) -> Vec<u8> {
         let unix = |at: Duration| start.saturating_add(at).as_secs();
         let mut rules = BTreeMap::new();
-        for (rule, SavedGuard { drop, kept, gathered }) in &self.rules {
+        for (rule, guard) in &self.rules {
+            let SavedGuard { drop, kept, gathered, addresses, .. } = guard;
             let entry = GuardEntry {
                 applied: drop.applied,
                 peaks: drop.peaks.iter().map(|(count, until)| (*count, unix(*until))).collect(),
                 held_until: drop.held_until.map(unix),
                 kept: encode_all(kept),
                 gathered: gathered.as_deref().map(encode_all),
+                addresses: addresses.as_ref().map(|all| all.iter().map(SavedAddress::of).collect()),
+                lowered_min: guard.lowered_min,
+                purged: guard.purged.clone(),
+                targets: guard.targets.clone(),
             };
             rules.insert(rule.to_string(), entry);
         }
@@ -83,14 +105,20 @@ impl SavedGuards {
                 applied: entry.applied,
                 peaks: entry.peaks.into_iter().map(peak).collect(),
                 held_until: entry.held_until.map(own),
-                is_accepted: false,
             };
             let kept = decode_all(entry.kept)?;
             let gathered = match entry.gathered {
                 Some(exports) => Some(decode_all(exports)?),
                 None => None,
             };
-            rules.insert(rule.into(), SavedGuard { drop, kept, gathered });
+            let addresses = match entry.addresses {
+                Some(all) => Some(all.into_iter().map(SavedAddress::read).collect::<Option<_>>()?),
+                None => None,
+            };
+            let GuardEntry { lowered_min, purged, targets, .. } = entry;
+            let guard =
+                SavedGuard { drop, kept, gathered, addresses, lowered_min, purged, targets };
+            rules.insert(rule.into(), guard);
         }
         Some(SavedGuards { rules, going_on: file.going_on.into_iter().map(Arc::from).collect() })
     }

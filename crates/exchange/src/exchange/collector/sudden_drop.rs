@@ -21,8 +21,6 @@ pub(super) struct SuddenDrop {
     pub(super) peaks: Vec<(usize, Duration)>,
     /// During a hold, the time at which the rule accepts the drop by itself.
     pub(super) held_until: Option<Duration>,
-    /// Whether an operator has accepted the drop.
-    pub(super) is_accepted: bool,
 }
 
 impl SuddenDrop {
@@ -42,7 +40,7 @@ impl SuddenDrop {
 
     /// Notes the present number, and returns whether the rule must keep its previous exports.
     pub(super) fn holds(&mut self, expect: Expect, count: usize, now: Duration) -> bool {
-        let is_over = self.is_accepted || self.held_until.is_some_and(|until| until <= now);
+        let is_over = self.held_until.is_some_and(|until| until <= now);
         if expect.max_drop.is_none() || is_over {
             *self = SuddenDrop::default();
         }
@@ -105,13 +103,5 @@ mod tests {
             (304, 8, false),
         ];
         check(&mut SuddenDrop::default(), &steps);
-    }
-
-    #[test]
-    fn accepted_drop_is_the_new_baseline() {
-        let mut drop = SuddenDrop::default();
-        check(&mut drop, &[(0, 10, false), (1, 2, true)]);
-        drop.is_accepted = true;
-        check(&mut drop, &[(2, 2, false), (3, 1, false), (4, 0, true)]);
     }
 }

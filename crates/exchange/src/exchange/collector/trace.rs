@@ -50,8 +50,8 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
     let mut collector = Collector::default();
     let collection = collector.step(Duration::ZERO, input);
     let program = collector.program_here(input.program);
-    let Collector { rules, occupied, .. } = &collector;
-    let context = Context::new(Duration::ZERO, &input, &program, rules, occupied);
+    let Collector { rules, local, .. } = &collector;
+    let context = Context::new(Duration::ZERO, &input, &program, rules, local);
     // Index the resources by kind and name. A search through all resources for each export would
     // take quadratic time.
     let made: BTreeMap<&ResourceId, &Collected> =

@@ -69,7 +69,7 @@ struct Line {
 }
 
 #[derive(Serialize, Deserialize)]
-struct SavedAddress {
+pub(in crate::exchange) struct SavedAddress {
     channel: String,
     kind: String,
     from: String,
@@ -98,12 +98,12 @@ enum Unreadable {
 }
 
 impl SavedAddress {
-    fn of(address: &Address) -> Self {
+    pub(in crate::exchange) fn of(address: &Address) -> Self {
         let Address { channel, kind, from, name } = address.clone();
         SavedAddress { channel, kind, from: from.to_string(), name }
     }
 
-    fn read(self) -> Option<Address> {
+    pub(in crate::exchange) fn read(self) -> Option<Address> {
         let SavedAddress { channel, kind, from, name } = self;
         Some(Address { channel, kind, from: HostName::parse(&from).ok()?, name })
     }

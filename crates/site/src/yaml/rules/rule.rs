@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
             "within" => rule.within = self.directory(key, value),
             "set" => {
                 let lead = format!("{lead}: `set`");
-                rule.set = setting::read(&lead, &self.of, value, Scope::Export, self.sink);
+                rule.set.extend(setting::read(&lead, &self.of, value, Scope::Export, self.sink));
             }
             "meta" => rule.meta = Arc::new(meta::read(value, self.sink)),
             "allow" => self.allow(rule, value),
@@ -331,10 +331,9 @@ impl<'a> Reader<'a> {
     fn expect(&mut self, rule: &mut FullRule, value: &Node) {
         let lead = format!("{}: `expect`", self.lead);
         let mut expect = Expect::default();
-        for Entry { key, value } in
-            expect::map(value, &lead, "with `min`, `max`, `max_drop` and `hold`", self.sink)
-                .unwrap_or_default()
-        {
+        let shape = "with `min`, `max`, `max_drop`, `hold` and `block`";
+        let entries = expect::map(value, &lead, shape, self.sink).unwrap_or_default();
+        for Entry { key, value } in entries {
             let number = |sink: &mut Findings| {
                 scalar::integer(&key.text, value, sink).map(|n| usize::try_from(n).ok())
             };
@@ -343,6 +342,12 @@ impl<'a> Reader<'a> {
                 "max" => number(self.sink).map(|n| n.map(|n| expect.max = Some(n))),
                 "max_drop" | "hold" => {
                     self.shrinking(&key.text, value, &mut expect);
+                    continue;
+                }
+                "block" => {
+                    if let Some(blocks) = scalar::boolean("block", value, self.sink) {
+                        rule.set.insert(FullRule::BLOCK.to_owned(), Value::Bool(blocks));
+                    }
                     continue;
                 }
                 name => {
@@ -356,6 +361,9 @@ impl<'a> Reader<'a> {
         }
         if expect.max.is_some_and(|max| max < expect.min) {
             self.say(value.span, "`max` must not be less than `min`");
+        }
+        if rule.blocks() && !entries.iter().any(|entry| &*entry.key.text == "min") {
+            self.say(value.span, "`block` needs `min`, the number of exports to wait for");
         }
         rule.expect = expect;
     }

@@ -181,11 +181,16 @@ fn rule_key(key: &str) -> Value {
                 "hold" => json!({"type": "string", "pattern": "^[0-9]+[smhd]$",
                     "description": "how long to keep the previous exports after their number has \
                          fallen by more than `max_drop`; default: `10m`"}),
+                "block" => reference(
+                    "bool",
+                    "if true, the resources after the rule wait until it has found `min` exports \
+                     for the first time; default: false",
+                ),
                 "min" => reference("int", "the minimum number of exports"),
                 _ => reference("int", "the maximum number of exports"),
             };
             json!({"anyOf": [{"type": "null"},
-                object(&["hold", "max", "max_drop", "min"], one, &[])],
+                object(&["block", "hold", "max", "max_drop", "min"], one, &[])],
                 "description": "limits for the number of exports; if they are violated, the rule \
                     keeps its previous exports"})
         }

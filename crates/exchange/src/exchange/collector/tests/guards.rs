@@ -1,6 +1,9 @@
 //! Tests the rules that hold back a change: after a sudden drop, across a restart, and while they
 //! lack an export.
 
+mod edits;
+mod first_results;
+
 use super::*;
 use crate::exchange::records::record::{Seal, Sealed};
 use quorate_resources::kind::str_field;
@@ -16,6 +19,7 @@ struct Host {
     collector: Collector,
     awaited: Vec<AwaitedExport>,
     accepted: Vec<Arc<str>>,
+    has_read: bool,
     last: Collection,
 }
 
@@ -26,6 +30,7 @@ impl Host {
             collector: Collector::default(),
             awaited: Vec::new(),
             accepted: Vec::new(),
+            has_read: true,
             last: Collection::default(),
         }
     }
@@ -44,7 +49,7 @@ impl Host {
         let site = self.site.site();
         let accepted = std::mem::take(&mut self.accepted);
         let input = Input {
-            known: KnownExports { now: true, once: true },
+            known: KnownExports { now: self.has_read, once: self.has_read },
             applied: &self.last.resources,
             awaited: &self.awaited,
             accepted: &accepted,
@@ -58,11 +63,17 @@ impl Host {
         str_field(&self.sees(second, hosts).resources.first()?.fields, "content")
     }
 
+    fn edit(&mut self, rule: &str) {
+        self.site.edit(Host::new(rule).site.program);
+    }
+
     /// Keeps only what an agent saves. The new clock is zero at this second of the old one.
     fn restart(&mut self, second: u64) {
         let last = std::mem::take(&mut self.last);
         let guards = last.guards.encode(START);
+        let results = self.collector.first_results.encode().unwrap();
         self.collector = Collector::new(last.pending_removals);
+        self.collector.first_results = FirstResults::decode(&results).unwrap();
         let start = START + Duration::from_secs(second);
         self.collector.resume_guards(SavedGuards::decode(&guards, start).unwrap());
     }
@@ -81,8 +92,8 @@ fn drop_in_several_steps_is_held_and_reported() {
     let mut host = guarded_list();
     assert_eq!(host.list(15, &["a"]), Some("a b "));
     let wanted = "XC08 rule `r` found 1 export instead of 4, and this drop exceeds `max_drop`; it \
-        keeps applying the 2 exports that it collected earlier. To accept the drop, run `quorate \
-        collect accept r`";
+        keeps applying the 2 exports that it collected earlier, so the entries of b stay. To \
+        accept the drop, run `quorate collect accept r`";
     assert_eq!(host.last.messages, [wanted]);
     assert_eq!(host.last.problems.held_rules, 1);
 }

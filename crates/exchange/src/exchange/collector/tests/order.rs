@@ -89,7 +89,7 @@ fn too_few_exports_keep_last_set() {
     assert_eq!(
         kept.messages,
         ["XC08 rule `r` expects at least 2 exports, but finds 1; it keeps applying the 2 exports \
-          that it collected earlier"]
+          that it collected earlier. To accept the drop, run `quorate collect accept r`"]
     );
     site.exports.push(lost);
     assert_eq!(site.run(), good, "the message ends when the export returns");
@@ -303,8 +303,8 @@ fn sudden_drop_keeps_last_set_until_timeout_or_acceptance() {
     assert_eq!(step(10, 0, &[]), (10, vec![], None, false));
     assert_eq!(step(5, 1, &[]), (5, vec![], None, false), "a drop by half is allowed");
     let wanted = "XC08 rule `r` found 1 export instead of 10, and this drop exceeds `max_drop`; it \
-        keeps applying the 5 exports that it collected earlier. To accept the drop, run `quorate \
-        collect accept r`";
+        keeps applying the 5 exports that it collected earlier, so the entries of web1 stay. To \
+        accept the drop, run `quorate collect accept r`";
     assert_eq!(step(1, 2, &[]), (5, vec![wanted.to_owned()], Some(62), true));
     assert_eq!(step(1, 61, &[]).0, 5);
     assert_eq!(step(1, 62, &[]), (1, vec![], None, false), "the set was kept for a minute");

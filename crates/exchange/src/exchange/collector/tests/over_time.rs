@@ -511,7 +511,7 @@ fn edited_file_ends_every_wait_at_once() {
 }
 
 #[test]
-fn sudden_drop_is_held_through_edit_if_rule_takes_the_same() {
+fn sudden_drop_is_held_through_an_edit() {
     const HELD: &str = "rule: r, expect: {max_drop: 50%, hold: 1m}";
     let taken = |edited: &str, beside: &str| {
         let mut agent = Agent::new(HELD);
@@ -528,8 +528,8 @@ fn sudden_drop_is_held_through_edit_if_rule_takes_the_same() {
     let sets = "rule: r, set: {mode: \"0600\"}, expect: {max_drop: 50%, hold: 1m}";
     assert_eq!(taken(sets, ""), (3, Some(61_000)), "same selection, different resources");
     let asks = "rule: r, where: {name: \"*\"}, expect: {max_drop: 50%, hold: 1m}";
-    assert_eq!(taken(asks, ""), (1, None), "another rule has no set yet");
-    assert_eq!(taken("rule: s, expect: {max_drop: 50%, hold: 1m}", ""), (1, None));
+    assert_eq!(taken(asks, ""), (3, Some(61_000)), "another selection");
+    assert_eq!(taken("rule: s, expect: {max_drop: 50%, hold: 1m}", ""), (3, Some(61_000)));
 }
 
 #[test]

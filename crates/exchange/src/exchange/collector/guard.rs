@@ -1,0 +1,336 @@
+//! Enforces `expect`: a rule whose result has a surprising size keeps its last accepted exports.
+//!
+//! It does not matter why the result has shrunk, so the guard also keeps exports that the rule no
+//! longer selects. But it never stands in the way of a revocation:
+//! - The policy, a decommission and the export's `to` apply to the kept exports too.
+//! - A rule that [grants access](grants_access) keeps no export that it has deselected.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::hold::last_set;
+use super::judgements::{Judged, Judgements, selected};
+use super::messages::accept_command;
+use super::saved_guards::SavedGuard;
+use super::sudden_drop::SuddenDrop;
+use super::{Candidate, CompiledRule, Context, Message};
+use crate::exchange::{Address, Export, ReasonCode};
+use quorate_base::ident::{HostName, counted, listed};
+use quorate_base::spec::FullRule;
+use quorate_base::spec::rule::{Expect, Gone};
+use quorate_resources::kind::{self, Power};
+
+/// How many kept hosts a message names.
+const NAMED_HOSTS_MAX: usize = 20;
+
+/// The state of one rule's `expect`.
+#[derive(Clone, Default)]
+pub(super) struct Guard {
+    drop: SuddenDrop,
+    /// The exports of the rule's last result. They are noted even without `expect`, because one
+    /// edit can add the guard and shrink the result.
+    accepted: Option<Vec<Arc<Export>>>,
+    /// With `expect`, their addresses. Outside a hold, only these are saved.
+    addresses: Option<Arc<[Address]>>,
+    /// What the rule makes of `accepted` now.
+    judgements: Judgements,
+    is_violated: bool,
+    /// Whether the violation is one that an operator can accept.
+    has_shrunk: bool,
+    /// Whether an operator has just done so.
+    is_overruled: bool,
+    /// Replaces `min` after an operator has accepted fewer exports, and rises as they return.
+    lowered_min: Option<usize>,
+}
+
+/// A rule whose `expect` setting is violated.
+pub(super) struct Violation {
+    rule: Arc<CompiledRule>,
+    /// What is wrong. `None` while the rule's exports are not all known.
+    problem: Option<Problem>,
+    /// The earlier exports that the rule keeps using. With `None`, it keeps its resources.
+    pub(super) kept: Option<Vec<Judged>>,
+    /// The hosts of the earlier exports that the rule no longer finds.
+    pub(super) kept_hosts: BTreeSet<HostName>,
+}
+
+enum Problem {
+    TooFew { found: usize, min: usize },
+    TooMany { found: usize, max: usize },
+    SuddenDrop { found: usize, before: usize },
+}
+
+/// Whether an operator who deselects a host may mean to take a right away from it.
+fn grants_access(rule: &FullRule) -> bool {
+    let gathered = rule.gather.as_ref().map(|gather| gather.id.kind());
+    let mut kinds = rule.kinds.iter().map(String::as_str).chain(gathered).filter_map(kind::find);
+    rule.gone == Gone::Remove || kinds.any(|kind| kind.power() == Power::Powerful)
+}
+
+impl Guard {
+    pub(super) fn resume(saved: &SavedGuard) -> Self {
+        let is_violated = !saved.kept.is_empty();
+        Guard {
+            drop: saved.drop.clone(),
+            accepted: is_violated.then(|| saved.kept.clone()),
+            addresses: saved.addresses.clone(),
+            is_violated,
+            lowered_min: saved.lowered_min,
+            ..Guard::default()
+        }
+    }
+
+    pub(super) fn to_save(&self) -> SavedGuard {
+        SavedGuard {
+            drop: self.drop.clone(),
+            kept: self.kept().to_vec(),
+            addresses: self.addresses.clone(),
+            lowered_min: self.lowered_min,
+            ..SavedGuard::default()
+        }
+    }
+
+    /// The earlier exports that the rule applies instead of the present ones.
+    pub(super) fn kept(&self) -> &[Arc<Export>] {
+        match &self.accepted {
+            Some(accepted) if self.is_violated => accepted,
+            _ => &[],
+        }
+    }
+
+    pub(super) fn held_until(&self) -> Option<Duration> {
+        self.drop.held_until
+    }
+
+    pub(super) fn judge_again(&mut self) {
+        self.judgements = Judgements::default();
+    }
+
+    pub(super) fn can_be_overruled(&self) -> bool {
+        self.has_shrunk || self.drop.held_until.is_some()
+    }
+
+    pub(super) fn overrule(&mut self) {
+        self.is_overruled = self.can_be_overruled();
+    }
+
+    /// Whether a result of this size would pass.
+    pub(super) fn tolerates(&self, expect: Expect, count: usize, now: Duration) -> bool {
+        self.outside_range(expect, count).is_none() && !self.drop.is_too_low(expect, count, now)
+    }
+
+    /// Like [`Guard::check`], while exports are missing, so that their number means nothing yet.
+    pub(super) fn check_incomplete(
+        &mut self,
+        rule: &Arc<CompiledRule>,
+        found: Vec<Arc<Export>>,
+        now: Duration,
+    ) -> Option<Violation> {
+        let expect = rule.declared.expect;
+        if !self.tolerates(expect, found.len(), now) {
+            let rule = Arc::clone(rule);
+            return Some(Violation {
+                rule,
+                problem: None,
+                kept: None,
+                kept_hosts: BTreeSet::new(),
+            });
+        }
+        if rule.gather.is_none() && !found.is_empty() {
+            self.accept(expect, found);
+        }
+        None
+    }
+
+    /// Accepts the exports that the rule with the index `at` has found, or keeps the earlier ones.
+    pub(super) fn check(
+        &mut self,
+        context: &Context<'_>,
+        at: usize,
+        rule: &Arc<CompiledRule>,
+        found: Vec<Arc<Export>>,
+    ) -> Option<Violation> {
+        let expect = rule.declared.expect;
+        let Some(problem) = self.count(expect, found.len(), context.now) else {
+            self.accept(expect, found);
+            return None;
+        };
+        self.is_violated = true;
+        self.has_shrunk = !matches!(problem, Problem::TooMany { .. });
+        let has_revoked = self.revise_accepted(context, &rule.declared, &found);
+
+        let mut kept = None;
+        if let Some(accepted) = &self.accepted {
+            self.judgements.update(accepted, |export| context.judge_kept(at, rule, export));
+            let usable: Vec<Judged> = selected(self.judgements.all(), at).cloned().collect();
+            // A policy with a mistake must not empty the list that the guard protects.
+            if !usable.is_empty() || accepted.is_empty() || has_revoked {
+                kept = Some(usable);
+            }
+        }
+
+        let mut missing: BTreeSet<&Address> = match &kept {
+            Some(kept) => kept.iter().map(|(export, _)| &export.address).collect(),
+            None => self.addresses.iter().flat_map(|all| all.iter()).collect(),
+        };
+        for export in &found {
+            missing.remove(&export.address);
+        }
+        let kept_hosts = missing.into_iter().map(|address| address.from.clone()).collect();
+        Some(Violation { rule: Arc::clone(rule), problem: Some(problem), kept, kept_hosts })
+    }
+
+    /// Notes the present number of exports, and says how it violates `expect`.
+    fn count(&mut self, expect: Expect, found: usize, now: Duration) -> Option<Problem> {
+        if std::mem::take(&mut self.is_overruled) {
+            self.drop = SuddenDrop::default();
+            self.lowered_min = Some(found);
+        } else if expect.max_drop.is_some() && self.drop == SuddenDrop::default() {
+            self.drop.applied = self.accepted.as_ref().map_or(0, Vec::len);
+        }
+        self.lowered_min = self.lowered_min.map(|min| min.max(found)).filter(|it| *it < expect.min);
+
+        let problem = self.outside_range(expect, found);
+        if problem.is_none() && self.drop.holds(expect, found, now) {
+            return Some(Problem::SuddenDrop { found, before: self.drop.baseline(now) });
+        }
+        problem
+    }
+
+    fn outside_range(&self, expect: Expect, found: usize) -> Option<Problem> {
+        if found < expect.min && self.lowered_min.is_none_or(|min| found < min) {
+            return Some(Problem::TooFew { found, min: expect.min });
+        }
+        expect.max.filter(|max| found > *max).map(|max| Problem::TooMany { found, max })
+    }
+
+    /// Finds the accepted exports again after a restart, and takes the revoked ones out. Returns
+    /// whether there were any of those.
+    fn revise_accepted(
+        &mut self,
+        context: &Context<'_>,
+        rule: &FullRule,
+        found: &[Arc<Export>],
+    ) -> bool {
+        let mut is_whole = true;
+        let mut exports = match (self.accepted.take(), &self.addresses) {
+            (Some(accepted), _) => accepted,
+            (None, Some(addresses)) => {
+                is_whole = addresses.iter().all(|address| context.export_at(address).is_some());
+                addresses.iter().filter_map(|address| context.export_at(address)).cloned().collect()
+            }
+            (None, None) => return false,
+        };
+
+        let count = exports.len();
+        if grants_access(rule) {
+            let is_selected = |export: &Arc<Export>| {
+                context.selecting(export, true).iter().any(|other| other.name() == rule.id)
+            };
+            exports.retain(|export| {
+                is_selected(export) && context.export_at(&export.address).is_none_or(is_selected)
+            });
+        }
+        let has_revoked = exports.len() < count;
+        // Nothing is left to protect, and the new exports are better than none.
+        if has_revoked && exports.is_empty() && self.has_shrunk {
+            exports = found.to_vec();
+        }
+
+        if is_whole || has_revoked {
+            self.remember(rule.expect, exports);
+        }
+        has_revoked
+    }
+
+    fn accept(&mut self, expect: Expect, exports: Vec<Arc<Export>>) {
+        self.remember(expect, exports);
+        self.is_violated = false;
+        self.has_shrunk = false;
+    }
+
+    fn remember(&mut self, expect: Expect, exports: Vec<Arc<Export>>) {
+        let addresses = || exports.iter().map(|export| &export.address);
+        if expect == Expect::default() {
+            self.addresses = None;
+        } else if self.addresses.as_ref().is_none_or(|known| known.iter().ne(addresses())) {
+            self.addresses = Some(addresses().cloned().collect());
+        }
+        self.accepted = Some(exports);
+    }
+}
+
+impl Violation {
+    pub(super) fn rule(&self) -> &Arc<str> {
+        &self.rule.declared.id
+    }
+
+    pub(super) fn is_reported(&self) -> bool {
+        self.problem.is_some()
+    }
+
+    /// Gives a rule without usable earlier exports its previous resources, and reports the problem.
+    pub(super) fn enforce(
+        &self,
+        context: &Context<'_>,
+        candidates: &mut Vec<Candidate>,
+        messages: &mut Vec<Message>,
+    ) {
+        let count = self.kept.as_ref().map(Vec::len).unwrap_or_else(|| {
+            let last = last_set(context, &self.rule);
+            let count = last.len();
+            candidates.retain(|one| !one.is_of(&self.rule.declared));
+            candidates.extend(last);
+            count
+        });
+        if let Some(problem) = &self.problem {
+            messages.push(Message::new(ReasonCode::Xc08, &self.describe(problem, count)));
+        }
+    }
+
+    /// `count` is the number of kept exports or resources.
+    fn describe(&self, problem: &Problem, count: usize) -> String {
+        let exports = |count: &usize| counted(*count, "export");
+        let finding = match problem {
+            Problem::TooFew { found, min } => {
+                format!("expects at least {}, but finds {found}", exports(min))
+            }
+            Problem::TooMany { found, max } => {
+                format!("expects at most {}, but finds {found}", exports(max))
+            }
+            Problem::SuddenDrop { found, before } => format!(
+                "found {} instead of {before}, and this drop exceeds `max_drop`",
+                exports(found)
+            ),
+        };
+        let effect = match count {
+            0 => "it applies nothing".to_owned(),
+            _ if self.kept.is_none() && self.rule.gather.is_some() => {
+                "it keeps the resource that it gathered earlier".to_owned()
+            }
+            1 => "it keeps applying the export that it collected earlier".to_owned(),
+            _ => format!("it keeps applying the {count} exports that it collected earlier"),
+        };
+        let mut text = format!("{} {finding}; {effect}", self.rule.declared.mention());
+
+        let mut hosts: Vec<String> = self.kept_hosts.iter().map(ToString::to_string).collect();
+        if hosts.len() > NAMED_HOSTS_MAX {
+            let others = hosts.split_off(NAMED_HOSTS_MAX).len();
+            hosts.push(format!("{others} more"));
+        }
+        if !hosts.is_empty() {
+            text += &format!(", so the entries of {} stay", listed(&hosts));
+        }
+
+        let is_drop = match problem {
+            Problem::TooFew { .. } => count > 0 || !hosts.is_empty(),
+            Problem::TooMany { .. } => false,
+            Problem::SuddenDrop { .. } => true,
+        };
+        if is_drop {
+            text += &format!(". To accept the drop, run {}", accept_command(self.rule()));
+        }
+        text
+    }
+}
