@@ -1,5 +1,7 @@
 //! `quorate check FILE` lists all mistakes in a graph file, or in the directory of a site.
 
+mod deadlocks;
+
 use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -113,6 +115,7 @@ fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
             program.as_ref().filter(|_| !found.iter().any(Diagnostic::is_error)),
             &any_host(),
         ));
+        found.extend(program.iter().flat_map(|program| deadlocks::of_graph(program, &any_host())));
         diag::sort(&mut found);
         findings.add(
             None,
@@ -171,11 +174,14 @@ fn check_site<'h>(
     if !source.export_mistakes().is_empty() {
         return findings.add(None, &reading.sources, source.export_mistakes());
     }
-    let mut hosts = hosts.peekable();
-    if hosts.peek().is_none() && is_alone {
+    let hosts: Vec<&Listed> = hosts.collect();
+    if source.has_blocking_rule() {
+        findings.add(None, &reading.sources, &deadlocks::of_site(&source, &hosts, is_alone));
+    }
+    if hosts.is_empty() && is_alone {
         warn_for_named_hosts(&source, findings);
     }
-    if hosts.peek().is_none() && source.needs().abilities.contains(&Ability::Undo) {
+    if hosts.is_empty() && source.needs().abilities.contains(&Ability::Undo) {
         let host = expand::Host { me: &any_host(), facts: &Facts::default(), private: None };
         let program = source.for_host(host, memo).program;
         findings.add(None, &reading.sources, &misordered_sets(program.as_deref(), host.me));

@@ -10,6 +10,7 @@ mod elsewhere;
 mod hosts;
 mod jobs;
 mod killing;
+mod lasting_rules;
 mod losing;
 mod mcl;
 mod planning;

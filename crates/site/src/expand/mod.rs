@@ -9,6 +9,7 @@
 //! | `read`, `declaration`, `form` | compile the files, their declarations and their texts |
 //! | `variables`, `inherited` | compile the values of variables, overrides and parameters |
 //! | `hosts` | groups, and the key `hosts` |
+//! | `samples` | invents hosts for the checks that have no cluster |
 //! | `values`, `evaluate` | the variables of a host; one template with its secrets and outputs |
 //! | `masks` | the open parts of a value that has secrets |
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
@@ -43,6 +44,7 @@ mod masks;
 pub mod mcl;
 mod patch;
 mod read;
+mod samples;
 mod undo_keys;
 mod values;
 mod variables;
@@ -57,6 +59,7 @@ pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub use self::read::role_of_path;
 pub use self::read::{ROLE_KEYS, SITE_KEYS};
+pub use self::samples::SampleHosts;
 pub use self::variables::OVERRIDE_KEYS;
 pub use self::walk::Memo;
 use quorate_base::diag::{Diagnostic, Sources, Span};
