@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 66] = [
+const GOALS: [(&str, usize, Goal); 67] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -72,6 +72,7 @@ const GOALS: [(&str, usize, Goal); 66] = [
     ("many-exports publish", 10_000, goal("G15", 1000.0, Some(2.3))),
     ("many-exports unchanged", 10_000, goal("G15", 200.0, Some(3.0))),
     ("one-change last p50", 100, goal("G14", 15.0, Some(3.0))),
+    ("large-graph", ANY, goal("cost", 1.5, None)),
     ("one-change cold", ANY, goal("cold", 2000.0, None)),
     // ext4 without a journal counts 32 KiB for one synced line and one small file.
     ("one-change disk", ANY, goal("disk", 64.0, None)),

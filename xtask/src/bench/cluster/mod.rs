@@ -64,6 +64,7 @@ pub(super) struct Options {
     ///   export           an export reaches other hosts
     ///   many-exports     one host has many exports
     ///   one-change       a single change among ten thousand exports
+    ///   large-graph      the cost of a changed export among 5,000 resources
     ///   containers       an export reaches another container (optional)
     ///
     /// Rows of `bench site`:

@@ -8,6 +8,7 @@
 
 mod baseline;
 mod containers;
+mod large_graph;
 mod many_exports;
 mod members;
 mod one_change;
@@ -47,10 +48,11 @@ type Measure = fn(&mut Bench) -> anyhow::Result<()>;
 
 /// For each row of the result table: its name, whether it is measured by default, and the function
 /// that measures it. Rows that need a container engine must be selected with `--rows`.
-const ROWS: [(&str, bool, Measure); 4] = [
+const ROWS: [(&str, bool, Measure); 5] = [
     ("export", true, to_other_hosts::to_other_hosts),
     ("many-exports", true, many_exports::of_one_host),
     ("one-change", true, one_change::among_many),
+    ("large-graph", true, large_graph::cost_of_a_change),
     ("containers", false, containers::from_one_to_another),
 ];
 
