@@ -5,13 +5,11 @@ WORKDIR /work
 COPY . .
 RUN cargo build --release --locked --bin quorate
 
-FROM docker.io/library/busybox:1-glibc AS shell
-
+# Both stages have the same Debian, because a program needs a C library at least as new as that of its build.
 FROM docker.io/library/debian:bookworm-slim
-RUN apt-get update && apt-get install -y --no-install-recommends etcd-server etcd-client \
+RUN apt-get update && apt-get install -y --no-install-recommends busybox etcd-server etcd-client \
     && rm -rf /var/lib/apt/lists/* \
     && mkdir -p /etc/quorate /var/lib/quorate && echo "graph: site" >/etc/quorate/site.yaml
-COPY --from=shell /bin/busybox /bin/busybox
 # Adds links for busybox's commands, but keeps existing programs of the same name.
 RUN busybox --install -s /bin
 COPY --from=build /work/target/release/quorate /usr/bin/quorate

@@ -253,9 +253,12 @@ fn render(preset: &Preset) -> anyhow::Result<String> {
 /// these links too.
 const LINKS: &str = "RUN busybox --install -s /bin";
 
+/// The release of Debian that each image in the Dockerfile must name.
+const RELEASE: &str = "bookworm";
+
 /// Checks the Dockerfile without building it, since a build would need access to a registry. The
 /// Dockerfile must create the busybox links and set the same labels as the toolkit's image. The
-/// sources of its `COPY` lines must exist.
+/// sources of its `COPY` lines must exist, and all stages must have the same C library.
 fn lint(path: &PathBuf) -> anyhow::Result<()> {
     let text = std::fs::read_to_string(path)
         .map_err(|e| Exit::error(Exit::FAILED, format!("{}: {e}", shown(path))))?;
@@ -275,6 +278,9 @@ fn problems(text: &str, exists: &impl Fn(&str) -> bool) -> Vec<String> {
     for line in text.lines() {
         let words: Vec<&str> = line.split_whitespace().collect();
         match words.as_slice() {
+            ["FROM", image, ..] if !image.contains(RELEASE) => {
+                wrong.push(format!("{image} may have another C library than {RELEASE}"));
+            }
             ["COPY", first, ..] if first.starts_with("--from=") => {}
             ["COPY", sources @ .., _target] => {
                 let missing = sources.iter().filter(|source| !exists(source));
@@ -348,13 +354,14 @@ mod tests {
     #[test]
     fn dockerfile_mistakes_are_reported() {
         let exists = |source: &str| source == "src";
-        let good = "FROM x\nCOPY --from=build /a /b\nCOPY src .\nRUN busybox --install -s /bin\n\
-                    LABEL dev.quorate.schema=1\n";
+        let good = "FROM x:bookworm\nCOPY --from=build /a /b\nCOPY src .\n\
+                    RUN busybox --install -s /bin\nLABEL dev.quorate.schema=1\n";
         assert_eq!(problems(good, &exists), Vec::<String>::new());
-        let bad = "FROM x\nCOPY src gone .\nLABEL dev.quorate.schema=2\n";
+        let bad = "FROM busybox:1-glibc\nCOPY src gone .\nLABEL dev.quorate.schema=2\n";
         assert_eq!(
             problems(bad, &exists),
             [
+                "busybox:1-glibc may have another C library than bookworm",
                 "COPY of gone, which does not exist",
                 "no RUN busybox --install -s /bin",
                 "no LABEL dev.quorate.schema=1"
