@@ -42,11 +42,34 @@ pub(super) async fn own_graph() -> Result<Option<String>, CommandError> {
     }
     let (path, _) = GRAPH;
     let Ok(text) = fs::read_to_string(path) else { return Ok(None) };
-    let program =
-        quorate_site::yaml::parse(&text).0.filter(|_| !quorate_site::expand::is_site(&text));
-    let is_empty =
-        program.is_some_and(|program| program.resources.is_empty() && program.collect.is_empty());
-    Ok((!is_empty).then(|| format!("{path} has resources")))
+    Ok(content_of_graph(&text).map(|content| format!("{path} {content}")))
+}
+
+/// Says what a graph file has, unless it has nothing that a deploy would replace.
+fn content_of_graph(text: &str) -> Option<&'static str> {
+    if text.trim_start_matches('\u{feff}').lines().all(declares_nothing) {
+        return None;
+    }
+    if quorate_site::expand::is_site(text) {
+        return Some("has a site");
+    }
+    match quorate_site::yaml::parse(text).0 {
+        None => Some("has text that is no valid graph"),
+        Some(program) if !program.resources.is_empty() => Some("has resources"),
+        Some(program) if !program.collect.is_empty() => Some("has collect rules"),
+        Some(_) => None,
+    }
+}
+
+/// Whether a line may be left in an emptied file. The agent's parser rejects most such files.
+fn declares_nothing(line: &str) -> bool {
+    let is_empty = |value: &str| ["", "{}", "[]", "~", "null"].contains(&value.trim());
+    let line = line.split('#').next().unwrap_or_default();
+    match line.split_once(':') {
+        Some(("language" | "graph", _)) => true,
+        Some((_, value)) => is_empty(value),
+        None => is_empty(line.trim_start_matches("---").trim_start_matches("...")),
+    }
 }
 
 /// Whether the agent runs a graph file with resources, or has done so in its cluster.
@@ -68,7 +91,9 @@ pub(super) async fn install() -> Result<(), CommandError> {
         put(UNIT, include_bytes!("../../../packaging/quorate.service"), 0o644)?;
     }
     let (path, first_content) = GRAPH;
-    if !Path::new(path).exists() {
+    // Outside a cluster, the service runs this file again, and would not start with a blank one.
+    let is_blank = fs::read(path).is_ok_and(|bytes| bytes.trim_ascii().is_empty());
+    if is_blank || !Path::new(path).exists() {
         put(path, first_content.as_bytes(), 0o644)?;
     }
     Ok(reload().await?)
@@ -115,5 +140,30 @@ impl Before {
             drop(systemctl("start").await);
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn emptied_graph_file_is_no_obstacle() {
+        let site = "language: 3\ngraph: site\nresources:\n  file: []\nroles: # none\n";
+        for text in ["", "\n", "\u{feff} \r\n", "# a: b\n", "---\n", "--- {}\n...\n", site, GRAPH.1]
+        {
+            assert_eq!(content_of_graph(text), None, "{text:?}");
+        }
+    }
+
+    #[test]
+    fn content_of_a_graph_file_is_named() {
+        for (text, content) in [
+            ("graph: g\nresources:\n  noop:\n  - name: a\n", "has resources"),
+            ("language: 3\ngraph: g\nroles:\n- web\n", "has a site"),
+            ("graph: g\nresources: [\n", "has text that is no valid graph"),
+        ] {
+            assert_eq!(content_of_graph(text), Some(content), "{text:?}");
+        }
     }
 }
