@@ -34,6 +34,8 @@ const WITH_SITES: &str = "4c59ce8.tar.xz";
 const WITH_LEDGER: &str = "bb5c221.tar.xz";
 /// The last version that saved its collected exports as one object. Its archive also has a client.
 const WITH_CLIENT: &str = "847d61e.tar.xz";
+/// The first version that unpacks an `archive`. It has a client too.
+const WITH_ARCHIVE: &str = "ea7bfaa.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -199,7 +201,26 @@ fn ledger_of_released_version_opens_and_undoes() {
     if !has_xz() {
         return support::skip("some tests need xz");
     }
-    let sample = Sample::start(WITH_LEDGER, &["empty"]);
+    open_and_undo(WITH_LEDGER).stop();
+}
+
+/// The archive has created one file, and replaced another.
+#[test]
+#[ignore = "needs etcd, needs xz"]
+fn unpacked_archive_of_released_version_opens_and_undoes() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    let sample = open_and_undo(WITH_ARCHIVE);
+    let app = Path::new(FILES).join("app");
+    assert!(!app.join("bin/run").exists());
+    assert_eq!(fs::read_to_string(app.join("notes")).expect("a file").trim_end(), "mine");
+    sample.stop();
+}
+
+/// Checks a sample with a ledger, and deploys its site without the resources that can be undone.
+fn open_and_undo(archive: &str) -> Sample {
+    let sample = Sample::start(archive, &["empty"]);
     let Sample { agent, site, .. } = &sample;
     agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
     sample.is_whole();
@@ -210,8 +231,9 @@ fn ledger_of_released_version_opens_and_undoes() {
     assert_eq!(new["deploys"], old["deploys"]);
 
     let text = site.read("site/site.yaml").expect("the site");
-    let leaves =
-        |line: &str| ["  exec:", "  setting:", "/replaced,"].iter().any(|it| line.contains(it));
+    let leaves = |line: &str| {
+        ["  archive:", "  exec:", "  setting:", "/replaced,"].iter().any(|it| line.contains(it))
+    };
     let lines: Vec<&str> = text.lines().filter(|line| !leaves(line)).collect();
     site.write("site/site.yaml", &lines.join("\n"));
     site.ask(&["deploy", &site.fill("DIR/site")]).exits(0);
@@ -219,7 +241,7 @@ fn ledger_of_released_version_opens_and_undoes() {
     assert_eq!(file("mark"), None);
     assert!(file("app.ini").expect("a file").contains("port = 1\n"));
     assert_eq!(file("replaced").expect("a file").trim_end(), "original");
-    sample.stop();
+    sample
 }
 
 #[test]
@@ -240,7 +262,12 @@ fn saved_exports_of_released_client_open_without_the_store() {
     if !has_xz() {
         return support::skip("some tests need xz");
     }
-    let (site, _lock) = install(WITH_CLIENT);
+    write_list_from_saved_exports(WITH_CLIENT);
+    write_list_from_saved_exports(WITH_ARCHIVE);
+}
+
+fn write_list_from_saved_exports(archive: &str) {
+    let (site, _lock) = install(archive);
     let list = Path::new(FILES).join("list");
     let wanted = fs::read_to_string(&list).expect("the stored list");
     fs::remove_file(&list).expect("the stored list");
@@ -287,7 +314,7 @@ fn released_commands_flags_and_variables_exist() {
         return support::skip("some tests need xz");
     }
     let stored = |archive| unpack(archive).read("out/help.txt").expect("the stored help");
-    let old = [FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER, WITH_CLIENT].map(stored);
+    let old = [FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER, WITH_CLIENT, WITH_ARCHIVE].map(stored);
     let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for section in old.iter().flat_map(|help| help.split("## quorate").skip(1)) {
         let (command, text) = section.split_once('\n').expect("a heading");
