@@ -101,7 +101,9 @@ fn failed_restore_and_recovery_change_nothing() {
     );
     fs::write(&broken, script).unwrap();
     fs::set_permissions(&broken, PermissionsExt::from_mode(0o755)).unwrap();
-    std::os::unix::fs::symlink(etcd().with_file_name("etcdctl"), host.path("etcdctl")).unwrap();
+    for tool in ["etcdctl", "etcdutl"] {
+        std::os::unix::fs::symlink(etcd().with_file_name(tool), host.path(tool)).unwrap();
+    }
     let read = |name: &str| fs::read(host.state().join(name)).unwrap();
     let state = || ["identity.json", "members.json", "etcd/member/snap/db"].map(read);
     let before = state();

@@ -176,7 +176,10 @@ fn only_member_keeps_its_damaged_data() {
     // So append enough records behind the damaged ones.
     Writer::start(&[&host]).end();
     kill(&host, &mut agent);
-    flip(&log_of(&host), 300, 97, 4_000);
+    // Damage only the content of a record. Newer versions take a wrong length for such a write too.
+    let log = fs::read(log_of(&host)).expect("a test's own file");
+    let key = log.windows(9).position(|bytes| bytes == b"/quorate/").expect("a key") as u64;
+    flip(&log_of(&host), key, 1, key + 9);
     let damaged = fs::read(log_of(&host)).expect("a test's own file");
     let agent = host.start(&[]);
     let reason = format!(

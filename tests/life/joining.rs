@@ -68,7 +68,8 @@ fn hosts_with_the_same_seed_form_a_cluster() {
 fn stand_in(host: &Host, does: &str) -> PathBuf {
     let path = host.folder().join("etcd");
     let text = format!(
-        "#!/bin/sh\nif [ \"$1\" = --version ]; then echo 'etcd Version: 3.4.23'; exit; fi\n{does}\n"
+        "#!/bin/sh\n[ \"$1\" = --version ] && exec '{}' --version\n{does}\n",
+        etcd().display()
     );
     fs::write(&path, text).expect("a script");
     fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("a script");

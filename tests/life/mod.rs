@@ -13,6 +13,7 @@ mod losing;
 mod lost_options;
 mod moving;
 mod names;
+mod newer_etcd;
 mod pairs;
 mod refusals;
 mod stopping;

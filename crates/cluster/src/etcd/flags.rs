@@ -15,7 +15,7 @@ const INSTANCE: usize = 8;
 
 /// etcd trims the log in its memory after this many writes, and then keeps this many entries. An
 /// entry can be 500 KiB of a deploy. A member that misses more entries gets the whole database.
-const LOG_ENTRIES: &str = "250";
+pub(crate) const LOG_ENTRIES: &str = "250";
 
 /// A version of etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,6 +41,11 @@ impl Version {
             digits.get(..end)?.parse().ok()
         };
         Some(Version { major: next()?, minor: next()?, patch: next()? })
+    }
+
+    /// The major and the minor version, such as `3.5`.
+    pub fn series(self) -> String {
+        format!("{}.{}", self.major, self.minor)
     }
 
     /// Whether an etcd of this version can join a cluster. `oldest` is the lowest etcd version in

@@ -1,5 +1,5 @@
 //! Reads the member ID, the cluster ID and the last committed position from etcd's write-ahead log.
-//! The entries themselves are not read.
+//! Of the entries themselves, only the format is read.
 
 /// How many bytes at the start of a log are read.
 pub const HEAD: u64 = 512;
@@ -25,6 +25,10 @@ pub struct WalEnd {
 
 /// The record type that holds the member ID and the cluster ID.
 const METADATA: u64 = 1;
+/// The record type that holds an entry.
+const ENTRY: u64 = 2;
+/// The record type that says up to which entry etcd has taken a snapshot.
+const SNAPSHOT: u64 = 5;
 /// The record type that holds the raft state. Every log has such a record near its start.
 const STATE: u64 = 3;
 /// To find the member ID and the cluster ID, [`owner`] reads up to this many records from the start
@@ -43,6 +47,44 @@ pub fn end(log: &[u8]) -> Option<WalEnd> {
     let state = of_kind(records(log), STATE).last()?;
     let number = |at| field(state, at).map_or(0, |field| field.number);
     Some(WalEnd { term: number(1), index: number(3) })
+}
+
+/// The entries that etcd would replay at its next start: those after its last snapshot.
+#[derive(Default)]
+pub struct Replay {
+    snapshot: u64,
+    first_entry: Option<u64>,
+    last_v2_entry: u64,
+}
+
+impl Replay {
+    /// Reads one file of the log. The newest file comes first.
+    pub fn add(&mut self, log: &[u8]) {
+        let number = |message, at| field(message, at).map_or(0, |field| field.number);
+        for snapshot in of_kind(records(log), SNAPSHOT) {
+            self.snapshot = self.snapshot.max(number(snapshot, 1));
+        }
+        for entry in of_kind(records(log), ENTRY) {
+            let index = number(entry, 3);
+            self.first_entry = Some(self.first_entry.map_or(index, |first| first.min(index)));
+
+            // An entry of type 0 has a request. Only one of the API v2 uses its second field.
+            let request = field(entry, 4).filter(|_| number(entry, 1) == 0);
+            if request.is_some_and(|request| field(request.bytes, 2).is_some()) {
+                self.last_v2_entry = self.last_v2_entry.max(index);
+            }
+        }
+    }
+
+    /// Whether the older files have nothing to replay.
+    pub fn is_complete(&self) -> bool {
+        self.first_entry.is_some_and(|first| first <= self.snapshot)
+    }
+
+    /// Whether an entry has the format of the API v2.
+    pub fn has_v2_entry(&self) -> bool {
+        self.last_v2_entry > self.snapshot
+    }
 }
 
 /// Returns the contents of all records of the given type.
@@ -71,14 +113,14 @@ fn records(mut log: &[u8]) -> impl Iterator<Item = &[u8]> {
 
 /// The value of one field in a protobuf message: a number or a byte string, depending on the
 /// field's wire type.
-struct Field<'a> {
-    number: u64,
+pub(super) struct Field<'a> {
+    pub(super) number: u64,
     bytes: &'a [u8],
 }
 
 /// Returns the field with the number `wanted` from a protobuf message. The parser supports only
 /// numbers (varints) and byte strings, and returns `None` when it meets another wire type.
-fn field(mut message: &[u8], wanted: u64) -> Option<Field<'_>> {
+pub(super) fn field(mut message: &[u8], wanted: u64) -> Option<Field<'_>> {
     loop {
         let (tag, rest) = varint(message)?;
         let (number, rest) = varint(rest)?;
@@ -165,5 +207,23 @@ mod tests {
             }
         }
         assert_eq!(owner(&[0xff; 64]), None);
+    }
+
+    #[test]
+    fn v2_entry_counts_until_a_snapshot_covers_it() {
+        let entry = |kind, index, tag| record(2, &[0x08, kind, 0x18, index, 0x22, 2, tag, 0]);
+        let older = [entry(0, 4, 0x22), entry(0, 5, 0x12)].concat();
+        for (snapshot, is_replayed) in [(4, true), (5, false)] {
+            let change_of_members = entry(1, 7, 0x10);
+            let mut replay = Replay::default();
+            replay.add(
+                &[entry(0, 6, 0x22), record(5, &[0x08, snapshot]), change_of_members].concat(),
+            );
+            assert!(!replay.is_complete() && !replay.has_v2_entry());
+
+            replay.add(&older);
+            assert!(replay.is_complete());
+            assert_eq!(replay.has_v2_entry(), is_replayed, "{snapshot}");
+        }
     }
 }

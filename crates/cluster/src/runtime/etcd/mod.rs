@@ -1,5 +1,6 @@
 //! Manages the etcd process, etcd users and snapshots, and sends requests to individual members.
 
+pub(crate) mod old_entries;
 mod peer_port;
 pub(crate) mod private;
 pub mod process;

@@ -134,8 +134,13 @@ impl Rpc {
     pub(crate) async fn members_early(&self, url: &str) -> Option<(u64, Vec<Member>)> {
         match self.members(url).await {
             Some(listed) => Some(listed),
-            None => peer_port::members(url, &self.access, PROBE * 2).await,
+            None => self.members_over_http(url).await,
         }
+    }
+
+    /// Like [`Rpc::members_early`], with the one request that every peer port answers.
+    pub(crate) async fn members_over_http(&self, url: &str) -> Option<(u64, Vec<Member>)> {
+        peer_port::members(url, &self.access, PROBE * 2).await
     }
 
     /// Returns the cluster ID and the members, as the member at `url` knows them.

@@ -100,6 +100,9 @@ async fn contact(
     });
     let answers = join_all(asked).await;
     let ours = identity.cluster_id;
+    if answers.iter().all(|(_, answer)| answer.is_none()) && !identity.is_of_cluster() {
+        silent_peer_ports(rpc, &addresses.seeds).await?;
+    }
     let mut contacted = Contacted { answer: Contact::Silent, stranger: None, ours, led: false };
     for (url, answer) in answers {
         let Some(((cluster, members), probe)) = answer else { continue };
@@ -129,7 +132,18 @@ async fn contact(
     Ok(contacted)
 }
 
-/// Rejects a seed that points to a peer port. Such a seed looks valid, because a peer port also
+/// From etcd 3.6 on, a peer port answers no client request, so it looks like a seed that is down.
+async fn silent_peer_ports(rpc: &Rpc, seeds: &[Url]) -> Result<(), StartError> {
+    let asked = seeds.iter().map(|seed| rpc.members_over_http(&seed.text));
+    for (seed, answer) in seeds.iter().zip(join_all(asked).await) {
+        if let Some((_, members)) = answer {
+            peer_port(seed, &members).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Rejects a seed that points to a peer port. Before etcd 3.6, such a seed looks valid, because it
 /// answers client requests. So the function compares the seed with the peer URLs in the member
 /// list. The seed's name is resolved first, since the members may advertise IP addresses.
 async fn peer_port(seed: &Url, members: &[Member]) -> Result<(), StartError> {

@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use self::delay::Delay;
 use self::listen::ListenUrls;
 use super::etcd::rpc::Rpc;
-use super::etcd::{process, snapshots};
+use super::etcd::{old_entries, process, snapshots};
 use super::membership::{self, steps};
 use super::name_claim::{self, ClaimError};
 use super::tasks::Tasks;
@@ -113,11 +113,14 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     }
     let foreign_seeds = foreign_seeds(&contact, &addresses);
     // Do not start etcd if the existing data is too old for a direct upgrade to this etcd version.
-    // Exception: if the cluster has no leader, start etcd anyway and let etcd check the data. The
-    // other members may need this member for a quorum.
-    if contact.led
-        && matches!(first, Start::Spawn | Start::FoundAgain)
-        && let Some(why) = server.cannot_follow(&folder)
+    // If the cluster has no leader, the other members may need this one for a quorum. etcd then
+    // checks the data itself, unless it is certain to crash.
+    if matches!(first, Start::Spawn | Start::FoundAgain)
+        && let Server::Etcd(program) = &server
+        && let Some(why) = server
+            .cannot_follow(&folder)
+            .filter(|_| contact.led)
+            .or_else(|| old_entries::obstacle(&folder, program))
     {
         tracing::warn!("{why}. For now, this host acts as a client and does not run etcd");
         (server, listen) = (Server::TooNew(why), Listen::default());
@@ -477,6 +480,7 @@ fn begin(agent: &Arc<Context>, (first, delay): FirstStep) -> (Tasks, Tasks, Task
     loops.start("diagnosis", diagnosis::run(Arc::clone(agent)));
     loops.start("orders", orders::run(Arc::clone(agent)));
     loops.start("snapshots", snapshots::run(Arc::clone(agent)));
+    loops.start("etcd-upgrade", old_entries::run(Arc::clone(agent)));
     loops.start("cluster-events", status::news(Arc::clone(agent)));
     if agent.tls.has_duties() {
         loops.start("certificates", tls::run(Arc::clone(agent)));
