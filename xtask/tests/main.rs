@@ -7,6 +7,7 @@ mod books;
 mod collected_files;
 mod debian;
 mod engine_cluster;
+mod forwarded;
 mod machines;
 mod release;
 

@@ -81,7 +81,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 /// Repeats `check` until it succeeds. After [`DEADLINE`], panics with its last error.
 #[track_caller]
-fn eventually<T, E: std::fmt::Display>(mut check: impl FnMut() -> Result<T, E>) -> T {
+pub(crate) fn eventually<T, E: std::fmt::Display>(mut check: impl FnMut() -> Result<T, E>) -> T {
     let start = Instant::now();
     loop {
         let attempt = Instant::now();

@@ -5,6 +5,8 @@
 #[macro_use]
 extern crate lab;
 
+mod address;
+mod browser;
 mod picture;
 mod server;
 pub mod tour;

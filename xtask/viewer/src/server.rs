@@ -4,8 +4,6 @@
 //! browser sends the end of a link to no server.
 
 use std::convert::Infallible;
-use std::os::unix::process::CommandExt as _;
-use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -13,15 +11,19 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Path, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
-use axum::middleware::{Next, from_fn, from_fn_with_state};
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::{IntoResponse as _, Redirect, Response};
 use axum::routing::get;
 use axum::serve::ListenerExt as _;
 use lab::paths::Exit;
+use serde_json::json;
 use sha2::{Digest as _, Sha256};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
+
+use crate::address::Address;
+use crate::browser;
 
 /// A page expects a line at least this often.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -41,7 +43,7 @@ const FORBIDDEN: (StatusCode, &str) =
 /// A server that listens, but does not answer yet.
 pub(crate) struct Server {
     listener: TcpListener,
-    origin: String,
+    address: Arc<Address>,
     access: Arc<Access>,
 }
 
@@ -58,7 +60,11 @@ struct Access {
 
 impl Server {
     /// Listens on the loopback address. Port 0 chooses a free one.
-    pub(crate) async fn listen(port: u16, start: &str) -> anyhow::Result<Server> {
+    pub(crate) async fn listen(
+        port: u16,
+        forwarded: Option<&str>,
+        start: &str,
+    ) -> anyhow::Result<Server> {
         let listener = TcpListener::bind(("127.0.0.1", port)).await.map_err(|why| {
             let text = format!("cannot listen on port {port}: {why}. Choose another with --port");
             Exit::error(Exit::CONFLICT, text)
@@ -71,30 +77,35 @@ impl Server {
             is_ticket_used: AtomicBool::new(false),
             created: Instant::now(),
         });
-        Ok(Server { origin: format!("http://{}", listener.local_addr()?), listener, access })
+        let address = Arc::new(Address::new(listener.local_addr()?.port(), forwarded)?);
+        Ok(Server { listener, address, access })
     }
 
     /// Prints the link with the token.
     pub(crate) fn print_link(&self, cluster: &str, is_json: bool) {
-        let url = format!("{}{}#{}", self.origin, self.access.start, self.access.token);
+        let link = |origin| format!("{origin}{}#{}", self.access.start, self.access.token);
+        let url = link(self.address.public());
+        let local = link(self.address.local());
         if is_json {
-            println!("{}", serde_json::json!({"schema": 1, "cluster": cluster, "url": url}));
-        } else {
-            println!("page      {url}");
+            println!(
+                "{}",
+                json!({"schema": 1, "cluster": cluster, "url": url, "local_url": local})
+            );
+            return;
+        }
+        println!("page      {url}");
+        // A codespace forwards a port when its local address appears in a terminal.
+        if local != url {
+            println!("local     {local}");
         }
     }
 
     pub(crate) fn open_browser(&self) {
         // Other users can read the arguments of the browser. So it gets a link that works once.
-        let link = format!("{}/open/{}", self.origin, self.access.ticket);
+        let link = format!("{}/open/{}", self.address.public(), self.access.ticket);
         let access = self.access.clone();
         std::thread::spawn(move || {
-            // In a group of its own, a new browser survives Ctrl-C.
-            let starts = |mut launcher: Command| {
-                launcher.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-                launcher.process_group(0).status().is_ok_and(|status| status.success())
-            };
-            if !open::commands(link).into_iter().any(starts) {
+            if !browser::open(&link) {
                 access.is_ticket_used.store(true, Ordering::SeqCst);
                 eprintln!("notice: could not start a browser; open the link yourself");
             }
@@ -107,7 +118,7 @@ impl Server {
             .route_layer(from_fn_with_state(self.access.clone(), check_token))
             .route("/open/{ticket}", get(open).with_state(self.access))
             .merge(public)
-            .layer(from_fn(guard));
+            .layer(from_fn_with_state(self.address, guard));
         let listener = self.listener.tap_io(|connection| drop(connection.set_nodelay(true)));
         tokio::spawn(axum::serve(listener, router).into_future());
     }
@@ -153,19 +164,10 @@ fn is_secret(given: &[u8], secret: &str) -> bool {
     Sha256::digest(given) == Sha256::digest(secret)
 }
 
-/// Rejects other names of this machine, because another site could point its own name at it, and
-/// requests from other sites. A forwarded port may have another number and another scheme.
-fn is_from_own_page(headers: &HeaderMap) -> bool {
-    let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
-    if !matches!(host.split(':').next(), Some("127.0.0.1" | "localhost")) {
-        return false;
-    }
-    let Some(origin) = headers.get(header::ORIGIN) else { return true };
-    ["http", "https"].iter().any(|scheme| *origin == format!("{scheme}://{host}"))
-}
-
-async fn guard(request: Request, next: Next) -> Response {
-    if !is_from_own_page(request.headers()) {
+async fn guard(State(address): State<Arc<Address>>, request: Request, next: Next) -> Response {
+    let [host, origin] = [header::HOST, header::ORIGIN]
+        .map(|name| Some(request.headers().get(name)?.to_str().unwrap_or_default()));
+    if !address.allows(host.unwrap_or_default(), origin) {
         return FORBIDDEN.into_response();
     }
     let mut response = next.run(request).await;

@@ -23,7 +23,7 @@ const LINES_SHOWN: usize = 8;
 /// Runs the command until it is interrupted.
 pub async fn run(request: ViewRequest<'_>) -> anyhow::Result<ExitCode> {
     let ViewRequest { engine, cluster, port, stop, .. } = request;
-    let server = Server::listen(port, "/").await?;
+    let server = Server::listen(port, request.forwarded_url, "/").await?;
     server.print_link(cluster, request.is_json);
     if request.opens {
         server.open_browser();

@@ -347,6 +347,9 @@ pub(crate) struct View {
     /// The port of the page [default: a free port]
     #[arg(long)]
     pub(crate) port: Option<u16>,
+    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    #[arg(long, value_name = "URL")]
+    pub(crate) forwarded_url: Option<String>,
 }
 
 #[derive(clap::Args)]

@@ -60,6 +60,8 @@ pub struct ViewRequest<'a> {
     pub exists: bool,
     /// The port of the page, or 0 for a free one.
     pub port: u16,
+    /// The address at which a proxy serves that port.
+    pub forwarded_url: Option<&'a str>,
     /// Whether to start a browser.
     pub opens: bool,
     /// Whether to print the link as JSON.
@@ -111,6 +113,7 @@ pub fn run(
                     cluster: &global.name,
                     exists: !find::all(engine).await?.of(&global.name).containers.is_empty(),
                     port: how.port.unwrap_or(0),
+                    forwarded_url: how.forwarded_url.as_deref(),
                     opens: !how.no_open,
                     is_json: global.json,
                     is_quiet: global.json || global.quiet,

@@ -12,6 +12,7 @@ use std::sync::OnceLock;
 use anyhow::{Context as _, anyhow};
 use tokio::process::Command;
 
+use super::permissions::{self, UsualTmp};
 use crate::engine::{Access, Engine, Workshop};
 use crate::paths::{Exit, is_installed};
 use crate::ui::Ui;
@@ -179,6 +180,9 @@ pub(super) async fn with<T>(
     let attempt = async |container| {
         let _phase = ui.phase("download", 0);
         let folder = tempfile::tempdir_in(std::path::absolute(cache)?)?;
+        if permissions::are_inherited(folder.path()) {
+            permissions::reset(folder.path(), 0o755)?;
+        }
         work(&Apt { folder, container, kept_lists: OnceLock::new() }).await
     };
     let local = match purpose.lacking() {
@@ -296,6 +300,12 @@ impl Apt {
         } else {
             let mut command = Command::new(name);
             command.args(&words[1..]).current_dir(&self.folder).stdin(Stdio::null());
+            let tmp = std::env::temp_dir();
+            let usual_tmp = permissions::are_inherited(&tmp).then(|| UsualTmp::below(&tmp));
+            let usual_tmp = usual_tmp.transpose().context("cannot make a temporary directory")?;
+            if let Some(usual) = &usual_tmp {
+                command.env("TMPDIR", usual.path());
+            }
             // `mmdebstrap` removes its mounts and files after Ctrl-C, so it must not be killed.
             let output = command.kill_on_drop(name != "mmdebstrap").output().await;
             let output = output.with_context(|| format!("cannot start {name}"))?;

@@ -27,6 +27,7 @@ mod files;
 mod layer;
 mod libraries;
 pub(crate) mod old;
+mod permissions;
 mod plain;
 pub mod portable;
 mod sources;

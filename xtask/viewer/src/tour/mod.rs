@@ -73,6 +73,9 @@ struct Serving {
     /// The port to listen on [default: a free port]
     #[arg(long)]
     port: Option<u16>,
+    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    #[arg(long, value_name = "URL")]
+    forwarded_url: Option<String>,
     /// Print the link and the name of the cluster as JSON
     #[arg(long)]
     json: bool,
@@ -107,7 +110,8 @@ async fn serve(
         start.push_str("?page=");
         start.extend(url::form_urlencoded::byte_serialize(book.path_of(chapter)?.as_bytes()));
     }
-    let server = Server::listen(serving.port.unwrap_or(0), &start).await?;
+    let server =
+        Server::listen(serving.port.unwrap_or(0), serving.forwarded_url.as_deref(), &start).await?;
     let cluster = format!("{CLUSTER_PREFIX}{:06x}", getrandom::u32()? >> 8);
 
     // This is never the engine of plain processes, whose nodes are the reader's own machine.
