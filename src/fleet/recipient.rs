@@ -115,7 +115,8 @@ async fn through_voter<T: DeserializeOwned>(
     voter::ask_about(access, &query, subject, patience + socket::PATIENCE).await
 }
 
-fn of_cluster(answer: Answer) -> Result<Answer, CommandError> {
+/// Like [`of_site`], for an answer about the membership.
+pub(crate) fn of_cluster(answer: Answer) -> Result<Answer, CommandError> {
     match answer {
         Answer::Refused(why) => Err(CommandError::refused(plain(&why))),
         Answer::Failed(why) => Err(CommandError::failed(plain(&why))),

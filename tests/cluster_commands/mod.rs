@@ -9,6 +9,7 @@ mod granted;
 mod hosts;
 mod kept;
 mod protected;
+mod rehearsed;
 mod rolled;
 mod secured;
 mod seen;

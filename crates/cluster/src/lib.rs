@@ -22,6 +22,7 @@ pub mod records;
 pub mod recovery;
 pub mod report;
 pub mod requests;
+pub mod restore;
 pub mod runtime;
 pub mod startup;
 pub mod state_folder;

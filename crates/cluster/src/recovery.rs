@@ -32,11 +32,13 @@ pub enum Recovery {
 }
 
 /// Why a recovery did not succeed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Failure {
     /// The recovery was rejected.
+    #[error("{0}")]
     Refused(String),
     /// The recovery was tried and failed.
+    #[error("{0}")]
     Failed(String),
 }
 

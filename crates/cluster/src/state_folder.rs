@@ -169,6 +169,12 @@ impl StateIdentity {
         own.into_iter().flatten().collect()
     }
 
+    /// The value of `--etcd-quota` at the last start, in bytes.
+    pub fn quota(&self) -> Option<u64> {
+        let mib = self.options.iter().find_map(|option| option.strip_prefix("--etcd-quota "))?;
+        mib.parse::<u64>().ok()?.checked_mul(1 << 20)
+    }
+
     /// The first eight characters of the instance ID, for use in human-readable names.
     pub fn short(&self) -> &str {
         self.instance.get(..8).unwrap_or(&self.instance)

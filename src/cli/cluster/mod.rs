@@ -26,6 +26,7 @@ mod roll;
 mod snapshot;
 mod status;
 pub(super) mod token;
+mod verify;
 
 pub(super) use self::token::parse_lifetime as parse_duration;
 
@@ -88,7 +89,7 @@ enum Verb {
     /// Restart all agents one at a time, without interrupting writes
     #[command(visible_alias = "rolling-restart")]
     Roll(roll::Args),
-    /// Save, list and restore snapshots of the store
+    /// Save, list, verify and restore snapshots of the store
     Snapshot(snapshot::Args),
     /// Restore a whole cluster from a snapshot, over ssh
     Restore(restore::Args),

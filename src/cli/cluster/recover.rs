@@ -8,6 +8,8 @@ use super::{CommandError, EXIT_CODES, ask_in};
 use crate::cli::agents::Which;
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::block_on;
+use crate::fleet::progress::{say, warn};
+use crate::fleet::recipient::of_cluster;
 use crate::installation::{self, controls_systemd};
 use crate::protocol::EXIT_TIME;
 use crate::protocol::socket::{self, Topic};
@@ -34,7 +36,8 @@ fails if this host can still reach enough voters for a quorum. Before the recove
 etcd data is copied to archive/ in the state directory. If a lost host comes back later, it \
 normally rejoins by itself. This does not work if you recover from a snapshot, or if this host is \
 a learner. In these cases, the output shows how to make the other hosts rejoin. If this host's \
-agent is running, the command restarts it.";
+agent is running, the command restarts it. Before it does so for a snapshot, it rehearses the \
+restore on a copy.";
 
 /// How often to check whether the agent has restarted. The command has to poll, because no event
 /// reports a restart.
@@ -79,13 +82,16 @@ struct Wanted {
     snapshot: Option<PathBuf>,
 }
 
-/// The options that select the agent, the timeout and the output format.
+/// The options that all recoveries share.
 #[derive(clap::Args)]
 pub(super) struct Patience {
     /// How long to wait for the agent to restart, in seconds
     #[arg(long, value_name = "SECONDS", default_value = "60",
         value_parser = clap::value_parser!(u64).range(1..=86_400))]
     timeout: u64,
+    /// Stop the agent without first trying the snapshot on a copy
+    #[arg(long)]
+    no_rehearsal: bool,
     #[command(flatten)]
     which: Which,
     /// Print one JSON document
@@ -126,16 +132,40 @@ pub(super) fn carry_out(recovery: Recovery, patience: &Patience) -> CommandResul
 
 fn recover_offline(folder: &Path, recovery: &Recovery) -> Result<String, CommandError> {
     let host = reset::owner(folder).map_err(CommandError::refused)?;
-    let mut etcd = None;
-    let is_service = controls_systemd() && folder == installation::state_dir(&host);
-    if is_service && std::env::var_os("QUORATE_ETCD").is_none() {
-        let found = block_on(async { Ok(installation::etcd::of_service().await?) });
-        if let Ok(Found::Program(program)) = found {
-            etcd = Some(program.path);
-        }
-    }
+    let is_service = folder == installation::state_dir(&host);
+    let etcd = if is_service { etcd_of_service() } else { None };
     let report = recovery::offline(folder, &host, recovery, etcd.as_deref())?;
     Ok(format!("{}; now start the agent of {host}", report.trim_end_matches('.')))
+}
+
+/// The etcd that `quorate.service` runs, unless the user has named another one.
+pub(super) fn etcd_of_service() -> Option<PathBuf> {
+    if !controls_systemd() || std::env::var_os("QUORATE_ETCD").is_some() {
+        return None;
+    }
+    match block_on(async { Ok(installation::etcd::of_service().await?) }) {
+        Ok(Found::Program(program)) => Some(program.path),
+        _ => None,
+    }
+}
+
+/// A stopped agent needs no rehearsal, because the restore itself works on a copy.
+fn rehearse_in_agent(folder: &Path, file: &Path) -> Result<(), CommandError> {
+    let is_unknown_request = |error: &std::io::Error| {
+        let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+        cause.is_some_and(serde_json::Error::is_data)
+    };
+    say("snapshot", "rehearsing the restore on a copy");
+    match socket::ask_cluster(folder, &Request::Rehearse { file: file.to_owned() }) {
+        Err(error) if is_unknown_request(&error) => {
+            warn("the running agent is too old for a rehearsal, and restores without one");
+        }
+        answer => {
+            of_cluster(answer.map_err(CommandError::of("ask the agent for a rehearsal"))?)?;
+            say("snapshot", "the rehearsal has succeeded; stopping the agent");
+        }
+    }
+    Ok(())
 }
 
 fn recover_through_agent(
@@ -143,6 +173,11 @@ fn recover_through_agent(
     recovery: Recovery,
     patience: &Patience,
 ) -> Result<String, CommandError> {
+    if let Recovery::Snapshot { file } = &recovery
+        && !patience.no_rehearsal
+    {
+        rehearse_in_agent(folder, file)?;
+    }
     let request = uuid::Uuid::new_v4().to_string();
     ask_in(folder, &Request::Recover { request: request.clone(), recovery })?;
     let deadline = Instant::now() + Duration::from_secs(patience.timeout);

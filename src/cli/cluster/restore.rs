@@ -16,6 +16,8 @@ use crate::fleet::restore::{Overrides, Restore, RestoreOptions, RestoreResult, R
 use crate::fleet::ssh::{Destination, Package};
 use crate::stderr::tell;
 use quorate_base::ident::listed;
+use quorate_cluster::Role;
+use quorate_cluster::report::Cluster;
 
 const HELP: &str = "\
 Examples:
@@ -25,12 +27,12 @@ Examples:
       ssh://new1 ssh://new2 ssh://new3 ssh://web1
                          replace three lost voters with bare servers
 
-Name every host that still exists. The command shows its steps and asks. It then stops the old \
-members, restores the data, brings the other hosts in, and logs this machine in. The old hosts \
-keep their deploy, labels and collected exports until you confirm what they would go back to. \
-Their old data stays in archive/ in the state directory. Repeat the command to finish an \
-interrupted restore, or to bring in more hosts. It reaches the servers as `quorate host add` \
-does.
+Name every host that still exists. The command shows its steps and asks. It then rehearses the \
+restore on a copy, stops the old members, restores the data, brings the other hosts in, and logs \
+this machine in. The old hosts keep their deploy, labels and collected exports until you confirm \
+what they would go back to. Their old data stays in archive/ in the state directory. Repeat the \
+command to finish an interrupted restore, or to bring in more hosts. It reaches the servers as \
+`quorate host add` does.
 
 Exit codes:
   0    all hosts use the restored data, or wait because of --no-accept
@@ -38,7 +40,7 @@ Exit codes:
   2    invalid command line
   3    a check has failed, or an exporting host is missing
   4    not finished within --wait
-  6    the cluster is restored, but a host has a problem
+  6    the cluster is restored, but a host has a problem, or voters are missing
   130  interrupted";
 
 const HOSTS_WAIT: &str = "the cluster works, and the old hosts keep what they have";
@@ -67,7 +69,11 @@ pub(super) struct Args {
     /// Restore the snapshot although the cluster comes from it already
     #[arg(long)]
     again: bool,
-    /// Go on despite an unknown or expelled host, or an open port at an old voter's address
+    /// Stop the old cluster without first trying the snapshot on a copy
+    #[arg(long)]
+    no_rehearsal: bool,
+    /// Go on despite an unknown or expelled host, an open port at an old voter's address, or a
+    /// server whose etcd cannot join
     #[arg(long)]
     force: bool,
     /// Name of the cluster on this machine [default: its old name]
@@ -105,7 +111,11 @@ impl Args {
             etcd: self.etcd.as_deref().map(Package::read_etcd).transpose()?,
             address: self.address,
             login: self.cluster.clone(),
-            overrides: Overrides { again: self.again, force: self.force },
+            overrides: Overrides {
+                again: self.again,
+                force: self.force,
+                no_rehearsal: self.no_rehearsal,
+            },
             wait: Duration::from_secs(self.wait.into()),
         })
     }
@@ -172,7 +182,8 @@ impl Args {
     }
 
     fn conclude(&self, steps: &[String], review: &Review, result: RestoreResult) -> CommandResult {
-        let RestoreResult { cluster, mut hosts, absent } = result;
+        let RestoreResult { cluster, planned_voters, mut hosts, absent } = result;
+        let lacks_voters = cluster.up < planned_voters;
         for host in &mut hosts {
             if !review.waiting.iter().any(|name| name.as_str() == host.host) {
                 continue;
@@ -192,18 +203,38 @@ impl Args {
                 listed(&absent)
             ));
         }
+        if lacks_voters {
+            warn(&missing_voters(&cluster, planned_voters));
+        }
 
         let output = if self.json {
             Completed::json(&json!({
                 "v": 1, "steps": steps, "changes": review.changes, "accepted": !self.no_accept,
                 "cluster": cluster.uuid, "voters": cluster.voters, "hosts": hosts,
+                "planned_voters": planned_voters,
                 "absent": Vec::from_iter(absent.iter().map(|host| host.as_str())),
             }))?
         } else {
             let lines: String = hosts.iter().map(|host| line(&host.host, &host.text)).collect();
-            let voters = format!("{} of {} up", cluster.up, cluster.voters);
+            let mut voters = format!("{} of {} up", cluster.up, cluster.voters);
+            if lacks_voters {
+                voters += &format!(", but {planned_voters} were planned");
+            }
             Completed::text(lines + &line("voters", &voters))
         };
-        Ok(output.with_code(if hosts.iter().all(|host| host.code == 0) { 0 } else { EXIT_HOSTS }))
+        let is_whole = !lacks_voters && hosts.iter().all(|host| host.code == 0);
+        Ok(output.with_code(if is_whole { 0 } else { EXIT_HOSTS }))
     }
+}
+
+/// Says why the restored cluster has fewer working voters than planned.
+fn missing_voters(cluster: &Cluster, planned: usize) -> String {
+    let mut parts = vec![format!("the cluster has only {} of {planned} voters", cluster.up)];
+    parts.extend(cluster.note.clone());
+    for host in &cluster.hosts {
+        if host.role != Some(Role::Client) && !host.why.is_empty() {
+            parts.push(format!("{}: {}", host.host, host.why.join(", ")));
+        }
+    }
+    parts.join("; ") + "; see `quorate cluster status`"
 }

@@ -1,11 +1,11 @@
-//! `quorate cluster snapshot save|list|restore` saves, lists and restores snapshots.
+//! `quorate cluster snapshot` saves, lists, verifies and restores snapshots.
 
 use std::path::PathBuf;
 
 use clap::Subcommand;
 
 use super::recover::{self, Patience};
-use super::{CommandError, EXIT_CODES, ask_in, unexpected};
+use super::{CommandError, EXIT_CODES, ask_in, unexpected, verify};
 use crate::cli::agents::Which;
 use crate::cli::outcome::{CommandResult, Completed};
 use quorate_cluster::etcd::snapshot::{ASKED, Snapshot};
@@ -19,6 +19,8 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster snapshot save  save the whole store to a file
   quorate cluster snapshot list  check and list the snapshots of this host
+  quorate cluster snapshot verify FILE
+                                 rehearse a restore on a copy
   quorate cluster snapshot restore FILE
                                  create a new cluster on this host alone
 
@@ -45,6 +47,9 @@ enum Verb {
     Save(Common),
     /// List the snapshots of this host
     List(Common),
+    /// Prove that a snapshot can be restored, by a rehearsal on a copy
+    #[command(visible_alias = "rehearse")]
+    Verify(verify::Args),
     /// Create a new cluster from a snapshot (same as `recover --snapshot`)
     Restore(Restore),
 }
@@ -71,6 +76,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
     match &args.verb {
         Verb::Save(args) => save(args),
         Verb::List(args) => list(args),
+        Verb::Verify(args) => verify::run(args),
         Verb::Restore(args) => {
             let file = recover::absolute(&args.file)?;
             recover::carry_out(Recovery::Snapshot { file }, &args.patience)

@@ -11,7 +11,7 @@ pub(crate) mod server;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::stream::{self, StreamExt as _};
 use serde::de::DeserializeOwned;
@@ -19,7 +19,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 
 pub(crate) use self::plan::Overrides;
-use self::plan::{RestorePlan, ServerState};
+use self::plan::{RestorePlan, RestoreRefusal, ServerState};
 pub(crate) use self::review::Review;
 use self::review::{CollectedExport, RestoredStore};
 use self::server::{RestoredData, ServerStep, StepRequest};
@@ -33,7 +33,11 @@ use super::{CommandError, EXIT_HOSTS};
 use quorate_base::ident::{HostName, listed};
 use quorate_cluster::Role;
 use quorate_cluster::report::{Cluster, HostReport};
+use quorate_cluster::runtime::store_access;
 use quorate_exchange::deploy::progress::HostState;
+
+/// How long a cluster that lacks voters may do nothing about it, before the restore reports that.
+const IDLE_LIMIT: Duration = Duration::from_secs(20);
 
 /// What the user has asked for.
 pub(crate) struct RestoreOptions {
@@ -61,6 +65,8 @@ pub(crate) struct Restore {
 /// How a restore has left the cluster.
 pub(crate) struct RestoreResult {
     pub(crate) cluster: Cluster,
+    /// The number of voters that the named servers should have given it.
+    pub(crate) planned_voters: usize,
     pub(crate) hosts: Vec<Summary>,
     /// The hosts in the snapshot that are not in the restored cluster, and were not named.
     pub(crate) absent: Vec<HostName>,
@@ -77,6 +83,12 @@ fn with_advice(error: CommandError, advice: &str) -> CommandError {
 
 fn on_server(server: &Destination, error: CommandError) -> CommandError {
     CommandError { sentence: format!("{}: {}", server.host, error.sentence), ..error }
+}
+
+impl From<RestoreRefusal> for CommandError {
+    fn from(refusal: RestoreRefusal) -> Self {
+        CommandError::refused(refusal.to_string())
+    }
 }
 
 impl Restore {
@@ -115,8 +127,7 @@ impl Restore {
         }
 
         let Restore { options, states, plan, .. } = &mut restore;
-        *plan = RestorePlan::new(&options.snapshot.bytes, states, options.overrides)
-            .map_err(|refusal| CommandError::refused(refusal.to_string()))?;
+        *plan = RestorePlan::new(&options.snapshot.bytes, states, options.overrides)?;
         if options.login.is_none() {
             options.login = login::find(&options.snapshot.bytes, states)?;
         }
@@ -180,12 +191,21 @@ impl Restore {
         on_each(&self.plan.stop, stop).await.into_iter().collect()
     }
 
-    /// Returns the UUID of the new cluster. The old one runs until the first server is prepared.
+    /// Returns the UUID of the new cluster. The old one runs until the rehearsal has succeeded.
     async fn restore_data(&self) -> Result<String, CommandError> {
         let first = self.plan.first;
         self.install(first).await?;
-        self.must(first, ServerStep::Prepare).await?;
+        let etcd = decode(self.must(first, ServerStep::Prepare).await?)?;
+        plan::check_etcd(&self.options.snapshot.bytes, &self.states[first], etcd)?;
         self.sessions[first].send(&self.options.snapshot, "the snapshot").await?;
+        if self.plan.rehearses
+            && let Err(error) = self.rehearse().await
+        {
+            // The snapshot has all deploys, and may be what fills the disk.
+            let remove = ["rm", "-f", &self.options.snapshot.path()];
+            drop(self.sessions[first].run(&remove, Input::None).await);
+            return Err(error);
+        }
 
         self.stop_old_members().await?;
         let step = ServerStep::Restore { snapshot: self.options.snapshot.path().into() };
@@ -198,6 +218,13 @@ impl Restore {
             say(&self.names[first], notes.trim_end());
         }
         Ok(cluster)
+    }
+
+    async fn rehearse(&self) -> Result<(), CommandError> {
+        say(&self.names[self.plan.first], "rehearsing the restore on a copy");
+        let step = ServerStep::Rehearse { snapshot: self.options.snapshot.path().into() };
+        let found = decode(self.must(self.plan.first, step).await?)?;
+        Ok(plan::check_rehearsal(&found, &self.states, self.options.overrides)?)
     }
 
     async fn install(&self, at: usize) -> Result<(), CommandError> {
@@ -303,7 +330,7 @@ impl Restore {
         mut self,
         connected: &Connected,
     ) -> Result<RestoreResult, CommandError> {
-        let cluster = self.await_voters(connected).await?;
+        let (cluster, planned_voters) = self.await_voters(connected).await?;
         login::keep_only_members(connected, &cluster);
 
         let mut states = Known::read(&*connected.store).await?.states();
@@ -322,15 +349,30 @@ impl Restore {
             hosts.push(Summary { host: name.to_string(), ..summary });
         }
         states.retain(|_, state| *state == HostState::Offline);
-        Ok(RestoreResult { cluster, hosts, absent: states.into_keys().collect() })
+        Ok(RestoreResult { cluster, planned_voters, hosts, absent: states.into_keys().collect() })
     }
 
-    async fn await_voters(&self, connected: &Connected) -> Result<Cluster, CommandError> {
+    /// Returns the cluster when its voters have settled, and how many of them were planned.
+    async fn await_voters(&self, connected: &Connected) -> Result<(Cluster, usize), CommandError> {
+        let candidates = self.states.iter().filter(|server| !server.is_client);
+        let candidates: Vec<&str> = candidates.map(|server| server.name.as_str()).collect();
+        let first = self.names[self.plan.first].as_str();
+
         let mut waiting = Waiting::new(self.options.wait);
+        let mut last_change = Instant::now();
         loop {
-            let why = match login::report(connected).await {
-                Some(cluster) if !is_adding_voters(&cluster) => return Ok(cluster),
-                Some(_) => "the cluster is still adding voters",
+            let planned =
+                store_access::planned_voters(connected.access.clone(), first, &candidates);
+            let is_stuck = last_change.elapsed() >= IDLE_LIMIT.min(self.options.wait / 2);
+            let why = match planned.await.zip(login::report(connected).await) {
+                Some((_, cluster)) if is_adding_voters(&cluster) => {
+                    last_change = Instant::now();
+                    "the cluster is still adding voters"
+                }
+                Some((planned, cluster)) if cluster.up >= planned || is_stuck => {
+                    return Ok((cluster, planned));
+                }
+                Some(_) => "the cluster has fewer voters than planned",
                 None => "the cluster does not answer",
             };
             if !waiting.again(why).await {

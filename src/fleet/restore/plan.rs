@@ -7,7 +7,12 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use quorate_base::ident::listed;
+use quorate_cluster::etcd::database::Database;
+use quorate_cluster::etcd::flags::Version;
 use quorate_cluster::etcd::snapshot::{Origin, mentions};
+use quorate_cluster::leader::decide::target;
+use quorate_cluster::leader::space::fits;
+use quorate_cluster::restore::{NewerFormat, Rehearsed, check_format, quota_mib_for};
 
 /// What a server knows about itself, whether or not its agent runs.
 #[derive(Clone, Default, Serialize, Deserialize)]
@@ -33,6 +38,11 @@ pub(super) struct ServerState {
     pub(super) manages_something: bool,
     /// Why the snapshot cannot be restored on it.
     pub(super) obstacle: Option<String>,
+    /// The etcd that it has, unless `--etcd` replaces that.
+    pub(super) etcd: Option<Version>,
+    /// Its `--etcd-quota` in bytes. The program of an older `--package` does not report it, and
+    /// knows no rehearsal either.
+    pub(super) quota: Option<u64>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -46,6 +56,7 @@ pub(super) struct VoterAddress {
 pub(crate) struct Overrides {
     pub(crate) again: bool,
     pub(crate) force: bool,
+    pub(crate) no_rehearsal: bool,
 }
 
 /// Why a restore must not begin.
@@ -82,6 +93,21 @@ pub(super) enum RestoreRefusal {
     NoRestoredVoter(String),
     #[error("{host}: {why}")]
     Obstacle { host: String, why: String },
+    #[error("{host}: {why}: pass --etcd with such a release")]
+    Format { host: String, why: NewerFormat },
+    #[error(
+        "the restored data ({} MiB) would fill the quota of {hosts}, so no host could join; no \
+         agent was stopped; set QUORATE_ETCD_QUOTA={} in /etc/default/quorate there, and repeat \
+         this command",
+        .bytes.div_ceil(1 << 20),
+        quota_mib_for(*.bytes)
+    )]
+    Quota { hosts: String, bytes: u64 },
+    #[error(
+        "{hosts} cannot join a cluster of etcd {etcd}, which would have only {voters} of {planned} \
+         voters; no agent was stopped; give all servers the same etcd with --etcd, or pass --force"
+    )]
+    MixedVersions { hosts: String, etcd: Version, voters: usize, planned: usize },
 }
 
 /// The steps that are left. The numbers are positions in the list of servers.
@@ -91,6 +117,7 @@ pub(super) struct RestorePlan {
     pub(super) first: usize,
     /// The UUID of the restored cluster, if it exists already.
     pub(super) restored: Option<String>,
+    pub(super) rehearses: bool,
     pub(super) stop: Vec<usize>,
     pub(super) start: Vec<usize>,
     pub(super) join: Vec<usize>,
@@ -135,6 +162,10 @@ impl RestorePlan {
         } else {
             plan.first = choose_first(servers, &plan.new)?;
             plan.absent_voters = absent_voters(servers, overrides)?;
+
+            let first = &servers[plan.first];
+            plan.rehearses = !overrides.no_rehearsal && first.quota.is_some();
+            check_etcd(snapshot, first, first.etcd)?;
         }
 
         plan.add_steps(servers);
@@ -180,6 +211,9 @@ impl RestorePlan {
     pub(super) fn describe(&self, servers: &[ServerState]) -> Vec<String> {
         let names = |positions: &[usize]| listed(positions.iter().map(|at| &servers[*at].name));
         let mut steps = Vec::new();
+        if self.rehearses {
+            steps.push(format!("rehearse the restore on {}, with a copy", names(&[self.first])));
+        }
         if !self.stop.is_empty() {
             steps.push(format!("stop the agent on {}", names(&self.stop)));
         }
@@ -205,6 +239,47 @@ impl RestorePlan {
         }
         steps
     }
+}
+
+/// Fails if the etcd of the server that gets the data is known to be too old for the snapshot.
+pub(super) fn check_etcd(
+    snapshot: &[u8],
+    server: &ServerState,
+    etcd: Option<Version>,
+) -> Result<(), RestoreRefusal> {
+    let Some((database, etcd)) = Database::of(snapshot).zip(etcd) else { return Ok(()) };
+    check_format(&database, etcd)
+        .map_err(|why| RestoreRefusal::Format { host: server.name.clone(), why })
+}
+
+/// Fails if the rehearsal shows that the restored cluster could not get its voters.
+pub(super) fn check_rehearsal(
+    found: &Rehearsed,
+    servers: &[ServerState],
+    overrides: Overrides,
+) -> Result<(), RestoreRefusal> {
+    let candidates: Vec<&ServerState> = servers.iter().filter(|it| !it.is_client).collect();
+    let bytes = found.restored_bytes;
+    let mut full = candidates.clone();
+    full.retain(|server| server.quota.is_some_and(|quota| !fits(bytes, quota)));
+    if !full.is_empty() {
+        return Err(RestoreRefusal::Quota { hosts: listed(full.iter().map(|it| &it.name)), bytes });
+    }
+
+    let Some(etcd) = Version::parse(&found.restored_by) else { return Ok(()) };
+    let mut misfits = Vec::new();
+    for server in &candidates {
+        if let Some(version) = server.etcd.filter(|version| !version.may_join(etcd)) {
+            misfits.push(format!("{} (etcd {version})", server.name));
+        }
+    }
+    let planned = target(candidates.len(), found.desired, found.allow_even);
+    let voters = target(candidates.len() - misfits.len(), found.desired, found.allow_even);
+    if voters < planned && !overrides.force {
+        let hosts = listed(&misfits);
+        return Err(RestoreRefusal::MixedVersions { hosts, etcd, voters, planned });
+    }
+    Ok(())
 }
 
 fn check_each(servers: &[ServerState]) -> Result<(), RestoreRefusal> {
@@ -287,7 +362,7 @@ mod tests {
     const SNAPSHOT: &[u8] = b"old-cluster id-h1 id-h2 id-h3 0123456789abcdef0123456789abcdef";
 
     fn bare(name: &str) -> ServerState {
-        ServerState { name: name.into(), ..ServerState::default() }
+        ServerState { name: name.into(), quota: Some(16 << 20), ..ServerState::default() }
     }
 
     fn voter(name: &str) -> ServerState {
@@ -321,6 +396,7 @@ mod tests {
     fn old_member_gets_the_data_wherever_it_is_named() {
         let servers = [bare("n1"), client("h3"), voter("h1"), voter("h2")];
         let wanted = [
+            "rehearse the restore on h1, with a copy",
             "stop the agent on h1 and h2",
             "restore the snapshot on h1, which keeps the CA",
             "bring n1, h3 and h2 into the restored cluster",
@@ -349,7 +425,7 @@ mod tests {
         let servers = [restored(voter("n1")), restored(client("n2"))];
         assert_eq!(plan(&servers).unwrap().describe(&servers), [""; 0]);
 
-        let again = Overrides { again: true, force: false };
+        let again = Overrides { again: true, ..Overrides::default() };
         assert_eq!(RestorePlan::new(SNAPSHOT, &servers, again).unwrap().restored, None);
     }
 
@@ -382,7 +458,7 @@ mod tests {
         let refusal = RestoreRefusal::Barred { host: "h1".into(), witness: "h2".into() };
         assert_eq!(plan(&servers), Err(refusal));
 
-        let force = Overrides { again: false, force: true };
+        let force = Overrides { force: true, ..Overrides::default() };
         assert_eq!(RestorePlan::new(SNAPSHOT, &servers, force).unwrap().first, 1);
     }
 
@@ -390,5 +466,50 @@ mod tests {
     fn missing_tool_does_not_cost_the_old_authority() {
         let old = ServerState { obstacle: Some("no tool".into()), ..voter("h1") };
         assert_eq!(plan(&[bare("n1"), old]).unwrap_err().to_string(), "h1: no tool");
+    }
+
+    fn with_etcd(name: &str, version: &str) -> ServerState {
+        ServerState { etcd: Version::parse(version), ..bare(name) }
+    }
+
+    fn after_rehearsal(mib: u64, servers: &[ServerState]) -> Result<(), RestoreRefusal> {
+        let found = Rehearsed {
+            bytes: 99 << 20,
+            restored_bytes: mib << 20,
+            saved_by: None,
+            restored_by: "3.5.30".into(),
+            alarms: Vec::new(),
+            cluster: "old-cluster".into(),
+            desired: 3,
+            allow_even: false,
+            warnings: Vec::new(),
+        };
+        check_rehearsal(&found, servers, Overrides::default())
+    }
+
+    #[test]
+    fn snapshot_of_a_newer_etcd_gets_no_plan() {
+        let snapshot = include_bytes!("../../../tests/compat/snapshot-of-etcd-3.7.db");
+        let plan =
+            |etcd| RestorePlan::new(snapshot, &[with_etcd("n1", etcd)], Overrides::default());
+        assert!(matches!(plan("3.6.14"), Err(RestoreRefusal::Format { .. })));
+        assert!(plan("3.7.1").unwrap().rehearses);
+    }
+
+    #[test]
+    fn restored_data_must_fit_the_quota_of_each_member() {
+        let large = ServerState { quota: Some(64 << 20), ..voter("h1") };
+        let servers = [large, voter("h2"), client("h3")];
+        assert_eq!(after_rehearsal(15, &servers), Ok(()));
+        let refusal = RestoreRefusal::Quota { hosts: "h2".into(), bytes: 16 << 20 };
+        assert_eq!(after_rehearsal(16, &servers), Err(refusal));
+    }
+
+    #[test]
+    fn older_etcd_stops_a_restore_only_if_it_costs_a_voter() {
+        let servers = [bare("n1"), bare("n2"), with_etcd("n3", "3.4.23"), bare("n4")];
+        assert_eq!(after_rehearsal(1, &servers), Ok(()));
+        let refusal = after_rehearsal(1, &servers[..3]).unwrap_err().to_string();
+        assert!(refusal.starts_with("n3 (etcd 3.4.23) cannot join"), "{refusal}");
     }
 }

@@ -26,9 +26,11 @@ use crate::protocol::socket::{self, Accept};
 use crate::protocol::status::{self, State, Status, StoreState};
 use quorate_base::ident::HostName;
 use quorate_cluster::address::{CLIENT_PORT, Url};
-use quorate_cluster::runtime::etcd::process::Found;
+use quorate_cluster::restore::Rehearsed;
+use quorate_cluster::runtime::etcd::process::{Found, Program};
+use quorate_cluster::runtime::recovery::rehearsal::{RehearsalError, rehearse};
 use quorate_cluster::runtime::state_folder::{self, reset};
-use quorate_cluster::runtime::{HostCertificate, recovery, trusts};
+use quorate_cluster::runtime::{HostCertificate, QUOTA, recovery, trusts};
 use quorate_cluster::tls::Secret;
 use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::working_set::saved;
@@ -54,8 +56,12 @@ pub(crate) struct StepRequest {
 pub(super) enum ServerStep {
     /// Answers with a [`ServerState`].
     Inspect,
-    /// Installs etcd and its tool for restores.
+    /// Installs etcd and its tool for restores. Answers with the version of etcd.
     Prepare,
+    /// Leaves the agent running. Answers with [`Rehearsed`].
+    Rehearse {
+        snapshot: PathBuf,
+    },
     Stop,
     /// Leaves the agent stopped. Answers with [`RestoredData`].
     Restore {
@@ -90,7 +96,11 @@ pub(crate) async fn answer(request: StepRequest) -> Result<Value, CommandError> 
 
     match request.step {
         ServerStep::Inspect => return Ok(json!(server.inspect().await)),
-        ServerStep::Prepare => server.prepare().await?,
+        ServerStep::Prepare => {
+            server.prepare().await?;
+            return Ok(json!(etcd_program().await?.version));
+        }
+        ServerStep::Rehearse { snapshot } => return Ok(json!(server.rehearse(&snapshot).await?)),
         ServerStep::Stop => stop().await?,
         ServerStep::Restore { snapshot } => {
             let restored = server.restore(&snapshot).await;
@@ -122,6 +132,13 @@ async fn stop() -> Result<(), CommandError> {
     Ok(())
 }
 
+async fn etcd_program() -> Result<Program, CommandError> {
+    match etcd::of_service().await? {
+        Found::Program(program) => Ok(program),
+        Found::Nothing(why) => Err(CommandError::failed(why)),
+    }
+}
+
 struct ThisServer {
     name: HostName,
     folder: PathBuf,
@@ -130,6 +147,7 @@ struct ThisServer {
     /// It can go on as a member with the CA that it has.
     has_authority: bool,
     is_new: bool,
+    quota: u64,
 }
 
 impl ThisServer {
@@ -155,7 +173,10 @@ impl ThisServer {
             wait: request.wait,
             ..Setup::default()
         };
-        Ok(ThisServer { name, folder, setup, has_authority, is_new: request.is_new })
+        let mib = variables.get("QUORATE_ETCD_QUOTA").and_then(|mib| mib.parse::<u64>().ok());
+        let quota =
+            mib.map(|mib| mib << 20).or_else(|| identity(&folder)?.quota()).unwrap_or(QUOTA);
+        Ok(ThisServer { name, folder, setup, has_authority, is_new: request.is_new, quota })
     }
 
     async fn inspect(&self) -> ServerState {
@@ -170,6 +191,7 @@ impl ThisServer {
         {
             client_urls.push(format!("https://{}", SocketAddr::new(own, CLIENT_PORT)));
         }
+        let kept_etcd = if self.setup.etcd.is_none() { etcd_program().await.ok() } else { None };
 
         ServerState {
             name: self.name.to_string(),
@@ -184,6 +206,8 @@ impl ThisServer {
             is_client: self.setup.no_server,
             manages_something: self.setup.keep_graph || has_deploy(&self.folder),
             obstacle: self.check_for_restore().await.err().map(|error| error.sentence),
+            etcd: kept_etcd.map(|program| program.version),
+            quota: Some(self.quota),
         }
     }
 
@@ -207,11 +231,22 @@ impl ThisServer {
     }
 
     async fn prepare(&self) -> Result<(), CommandError> {
-        self.setup.install_etcd(&self.folder).await?;
+        match &self.setup.etcd {
+            // The data of an empty cluster must not keep out the etcd that the snapshot needs.
+            Some(archive) if self.is_new => etcd::Unpacked::from(archive).await?.install(&[])?,
+            _ => self.setup.install_etcd(&self.folder).await?,
+        }
         if !etcd::provide_restore_tool().await? {
             return Err(CommandError::refused(NO_RESTORE_TOOL));
         }
         Ok(())
+    }
+
+    async fn rehearse(&self, snapshot: &Path) -> Result<Rehearsed, CommandError> {
+        // A bare server has no state directory yet, but the copy belongs on the same disk.
+        let place = self.folder.ancestors().find(|path| path.exists()).unwrap_or(&self.folder);
+        let rehearsed = rehearse(snapshot, &etcd_program().await?, self.quota, place).await;
+        Ok(rehearsed.map_err(RehearsalError::before_restore)?)
     }
 
     async fn restore(&self, snapshot: &Path) -> Result<RestoredData, CommandError> {
@@ -227,12 +262,9 @@ impl ThisServer {
             reset::forget_store(&self.folder, &self.name)?;
         }
 
-        let program = match etcd::of_service().await? {
-            Found::Program(program) => program,
-            Found::Nothing(why) => return Err(CommandError::failed(why)),
-        };
+        let program = etcd_program().await?;
         let folder = state_folder::open(&self.folder, &self.name)?;
-        let restored = recovery::from_snapshot(&folder, &program, snapshot).await?;
+        let restored = recovery::from_snapshot(&folder, &program, snapshot, self.quota).await?;
         Ok(RestoredData { cluster: restored.uuid, notes: restored.notes })
     }
 

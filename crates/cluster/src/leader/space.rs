@@ -86,10 +86,13 @@ impl SpaceUsage {
     /// Whether all members have enough free space. A member without enough space would raise its
     /// NOSPACE alarm again as soon as the alarm is cleared.
     fn has_room(&self) -> bool {
-        let limit = self.quota.saturating_mul(ROOM_PERCENT);
-        !self.members.is_empty()
-            && self.members.iter().all(|one| one.bytes.saturating_mul(100) <= limit)
+        !self.members.is_empty() && self.members.iter().all(|one| fits(one.bytes, self.quota))
     }
+}
+
+/// Whether a database of this size has enough free space below the quota.
+pub fn fits(bytes: u64, quota: u64) -> bool {
+    bytes.saturating_mul(100) <= quota.saturating_mul(ROOM_PERCENT)
 }
 
 /// One step of a cleanup. All steps can be repeated without harm.

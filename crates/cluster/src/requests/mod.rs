@@ -124,6 +124,11 @@ pub enum Request {
         /// The kind of recovery.
         recovery: Recovery,
     },
+    /// Restore a snapshot into a temporary directory, while the agent goes on running.
+    Rehearse {
+        /// The absolute path of the snapshot file.
+        file: std::path::PathBuf,
+    },
     /// Save a snapshot in the agent's state directory.
     SnapshotSave,
     /// Return the URLs and credentials that a command on this host needs to reach the store.
@@ -162,6 +167,9 @@ impl Request {
             // These requests may save a snapshot. Saving is slow if the store is large or the disk
             // is slow.
             Request::SnapshotSave | Request::Size { .. } | Request::Remove { .. } => 300,
+            // These read a whole snapshot, or restore it.
+            Request::Recover { .. } => 300,
+            Request::Rehearse { .. } => 3_600,
             _ => 20,
         })
     }

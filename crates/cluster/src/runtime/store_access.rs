@@ -9,6 +9,7 @@ use super::etcd::rpc::Rpc;
 use super::requests::READ;
 use super::{Context, now_seconds, topology};
 use crate::etcd_store::{Access, Endpoints, EtcdStore, Exported};
+use crate::leader::{decide, eligible};
 use crate::member_id::show_id;
 use crate::report::{self, Facts, Report};
 use crate::requests::StoreAccess;
@@ -65,6 +66,21 @@ pub async fn report(access: StoreAccess) -> Option<Report> {
         members.into_iter().filter_map(|it| Some((show_id(it.id), it.status?))).collect_map();
     let records = records.as_ref();
     Some(report::assemble(&Facts { now, host: "", status: &status, members: &answers, records }))
+}
+
+/// The number of voters that the cluster aims for if all `hosts` work. `voter` is the one that has
+/// a vote already. Returns `None` if the store does not answer.
+pub async fn planned_voters(access: StoreAccess, voter: &str, hosts: &[&str]) -> Option<usize> {
+    let records = topology::records(&open(access).0, &Records::for_decisions(), READ).await.ok()?;
+    let may_vote = |host: &&&str| {
+        if **host == voter {
+            return eligible::must_leave(&records.site, host).is_none();
+        }
+        eligible::may_not_join(&records.site, host).is_none()
+    };
+    let candidates = hosts.iter().filter(may_vote).count();
+    let size = records.size?.record;
+    Some(decide::target(candidates, size.n, size.allow_even).max(1))
 }
 
 fn open(access: StoreAccess) -> (EtcdStore, Arc<Access>) {

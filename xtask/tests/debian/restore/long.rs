@@ -113,3 +113,27 @@ fn engine_interrupted_restore_finishes_on_new_servers() {
     finish(&laptop, &format!("{restore} --lost h3,h4,h5"), "h6=one h7=one h8=one");
     laptop.expect("quorate host remove --yes h3", 0, "is removed");
 }
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_restore_rehearses_and_counts_its_voters() {
+    let laptop = Servers::bare(3);
+    laptop.sh("quorate host add --init ssh://h2 ssh://h3 ssh://h4; quorate new /site");
+    laptop.sh("head -c 5M /dev/urandom >/site/large; quorate deploy /site");
+    laptop.on("h2", "quorate cluster snapshot save");
+    laptop.sh("ssh h2 \"sudo sh -c 'cat /var/lib/quorate/snapshots/*-asked.db'\" >/backup.db");
+    let restore = "quorate cluster restore --yes /backup.db ssh://h2 ssh://h3 ssh://h4";
+    let agents = "quorate cluster status --json | grep -o '\"pid\":[0-9]*'";
+    let before = laptop.sh(agents);
+
+    laptop.on("h4", "echo QUORATE_ETCD_QUOTA=4 >/etc/default/quorate");
+    laptop.expect(restore, 3, "would fill the quota of h4");
+    laptop.on("h4", r"printf '#!/bin/sh\necho etcd Version: 3.4.23' >/older; chmod +x /older");
+    laptop.on("h4", "echo QUORATE_ETCD=/older >/etc/default/quorate");
+    laptop.expect(restore, 3, "h4 (etcd 3.4.23) cannot join");
+    assert_eq!(laptop.sh(agents), before);
+
+    laptop.expect(&format!("{restore} --no-rehearsal"), 6, "1 of 1 up, but 3 were planned");
+    laptop.on("h4", ": >/etc/default/quorate; systemctl restart quorate");
+    laptop.expect(restore, 0, "3 of 3 up");
+}

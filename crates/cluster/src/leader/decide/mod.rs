@@ -235,6 +235,12 @@ pub fn decide(seen: &DecisionInput) -> Decision {
     Decision { action, held }
 }
 
+/// The number of voters that a cluster with so many candidates aims for.
+pub fn target(candidates: usize, desired: u16, allow_even: bool) -> usize {
+    let most = candidates.min(usize::from(desired));
+    if most % 2 == 1 || most == 0 || allow_even { most } else { most - 1 }
+}
+
 impl DecisionInput {
     /// How many voters answer.
     pub fn up(&self) -> usize {
@@ -268,9 +274,7 @@ impl DecisionInput {
     /// if that is smaller. An even number is rounded down to an odd one, unless `allow_even` is
     /// set.
     pub fn target(&self) -> usize {
-        let most = self.candidates().min(usize::from(self.desired));
-        let odd = most % 2 == 1 || most == 0 || self.allow_even;
-        if odd { most } else { most - 1 }
+        target(self.candidates(), self.desired, self.allow_even)
     }
 
     /// Whether there are more voters than desired.

@@ -21,6 +21,8 @@ use crate::state_folder::StateIdentity;
 
 /// How long to wait for etcd to answer or to elect a leader.
 const READY: Duration = Duration::from_secs(30);
+/// etcd reads its whole database at the start, so it gets another second for so many bytes.
+const BYTES_PER_SECOND: u64 = 4 << 20;
 /// How often to poll etcd's status, since etcd does not report when it is ready.
 const POLL: Duration = Duration::from_millis(30);
 /// How many polls in a row must return an unchanged member list. The list can change while etcd
@@ -42,6 +44,7 @@ const PEER: &str = "peer:0";
 /// A running temporary etcd that other hosts cannot reach.
 pub(crate) struct Private {
     running: Running,
+    ready_limit: Duration,
     /// The thread that started etcd. Dropping this value ends the thread. The kernel then sends
     /// etcd its parent-death signal, SIGTERM.
     _spawner: process::Spawner,
@@ -82,11 +85,13 @@ impl Private {
         let opened = prepared.map_err(|e| format!("{}: {e}", sockets.display()))?;
         let url = |name| format!("unix:///proc/self/fd/{}/{name}", opened.as_raw_fd());
         let (url, early) = (url(CLIENT), url(PEER));
-        // If authentication is enabled, a client needs a certificate to connect as `root`. However,
-        // quorate enables authentication only in clusters with their own CA. So create the
-        // temporary certificates only if this cluster has its own CA.
-        let by_authority = tls::given(folder.path()).authority.exists();
-        let secured = by_authority.then(|| tls::throwaway::make(&sockets)).transpose()?;
+        let database = data_dir.join("member/snap/db");
+        let bytes = database.metadata().map_or(0, |found| found.len());
+        // If authentication is enabled, a client needs a certificate to connect as `root`. In a
+        // cluster with its own CA, the log or a restore may still enable it.
+        let needs_root = tls::given(folder.path()).authority.exists()
+            || super::snapshots::database(&database).is_some_and(|found| found.has_auth);
+        let secured = needs_root.then(|| tls::throwaway::make(&sockets)).transpose()?;
         let files = secured.as_ref().map(|one| (one.files.clone(), one.files.clone()));
         let listen: Vec<String> = secured.iter().map(|one| one.url.clone()).collect();
         // Remove the sockets that a killed etcd may have left behind. etcd cannot listen while they
@@ -99,7 +104,8 @@ impl Private {
             version: Some(etcd.version),
             mode: Mode::Existing,
             strict: false,
-            quota: crate::runtime::QUOTA,
+            // A recovery must be able to write, however large or full the store is.
+            quota: bytes.saturating_add(crate::runtime::QUOTA),
             timers: Timers::default(),
             data_dir: &data_dir.to_string_lossy(),
             listen_client: &listen,
@@ -121,11 +127,13 @@ impl Private {
             arguments,
             directory: &sockets,
             log: folder.path().join("etcd.log"),
+            is_member: false,
         };
         let running = process::spawn(&spawner, start).await.map_err(|e| e.to_string())?;
         let access = secured.as_ref().map(|one| Arc::clone(&one.access));
         Ok(Private {
             running,
+            ready_limit: READY + Duration::from_secs(bytes / BYTES_PER_SECOND),
             _spawner: spawner,
             _sockets: opened,
             url: listen.into_iter().next().unwrap_or(url),
@@ -142,7 +150,7 @@ impl Private {
 
     /// Waits until this etcd is the leader.
     pub(crate) async fn leads(&self) -> Result<MemberStatus, String> {
-        let asked = async || self.rpc.probe(&self.url).await;
+        let asked = || self.rpc.probe(&self.url);
         self.until(asked, |probe| probe.leader == probe.member).await
     }
 
@@ -155,7 +163,7 @@ impl Private {
             last.clone_from(members);
             same >= SAME && members.iter().any(|one| one.id == member)
         };
-        let asked = async || Some(self.rpc.members_early(&self.early).await?.1);
+        let asked = || async { Some(self.rpc.members_early(&self.early).await?.1) };
         self.until(asked, read).await
     }
 
@@ -167,16 +175,16 @@ impl Private {
             tokio::time::sleep(REPLAYED).await;
             return Ok(());
         }
-        let asked = async || self.rpc.probe(&self.early).await;
+        let asked = || self.rpc.probe(&self.early);
         self.until(asked, |probe| probe.applied >= index).await.map(drop)
     }
 
-    async fn until<T>(
+    async fn until<T, F: Future<Output = Option<T>>>(
         &self,
-        asked: impl AsyncFn() -> Option<T>,
+        asked: impl Fn() -> F,
         mut wanted: impl FnMut(&T) -> bool,
     ) -> Result<T, String> {
-        let deadline = Instant::now() + READY;
+        let deadline = Instant::now() + self.ready_limit;
         let waited = async {
             while Instant::now() < deadline {
                 if let Some(answer) = asked().await
@@ -186,7 +194,7 @@ impl Private {
                 }
                 tokio::time::sleep(POLL).await;
             }
-            Err(format!("etcd was not ready within {} s", READY.as_secs()))
+            Err(format!("etcd was not ready within {} s", self.ready_limit.as_secs()))
         };
         tokio::select! {
             answer = waited => answer,

@@ -126,7 +126,7 @@ pub enum Found {
 
 impl Found {
     /// Returns the program, or an error if no program was found.
-    pub(crate) fn program(self) -> Result<Program, StartError> {
+    pub fn program(self) -> Result<Program, StartError> {
         match self {
             Found::Program(program) => Ok(program),
             Found::Nothing(why) => Err(StartError::NoEtcd { why }),
@@ -327,6 +327,8 @@ pub(crate) struct Start<'a> {
     pub(crate) directory: &'a Path,
     /// The path of etcd's log file.
     pub(crate) log: PathBuf,
+    /// Whether this etcd is the host's member, whose elections and problems the agent reports.
+    pub(crate) is_member: bool,
 }
 
 /// Starts a child and the task that supervises it.
@@ -351,7 +353,7 @@ pub(crate) async fn spawn(spawner: &Spawner, start: Start<'_>) -> io::Result<Run
     let child = spawner.spawn(command).await?;
     let (orders, inbox) = mpsc::channel(ORDERS);
     let (tell, exit) = watch::channel(None);
-    let log = Log::open(start.log)?;
+    let log = Log { is_reported: start.is_member, ..Log::open(start.log)? };
     task::spawn(async move {
         let ended = supervise(child, inbox, log).await;
         tell.send_replace(Some(ended));
@@ -414,13 +416,21 @@ struct Log {
     kept: VecDeque<Line>,
     /// The time when each kind of line was last logged.
     logged: HashMap<String, Instant>,
+    is_reported: bool,
 }
 
 impl Log {
     fn open(path: PathBuf) -> io::Result<Log> {
         let file = OpenOptions::new().append(true).create(true).mode(0o600).open(&path)?;
         let size = file.metadata()?.len();
-        Ok(Log { path, file, size, kept: VecDeque::new(), logged: HashMap::new() })
+        Ok(Log {
+            path,
+            file,
+            size,
+            kept: VecDeque::new(),
+            logged: HashMap::new(),
+            is_reported: true,
+        })
     }
 
     fn take(&mut self, text: &str) {
@@ -432,8 +442,10 @@ impl Log {
             self.size += text.len() as u64 + 1;
         }
         let line = log::read(text);
-        self.tell(&line);
-        log::election(&line).into_iter().for_each(quorate_base::events::journal::record);
+        if self.is_reported {
+            self.tell(&line);
+            log::election(&line).into_iter().for_each(quorate_base::events::journal::record);
+        }
         if self.kept.len() == LINES_KEPT {
             self.kept.pop_front();
         }

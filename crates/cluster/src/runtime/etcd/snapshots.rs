@@ -3,11 +3,12 @@
 
 use std::fs::{self, File, Permissions};
 use std::io::{self, Read, Seek, SeekFrom, Write};
-use std::os::unix::fs::{DirBuilderExt, PermissionsExt};
+use std::os::unix::fs::{DirBuilderExt, FileExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::etcd::database::Database;
 use crate::etcd::snapshot::{self, Check, Origin, RESERVE, Snapshot};
 use crate::report::text::bytes;
 use crate::runtime::{Context, now_seconds};
@@ -78,6 +79,13 @@ fn spare_etcd(agent: &Context) {
 fn free_bytes(path: &Path) -> Option<u64> {
     let found = rustix::fs::statvfs(path).ok()?;
     Some(found.f_bavail.saturating_mul(found.f_frsize))
+}
+
+/// Describes the shortage, if the disk of `place` has less than `needed` bytes free.
+pub(in crate::runtime) fn lack_of_room(place: &Path, needed: u64) -> Option<String> {
+    let free = free_bytes(place).filter(|free| *free < needed)?;
+    let needed = needed.div_ceil(1 << 20);
+    Some(format!("it needs {needed} MiB in {}, but {} MiB are free", place.display(), free >> 20))
 }
 
 /// Removes automatic snapshots to free disk space. The parameter `missing` is the number of bytes
@@ -229,6 +237,21 @@ pub fn list(state: &Path) -> io::Result<Vec<Snapshot>> {
         Ok(Snapshot { file: path.display().to_string(), at, why, bytes, whole })
     };
     names.into_iter().map(one).collect()
+}
+
+/// The path of the newest snapshot in a state directory.
+pub fn newest(state: &Path) -> Option<PathBuf> {
+    let name = names(state).into_iter().filter(|name| snapshot::parse(name).is_some()).max()?;
+    Some(state.join(FOLDER).join(name))
+}
+
+/// Reads what a snapshot or a member's database says about itself.
+pub(in crate::runtime) fn database(path: &Path) -> Option<Database> {
+    let file = File::open(path).ok()?;
+    Database::read(&|offset, length| {
+        let mut bytes = vec![0; length];
+        file.read_exact_at(&mut bytes, offset).ok().map(|()| bytes)
+    })
 }
 
 /// Reads the [`Origin`] of a complete snapshot.

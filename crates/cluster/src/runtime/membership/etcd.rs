@@ -96,6 +96,7 @@ pub(crate) async fn spawn(agent: &Context, mode: Mode) -> io::Result<()> {
             variable: flags::catch_up_variable(version),
             directory: &sockets,
             log: agent.folder.path().join("etcd.log"),
+            is_member: true,
         },
     )
     .await?;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use super::etcd::private::{Private, access_of, copy};
 use super::etcd::rpc::{Member, Rpc};
-use super::etcd::{process, snapshots};
+use super::etcd::{old_entries, process};
 use super::state_folder::{self, StateFolder};
 use super::{HostCertificate, Verdict};
 use crate::address;
@@ -21,9 +21,13 @@ use quorate_base::ident::HostName;
 mod draft;
 mod protections;
 mod records;
+pub mod rehearsal;
 mod restore;
+mod source;
+mod space;
 
 pub use restore::Restored;
+pub(super) use source::Source;
 
 /// How long the other members may take to answer.
 const ASK: Duration = Duration::from_secs(3);
@@ -59,9 +63,10 @@ pub async fn from_snapshot(
     folder: &StateFolder,
     etcd: &process::Program,
     file: &Path,
+    quota: u64,
 ) -> Result<Restored, Failure> {
     process::end_orphans(&folder.etcd_dir()).await;
-    restore::run(folder, etcd, file).await
+    restore::run(folder, etcd, file, quota).await
 }
 
 /// Runs a recovery while the agent restarts. Saves the outcome in the state directory `path`, where
@@ -110,7 +115,9 @@ async fn run(
     process::end_orphans(&folder.etcd_dir()).await;
     match wanted {
         Recovery::LostQuorum { from, peer, .. } => lost_quorum(folder, &etcd, from, peer).await,
-        Recovery::Snapshot { file } => Ok(restore::run(folder, &etcd, file).await?.describe(file)),
+        Recovery::Snapshot { file } => {
+            Ok(restore::run(folder, &etcd, file, quota_of(folder)).await?.describe(file))
+        }
     }
 }
 
@@ -131,6 +138,9 @@ async fn lost_quorum(
     }
     let peer = address::new_peer_urls(peer, &identity.peer)
         .map_err(|why| Failure::Refused(why.to_string()))?;
+    if let Some(why) = old_entries::obstacle(folder, etcd) {
+        return Err(Failure::Refused(why));
+    }
     let found = survey(folder, etcd, from).await?;
     recovery::judge(&found).map_err(Failure::Refused)?;
     folder.keep().map_err(|why| why.to_string())?;
@@ -139,16 +149,26 @@ async fn lost_quorum(
     let said = recovery::sentence(&found, &archive.display().to_string());
     if !found.votes {
         let created = restore::from_own_data(folder, etcd, &peer).await;
-        let uuid = created.inspect_err(|_| drop(std::fs::remove_dir_all(&archive)))?;
-        return Ok(format!("{said}. The new cluster has the ID {uuid}. {}", restore::REJOIN));
+        let created = created.inspect_err(|_| drop(std::fs::remove_dir_all(&archive)))?;
+        return Ok(format!("{said}. {created}"));
     }
+    let before = Source::in_directory(&folder.etcd_dir()).database;
     let made = async {
         let forced = Private::start(folder, etcd, &["--force-new-cluster"]).await?;
         let made = create_again(folder, &forced, &peer).await;
         forced.end().await;
         made
     };
-    let Err(why) = made.await else { return Ok(said) };
+    let why = match made.await {
+        Ok(bytes) => {
+            let warnings = crate::restore::warnings(&before, etcd.version, bytes, quota_of(folder));
+            if warnings.is_empty() {
+                return Ok(said);
+            }
+            return Ok(format!("{said}. {}", sentences(&warnings).trim_end()));
+        }
+        Err(why) => why,
+    };
     Err(Failure::Failed(match put_back(folder, &archive) {
         Ok(()) => format!("{why}; nothing was changed"),
         Err(error) => {
@@ -270,13 +290,15 @@ fn put_back(folder: &StateFolder, archive: &Path) -> std::io::Result<()> {
     std::fs::remove_dir_all(archive)
 }
 
-/// Makes this member the only member of the cluster, and updates the cluster's records.
+/// Makes this member the only member of the cluster, and updates the cluster's records. Returns the
+/// size of the database.
 async fn create_again(
     folder: &StateFolder,
     forced: &Private,
     peer: &[String],
-) -> Result<(), String> {
+) -> Result<u64, String> {
     let probe = forced.leads().await?;
+    space::clear_alarms(forced).await?;
     let (_, members) = forced
         .rpc
         .members(&forced.url)
@@ -291,6 +313,7 @@ async fn create_again(
         forced.rpc.update(&forced.url, probe.member, peer).await?;
     }
     records::renew(&EtcdStore::new(forced.endpoints(probe.cluster)), None).await?;
+    let bytes = space::shrink(forced, quota_of(folder)).await?;
     let stored = folder.update(|one| {
         one.phase = Phase::Member;
         one.member = Some(probe.member);
@@ -302,7 +325,7 @@ async fn create_again(
     });
     stored.map_err(|why| why.to_string())?;
     remember(folder, probe.member);
-    Ok(())
+    Ok(bytes)
 }
 
 /// Notes that `member` is the only member. A failure does not undo the recovery, because the
@@ -322,15 +345,12 @@ fn remember(folder: &StateFolder, member: u64) {
     }
 }
 
-/// Checks that a snapshot file can be restored.
-fn whole(file: &Path) -> Result<(), Failure> {
-    match snapshots::check(file) {
-        Ok((_, true)) => Ok(()),
-        Ok((bytes, false)) => Err(Failure::Refused(format!(
-            "cannot restore {}: not a complete snapshot ({bytes} bytes, hash missing or wrong); \
-             list snapshots with `quorate cluster snapshot list`",
-            file.display()
-        ))),
-        Err(why) => Err(Failure::Failed(format!("{}: {why}", file.display()))),
-    }
+/// The quota with which the agent has last run.
+fn quota_of(folder: &StateFolder) -> u64 {
+    folder.identity().quota().unwrap_or(super::QUOTA)
+}
+
+/// Turns warnings into sentences, each of which ends in a space.
+fn sentences(warnings: &[String]) -> String {
+    warnings.iter().flat_map(|warning| ["Warning: ", warning, ". "]).collect()
 }

@@ -2,7 +2,7 @@
 //! data. [`crate::protections`] decides what is carried over.
 
 use super::draft::Draft;
-use super::{records, restore};
+use super::{Source, records, restore, space};
 use crate::etcd_store::EtcdStore;
 use crate::protections::Protections;
 use crate::runtime::etcd::private::{Private, copy};
@@ -40,9 +40,9 @@ async fn of_log(folder: &StateFolder, etcd: &process::Program) -> Result<Protect
 
 /// Reads the database alone. It lacks the last tenth of a second before etcd was killed.
 async fn of_database(folder: &StateFolder, etcd: &process::Program) -> Result<Protections, String> {
-    let (draft, database) = (Draft::new(folder, COPY)?, folder.etcd_dir().join("member/snap/db"));
-    let source = (database.as_path(), restore::NO_HASH);
-    restore::unpack(&folder.identity(), etcd, source, draft.path()).await?;
+    let draft = Draft::new(folder, COPY)?;
+    let source = Source::in_directory(&folder.etcd_dir());
+    restore::unpack(&folder.identity(), etcd, &source, draft.path()).await?;
     of_draft(folder, etcd, &draft, &[]).await
 }
 
@@ -56,6 +56,7 @@ async fn of_draft(
     let private = Private::start_on(folder, etcd, data, further).await?;
     let found = async {
         let cluster = private.leads().await?.cluster;
+        space::clear_alarms(&private).await?;
         read(&EtcdStore::new(private.endpoints(cluster))).await
     };
     let found = found.await;

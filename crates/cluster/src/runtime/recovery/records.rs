@@ -2,7 +2,7 @@
 //! Deletes the keys that describe running agents, old members and pending changes.
 
 use crate::etcd_store::EtcdStore;
-use crate::records::keys::{self, ClusterRecord, PerHost};
+use crate::records::keys::{self, ClusterRecord, PerHost, SizeRecord};
 use quorate_base::store::{Op, Store, Txn};
 
 /// Updates the records in the store after a recovery. Returns the cluster's UUID from before the
@@ -31,6 +31,12 @@ pub(crate) async fn renew(
     }
     write(store, &then).await?;
     Ok(former)
+}
+
+/// Reads the desired number of voters.
+pub(super) async fn size(store: &EtcdStore) -> Result<Option<SizeRecord>, String> {
+    let (lists, _) = store.read_many(&[keys::size()]).await.map_err(|why| why.to_string())?;
+    Ok(lists.first().and_then(|list| keys::read(&list.first()?.value)))
 }
 
 /// Commits the writes in several transactions. That is safe, since no other process uses this etcd,

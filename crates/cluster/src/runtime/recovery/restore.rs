@@ -9,11 +9,14 @@ use std::path::Path;
 use uuid::Uuid;
 
 use super::draft::Draft;
-use super::{protections, records, remember, whole};
-use crate::etcd::flags;
+use super::source::{Source, restore_tool};
+use super::{protections, quota_of, records, remember, sentences, space};
+use crate::etcd::{flags, log};
 use crate::etcd_store::EtcdStore;
 use crate::protections::Protections;
+use crate::records::keys::SizeRecord;
 use crate::recovery::Failure;
+use crate::restore::{room_needed, warnings};
 use crate::runtime::etcd::private::{Private, access_of};
 use crate::runtime::etcd::rpc::Rpc;
 use crate::runtime::etcd::{process, snapshots};
@@ -21,9 +24,6 @@ use crate::runtime::state_folder::StateFolder;
 use crate::runtime::tls;
 use crate::state_folder::{Phase, StateIdentity};
 use crate::time;
-
-/// The flags for restoring etcd's database file, which has no hash, unlike a snapshot.
-pub(super) const NO_HASH: &[&str] = &["--skip-hash-check"];
 
 /// The warning for a restore that cannot carry the protections over.
 const NOT_CARRIED: &str = "Warning: this host's old data cannot be read, so revocations and \
@@ -34,7 +34,7 @@ const NOT_CARRIED: &str = "Warning: this host's old data cannot be read, so revo
 pub struct Restored {
     /// Its UUID.
     pub uuid: String,
-    /// Sentences about the lockouts that it has kept or lost. Each ends in a space.
+    /// Sentences about its data, and the lockouts that it has kept or lost. Each ends in a space.
     pub notes: String,
     /// A snapshot lacks the CA, so the hosts of another cluster need new certificates.
     has_other_authority: bool,
@@ -60,39 +60,55 @@ pub(super) async fn run(
     folder: &StateFolder,
     etcd: &process::Program,
     file: &Path,
+    quota: u64,
 ) -> Result<Restored, Failure> {
-    whole(file)?;
+    let source = Source::snapshot(file, etcd).await?;
+    source.check_access(folder)?;
     alive(folder).await?;
     let origin = snapshots::origin(file).map_err(|why| format!("{}: {why}", file.display()))?;
     let uuid = origin.stamp(Uuid::new_v4()).to_string();
 
     let own = folder.identity().cluster_uuid;
     let replaced = protections::of_own_data(folder, etcd).await;
-    let Created { former, carried } =
-        found(folder, etcd, &uuid, (file, &[]), &[], Some(&replaced)).await?;
+    let wanted = NewCluster { uuid: &uuid, peer: &[], quota, replaced: Some(&replaced) };
+    let Created { former, carried, warnings, .. } = create(folder, etcd, &source, wanted).await?;
 
     let warning = if own.is_some() && !replaced.are_known() { NOT_CARRIED } else { "" };
     let has_other_authority = own != Some(former) && tls::given(folder.path()).authority.exists();
-    Ok(Restored { uuid, notes: carried + warning, has_other_authority })
+    Ok(Restored { uuid, notes: carried + warning + &sentences(&warnings), has_other_authority })
 }
 
 /// The message that tells the operator what to do on the other hosts.
-pub(super) const REJOIN: &str = "On other hosts of the old cluster, run `quorate cluster rejoin`.";
+const REJOIN: &str = "On other hosts of the old cluster, run `quorate cluster rejoin`.";
 
 /// The message that is shown instead of [`REJOIN`] if the other hosts need new certificates.
 const RESET: &str = "On other hosts of the old cluster, run `quorate state reset` and start them \
                      with a new join token.";
 
-/// A cluster that was created from an existing database.
-struct Created {
-    /// The UUID of the old cluster, from which the data came.
-    former: String,
-    /// Sentences about the protections that were carried over.
-    carried: String,
+/// The cluster that [`create`] is to make.
+pub(super) struct NewCluster<'a> {
+    pub(super) uuid: &'a str,
+    /// If this is empty, the host keeps its peer URLs.
+    pub(super) peer: &'a [String],
+    pub(super) quota: u64,
+    /// The protections to carry over, if the data replaces other data.
+    pub(super) replaced: Option<&'a Protections>,
 }
 
-/// Creates a new cluster from the data of a learner. Returns the UUID of the new cluster. If `peer`
-/// is empty, the host keeps its peer URLs.
+/// A cluster that was created from an existing database.
+pub(super) struct Created {
+    /// The UUID of the old cluster, from which the data came.
+    pub(super) former: String,
+    /// Sentences about the protections that were carried over.
+    carried: String,
+    pub(super) size: Option<SizeRecord>,
+    /// The size of its database.
+    pub(super) bytes: u64,
+    pub(super) warnings: Vec<String>,
+}
+
+/// Creates a new cluster from the data of a learner. Returns sentences about the new cluster. If
+/// `peer` is empty, the host keeps its peer URLs.
 ///
 /// A recovery normally keeps the old cluster, with this member as the only voter. But etcd cannot
 /// make a learner the only voter. So this function restores the learner's database like a
@@ -111,22 +127,19 @@ pub(super) async fn from_own_data(
     let replayed = private.replays(member, end.index).await;
     private.end().await;
     replayed?;
-    let database = folder.etcd_dir().join("member/snap/db");
+    let source = Source::in_directory(&folder.etcd_dir());
     let uuid = Uuid::new_v4().to_string();
-    found(folder, etcd, &uuid, (&database, NO_HASH), peer, None).await?;
-    Ok(uuid)
+    let wanted = NewCluster { uuid: &uuid, peer, quota: quota_of(folder), replaced: None };
+    let warnings = sentences(&create(folder, etcd, &source, wanted).await?.warnings);
+    Ok(format!("The new cluster has the ID {uuid}. {warnings}{REJOIN}"))
 }
 
-/// Creates the cluster from the database `file`. `further` holds extra flags for the restore
-/// program. If `peer` is empty, the host keeps its peer URLs. `replaced` holds the protections to
-/// carry over, and is `None` if `file` is this host's current data.
-async fn found(
+/// Creates a cluster from `source`, and makes this host its only member.
+pub(super) async fn create(
     folder: &StateFolder,
     etcd: &process::Program,
-    uuid: &str,
-    (file, further): (&Path, &[&str]),
-    peer: &[String],
-    replaced: Option<&Protections>,
+    source: &Source,
+    NewCluster { uuid, peer, quota, replaced }: NewCluster<'_>,
 ) -> Result<Created, Failure> {
     let mut identity = folder.identity();
     if !peer.is_empty() {
@@ -148,21 +161,36 @@ async fn found(
     identity.initial_cluster = Vec::new();
     identity.etcd = Some(etcd.version.to_string());
     let draft = Draft::new(folder, "etcd.restored")?;
-    unpack(&identity, etcd, (file, further), draft.path()).await?;
-    let private = Private::start_on(folder, etcd, (&identity, draft.path()), &[]).await?;
+
+    // The figure is an estimate, so it only explains a failure.
+    let lack = snapshots::lack_of_room(folder.path(), room_needed(source.bytes, quota));
+    let failed = |why: String| match &lack {
+        Some(lack) => {
+            format!("there is no room for the restored data: {lack} ({why}); nothing was changed")
+        }
+        None => format!("{why}; nothing was changed"),
+    };
+    unpack(&identity, etcd, source, draft.path()).await.map_err(failed)?;
+    let private = Private::start_on(folder, etcd, (&identity, draft.path()), &[]).await;
+    let private = private.map_err(failed)?;
     let prepared = async {
         let probe = private.leads().await?;
+        space::clear_alarms(&private).await?;
         let store = EtcdStore::new(private.endpoints(probe.cluster));
         let former = records::renew(&store, Some((uuid.to_owned(), token))).await?;
         let carried = match replaced {
             Some(replaced) => protections::carry_over(&private, &store, replaced).await?,
             None => String::new(),
         };
-        Ok::<_, String>((probe, Created { former, carried }))
+        let size = records::size(&store).await?;
+        let bytes = space::shrink(&private, quota).await?;
+        let warnings = warnings(&source.database, etcd.version, bytes, quota);
+        Ok::<_, String>((probe, Created { former, carried, size, bytes, warnings }))
     };
     let prepared = prepared.await;
     private.end().await;
-    let (probe, created) = prepared.map_err(|why| format!("{why}; nothing was changed"))?;
+    let (probe, created) = prepared.map_err(failed)?;
+
     identity.cluster_id = Some(probe.cluster);
     identity.member = Some(probe.member);
     tls::resume(folder.path()).map_err(|why| why.to_string())?;
@@ -194,37 +222,34 @@ async fn alive(folder: &StateFolder) -> Result<(), Failure> {
 pub(super) async fn unpack(
     identity: &StateIdentity,
     etcd: &process::Program,
-    (file, further): (&Path, &[&str]),
+    source: &Source,
     made: &Path,
 ) -> Result<(), String> {
     let name = flags::member_name(identity);
     let peers: Vec<String> = identity.peer.iter().map(|url| format!("{name}={url}")).collect();
     let token = identity.token.as_deref().unwrap_or_default();
-    let program = etcd.restore_tool().ok_or_else(|| {
-        format!(
-            "restoring data for etcd {} needs {}, but there is none next to the etcd program or \
-             on PATH (Debian, Ubuntu: apt install etcd-client)",
-            etcd.version,
-            etcd.names_of_restore_tool().join(" or "),
-        )
-    })?;
+    let program = restore_tool(etcd)?;
     let mut command = process::scrubbed(tokio::process::Command::new(&program));
     command
         .env("ETCDCTL_API", "3")
         .args(["snapshot", "restore"])
-        .arg(file)
-        .args(further)
+        .arg(&source.file)
         .args(["--name", &name, "--initial-cluster", &peers.join(",")])
         .args(["--initial-cluster-token", token])
         .args(["--initial-advertise-peer-urls", &identity.peer.join(",")])
         .arg("--data-dir")
         .arg(made);
-    let output = command.output().await;
+    if !source.has_hash {
+        command.arg("--skip-hash-check");
+    }
+    let output = command.kill_on_drop(true).output().await;
     let output = output.map_err(|why| format!("{}: {why}", program.display()))?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    let last = said.lines().last().unwrap_or("no error message").to_owned();
+    // After a crash, the last lines are a stack trace.
+    let lines: Vec<log::Line> = said.trim().lines().map(log::read).collect();
+    let last = log::cause(&lines).or(lines.last()).map_or("no error message", |it| &it.message);
     Err(format!("{} cannot restore the snapshot: {last}", program.display()))
 }

@@ -141,6 +141,7 @@ async fn serve(agent: &Context, request: &Request) -> Served {
         Request::Away { host, seconds } => members::away(agent, host, *seconds).await,
         Request::Restart { host } => members::restart(agent, host).await,
         Request::Recover { request, recovery } => recover::answer(agent, request, recovery).await,
+        Request::Rehearse { file } => Box::pin(recover::rehearse(agent, file)).await,
         Request::SnapshotSave => save_snapshot(agent).await,
         Request::StoreAccess => Ok(Answer::StoreAccess(Box::new(store_access::of(agent)))),
         Request::History => history(agent).await,

@@ -2,11 +2,14 @@
 //! recovers its state directory and starts again. If the recovery is certain to fail, the agent
 //! rejects it without stopping.
 
+use std::path::Path;
+
 use super::Served;
 use crate::address;
-use crate::recovery::{self, Recovery, Survey, Survivor};
+use crate::recovery::{self, Failure, Recovery, Survey, Survivor};
 use crate::requests::Answer;
-use crate::runtime::etcd::snapshots;
+use crate::runtime::etcd::process::{self, Found, Program};
+use crate::runtime::recovery::{Source, rehearsal};
 use crate::runtime::{AgentOrder, Context, topology};
 use crate::topology::MemberStatus;
 use crate::topology::status::Role;
@@ -34,20 +37,7 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
             Recovery::LostQuorum { from, peer, addresses_changed: *addresses_changed }
         }
         Recovery::Snapshot { file } => {
-            let whole = snapshots::check(file).is_ok_and(|(_, whole)| whole);
-            if !whole {
-                return Err(Answer::Refused(format!(
-                    "cannot restore {}: not a complete snapshot; list snapshots with `quorate \
-                     cluster snapshot list`",
-                    file.display()
-                )));
-            }
-            if let Some(host) = others_lead(agent).await {
-                return Err(Answer::Refused(format!(
-                    "the old cluster still answers on {host}. Stop its agents first, or the \
-                     restore would create a second cluster"
-                )));
-            }
+            check_restore(agent, file).await.map_err(answer_for)?;
             recovery.clone()
         }
     };
@@ -56,6 +46,34 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
         Ok(()) => Ok(Answer::Said("the agent will stop, recover and restart".into())),
         Err(_) => Err(Answer::Refused("the agent is already stopping".into())),
     }
+}
+
+/// Rehearses the restore of a snapshot with this agent's etcd, quota and disk.
+pub(super) async fn rehearse(agent: &Context, file: &Path) -> Served {
+    let etcd = check_restore(agent, file).await.map_err(answer_for)?;
+    match rehearsal::rehearse(file, &etcd, agent.settings.quota, agent.folder.path()).await {
+        Ok(_) => Ok(Answer::Said("the snapshot can be restored".into())),
+        Err(error) => Err(answer_for(error.before_restore())),
+    }
+}
+
+/// Makes the checks that need no copy. Returns the etcd that would restore the snapshot.
+async fn check_restore(agent: &Context, file: &Path) -> Result<Program, Failure> {
+    let etcd = process::find(None, true).await.and_then(Found::program);
+    let etcd = etcd.map_err(|why| why.to_string())?;
+    Source::snapshot(file, &etcd).await?.check_access(&agent.folder)?;
+    if let Some(host) = others_lead(agent).await {
+        return Err(Failure::Refused(format!(
+            "the old cluster still answers on {host}. Stop its agents first, or the restore would \
+             create a second cluster"
+        )));
+    }
+    Ok(etcd)
+}
+
+/// The agent rejects a restore that is bound to fail, whatever the reason.
+fn answer_for(failure: Failure) -> Answer {
+    Answer::Refused(failure.to_string())
 }
 
 /// Checks that the quorum is lost. Returns `Ok(true)` if this is confirmed, and an error if the

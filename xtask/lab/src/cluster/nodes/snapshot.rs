@@ -148,6 +148,10 @@ async fn begin(
     }
     command::shell(engine, &first.id, &format!("rm -f {GIVEN}"), engine.step_limit()).await?;
     ui.line("restored", &format!("{host} from {}", file.display()));
+    // The rest of the agent's answer is about old hosts, which this cluster does not have.
+    for warning in output.lines.iter().flat_map(|line| line.split("Warning: ").skip(1)) {
+        ui.line("notice", warning.split(". ").next().unwrap_or(warning));
+    }
     let manner = UpOptions { files: BTreeMap::new(), ..manner.clone() };
     up::up(engine, wanted, &manner, stop, ui).await?;
     match wanted.nodes {

@@ -1,0 +1,121 @@
+//! `quorate cluster snapshot verify` rehearses a restore, and changes nothing.
+
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::{CommandError, recover};
+use crate::cli::agents::Which;
+use crate::cli::outcome::{CommandResult, Completed};
+use crate::fleet::connection::block_on;
+use crate::fleet::progress::{interruptible, line, say, warn};
+use crate::installation::identity;
+use quorate_base::ident::counted;
+use quorate_cluster::etcd::database::Alarm;
+use quorate_cluster::report::text::bytes;
+use quorate_cluster::restore::Rehearsed;
+use quorate_cluster::runtime::QUOTA;
+use quorate_cluster::runtime::etcd::{process, snapshots};
+use quorate_cluster::runtime::recovery::rehearsal::{RehearsalError, rehearse};
+
+const HELP: &str = "\
+Examples:
+  quorate cluster snapshot verify backup.db
+                                 prove that this file can be restored
+  quorate cluster snapshot verify --prefix /srv/backup
+                                 the newest file in /srv/backup/snapshots/
+
+The command restores the snapshot into a temporary directory, starts etcd on it, reads and writes, \
+and deletes the copy. It needs etcd, and etcdutl or etcdctl, but no agent and no root. Use the \
+same version of etcd as your servers; QUORATE_ETCD can name the program.
+
+Exit codes:
+  0    the snapshot can be restored
+  1    the rehearsal has failed, or has no room
+  2    invalid command line
+  3    the snapshot is damaged, or this machine has no etcd for it
+  130  interrupted";
+
+/// Arguments of `cluster snapshot verify`.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub(super) struct Args {
+    /// Snapshot file [default: the newest one in the state directory]
+    file: Option<PathBuf>,
+    /// Make the copy below this directory [default: $TMPDIR, or else /var/tmp]
+    #[arg(long, value_name = "DIR")]
+    temp_dir: Option<PathBuf>,
+    /// Warn if the data fills this quota [default: that of this host's agent, or else 2048]
+    #[arg(long, env = "QUORATE_ETCD_QUOTA", value_name = "MIB",
+        value_parser = clap::value_parser!(u64).range(4..=8_192))]
+    etcd_quota: Option<u64>,
+    #[command(flatten)]
+    which: Which,
+    /// Print one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the command.
+pub(super) fn run(args: &Args) -> CommandResult {
+    let file = recover::absolute(&args.file()?)?;
+    let of_agent = || identity(&args.which.state_folder().ok()?)?.quota();
+    let quota = args.etcd_quota.map(|mib| mib << 20).or_else(of_agent).unwrap_or(QUOTA);
+    let etcd = recover::etcd_of_service();
+
+    let found = block_on(interruptible("nothing was changed", async {
+        let etcd = process::find(etcd.as_deref(), true).await?.program()?;
+        say("snapshot", "rehearsing the restore on a copy");
+        rehearse(&file, &etcd, quota, &args.place()).await.map_err(|error| match error {
+            RehearsalError::NoRoom(_) => {
+                CommandError::failed(format!("{error}; choose another disk with --temp-dir"))
+            }
+            RehearsalError::Restore(failure) => failure.into(),
+        })
+    }))?;
+
+    found.warnings.iter().for_each(|warning| warn(warning));
+    if args.json {
+        let mut document = json!(found);
+        document["v"] = 1.into();
+        document["file"] = file.to_string_lossy().into();
+        return Completed::json(&document);
+    }
+    Ok(Completed::text(describe(&file, &found)))
+}
+
+impl Args {
+    /// `/tmp` is often in memory, and too small.
+    fn place(&self) -> PathBuf {
+        let named = std::env::var_os("TMPDIR").filter(|name| !name.is_empty());
+        self.temp_dir.clone().or(named.map(PathBuf::from)).unwrap_or_else(|| "/var/tmp".into())
+    }
+
+    fn file(&self) -> Result<PathBuf, CommandError> {
+        if let Some(file) = &self.file {
+            return Ok(file.clone());
+        }
+        let unnamed = |why| CommandError::failed(format!("name a snapshot file: {why}"));
+        let folder = self.which.state_folder().map_err(unnamed)?;
+        snapshots::newest(&folder)
+            .ok_or_else(|| unnamed(format!("there is none in {}/snapshots", folder.display())))
+    }
+}
+
+fn describe(file: &Path, found: &Rehearsed) -> String {
+    let name = |alarm: &Alarm| match alarm {
+        Alarm::NoSpace => "NOSPACE",
+        Alarm::Corrupt => "CORRUPT",
+    };
+    let alarms = found.alarms.iter().map(name).collect::<Vec<_>>().join(", ");
+    let saved_by = found.saved_by.as_deref().unwrap_or("an unknown version");
+    let voters = counted(usize::from(found.desired), "voter");
+    [
+        line("file", &format!("{} ({})", file.display(), bytes(found.bytes))),
+        line("cluster", &format!("{}, for {voters}", found.cluster)),
+        line("etcd", &format!("saved by {saved_by}, restored by {}", found.restored_by)),
+        line("alarms", if alarms.is_empty() { "none" } else { &alarms }),
+        line("result", "the snapshot can be restored"),
+    ]
+    .concat()
+}
