@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::identity::{is_named, targets};
+use super::identity::{EarlierNames, is_named, targets};
 use quorate_base::spec::FullRule;
 
 const VERSION: u64 = 1;
@@ -78,11 +78,7 @@ impl FirstResults {
     }
 
     /// Takes the rules of a new program, with the earlier name of each.
-    pub(super) fn follow(
-        &mut self,
-        rules: &[&Arc<FullRule>],
-        earlier: &BTreeMap<Arc<str>, Arc<str>>,
-    ) {
+    pub(super) fn follow(&mut self, rules: &[&Arc<FullRule>], earlier: &EarlierNames) {
         for rule in rules {
             let inherited = earlier.get(&rule.id).and_then(|name| self.rules.get(&**name));
             self.note(rule, inherited.copied());

@@ -10,7 +10,7 @@ use std::time::Duration;
 use super::checks::build;
 use super::gather::Gathered;
 use super::guard::{Guard, Violation};
-use super::identity::{earlier_names, targets};
+use super::identity::{EarlierNames, earlier_names, targets};
 use super::judgements::{Judged, Verdict, selected};
 use super::saved_guards::{SavedGuard, SavedGuards};
 use super::sudden_drop::DROP_WINDOW;
@@ -121,11 +121,7 @@ impl Holds {
     }
 
     /// Gives each rule the state of its earlier version, and returns the earlier names.
-    pub(super) fn follow(
-        &mut self,
-        rules: &[&Arc<FullRule>],
-        now: Duration,
-    ) -> BTreeMap<Arc<str>, Arc<str>> {
+    pub(super) fn follow(&mut self, rules: &[&Arc<FullRule>], now: Duration) -> EarlierNames {
         let mut old = std::mem::take(&mut self.rules);
         let saved = self.resumed.iter().map(|(name, saved)| (name.clone(), saved.targets.clone()));
         let running = old.iter().map(|(name, hold)| (name.clone(), targets(&hold.rule)));
@@ -143,7 +139,7 @@ impl Holds {
             self.rules.insert(Arc::clone(&rule.id), hold);
         }
 
-        // A rule that returns still knows its size. Its exports may be older than the files by then.
+        // A rule that returns still knows its size. Its exports could be outdated by then.
         for (name, hold) in old {
             let saved = SavedGuard { kept: Vec::new(), gathered: None, ..hold.to_save() };
             if saved != SavedGuard::default() {
@@ -292,7 +288,7 @@ impl Hold {
             purged: self.purged.clone(),
             ..self.guard.to_save()
         };
-        if saved != SavedGuard::default() {
+        if saved != SavedGuard::default() || self.rule.gone == Gone::Remove {
             saved.targets = targets(&self.rule);
         }
         saved

@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::rule::within;
+use quorate_base::spec::rule::Gone;
 use quorate_base::spec::{FullRule, Value};
+
+/// The name that each rule had before an edit, by its present name. New rules are missing.
+pub(super) type EarlierNames = BTreeMap<Arc<str>, Arc<str>>;
 
 /// Any other rule is called after its position, which each new rule can change.
 pub(super) fn is_named(rule: &FullRule) -> bool {
@@ -16,7 +20,9 @@ pub(super) fn is_named(rule: &FullRule) -> bool {
 /// texts are saved, and no rule has such a name.
 pub(super) fn targets(rule: &FullRule) -> Vec<String> {
     let Some(gather) = &rule.gather else {
-        return vec![format!("{} in {}", rule.kinds.join(","), within(rule).unwrap_or("/"))];
+        // A rule that removes must never take over resources that were meant to stay.
+        let fate = if rule.gone == Gone::Remove { "removed" } else { "kept" };
+        return vec![format!("{} {fate} in {}", rule.kinds.join(","), within(rule).unwrap_or("/"))];
     };
     let mut targets = vec![gather.id.to_string()];
     if let Some(Value::Str(path)) = gather.fields.get("path") {
@@ -25,11 +31,11 @@ pub(super) fn targets(rule: &FullRule) -> Vec<String> {
     targets
 }
 
-/// The earlier name of each rule that has one. `earlier` has the targets of the earlier rules.
+/// `earlier` has the targets of the earlier rules.
 pub(super) fn earlier_names(
     mut earlier: BTreeMap<Arc<str>, Vec<String>>,
     rules: &[&Arc<FullRule>],
-) -> BTreeMap<Arc<str>, Arc<str>> {
+) -> EarlierNames {
     let overlap = |old: &[String], new: &[String]| new.iter().any(|target| old.contains(target));
     let mut names = BTreeMap::new();
     let mut others = Vec::new();

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::hold::permits;
+use super::identity::EarlierNames;
 use super::occupied::Subject;
 use super::rule::CompiledRule;
 use super::{Context, Rules};
@@ -69,6 +70,21 @@ pub(super) fn remove(
         }
     }
     resources.sort_by(|a, b| a.id.cmp(&b.id));
+}
+
+/// Lets each renamed rule remove what it has collected under its earlier name. Without a directory
+/// of its own, the rule may be an unrelated one.
+pub(super) fn follow_renames(
+    rules: &Rules,
+    earlier_names: &EarlierNames,
+    resources: &mut [Collected],
+) {
+    for rule in removing(rules).filter(|rule| rule.fence.is_some()) {
+        let Some(earlier) = earlier_names.get(&rule.declared.id) else { continue };
+        for one in resources.iter_mut().filter(|one| one.rule.as_ref() == Some(earlier)) {
+            one.rule = Some(Arc::clone(&rule.declared.id));
+        }
+    }
 }
 
 /// Whether the rule removes resources whose exports were withdrawn.

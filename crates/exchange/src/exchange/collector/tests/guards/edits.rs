@@ -115,6 +115,25 @@ fn deselected_host_is_removed_despite_the_guard() {
 }
 
 #[test]
+fn renamed_rule_removes_only_what_it_would_have_removed() {
+    let rule = |text: String| Arc::new(program(&format!("collect: [{{kind: file, {text}}}]")));
+    for (directory, gone, wanted) in
+        [("/srv/", REMOVES, &["b"][..]), ("/srv/", "gone: forget", &[]), ("/", REMOVES, &[])]
+    {
+        for restarts in [false, true] {
+            let mut db = Host::new("rule: r");
+            db.site.edit(rule(format!("rule: r, within: {directory}, {gone}")));
+            db.sees(0, &["a", "b"]);
+            if restarts {
+                db.restart(1);
+            }
+            db.site.edit(rule(format!("rule: s, within: {directory}, {REMOVES}")));
+            assert_eq!(removed(db.sees(2, &["a"])), wanted, "{directory}, {gone}, {restarts}");
+        }
+    }
+}
+
+#[test]
 fn failed_host_is_kept_beside_a_deselected_one() {
     let mut lb = blue_pool(REMOVES);
     set_pool(&mut lb, &["a"], "retired");
