@@ -1,6 +1,6 @@
 //! Checks that evaluating an expression or template stays within the limits, for any source text
-//! and any exports. The limits are 64 MiB of memory and, in a release build, 50 ms of CPU time.
-//! The template of a site has 256 MiB and 3 s.
+//! and any exports. A small input has 64 MiB of memory and, in a release build, 50 ms of CPU time.
+//! A large one has 16 times as much. The template of a site has 256 MiB and 3 s.
 //!
 //! `QUORATE_CASES=N` tries N random templates. A failure prints the template.
 
@@ -169,10 +169,10 @@ fn measure(work: impl FnOnce()) -> (Duration, u64) {
 }
 
 /// Evaluates a template. Returns the time and memory used, or an error if either exceeds its limit.
-fn evaluate(source: &str, vars: &Vars<'_>) -> Result<(Duration, u64), String> {
+fn evaluate(source: &str, vars: &Vars<'_>, shares: u32) -> Result<(Duration, u64), String> {
     let (took, grown) =
         measure(|| drop(Template::new(source, Scope::Gather).map(|template| template.value(vars))));
-    match took > TIME_MAX || grown > MEMORY_MAX {
+    match took > shares * TIME_MAX || grown > u64::from(shares) * MEMORY_MAX {
         true => Err(format!("{took:?} and {grown} bytes for {source}")),
         false => Ok((took, grown)),
     }
@@ -180,27 +180,33 @@ fn evaluate(source: &str, vars: &Vars<'_>) -> Result<(Duration, u64), String> {
 
 #[test]
 fn evaluation_stays_within_64_mib_and_50_ms() {
+    assert_bounded(&[(1, 2_000), (10, 100)], 1);
+}
+
+/// Tries greedy and random templates, which may use `shares` times the limits. Each input is a
+/// number of exports, and the size of their fields.
+fn assert_bounded(inputs: &[(usize, usize)], shares: u32) {
     let _alone = MEASURING.lock();
     let host = HostName::parse("web1").expect("a name");
-    let (labels, large, small) = (BTreeMap::new(), fields(1 << 20), fields(100));
-    let subject = Subject {
+    let labels = BTreeMap::new();
+    let inputs = Vec::from_iter(inputs.iter().map(|(count, bytes)| (*count, fields(*bytes))));
+    let subject = |fields| Subject {
         name: "a",
         kind: "file",
         host: &host,
         channel: "default",
         labels: &labels,
         host_labels: &labels,
-        fields: &large,
+        fields,
     };
     let me = ThisHost::new(host.clone());
-    let all = [
-        Vars::of_all(&[subject; 1000], &me),
-        Vars::of_all(&[Subject { fields: &small, ..subject }; 10_000], &me),
-    ];
+    let all = Vec::from_iter(
+        inputs.iter().map(|(count, fields)| Vars::of_all(&vec![subject(fields); *count], &me)),
+    );
     let most = Cell::new((Duration::ZERO, 0));
     let within = |source: &str| {
         all.iter().try_for_each(|vars| {
-            let (took, grown) = evaluate(source, vars)?;
+            let (took, grown) = evaluate(source, vars, shares)?;
             most.set((most.get().0.max(took), most.get().1.max(grown)));
             Ok::<(), String>(())
         })
@@ -322,7 +328,12 @@ fn deep_templates_fit_into_the_stack() {
 }
 
 mod long {
-    use super::{SPENT, assert_stopped};
+    use super::{SPENT, assert_bounded, assert_stopped};
+
+    #[test]
+    fn limits_stop_growing_with_a_huge_input() {
+        assert_bounded(&[(1_000, 1 << 20), (10_000, 100)], 16);
+    }
 
     /// Repeats each expression until the budget ends, and keeps its results.
     #[test]

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use thiserror::Error as ThisError;
 
-use super::eval::{BUDGET, RESULT_BYTES_MAX, Run};
+use super::eval::{Budget, Run};
 use super::tree::{Expr, Line, Part};
 use super::vars::{Scalar, Val};
 use super::{Bindings, Dialect, Origin, Read, Texts, Vars, lint};
@@ -139,6 +139,9 @@ pub enum TemplateError {
     /// The result is `omit`, which leaves a field unset.
     #[error("`omit` cannot be used here")]
     Omitted,
+    /// The evaluation exceeds a limit on its work, size or depth. No single value is to blame.
+    #[error("{0}")]
+    Limit(String),
     /// Any other error, with its message.
     #[error("{0}")]
     Other(String),
@@ -278,7 +281,7 @@ impl Template {
 
     fn run<'v>(&'v self, vars: &'v Vars<'v>) -> Result<Run<'v>, TemplateError> {
         let bound = self.site.as_ref().map(|(bindings, _)| bindings.bound());
-        Run::new(self.compiled.dialect, bound, BUDGET).reading(vars)
+        Run::new(self.compiled.dialect, bound, Budget::standalone()).reading(vars)
     }
 
     /// The first warning of any evaluation so far.
@@ -319,6 +322,7 @@ impl Template {
             match error {
                 TemplateError::Undefined(name) => TemplateError::Undefined(placed(name)),
                 TemplateError::Other(why) => TemplateError::Other(placed(why)),
+                TemplateError::Limit(why) => TemplateError::Limit(placed(why)),
                 other => other,
             }
         })
@@ -374,9 +378,7 @@ impl Template {
         };
         self.evaluate(vars, |run| {
             let value = run.value(expr)?;
-            run.keep(&value, &mut RESULT_BYTES_MAX.clone())?
-                .into_field()
-                .ok_or(TemplateError::Omitted)
+            run.keep(&value, &mut Some(0))?.into_field().ok_or(TemplateError::Omitted)
         })
     }
 

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use super::compiled::Compiled;
-use super::eval::{Run, STEP, wrong};
+use super::eval::{Budget, Run, STEP};
 use super::parse::literal;
 use super::tree::{Expr, Part};
 use super::vars::{Map, Val};
@@ -16,7 +16,7 @@ use quorate_base::diag::{Diagnostic, Sources};
 
 /// The work that one expansion may do, in the units of [`Run`]. This takes about 3 s.
 const EXPANSION_BUDGET: usize = 1 << 30;
-/// The part of that work that one template may do. It bounds the memory of the template.
+/// The part of that work that a template with a small input may do. It bounds its memory.
 const TEMPLATE_BUDGET: usize = 1 << 27;
 /// The cost of each byte that stays in memory. So the results have at most 256 MiB together.
 const KEPT_BYTE: usize = 4;
@@ -292,7 +292,7 @@ impl SiteTemplate {
             }
             Some(value) => {
                 run.weigh_result(&value)?;
-                run.keep(&value, &mut usize::MAX.clone())?
+                run.keep(&value, &mut None)?
             }
         };
         let (Value::Str(text), Wanted::Variable) = (&value, wanted) else { return Ok(value) };
@@ -319,13 +319,13 @@ impl SiteTemplate {
         wanted: Wanted,
         work: &mut Work,
     ) -> Result<Value, AtLine<TemplateError>> {
-        let budget = work.left.min(TEMPLATE_BUDGET);
+        let budget = Budget::of_site(TEMPLATE_BUDGET, work.left, &self.reads);
         let mut run = Run::new(self.compiled.dialect, Some(bound), budget);
-        let result = match budget {
-            0 => Err(wrong("the site needs too much time or memory")),
+        let result = match work.left {
+            0 => Err(TemplateError::Limit("the site needs too much time or memory".to_owned())),
             _ => self.result(&mut run, wanted),
         };
-        work.left -= budget - run.left;
+        work.left -= run.budget.spent;
         if let Ok(Value::Str(text)) = &result {
             work.keep(text.len());
         }

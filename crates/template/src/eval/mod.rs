@@ -2,13 +2,13 @@
 //!
 //! Each evaluation starts with a budget of work units. Each step has a fixed cost, plus a cost for
 //! each byte and list item that it reads or creates. The cost is subtracted before the step runs,
-//! and the evaluation fails if the budget is used up. The budget is sized to keep any evaluation
-//! within 64 MiB and 50 ms, whatever the input.
+//! and the evaluation fails if the budget is used up. The budget grows with the input.
 //!
 //! Existing values are never copied. In a plain file, a list or map literal cannot contain
 //! variables, so `[x, x]` is an error. Otherwise a template could repeat `set x = [x, x]` and
 //! double the size of `x` each time. The templates of a site pay for the whole size of such a list.
 
+mod budget;
 mod older;
 mod operators;
 mod print;
@@ -19,6 +19,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
+pub(crate) use self::budget::Budget;
 pub(crate) use self::operators::{Number, finite, overflow};
 use self::statements::Frame;
 use super::tree::Expr;
@@ -26,22 +27,16 @@ use super::value::Float;
 use super::vars::{Entries, Exports, Key, Map, Scalar, Val, Vars};
 use super::{Bound, Dialect, TemplateError, Use, Value, built_in};
 
-/// The limit on the work for evaluating one template or expression. One unit is the work of copying
-/// or comparing one byte.
-pub(crate) const BUDGET: usize = 16 << 20;
-/// How many units of [`BUDGET`] one evaluation step costs. Reading or creating one list item costs
+/// How many units of [`Budget`] one evaluation step costs. Reading or creating one list item costs
 /// the same.
 pub(crate) const STEP: usize = 32;
 /// The cost of scanning one byte, for example in a substring search. The unit is the same as for
-/// [`BUDGET`].
+/// [`Budget`].
 pub(crate) const SLOW: usize = 4;
 
-/// The maximum size of a field value or of JSON output, in bytes.
-pub(crate) const RESULT_BYTES_MAX: usize = 1 << 20;
 /// The approximate memory overhead of each item in a list or map, in bytes. These bytes count
-/// towards the size limit of a result.
+/// towards the size of an input or a result.
 const ITEM_BYTES: usize = 64;
-const TOO_MUCH: &str = "the output is larger than 1 MiB";
 const PARTLY_OMITTED: &str = "`omit` leaves a whole field unset, not a part of it";
 
 /// How deeply the lists and maps that a template creates can be nested.
@@ -78,7 +73,7 @@ pub(crate) fn mismatch(left: &str, right: &str) -> String {
 
 /// One evaluation.
 pub(crate) struct Run<'v> {
-    pub(super) left: usize,
+    pub(super) budget: Budget<'v>,
     vars: Option<&'v Vars<'v>>,
     pub(super) dialect: Dialect,
     bound: Option<Bound<'v>>,
@@ -115,9 +110,9 @@ pub(crate) struct Run<'v> {
 
 impl<'v> Run<'v> {
     /// Starts an evaluation that reads neither exports nor a [`Vars`].
-    pub(super) fn new(dialect: Dialect, bound: Option<Bound<'v>>, budget: usize) -> Self {
+    pub(super) fn new(dialect: Dialect, bound: Option<Bound<'v>>, budget: Budget<'v>) -> Self {
         Run {
-            left: budget,
+            budget,
             vars: None,
             bound,
             exports: Val::Items(&[]),
@@ -174,12 +169,6 @@ impl<'v> Run<'v> {
             self.trail.insert((self.line, holds));
         }
         Ok(holds)
-    }
-
-    pub(super) fn pay(&mut self, price: usize) -> Result<(), TemplateError> {
-        let left = self.left.checked_sub(price);
-        self.left = left.unwrap_or(0);
-        left.map(drop).ok_or_else(|| wrong("evaluation needs too much time or memory"))
     }
 
     /// The value of an expression.
@@ -258,7 +247,8 @@ impl<'v> Run<'v> {
             Val::Loop(..) => return Err(expected("an attribute such as `loop.index`", value)),
             _ => return Ok(()),
         }
-        let too_deep = || wrong(format!("the value is nested deeper than {DEPTH_MAX} levels"));
+        let too_deep =
+            || TemplateError::Limit(format!("the value is nested deeper than {DEPTH_MAX} levels"));
         let depth = depth.checked_sub(1).ok_or_else(too_deep)?;
         self.values(value)?.iter().try_for_each(|inner| self.weigh(inner, depth, with_borrowed))
     }
@@ -377,11 +367,12 @@ impl<'v> Run<'v> {
         Ok(Val::Made(make().into()))
     }
 
-    /// Makes a deep copy of a value, of at most `room` bytes. A list or a map leaves out `omit`.
+    /// Makes a deep copy of a value. A list or a map leaves out `omit`. If there is a `size`, it
+    /// counts the bytes of the copy, which must fit into a result.
     pub(super) fn keep(
         &mut self,
         value: &Val<'v>,
-        room: &mut usize,
+        size: &mut Option<usize>,
     ) -> Result<Value, TemplateError> {
         Ok(match (value, value.scalar()) {
             (Val::None, _) => Value::None,
@@ -394,17 +385,17 @@ impl<'v> Run<'v> {
             (_, Some(Scalar::Bool(value))) => Value::Bool(value),
             (_, Some(Scalar::Int(value))) => Value::Int(value),
             (_, Some(Scalar::Text(text))) => {
-                self.take(room, text.len())?;
+                self.take(size, text.len())?;
                 Value::Str(text.to_owned())
             }
             (Val::Map(_) | Val::Entries(_), None) => {
                 let mut entries = Vec::new();
                 for key in value.keys().into_iter().flatten() {
-                    self.take(room, ITEM_BYTES)?;
+                    self.take(size, ITEM_BYTES)?;
                     if let Some(inner) =
                         self.item(value, scalar(&key)?)?.filter(|it| !matches!(it, Val::Omit))
                     {
-                        entries.push((self.keep(&key, room)?, self.keep(&inner, room)?));
+                        entries.push((self.keep(&key, size)?, self.keep(&inner, size)?));
                     }
                 }
                 Value::Map(entries.into_iter().collect())
@@ -412,16 +403,19 @@ impl<'v> Run<'v> {
             (list, None) => {
                 let mut items = Vec::new();
                 for item in self.items(list)?.iter().filter(|it| !matches!(it, Val::Omit)) {
-                    self.take(room, ITEM_BYTES)?;
-                    items.push(self.keep(item, room)?);
+                    self.take(size, ITEM_BYTES)?;
+                    items.push(self.keep(item, size)?);
                 }
                 Value::List(items)
             }
         })
     }
 
-    fn take(&mut self, room: &mut usize, bytes: usize) -> Result<(), TemplateError> {
-        *room = room.checked_sub(bytes).ok_or_else(|| wrong(TOO_MUCH))?;
+    fn take(&mut self, size: &mut Option<usize>, bytes: usize) -> Result<(), TemplateError> {
+        if let Some(size) = size {
+            *size += bytes;
+            self.check_result_size(*size)?;
+        }
         self.pay(2 * bytes)
     }
 }

@@ -2,10 +2,7 @@
 
 use std::rc::Rc;
 
-use super::{
-    Found, PARTLY_OMITTED, RESULT_BYTES_MAX, Run, SLOW, STEP, TOO_MUCH, expected, is_segment,
-    short, wrong,
-};
+use super::{Found, PARTLY_OMITTED, Run, SLOW, STEP, expected, is_segment, short, wrong};
 use crate::compiled::Compiled;
 use crate::filters::Argument;
 use crate::tree::{Expr, Line, Loop, Part, Sight, Target};
@@ -52,7 +49,8 @@ impl<'v> Run<'v> {
     pub(super) fn descend(&mut self) -> Result<(), TemplateError> {
         self.depth += 1;
         if self.depth > OPEN_MAX {
-            return Err(wrong("the template is nested too deeply; use fewer levels of macros"));
+            let why = "the template is nested too deeply; use fewer levels of macros";
+            return Err(TemplateError::Limit(why.to_owned()));
         }
         Ok(())
     }
@@ -97,9 +95,7 @@ impl<'v> Run<'v> {
     }
 
     fn push(&mut self, text: &str) -> Result<(), TemplateError> {
-        if self.out.len() + text.len() > RESULT_BYTES_MAX {
-            return Err(wrong(TOO_MUCH));
-        }
+        self.check_result_size(self.out.len() + text.len())?;
         self.pay(text.len())?;
         self.out.push_str(text);
         Ok(())
@@ -303,7 +299,8 @@ impl<'v> Run<'v> {
             given[at] = Some(self.lazy(value)?);
         }
         if self.calls == CALLS_MAX {
-            return Err(wrong(format!("macros can be nested only {CALLS_MAX} deep; use a loop")));
+            let why = format!("macros can be nested only {CALLS_MAX} deep; use a loop");
+            return Err(TemplateError::Limit(why));
         }
         self.calls += 1;
         let output = self.scoped(frame, Sight::All, |run| {

@@ -9,9 +9,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use super::{Given, Kind, Pipe, pipe};
-use crate::eval::{
-    Found, RESULT_BYTES_MAX, Run, SLOW, STEP, is_segment, scalar, short, written, wrong,
-};
+use crate::eval::{Found, Run, SLOW, STEP, is_segment, scalar, short, written, wrong};
 use crate::tree::Op;
 use crate::vars::{Scalar, Val};
 use crate::{Dialect, TemplateError, Use, Value};
@@ -344,5 +342,5 @@ pub(super) fn json<'v>(
             text => text.into_text().into(),
         }
     }
-    run.keep(of, &mut RESULT_BYTES_MAX.clone()).map(convert)
+    run.keep(of, &mut Some(0)).map(convert)
 }

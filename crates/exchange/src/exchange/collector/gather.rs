@@ -9,19 +9,20 @@ use super::checks::{
     UNKNOWN_KIND, build, check_fields, consent_to_fields, needs_power, not_authenticated,
 };
 use super::export::{TemplateValues, opened, subject_of};
-use super::faulty::without_faults;
+use super::faulty::{Failure, without_faults, without_withdrawn};
 use super::hold::Holds;
 use super::outcome::subject;
 use super::rule::{CompiledRule, FieldTemplate, RenderError};
 use super::{Candidate, Context, Rule, hold};
-use crate::exchange::{Export, HeldExport, ReasonCode};
+use crate::exchange::site::policy::Ruling;
+use crate::exchange::{Address, Export, HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Consent;
 use quorate_resources::graph::Built;
 use quorate_resources::kind::value::{VALUE, mark_secret};
 use quorate_resources::kind::{self, Kind, Power};
-use quorate_template::matching::{Subject, Vars};
+use quorate_template::matching::{Subject, TemplateError, Vars};
 
 /// Makes one resource for each rule that has `gather`, and adds it to `candidates`. The parameter
 /// `exports` holds one list per rule: the exports that the rule has selected. The rules in
@@ -45,22 +46,34 @@ pub(super) fn all(
         }
         let make = |exports: &[Arc<Export>]| one(context, rule, fields, exports);
         let last = holds.gathered(&rule.declared);
-        let reason = match make(&exports) {
+        let (failure, reason) = match make(&exports) {
             Ok(candidate) => {
                 *last = Gathered { exports: Some(exports), hides_faults: false };
                 candidates.push(candidate);
                 continue;
             }
-            Err(reason) => reason,
+            Err(failed) => *failed,
         };
 
         last.hides_faults = true;
-        let works = |exports: &[Arc<Export>]| make(exports).is_ok();
-        let usable = last.exports.as_ref().and_then(|last| without_faults(&exports, last, works));
+        let attempt = |exports: &[Arc<Export>]| make(exports).map(drop).map_err(|failed| failed.0);
+        let usable = last.exports.as_ref().and_then(|last| {
+            if failure != Failure::Limit {
+                match without_faults(&exports, last, attempt) {
+                    Err(Failure::Limit) => {}
+                    found => return found.ok(),
+                }
+            }
+            Some(without_withdrawn(&exports, last, |address| is_allowed(context, address)))
+        });
+        let guard = holds.guard(&rule.declared);
         match usable {
-            Some(usable) if usable.len() >= rule.declared.expect.min => {
-                candidates.extend(make(&usable).ok());
-                last.exports = Some(usable);
+            Some(usable)
+                if guard.tolerates(rule.declared.expect, usable.len(), context.now)
+                    && let Ok(candidate) = make(&usable) =>
+            {
+                candidates.push(candidate);
+                holds.gathered(&rule.declared).exports = Some(usable);
             }
             // Keep the previous resource after a template error or an invalid field. Drop the
             // resource after any other error, such as a forbidden path.
@@ -71,6 +84,11 @@ pub(super) fn all(
         }
         held.push(reason);
     }
+}
+
+fn is_allowed(context: &Context<'_>, address: &Address) -> bool {
+    let Ok(policy) = &*context.rules.policy else { return true };
+    !matches!(policy.ruling(address, context.labels_of(&address.from)), Ruling::Denied(_))
 }
 
 /// What a rule with `gather` has made its resource from.
@@ -95,7 +113,7 @@ fn one(
     rule: &Arc<CompiledRule>,
     fields: &[(String, FieldTemplate)],
     exports: &[Arc<Export>],
-) -> Result<Candidate, HeldExport> {
+) -> Result<Candidate, Box<(Failure, HeldExport)>> {
     let mut exports: Vec<&Export> = exports.iter().map(Arc::as_ref).collect();
     exports.sort_by(|a, b| {
         let (a, b) = (&a.address, &b.address);
@@ -120,9 +138,10 @@ fn one(
             rule: Some(Arc::clone(rule)),
             revision: exports.iter().map(|one| one.revision).max().unwrap_or_default(),
         })
-        .map_err(|(code, text)| {
+        .map_err(|Rejection { failure, code, text }| {
             let subject = subject(&id);
-            HeldExport::new(id, from, subject, Some(&rule.declared), (code, &text))
+            let reason = HeldExport::new(id, from, subject, Some(&rule.declared), (code, &text));
+            Box::new((failure, reason))
         })
 }
 
@@ -154,15 +173,29 @@ fn consents(
 
 type Made = (Fields, Built, Option<PathBuf>);
 
+/// Why a rule cannot make its resource.
+struct Rejection {
+    failure: Failure,
+    code: ReasonCode,
+    text: String,
+}
+
+impl From<(ReasonCode, String)> for Rejection {
+    fn from((code, text): (ReasonCode, String)) -> Self {
+        let failure = if code == ReasonCode::Xc07 { Failure::InvalidField } else { Failure::Other };
+        Rejection { failure, code, text }
+    }
+}
+
 fn make(
     context: &Context<'_>,
     rule: &CompiledRule,
     settings: &[(String, FieldTemplate)],
     exports: &[&Export],
     id: &ResourceId,
-) -> Result<Made, (ReasonCode, String)> {
+) -> Result<Made, Rejection> {
     let Some(kind) = kind::find(id.kind()) else {
-        return Err((ReasonCode::Xc12, UNKNOWN_KIND.to_owned()));
+        return Err((ReasonCode::Xc12, UNKNOWN_KIND.to_owned()).into());
     };
     consents(context, rule, kind, exports)?;
     let secret: Vec<Option<Fields>> =
@@ -171,6 +204,10 @@ fn make(
     let (mut fields, mut given) = (Fields::new(), Fields::new());
     for (field, setting) in settings {
         let value = setting.value_of(kind, field, &seen).map_err(|error| {
+            if let RenderError::Open(TemplateError::Limit(why)) = &error {
+                let text = format!("{why}; simplify the template, or select fewer exports");
+                return Rejection { failure: Failure::Limit, code: ReasonCode::Xc05, text };
+            }
             let render = |exports: &[&Export]| {
                 let values = self::seen(context, exports, &secret[..exports.len()]);
                 setting.value_of(kind, field, &values).err()
@@ -180,9 +217,9 @@ fn make(
             match faulty {
                 Some(Export { address, .. }) => {
                     let (host, export) = (&address.from, subject(&address.id()));
-                    (code, format!("{text} for {export}, which {host} exports"))
+                    (code, format!("{text} for {export}, which {host} exports")).into()
                 }
-                None => (code, text),
+                None => (code, text).into(),
             }
         })?;
         if !setting.is_literal() {

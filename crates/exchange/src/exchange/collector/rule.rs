@@ -271,7 +271,8 @@ impl FieldTemplate {
         seen: &TemplateValues<'_>,
     ) -> Result<Value, RenderError> {
         self.value(kind, field, seen.of(kind, field)).map_err(|error| {
-            if seen.hides(kind, field) && !self.is_literal() {
+            let may_quote = !matches!(error, TemplateError::Limit(_));
+            if may_quote && seen.hides(kind, field) && !self.is_literal() {
                 RenderError::Hidden { code: code_of(&error), field: field.to_owned() }
             } else {
                 RenderError::Open(error)

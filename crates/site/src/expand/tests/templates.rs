@@ -161,3 +161,18 @@ fn growing_values_are_stopped() {
         assert!(found.starts_with("t:1:") && found.contains(wanted), "{found}");
     }
 }
+
+#[test]
+fn result_grows_with_the_variables_that_it_reads() {
+    let site = |list: &str| {
+        format!(
+            "vars: {{ports: '{{{{ range(2000) | list }}}}'}}\n\
+             resources: {{file: [{{name: /f, template: t}}]}}\n--- t\n\
+             {{% for port in {list} %}}{}{{% endfor %}}",
+            "x".repeat(1_000)
+        )
+    };
+    let content = field(&program(&site("vars.ports"), "h1"), "file[/f]", "content");
+    assert_eq!(content.unwrap().len(), 2_000_000);
+    assert!(findings(&site("range(2000)")).contains("larger than 1 MiB"));
+}

@@ -14,6 +14,7 @@ use quorate_site::yaml;
 mod conflicts;
 mod exporting;
 mod guards;
+mod large_lists;
 mod legacy_rules;
 mod model;
 mod order;
