@@ -230,6 +230,12 @@ fn happened(kind: Kind) -> &'static str {
         Kind::RestartInOutage => "a collecting host restarted while the store was down",
         Kind::FailTogether => "several hosts died together",
         Kind::LoseState => "a collecting host lost its state directory or its key",
+        Kind::RenameExport => "a deploy renamed an export",
+        Kind::RenameRule => "a deploy renamed the rules",
+        Kind::EditGroup => "a deploy took hosts out of a group",
+        Kind::EditLabels => "hosts lost a label",
+        Kind::Rollout => "a release was deployed and rolled back in steps",
+        Kind::FailRollout => "a release failed in its last step",
     }
 }
 

@@ -69,6 +69,18 @@ pub(super) enum Kind {
     FailTogether,
     /// A collecting host loses its state directory, or its key for sealed exports
     LoseState,
+    /// A deploy in steps renames an export, and is rolled back
+    RenameExport,
+    /// A deploy renames the rules while their guards hold
+    RenameRule,
+    /// A deploy takes hosts out of the group that the rules select
+    EditGroup,
+    /// Hosts lose the label that the rules select
+    EditLabels,
+    /// A release is deployed in steps, and rolled back in steps
+    Rollout,
+    /// A release fails in its last step
+    FailRollout,
 }
 
 impl Kind {
@@ -82,6 +94,19 @@ impl Kind {
                 | Kind::RestartInOutage
                 | Kind::FailTogether
                 | Kind::LoseState
+        ) || self.is_edit()
+    }
+
+    /// Whether an operator causes this fault, in the test of the collected files.
+    pub(super) fn is_edit(self) -> bool {
+        matches!(
+            self,
+            Kind::RenameExport
+                | Kind::RenameRule
+                | Kind::EditGroup
+                | Kind::EditLabels
+                | Kind::Rollout
+                | Kind::FailRollout
         )
     }
 

@@ -25,6 +25,7 @@ pub(crate) struct Agent {
     folder: PathBuf,
     flags: Vec<String>,
     etcd: Option<PathBuf>,
+    follows_deploys: bool,
     process: Option<Process>,
 }
 
@@ -36,6 +37,7 @@ impl Agent {
             folder: folder.to_owned(),
             flags: flags.iter().map(|flag| (*flag).to_owned()).collect(),
             etcd: None,
+            follows_deploys: false,
             process: None,
         }
     }
@@ -43,6 +45,11 @@ impl Agent {
     /// Sets the etcd program that the agent runs. The path must not contain a symbolic link.
     pub(crate) fn with_etcd(self, etcd: &Path) -> Agent {
         Agent { etcd: Some(etcd.to_owned()), ..self }
+    }
+
+    /// Lets the agent run the cluster's deploys instead of a graph file.
+    pub(crate) fn following_deploys(self) -> Agent {
+        Agent { follows_deploys: true, ..self }
     }
 
     /// The path of a file in the agent's folder. The agent uses `graph.yaml`, `log` and `state`.
@@ -61,7 +68,11 @@ impl Agent {
         let mut command = Command::new(&self.program);
         command.env_clear().envs(self.etcd.iter().map(|etcd| ("QUORATE_ETCD", etcd)));
         command.arg("run").arg("--prefix").arg(self.path("state")).args(&self.flags);
-        command.arg("yaml").arg(self.path("graph.yaml"));
+        if self.follows_deploys {
+            command.arg("empty");
+        } else {
+            command.arg("yaml").arg(self.path("graph.yaml"));
+        }
         self.process = Some(Process::start(&mut command, &self.path("log"))?);
         Ok(())
     }

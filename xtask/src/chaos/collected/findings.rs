@@ -19,10 +19,14 @@ pub(in crate::chaos) enum Breach {
     Invented,
     NotRepaired,
     EndedWrong,
+    BrokeGuard,
+    NotReloaded,
+    SkippedStep,
+    WrongExitCode,
 }
 
 impl Breach {
-    pub(in crate::chaos) const ALL: [Breach; 8] = [
+    pub(in crate::chaos) const ALL: [Breach; 12] = [
         Breach::WentBack,
         Breach::LostRunningHost,
         Breach::LostUnusableEntry,
@@ -31,6 +35,10 @@ impl Breach {
         Breach::Invented,
         Breach::NotRepaired,
         Breach::EndedWrong,
+        Breach::BrokeGuard,
+        Breach::NotReloaded,
+        Breach::SkippedStep,
+        Breach::WrongExitCode,
     ];
 
     pub(in crate::chaos) fn name(self) -> &'static str {
@@ -43,6 +51,10 @@ impl Breach {
             Breach::Invented => "invented",
             Breach::NotRepaired => "not-repaired",
             Breach::EndedWrong => "ended-wrong",
+            Breach::BrokeGuard => "broke-guard",
+            Breach::NotReloaded => "not-reloaded",
+            Breach::SkippedStep => "skipped-step",
+            Breach::WrongExitCode => "wrong-exit-code",
         }
     }
 
@@ -57,6 +69,12 @@ impl Breach {
             Breach::Invented => "a file has only whole entries that a host has exported",
             Breach::NotRepaired => "a host repairs a deleted file without the store",
             Breach::EndedWrong => "after a fault, each file and service gets the newest exports",
+            Breach::BrokeGuard => {
+                "no edit makes a service load fewer entries than its guard allows"
+            }
+            Breach::NotReloaded => "a reload follows each change, including a removal",
+            Breach::SkippedStep => "a step waits for the restarts and reloads of the step before",
+            Breach::WrongExitCode => "a deploy or a rollback fails exactly if a host is broken",
         }
     }
 }

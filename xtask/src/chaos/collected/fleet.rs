@@ -43,7 +43,7 @@ struct FleetHost {
 
 /// A loopback address that no other process of the toolkit uses. So the port of a killed voter
 /// stays free, and its clients cannot reach another run's cluster.
-fn own_address() -> Ipv4Addr {
+pub(super) fn own_address() -> Ipv4Addr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     Ipv4Addr::new(127, 128 | high, middle, low)
 }
@@ -78,9 +78,8 @@ impl Fleet {
                 None => flags.extend(["--no-server", "--seeds", &all_urls]),
             }
 
-            let older = programs.older_agent.as_ref().filter(|_| !layout.is_tested(number));
             let folder = folder.join(&name);
-            let agent = Agent::new(older.unwrap_or(&programs.agent), &folder, &flags);
+            let agent = Agent::new(layout.agent_of(number, programs), &folder, &flags);
             let host = FleetHost {
                 agent: agent.with_etcd(&programs.etcd),
                 folder,

@@ -1,8 +1,9 @@
 //! Tests the promise for collected files. The hosts run the book's recipes as processes on this
 //! machine, and change their exports while hosts and the store fail. Each version of each collected
-//! file is recorded, and judged afterwards.
+//! file is recorded, and judged afterwards. Then an operator makes [`edits`].
 
 mod absence;
+mod edits;
 mod findings;
 mod fleet;
 mod goals;
@@ -20,7 +21,6 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 pub(super) use self::findings::Breach;
-use self::findings::Finding;
 use self::fleet::Fleet;
 pub(super) use self::plan::{Plan, Variant};
 use self::player::Player;
@@ -57,6 +57,27 @@ pub(super) struct FileOutcome {
     pub(super) evidence: Option<PathBuf>,
 }
 
+impl FileOutcome {
+    /// Counts the findings of the cluster in `folder`, and lists them there.
+    fn add_findings(
+        &mut self,
+        folder: &Path,
+        played: anyhow::Result<()>,
+        findings: Vec<(Breach, String)>,
+    ) -> std::io::Result<()> {
+        self.wrong.extend(played.err().map(|why| format!("stopped early: {why:#}")));
+        let mut lines = String::new();
+        for (breach, text) in findings {
+            lines.extend([&text, "\n"]);
+            if !self.results.findings.contains_key(&breach) {
+                self.wrong.push(text);
+            }
+            *self.results.findings.entry(breach).or_default() += 1;
+        }
+        fs::write(folder.join("findings"), lines)
+    }
+}
+
 impl FileResults {
     /// The entry for a plan that has not run yet.
     pub(super) fn asked(plan: &Plan, programs: &Programs) -> FileResults {
@@ -79,56 +100,58 @@ impl FileResults {
 pub(super) fn run(plan: &Plan, programs: &Programs, parent: &Path) -> anyhow::Result<FileOutcome> {
     let prefix = format!("seed-{}-", plan.seed);
     let folder = tempfile::Builder::new().prefix(&prefix).tempdir_in(fs::canonicalize(parent)?)?;
+    let edits_folder = folder.path().join("edits");
+    let results = FileResults::asked(plan, programs);
+    let mut outcome =
+        FileOutcome { results, faults: Vec::new(), wrong: Vec::new(), evidence: None };
+    if !plan.episodes.is_empty() {
+        run_faults(plan, programs, folder.path(), &mut outcome)?;
+    }
+    if !plan.edits.is_empty() {
+        edits::run(plan, programs, &edits_folder, &mut outcome)?;
+    }
+
+    if !outcome.wrong.is_empty() {
+        for cluster in [folder.path(), &edits_folder] {
+            for number in plan.layout.all() {
+                let host = cluster.join(format!("h{number}"));
+                // The data of an etcd takes over 100 MB. Ignore errors, because it may be missing.
+                drop(fs::rename(host.join("state/etcd.log"), host.join("etcd.log")));
+                drop(fs::remove_dir_all(host.join("state")));
+            }
+        }
+        outcome.evidence = Some(folder.keep());
+    }
+    Ok(outcome)
+}
+
+/// Plays the faults of a plan in `folder`, and adds the results to `outcome`.
+fn run_faults(
+    plan: &Plan,
+    programs: &Programs,
+    folder: &Path,
+    outcome: &mut FileOutcome,
+) -> anyhow::Result<()> {
     let began = SystemTime::now();
     let recorder = Recorder::new();
-    let fleet = Fleet::new(&plan.layout, programs, folder.path(), &recorder)?;
-    let host_folders = fleet.folders();
-    let watcher = Watcher::start(&recorder, &host_folders)?;
+    let fleet = Fleet::new(&plan.layout, programs, folder, &recorder)?;
+    let watcher = Watcher::start(&recorder, &fleet.folders())?;
     let played = Player::play(plan, fleet, &recorder);
     recorder.end();
-    let unread = watcher.join()?;
+    outcome.results.unread = watcher.join()?;
 
     let moments = recorder.moments();
     let findings = judge::judge(&plan.layout, &moments);
     let count = |is: fn(&Event) -> bool| moments.iter().filter(|it| is(&it.event)).count();
-    let mut results = FileResults {
-        versions: count(|event| matches!(event, Event::Changed { text: Some(_), .. })),
-        unread,
-        reloads: count(|event| matches!(event, Event::Reloaded { .. })),
-        ..FileResults::asked(plan, programs)
-    };
-    let mut wrong = Vec::from_iter(played.err().map(|why| format!("stopped early: {why:#}")));
-    for finding in &findings {
-        if !results.findings.contains_key(&finding.breach) {
-            wrong.push(finding.to_string());
-        }
-        *results.findings.entry(finding.breach).or_default() += 1;
-    }
+    outcome.results.versions +=
+        count(|event| matches!(event, Event::Changed { text: Some(_), .. }));
+    outcome.results.reloads += count(|event| matches!(event, Event::Reloaded { .. }));
+    outcome.faults.extend(plan.episodes.iter().map(|episode| episode.kind));
+    let findings = findings.iter().map(|finding| (finding.breach, finding.to_string()));
+    outcome.add_findings(folder, played, findings.collect())?;
 
-    let mut evidence = None;
-    if !wrong.is_empty() {
-        write_evidence(folder.path(), began, &findings, &moments)?;
-        for host in host_folders.values() {
-            // The data of an etcd takes over 100 MB. Ignore errors, because it may be missing.
-            drop(fs::rename(host.join("state/etcd.log"), host.join("etcd.log")));
-            drop(fs::remove_dir_all(host.join("state")));
-        }
-        evidence = Some(folder.keep());
-    }
-    let faults = plan.episodes.iter().map(|episode| episode.kind).collect();
-    Ok(FileOutcome { results, faults, wrong, evidence })
-}
-
-fn write_evidence(
-    folder: &Path,
-    began: SystemTime,
-    findings: &[Finding],
-    moments: &[Moment],
-) -> std::io::Result<()> {
-    let findings: String = findings.iter().map(|finding| finding.to_string() + "\n").collect();
-    fs::write(folder.join("findings"), findings)?;
     // The time of day leads to the matching lines in the logs.
     let line = |it: &Moment| format!("{} {it}\n", humantime::format_rfc3339_millis(began + it.at));
     let timeline: String = moments.iter().map(line).collect();
-    fs::write(folder.join("timeline"), timeline)
+    Ok(fs::write(folder.join("timeline"), timeline)?)
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use dice::Dice;
 
+use super::edits::{self, EditEpisode};
 use super::timeline::{CollectedFile, Layout};
 use crate::chaos::recipes::{DEFAULT_LIFETIME, SHORT_LIFETIME};
 use crate::chaos::schedule::{Frame, Kind, hosts};
@@ -107,6 +108,7 @@ pub(in crate::chaos) struct Plan {
     pub(super) variant: Variant,
     pub(super) layout: Layout,
     pub(super) episodes: Vec<Episode>,
+    pub(super) edits: Vec<EditEpisode>,
 }
 
 /// The settings of a plan, besides its [`Frame`].
@@ -122,14 +124,16 @@ impl Plan {
     /// The same arguments always give the same plan. Returns `None` if the frame has no kind of
     /// fault for the collected files.
     pub(in crate::chaos) fn new(seed: u64, frame: &Frame, variant: Variant) -> Option<Plan> {
-        let kinds: Vec<Kind> = frame.kinds.iter().copied().filter(|it| it.is_for_files()).collect();
+        let mut kinds: Vec<Kind> =
+            frame.kinds.iter().copied().filter(|it| it.is_for_files()).collect();
         if kinds.is_empty() {
             return None;
         }
+        kinds.retain(|kind| !kind.is_edit());
         let mut dice = Dice::new(seed);
         let order: Vec<Kind> = dice.order(kinds.len()).into_iter().map(|at| kinds[at]).collect();
         // Without a second voter, a stalled leader is the same as a stalled store.
-        let has_one_voter = dice.one_in(3) && order[0] != Kind::StallLeader;
+        let has_one_voter = order.is_empty() || (dice.one_in(3) && order[0] != Kind::StallLeader);
         let is_older = |host: &u8| variant.is_mixed && u64::from(*host) % 2 == seed % 2;
         let layout = Layout {
             hosts: frame.nodes,
@@ -145,7 +149,8 @@ impl Plan {
                 break;
             }
         }
-        Some(Plan { seed, variant, layout, episodes })
+        let edits = edits::episodes(seed, frame, &layout.older);
+        Some(Plan { seed, variant, layout, episodes, edits })
     }
 }
 
@@ -159,7 +164,7 @@ impl fmt::Display for Plan {
             let steps: Vec<String> = episode.steps.iter().map(Step::to_string).collect();
             write!(f, "; {}: {}", episode.kind.name(), steps.join(", "))?;
         }
-        Ok(())
+        self.edits.iter().try_for_each(|episode| write!(f, "; {episode}"))
     }
 }
 
@@ -307,7 +312,8 @@ mod tests {
         assert_eq!(of_seed(7), of_seed(7));
         assert_ne!(of_seed(7), of_seed(8));
         let episodes = (1..=20).flat_map(|seed| of_seed(seed).episodes);
-        let kinds: BTreeSet<Kind> = episodes.map(|episode| episode.kind).collect();
+        let mut kinds: BTreeSet<Kind> = episodes.map(|episode| episode.kind).collect();
+        kinds.extend((1..=20).flat_map(|seed| of_seed(seed).edits).map(|episode| episode.kind));
         let wanted = Kind::value_variants().iter().copied().filter(|kind| kind.is_for_files());
         assert_eq!(kinds, wanted.collect());
     }

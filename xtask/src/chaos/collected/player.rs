@@ -16,7 +16,7 @@ use crate::chaos::recipes::{Recipe, SHORT_LIFETIME};
 use crate::processes::gateway::{Gateway, number};
 
 /// Time limit for the store to answer, and for all files to be right, after a repair.
-const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
+pub(super) const RECOVERY_LIMIT: Duration = Duration::from_secs(90);
 /// Time limit for an agent to restore a deleted file.
 const REPAIR_LIMIT: Duration = Duration::from_secs(30);
 /// How long a dead host may stay in a list beyond its lifetime, on a busy machine.
@@ -27,7 +27,7 @@ const REGISTRATION_GRACE: Duration = Duration::from_secs(20);
 /// Time limit for one request to etcd.
 const REQUEST_LIMIT: Duration = Duration::from_secs(2);
 /// Time between two checks of the store, and between two checks for agents that have exited.
-const CHECK_INTERVAL: Duration = Duration::from_millis(200);
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// Time between two edits while a fault lasts.
 const EDIT_INTERVAL: Duration = Duration::from_secs(2);
 /// The number of edits just before a fault.

@@ -1,8 +1,10 @@
 //! What happened in one run: the edits, the faults, and each version of each collected file.
 
 use std::fmt;
+use std::path::Path;
 use std::time::Duration;
 
+use crate::chaos::programs::Programs;
 use crate::chaos::recipes::Recipe;
 use crate::chaos::schedule::hosts;
 
@@ -50,6 +52,13 @@ impl Layout {
     /// Whether the host runs the agent under test, and so has to keep the promise.
     pub(super) fn is_tested(&self, host: u8) -> bool {
         !self.older.contains(&host)
+    }
+
+    pub(super) fn agent_of<'a>(&self, host: u8, programs: &'a Programs) -> &'a Path {
+        match &programs.older_agent {
+            Some(older) if !self.is_tested(host) => older,
+            _ => &programs.agent,
+        }
     }
 }
 
