@@ -5,10 +5,12 @@
 //! One number, the seed, determines a whole simulation. `QUORATE_SEED=N` repeats one and prints its
 //! steps. `QUORATE_SEEDS=N` tries N seeds, from `QUORATE_SEED` on.
 
+mod deploys;
 mod faults;
 mod host;
 mod promise;
 mod runs;
+mod services;
 mod sites;
 mod store;
 mod world;

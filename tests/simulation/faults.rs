@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use quorate::deploy::{self, DeployRecord, RolledBack};
 use quorate::exchange::records::keys;
 use quorate::store::host_settings::{self, HostSettings};
 
 use super::host::HostEvent;
 use super::sites::{Edition, Flaw};
-use super::world::{Deploy, Happening, Machine, Simulation, Step, Stop, World};
+use super::world::{Happening, Machine, Simulation, Step, Stop, World};
 
 #[derive(Clone, Copy, Debug)]
 enum Fault {
@@ -16,6 +15,10 @@ enum Fault {
     Change(Flaw),
     Rollback,
     Label,
+    /// The host loses or regains the label that two rules select.
+    Zone,
+    /// `quorate collect accept` for the rule of `/pool`.
+    Accept,
     Crash,
     /// A crash in the middle of the agent's next writes.
     CrashAtWrite,
@@ -26,14 +29,19 @@ enum Fault {
     DeletedFile,
 }
 
-const FAULTS: [Fault; 16] = [
+const FAULTS: [Fault; 21] = [
     Fault::Change(Flaw::None),
     Fault::Change(Flaw::None),
     Fault::Change(Flaw::None),
     Fault::Change(Flaw::Syntax),
     Fault::Change(Flaw::Duplicate),
     Fault::Change(Flaw::DuplicateForRole),
+    Fault::Change(Flaw::None),
     Fault::Rollback,
+    Fault::Rollback,
+    Fault::Zone,
+    Fault::Zone,
+    Fault::Accept,
     Fault::Label,
     Fault::Label,
     Fault::Crash,
@@ -46,29 +54,10 @@ const FAULTS: [Fault; 16] = [
 ];
 
 impl World {
-    pub(crate) fn deploy(&mut self, flaw: Flaw) {
-        let edition = Edition { number: self.deploys.len() as u64 + 1, flaw };
-        self.deploys.push(Deploy { edition, is_rolled_back: false });
-        self.store_deploy(edition, None);
-    }
-
-    fn roll_back(&mut self) {
-        let edition = self.active_deploy();
-        if edition != Edition::FIRST {
-            self.deploys[edition.number as usize - 1].is_rolled_back = true;
-            self.store_deploy(edition, Some(RolledBack::default()));
-        }
-    }
-
-    fn store_deploy(&self, edition: Edition, rolled_back: Option<RolledBack>) {
-        let record = DeployRecord::new(&edition.deploy().sha256, 0, 1, "ann", 0);
-        let record = DeployRecord { rolled_back, return_after: Some(20), ..record };
-        self.store.lock().put(deploy::key(edition.number), record.encode());
-    }
-
     pub(crate) fn store_label(&self, machine: &Machine) {
         let mut settings = HostSettings::default();
-        let labels = [("role".to_owned(), machine.role.to_owned())].into();
+        let zone = if machine.is_in_zone { "blue" } else { "green" };
+        let labels = [("role".into(), machine.role.into()), ("zone".into(), zone.into())].into();
         settings.label(&labels, &[]).expect("the label is valid");
         self.store.lock().put(host_settings::key(&machine.name), settings.encode());
     }
@@ -100,6 +89,12 @@ impl Simulation {
                 machine.role = if machine.role == "a" { "b" } else { "a" };
                 world.store_label(machine);
             }
+            Fault::Zone => {
+                machine.is_in_zone = !machine.is_in_zone;
+                world.store_label(machine);
+                self.note_zone(index);
+            }
+            Fault::Accept => return self.on_host(index, |host| host.handle(HostEvent::Accept)),
             Fault::Crash => return self.on_host(index, |_| Err(Stop::Crash)),
             Fault::CrashAtWrite => {
                 if let Some(process) = &mut self.processes[index] {
@@ -130,6 +125,7 @@ impl Simulation {
                 let chosen = world.dice.index(machine.disk.len());
                 if let Some(path) = machine.disk.keys().nth(chosen).cloned() {
                     machine.disk.retain(|other, _| !other.starts_with(&path));
+                    machine.loaded.retain(|service, _| !path.starts_with(service));
                     return self.on_host(index, |host| host.handle(HostEvent::Changed(path)));
                 }
             }
@@ -165,9 +161,10 @@ impl Simulation {
     pub(crate) fn crash(&mut self, index: usize) {
         self.processes[index] = None;
         let world = &mut self.world;
-        let Machine { disk, synced, .. } = &mut self.machines[index];
+        let Machine { disk, synced, loaded, .. } = &mut self.machines[index];
         let loses_power = world.dice.one_in(2);
         if loses_power {
+            loaded.clear();
             disk.retain(|path, _| path.ends_with('/') || world.dice.one_in(2));
             for (path, content) in synced.iter() {
                 disk.entry(path.clone()).or_insert_with(|| content.clone());

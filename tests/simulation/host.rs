@@ -42,6 +42,8 @@ pub(crate) enum HostEvent {
     /// This path has changed on the disk.
     Changed(String),
     Edited,
+    /// The operator accepts the drop that the guard of `/pool` holds back.
+    Accept,
     /// The store may have become reachable or unreachable.
     Connect,
 }
@@ -166,7 +168,7 @@ impl Process {
         Process {
             start: world.now,
             desired: Desired::new(source, Inputs::new(options, me, Arc::default()), memory),
-            runs: Runs::new(),
+            runs: Runs::new(state),
             tracker,
             view,
             saved_header,
@@ -280,6 +282,11 @@ impl Host<'_> {
             HostEvent::RunEnds(run) => self.end_run(run)?,
             HostEvent::Changed(path) => self.touch(&path)?,
             HostEvent::Edited => self.offer(read_file(self.machine, self.process.desired.source())),
+            HostEvent::Accept => {
+                if self.process.desired.accept_rule(&self.process.runs.edition.rule_name("pool")) {
+                    self.machine.history.has_accepted = true;
+                }
+            }
             HostEvent::Connect => self.connect(),
         }
 
@@ -316,6 +323,7 @@ impl Host<'_> {
                         self.soon(Timer::Fallback);
                     }
                 }
+                Effect::Reviewed { .. } => self.prune_refreshes(),
                 // The sites use neither mcl, Puppet nor `purge`.
                 _ => {}
             }

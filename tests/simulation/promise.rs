@@ -21,6 +21,8 @@ pub(crate) struct Ledger {
     /// By the names in their marks.
     exports: BTreeMap<String, StoredExport>,
     online: BTreeSet<String>,
+    /// The hosts that lack the label which two rules select.
+    outside_zone: BTreeSet<String>,
 }
 
 struct StoredExport {
@@ -46,10 +48,16 @@ pub(crate) struct History {
     listed: Vec<String>,
     /// The exports and hosts that were really gone at some time since this host was up to date.
     may_drop: BTreeSet<String>,
+    /// The hosts that a label or its group has left out at some time since then.
+    pub(crate) deselected: BTreeSet<String>,
     /// Whether a crash has destroyed its saved exports since then.
     pub(crate) has_lost_exports: bool,
     /// Whether it has held `/pool` back, and the guard has not been met since.
     holds_pool: bool,
+    /// Whether the operator has accepted a smaller `/pool`, and the guard has not been met since.
+    pub(crate) has_accepted: bool,
+    /// Whether it has ever written `/list`.
+    pub(crate) has_listed: bool,
     /// The end of its last crash or cut. A stall is no fault of the host.
     own_outage_end: Option<Duration>,
 }
@@ -60,7 +68,7 @@ fn host_of(export: &str) -> &str {
 
 impl Machine {
     fn newest(&self, world: &World) -> Edition {
-        self.file.unwrap_or_else(|| world.active_deploy())
+        self.file.unwrap_or_else(|| world.deploy_for(self.index))
     }
 
     pub(crate) fn can_run_newest(&self, world: &World) -> bool {
@@ -92,7 +100,7 @@ impl Simulation {
     }
 
     fn record_export(&mut self, change: &Change) -> Step {
-        let Ledger { exports, online } = &mut self.world.ledger;
+        let Ledger { exports, online, .. } = &mut self.world.ledger;
         let key = key_of(change).to_owned();
         if let Change::Put(entry) = change
             && let Some((name, version)) = marks(&String::from_utf8_lossy(&entry.value)).pop_first()
@@ -130,6 +138,18 @@ impl Simulation {
         found.expect("only the simulated hosts write")
     }
 
+    pub(crate) fn note_zone(&mut self, index: usize) {
+        let name = self.machines[index].name.to_string();
+        if self.machines[index].is_in_zone {
+            self.world.ledger.outside_zone.remove(&name);
+            return;
+        }
+        for machine in &mut self.machines {
+            machine.history.deselected.insert(name.clone());
+        }
+        self.world.ledger.outside_zone.insert(name);
+    }
+
     pub(crate) fn note_own_outage(&mut self, index: usize, end: Duration) {
         let history = &mut self.machines[index].history;
         history.own_outage_end = history.own_outage_end.max(Some(end));
@@ -164,7 +184,9 @@ impl Host<'_> {
     /// `content` is `None` for a removal.
     pub(crate) fn check_write(&mut self, path: &str, content: Option<&str>) -> Step {
         let Some(content) = content else {
-            if !self.may_drop(path.trim_start_matches("/in/")) {
+            let export = path.trim_start_matches("/in/");
+            if !self.may_drop(export) && !self.machine.history.deselected.contains(host_of(export))
+            {
                 return self.violation(format!("removes {path}, whose export has never left"));
             }
             return Ok(());
@@ -183,10 +205,11 @@ impl Host<'_> {
             }
         }
 
-        if path == "/pool" && marks.len() < POOL_MIN {
+        if path == "/pool" && marks.len() < POOL_MIN && !self.machine.history.has_accepted {
             return self.violation(format!("breaks the guard of /pool with {content:?}"));
         }
         if path == "/list" {
+            self.machine.history.has_listed = true;
             let own = format!("{}-entry", self.machine.name);
             let stored = self.world.ledger.exports.get(&own);
             let needed = self.machine.history.listed.iter().chain(stored.is_none().then_some(&own));
@@ -201,7 +224,10 @@ impl Host<'_> {
     }
 
     fn reports_convergence(&self) -> bool {
-        self.process.runs.engine.is_quiescent() && self.process.desired.has_exchanged(false)
+        let engine = &self.process.runs.engine;
+        engine.is_quiescent()
+            && engine.awaiting_rules() == 0
+            && self.process.desired.has_exchanged(false)
     }
 
     /// A host cannot know about messages that are on their way, nor about a silent outage.
@@ -240,7 +266,7 @@ impl Host<'_> {
 
     /// The newest versions of the chosen exports of all online hosts.
     fn published(&self, is_chosen: impl Fn(&str) -> bool) -> BTreeMap<&str, u64> {
-        let Ledger { exports, online } = &self.world.ledger;
+        let Ledger { exports, online, .. } = &self.world.ledger;
         let live = exports.iter().filter(|(name, export)| {
             export.state == RecordState::Published
                 && is_chosen(name)
@@ -262,13 +288,14 @@ impl Host<'_> {
             }
         }
 
-        let names = newest.exports(*collects).iter().map(|export| format!("{name}-{export}"));
+        let names = newest.exports(*collects).into_iter().map(|export| format!("{name}-{export}"));
         let names = Vec::from_iter(names);
         let wanted = names.iter().map(|name| (&**name, newest.number)).collect();
         self.expect("the store", self.published(|it| host_of(it) == name.as_str()), wanted)
     }
 
     fn check_collected_files(&mut self) -> Step {
+        self.check_services()?;
         if self.world.ledger.exports.values().any(|export| export.state == RecordState::Damaged) {
             return Ok(());
         }
@@ -278,11 +305,18 @@ impl Host<'_> {
             files.flat_map(|(_, content)| marks(content)).collect()
         };
         self.expect("/list", found("/list"), self.published(|it| it.ends_with("entry")))?;
+
+        let edition = self.process.runs.edition;
+        let mut deselected = self.world.ledger.outside_zone.clone();
+        deselected.extend(edition.outsider());
+        let is_selected = |export: &str| !deselected.contains(host_of(export));
         let is_file = |it: &str| it.ends_with("one") || it.ends_with("two");
-        let files = self.published(|it| is_file(it) && host_of(it) != name.as_str());
+        let files =
+            self.published(|it| is_file(it) && is_selected(it) && host_of(it) != name.as_str());
         self.expect("/in/", found("/in/"), files)?;
 
-        let pool = self.published(|it| it.ends_with("pool"));
+        let suffix = format!("-{}", edition.pool());
+        let pool = self.published(|it| it.ends_with(&suffix) && is_selected(it));
         let is_held = pool.len() < POOL_MIN;
         let repairs_pool = self.process.runs.graph.vertices.keys().any(|id| id.name() == "/pool");
         if !is_held {
@@ -293,6 +327,8 @@ impl Host<'_> {
 
         let history = &mut self.machine.history;
         history.holds_pool = is_held && repairs_pool;
+        history.has_accepted &= is_held;
+        history.deselected = deselected;
         history.has_lost_exports = false;
         history.may_drop.clear();
         history.listed.retain(|name| self.world.ledger.online.contains(host_of(name)));

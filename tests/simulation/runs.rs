@@ -11,11 +11,14 @@ use quorate::kind::{Outcome, str_field};
 use quorate::spec::{Fields, Retry};
 
 use super::host::{Host, HostEvent, Timer};
-use super::world::Step;
+use super::sites::Edition;
+use super::world::{StateDirectory, Step};
 
 pub(crate) struct Runs {
     pub(crate) engine: Engine,
     pub(crate) graph: Arc<Graph>,
+    /// The edition that the graph comes from, without its flaw.
+    pub(crate) edition: Edition,
     removals: BTreeSet<ResourceId>,
     /// The path that each vertex manages.
     watched: BTreeMap<VertexId, String>,
@@ -32,9 +35,12 @@ struct Running {
 }
 
 impl Runs {
-    pub(crate) fn new() -> Runs {
+    pub(crate) fn new(state: &StateDirectory) -> Runs {
+        let mut engine = Engine::new(Options { converged_after: None });
+        engine.inherit_refreshes(state.refreshes.iter().cloned().collect());
         Runs {
-            engine: Engine::new(Options { converged_after: None }),
+            engine,
+            edition: Edition::FIRST,
             graph: Arc::default(),
             removals: BTreeSet::new(),
             watched: BTreeMap::new(),
@@ -65,12 +71,13 @@ impl Runs {
     }
 }
 
-/// A `value` counts as a file with its name.
+/// A `value` counts as a file with its name. A service has no file.
 fn path_of(vertex: &Vertex) -> String {
     let hints = vertex.resource.hints();
     match hints.path {
         Some(path) if hints.directory => format!("{}/", path.display()),
         Some(path) => path.display().to_string(),
+        None if vertex.id.kind() == "exec" => String::new(),
         None => vertex.id.name().to_owned(),
     }
 }
@@ -78,10 +85,19 @@ fn path_of(vertex: &Vertex) -> String {
 impl Host<'_> {
     pub(crate) fn run_graph(&mut self, run: Run) -> Step {
         self.process.runs.removals = run.removals;
+        self.process.runs.engine.place_rules(run.rules);
         if Arc::ptr_eq(&self.process.runs.graph, &run.graph) {
+            if self.process.runs.engine.has_new_rules() {
+                self.feed(Event::Due)?;
+            }
             return Ok(());
         }
         self.world.note(self.machine.index, format_args!("runs {:?}", run.graph.vertices.keys()));
+        if let Some(version) = run.graph.vertices.get(&ResourceId::new("value", "version")) {
+            let number = str_field(&version.fields, "any").and_then(|text| text.parse().ok());
+            self.process.runs.edition.number = number.expect("a version is a number");
+            self.machine.history.deselected.extend(self.process.runs.edition.outsider());
+        }
         self.process.runs.graph = run.graph.clone();
         self.feed(Event::Graph(run.graph))
     }
@@ -101,7 +117,9 @@ impl Host<'_> {
                     runs.watched.remove(&vertex);
                     runs.unnoticed.remove(&vertex);
                 }
-                Command::Run { vertex, run, .. } => self.start_run(vertex, run)?,
+                Command::Run { vertex, run, refresh, .. } => {
+                    self.start_run(vertex, run, refresh)?
+                }
                 Command::Cancel { run, .. } => {
                     runs.running.entry(run).and_modify(|running| running.is_cancelled = true);
                     self.plan(self.world.now, HostEvent::RunEnds(run));
@@ -115,7 +133,7 @@ impl Host<'_> {
         Ok(())
     }
 
-    fn start_run(&mut self, id: VertexId, run: RunId) -> Step {
+    fn start_run(&mut self, id: VertexId, run: RunId, is_refresh: bool) -> Step {
         let runs = &mut self.process.runs;
         let vertex = runs.graph.vertices[&id.resource].clone();
         if let Some(obstacle) = runs.obstacle(&vertex) {
@@ -124,6 +142,9 @@ impl Host<'_> {
         if let Some(index) = self.process.desired.note_started(&id.resource) {
             self.process.release(index);
             self.soon(Timer::NewOwnRecords);
+        }
+        if id.resource.kind() == "exec" {
+            self.start_service(&id.resource, is_refresh)?;
         }
 
         let running = Running { id, vertex, is_cancelled: false };
@@ -152,11 +173,12 @@ impl Host<'_> {
         let result =
             if is_cancelled || (vertex.meta.retry == Retry::Forever && self.world.is_unlucky(10)) {
                 Err("bad luck".to_owned())
-            } else if disk.get(&path).map(String::as_str) == content {
+            } else if path.is_empty() || disk.get(&path).map(String::as_str) == content {
                 Ok(Outcome::Unchanged)
             } else if path.starts_with("/in/h") && !disk.contains_key("/in/") {
                 Err("its directory is missing".to_owned())
             } else {
+                self.announce_change(&vertex.id, &path);
                 self.write(path, content)?;
                 Ok(Outcome::Changed("written".to_owned()))
             };

@@ -2,6 +2,8 @@
 //!
 //! Each export contains a mark with its name and version, such as `=h1-entry:3=`. The rules gather
 //! all entries in `/list`, copy the files of other hosts to `/in/`, and guard `/pool` with `min`.
+//! The last two select by a label and a group. The editions rename the rules and the export for
+//! `/pool`, and edit the group.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -12,7 +14,11 @@ use quorate::agent::graph_file::site::{LoadedSite, Secrets};
 use quorate::deploy::{DeployedFiles, Directory, RunningDeploy, SourceFile};
 use quorate::expand::{Roles, Source};
 
+use super::services::SERVICES;
+
 pub(crate) const POOL_MIN: usize = 2;
+/// Stands for the name of the host in a deploy.
+const HOST_OF_SITE: &str = "{{ me.host }}";
 
 const METAS: [&str; 5] = [
     "{retry: -1, delay: 100}",
@@ -23,16 +29,25 @@ const METAS: [&str; 5] = [
 ];
 
 const RULES: &str = "collect:
-- {rule: files, kind: file, into: /in/, self: exclude, gone: remove, allow: [remove]}
-- rule: pool
+- rule: files-$SUFFIX
+  kind: file
+  where: {$SELECTION}
+  into: /in/
+  self: exclude
+  gone: remove
+  allow: [remove]
+  notify: exec[/in/]
+- rule: pool-$SUFFIX
   kind: value
-  where: {name: pool}
+  where: {name: $POOL, $SELECTION}
+  notify: exec[/pool]
   expect: {min: 2}
   within: /
   gather: {kind: file, name: /pool, content: '{% for e in exports %}{{ e.fields.any }}{% endfor %}'}
-- rule: list
+- rule: list-$SUFFIX
   kind: value
   where: {name: entry}
+  notify: exec[/list]
   within: /
   gather: {kind: file, name: /list, content: '{% for e in exports %}{{ e.fields.any }}{% endfor %}'}
 ";
@@ -61,14 +76,45 @@ impl Edition {
         self.flaw == Flaw::None || (self.flaw == Flaw::DuplicateForRole && role != "b")
     }
 
+    pub(crate) fn rule_name(self, rule: &str) -> String {
+        format!("{rule}-{}", self.number / 2)
+    }
+
+    /// The name of the export that `/pool` gathers.
+    pub(crate) fn pool(self) -> &'static str {
+        if self.number % 4 < 2 { "pool" } else { "newpool" }
+    }
+
+    /// The host that the group leaves out.
+    pub(crate) fn outsider(self) -> Option<String> {
+        match self.number % 5 {
+            3 => Some("h1".to_owned()),
+            4 => Some("h2".to_owned()),
+            _ => None,
+        }
+    }
+
+    /// A plain file has no groups, so it names the members in each rule.
+    fn rules(self, is_site: bool) -> String {
+        let mut members = vec!["h0", "h1", "h2"];
+        members.retain(|host| self.outsider().as_deref() != Some(host));
+        let hosts =
+            if is_site { "host_groups: web".to_owned() } else { format!("host: {members:?}") };
+        let rules = RULES
+            .replace("-$SUFFIX", &self.rule_name(""))
+            .replace("$POOL", self.pool())
+            .replace("$SELECTION", &format!("{hosts}, host_labels: {{zone: blue}}"));
+        if is_site { format!("groups: {{web: {members:?}}}\n{rules}") } else { rules }
+    }
+
     /// The names of the exports, without their host.
-    pub(crate) fn exports(self, collects: bool) -> &'static [&'static str] {
+    pub(crate) fn exports(self, collects: bool) -> Vec<&'static str> {
         match self.number % 3 {
             // All changes of such a host are in one list, so they take the fast path for edits.
-            _ if !collects => &["entry"],
-            0 => &["entry", "one"],
-            1 => &["entry", "pool", "one"],
-            _ => &["entry", "pool", "two"],
+            _ if !collects => vec!["entry"],
+            0 => vec!["entry", "one"],
+            1 => vec!["entry", self.pool(), "one"],
+            _ => vec!["entry", self.pool(), "two"],
         }
     }
 
@@ -92,16 +138,24 @@ impl Edition {
         let mut values = vec![format!("name: version, any: '{number}'")];
         for name in self.exports(collects) {
             let mark = format!("'={host}-{name}:{number}='");
-            match *name {
+            match name {
                 "entry" => values.push(format!("name: entry, any: {mark}, export: true")),
-                "pool" => values.push(format!("name: '@@pool', any: {mark}")),
+                "pool" | "newpool" => values.push(format!("name: '@@{name}', any: {mark}")),
                 _ => files.push(format!("name: '@@/out/{host}-{name}', content: {mark}")),
             }
         }
 
         let list = |items: Vec<String>| format!("  - {{{}}}\n", items.join("}\n  - {"));
-        let rules = if collects && self.flaw != Flaw::Duplicate { RULES } else { "" };
-        format!("graph: g\n{rules}resources:\n  file:\n{}  value:\n{}", list(files), list(values))
+        let mut text = "graph: g\n".to_owned();
+        if collects && self.flaw != Flaw::Duplicate {
+            text += &self.rules(host == HOST_OF_SITE);
+        }
+        text += "resources:\n";
+        if collects {
+            let services = SERVICES.map(|it| format!("name: {it}, cmd: reload, refreshonly: true"));
+            text += &format!("  exec:\n{}", list(services.into()));
+        }
+        format!("{text}  file:\n{}  value:\n{}", list(files), list(values))
     }
 
     pub(crate) fn deploy(self) -> RunningDeploy {
@@ -123,7 +177,7 @@ impl Edition {
     }
 
     fn compile(self) -> Option<Arc<Source>> {
-        let text = format!("language: 3\n{}", self.text("{{ me.host }}", true));
+        let text = format!("language: 3\n{}", self.text(HOST_OF_SITE, true));
         let file =
             SourceFile { path: "site.yaml".into(), executable: false, bytes: text.clone().into() };
         let directory = Directory::new(vec![file]).expect("it has no invalid path");

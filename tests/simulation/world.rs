@@ -1,20 +1,23 @@
 //! The time, the machines and the store of one simulation.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{Arguments, Write as _};
 use std::time::Duration;
 
 use dice::Dice;
 use quorate::agent::desired::StateFile;
 use quorate::deploy::RunningDeploy;
-use quorate::ident::HostName;
+use quorate::ident::{HostName, ResourceId};
 use tokio::runtime::{Builder, Runtime};
 
+use super::deploys::Deploy;
 use super::host::{Host, HostEvent, Process};
 use super::promise::{History, Ledger};
+use super::services::Loaded;
 use super::sites::Edition;
 use super::store::SharedStore;
 
+pub(crate) const HOSTS_MAX: usize = 3;
 /// No fault begins after this time.
 pub(crate) const FAULTS_END: Duration = Duration::from_secs(200);
 /// By then, all faults, leases and timers have ended.
@@ -29,6 +32,8 @@ pub(crate) enum Happening {
     Correction,
     /// A cut or a stall may have ended.
     Reconnect,
+    /// The deploy with this index, or its rollback, reaches one more host.
+    RolloutStep(usize),
 }
 
 /// Why a step has ended early.
@@ -44,6 +49,8 @@ pub(crate) struct Machine {
     pub(crate) index: usize,
     pub(crate) name: HostName,
     pub(crate) role: &'static str,
+    /// Whether it has the label that the rules for `/in/` and `/pool` select.
+    pub(crate) is_in_zone: bool,
     /// The graph file. `None` if the host follows the deploys.
     pub(crate) file: Option<Edition>,
     pub(crate) collects: bool,
@@ -51,6 +58,7 @@ pub(crate) struct Machine {
     pub(crate) disk: BTreeMap<String, String>,
     /// The same at the last sync. A power loss can bring it back.
     pub(crate) synced: BTreeMap<String, String>,
+    pub(crate) loaded: Loaded,
     pub(crate) state: StateDirectory,
     pub(crate) starts: u64,
     pub(crate) unreachable_until: Duration,
@@ -64,11 +72,8 @@ pub(crate) struct StateDirectory {
     pub(crate) labels: Vec<u8>,
     pub(crate) deploy: Option<RunningDeploy>,
     pub(crate) abandoned: Vec<RunningDeploy>,
-}
-
-pub(crate) struct Deploy {
-    pub(crate) edition: Edition,
-    pub(crate) is_rolled_back: bool,
+    /// The sender and the target of each owed refresh.
+    pub(crate) refreshes: BTreeSet<(ResourceId, ResourceId)>,
 }
 
 /// What all hosts share.
@@ -109,12 +114,6 @@ impl World {
             writeln!(trace, "{:.3?} h{host} {text}", self.now).expect("a string has room");
         }
     }
-
-    /// The newest deploy that was not rolled back.
-    pub(crate) fn active_deploy(&self) -> Edition {
-        let active = self.deploys.iter().rfind(|deploy| !deploy.is_rolled_back);
-        active.expect("the first deploy is never rolled back").edition
-    }
 }
 
 pub(crate) struct Simulation {
@@ -154,16 +153,18 @@ impl Simulation {
         world.deploy(Edition::FIRST.flaw);
 
         let mut machines = Vec::new();
-        for index in 0..2 + usize::from(world.dice.one_in(4)) {
+        for index in 0..HOSTS_MAX - 1 + usize::from(world.dice.one_in(4)) {
             let has_file = world.dice.one_in(2);
             let machine = Machine {
                 index,
                 name: HostName::parse(&format!("h{index}")).expect("a valid name"),
                 role: "a",
+                is_in_zone: true,
                 file: has_file.then_some(Edition::FIRST),
                 collects: index == 0 || !has_file || world.dice.one_in(2),
                 disk: BTreeMap::new(),
                 synced: BTreeMap::new(),
+                loaded: Loaded::new(),
                 state: StateDirectory {
                     deploy: Some(Edition::FIRST.deploy()),
                     ..Default::default()
@@ -226,6 +227,10 @@ impl Simulation {
             Happening::Reconnect => self.on_host(index, |host| host.handle(HostEvent::Connect)),
             Happening::Fault => self.fault(index),
             Happening::Correction => self.correct(index),
+            Happening::RolloutStep(deploy) => {
+                self.world.take_step(deploy);
+                Ok(())
+            }
             Happening::Start => {
                 self.world.note(index, format_args!("starts"));
                 self.processes[index] = Some(Process::new(&self.world, &mut self.machines[index]));
