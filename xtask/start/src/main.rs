@@ -5,11 +5,11 @@
 //! agent are always built with the Cargo features of the whole workspace. With different features,
 //! cargo would compile their common dependencies twice.
 
+mod build;
 mod prefetch;
 mod wrapper;
 
 use std::ffi::OsString;
-use std::fs::{File, TryLockError};
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
@@ -30,11 +30,13 @@ const AGENT: &str = "quorate";
 /// The toolkit's exit code for a machine that lacks something.
 const MISSING: u8 = 3;
 
+/// The file in the target directory that names the folder in which cargo last put the toolkit.
+const LAST_FOLDER: &str = "xtask-folder";
+
+/// The command line tool for dev containers forwards no ports, so the tour would not open with it.
 const DEV_CONTAINER: &str =
-    "Then open this folder in its dev container, and run this command there:
-  in VS Code:     choose \"Dev Containers: Reopen in Container\"
-  in a terminal:  npx @devcontainers/cli up --workspace-folder .
-                  npx @devcontainers/cli exec --workspace-folder . bash
+    "Then open this folder in VS Code, choose \"Dev Containers: Reopen in Container\", and run this
+command in its terminal.
 To install nothing, create a codespace from the repository's page on GitHub.";
 
 fn main() -> ExitCode {
@@ -53,48 +55,62 @@ fn main() -> ExitCode {
 }
 
 fn run(arguments: &[OsString]) -> Result<ExitCode, String> {
-    let own = std::env::current_exe().map_err(|e| format!("cannot find this program: {e}"))?;
-    let folder = own.ancestors().nth(2).unwrap_or(Path::new(".")).join("debug");
+    let target = build::target_directory(cargo(), root())?;
+    // This folder only shows whether this is a first start. Cargo reports which program to run.
+    let last_folder = std::fs::read_to_string(target.join(LAST_FOLDER));
+    let folder = target.join(last_folder.as_deref().unwrap_or("debug"));
     let built = [TOOLKIT, CLUSTER, AGENT].into_iter().filter(|name| folder.join(name).exists());
     let plan = plan(arguments, &Vec::from_iter(built), given_agent());
-    let toolkit = folder.join(plan.programs[0]);
     if let Some(message) = plan.message {
         eprintln!("{message}");
     }
+
     let mut cargo = cargo();
-    cargo.args(["build", "--workspace"]).current_dir(root());
-    for program in plan.programs {
+    cargo.args(["build", "--workspace"]).current_dir(root()).env("CARGO_TARGET_DIR", &target);
+    for program in &plan.programs {
         cargo.args(["--bin", program]);
     }
-    if toolkit.exists() {
+    let is_quiet = plan.message.is_none();
+    if is_quiet {
         cargo.arg("--quiet");
-        if is_building(&folder) {
-            eprintln!("waiting for another cargo to finish its build");
-        }
     }
     wrapper::set(&mut cargo, root());
-    let status = match &plan.prefetch {
-        Some(arguments) => {
-            let program = folder.join(CLUSTER);
-            prefetch::during_build(&mut cargo, &program, arguments, &mut std::io::stdout())
+
+    let mut toolkit = None;
+    let mut prefetch = None;
+    let on_silence = || {
+        if is_quiet {
+            eprintln!("waiting for cargo; another build may be holding its lock");
         }
-        None => cargo.status(),
     };
+    let status = build::run(&mut cargo, on_silence, |program| {
+        if let Some(arguments) = &plan.prefetch
+            && program.ends_with(CLUSTER)
+        {
+            prefetch = prefetch::start(&program, arguments, &target).ok();
+        }
+        if program.ends_with(plan.programs[0]) {
+            toolkit = Some(program);
+        }
+    });
+    if let Some(prefetch) = prefetch {
+        prefetch::finish(prefetch, &mut std::io::stdout());
+    }
     let status = status.map_err(|e| format!("cannot start cargo: {e}"))?;
     if !status.success() {
         return Ok(ExitCode::from(u8::try_from(status.code().unwrap_or(101)).unwrap_or(101)));
     }
 
+    let toolkit = toolkit.ok_or("cargo has not reported the path of the toolkit")?;
+    if let Some(reported) = toolkit.parent().filter(|reported| *reported != folder) {
+        let reported = reported.strip_prefix(&target).unwrap_or(reported);
+        drop(std::fs::write(target.join(LAST_FOLDER), reported.as_os_str().as_encoded_bytes()));
+    }
     let mut command = without_package(Command::new(&toolkit));
+    command.env("CARGO_TARGET_DIR", &target);
     wrapper::set(&mut command, root());
     let failure = become_program(command.args(arguments));
     Err(format!("cannot start {}: {failure}", toolkit.display()))
-}
-
-/// Whether a cargo holds the lock of this directory. With `--quiet`, cargo would wait silently.
-fn is_building(folder: &Path) -> bool {
-    let Ok(lock) = File::open(folder.join(".cargo-lock")) else { return false };
-    matches!(lock.try_lock(), Err(TryLockError::WouldBlock))
 }
 
 /// `None` on Linux. This program compiles on every system, but the toolkit does not.
@@ -225,16 +241,6 @@ mod tests {
 
     fn words(command: &str) -> Vec<OsString> {
         command.split(' ').map(Into::into).collect()
-    }
-
-    #[test]
-    fn lock_of_another_build_is_noticed() {
-        let scratch = Scratch::new("lock");
-        assert!(!is_building(&scratch.path));
-        let lock = File::create(scratch.path.join(".cargo-lock")).unwrap();
-        assert!(!is_building(&scratch.path));
-        lock.lock().unwrap();
-        assert!(is_building(&scratch.path));
     }
 
     #[test]

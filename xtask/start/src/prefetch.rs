@@ -1,51 +1,25 @@
 //! Prepares the nodes' image while cargo is still compiling the agent.
 
 use std::ffi::OsString;
-use std::io::{self, BufRead as _, BufReader, Write};
+use std::io::{self, Write};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, Stdio};
 
-/// Runs `cargo`, and starts `PROGRAM prefetch ARGUMENTS` as soon as cargo has built `program`. The
-/// output of that step goes to `report` after the build, so that it does not disturb cargo's
-/// progress bar. Its failure is ignored: the user's command tries again, and reports the error.
-pub(crate) fn during_build(
-    cargo: &mut Command,
-    program: &Path,
-    arguments: &[OsString],
-    report: &mut impl Write,
-) -> io::Result<ExitStatus> {
-    cargo.arg("--message-format=json-render-diagnostics").stdout(Stdio::piped());
-    let mut cargo = cargo.spawn()?;
-    let mut prefetch = None;
-    if let Some(messages) = cargo.stdout.take() {
-        for message in BufReader::new(messages).lines().map_while(Result::ok) {
-            if prefetch.is_none() && announces(&message, program) {
-                prefetch = start(program, arguments).ok();
-            }
-        }
-    }
-    let status = cargo.wait()?;
-
-    if let Some(mut prefetch) = prefetch {
-        if let Some(mut output) = prefetch.stdout.take() {
-            drop(io::copy(&mut output, report));
-        }
-        prefetch.wait()?;
-    }
-    Ok(status)
-}
-
-/// Whether a line of cargo's JSON says that `program` is built.
-fn announces(message: &str, program: &Path) -> bool {
-    let Some((_, value)) = message.split_once("\"executable\":\"") else { return false };
-    let name = program.file_name().unwrap_or_default();
-    value.contains(&format!("/{}\"", name.display()))
-}
-
-fn start(program: &Path, arguments: &[OsString]) -> io::Result<Child> {
+/// Starts `PROGRAM prefetch ARGUMENTS`. Its output is held back, so that it does not disturb
+/// cargo's progress bar.
+pub(crate) fn start(program: &Path, arguments: &[OsString], target: &Path) -> io::Result<Child> {
     let mut command = Command::new(program);
-    command.arg("prefetch").args(arguments);
+    command.arg("prefetch").args(arguments).env("CARGO_TARGET_DIR", target);
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::null()).spawn()
+}
+
+/// Waits for the prefetch, and copies its output to `report`. Its failure is ignored: the user's
+/// command tries again, and reports the error.
+pub(crate) fn finish(mut prefetch: Child, report: &mut impl Write) {
+    if let Some(mut output) = prefetch.stdout.take() {
+        drop(io::copy(&mut output, report));
+    }
+    drop(prefetch.wait());
 }
 
 #[cfg(test)]
@@ -72,12 +46,15 @@ mod tests {
         let mut build = Command::new("sh");
         build.args(["-c", BUILD]).arg(crate::cargo().get_program());
         build.current_dir(&scratch.path).env("CARGO_TARGET_DIR", &target);
+        build.env("CARGO_BUILD_BUILD_DIR", &target);
+
+        let mut prefetch = None;
+        let on_program =
+            |program: std::path::PathBuf| prefetch = start(&program, &["up".into()], &target).ok();
+        assert!(crate::build::run(&mut build, || (), on_program).unwrap().success());
 
         let mut report = Vec::new();
-        let program = target.join("debug/early");
-        let status = during_build(&mut build, &program, &["up".into()], &mut report).unwrap();
-
-        assert!(status.success());
+        finish(prefetch.unwrap(), &mut report);
         assert_eq!(String::from_utf8(report).unwrap(), r#"["prefetch", "up"]"#);
     }
 }

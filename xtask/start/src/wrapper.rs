@@ -58,16 +58,23 @@ mod tests {
         let package = "[package]\nname = \"one\"\nedition = \"2024\"\n[workspace]\n";
         scratch.write("Cargo.toml", package);
         let target = scratch.path.join("target");
+        let compiler = scratch.path.join("rustc");
+        scratch.write("rustc", "#!/bin/sh\necho \"$*\" >>\"$0.log\"\nexec rustc \"$@\"\n");
+        assert!(Command::new("chmod").arg("+x").arg(&compiler).status().unwrap().success());
         let compiles_with = |wrapper: &Path| {
             let mut cargo = crate::cargo();
             cargo.args(["build", "--offline", "--message-format=json"]).current_dir(&scratch.path);
             cargo.env("RUSTC_WRAPPER", wrapper).env("CARGO_TARGET_DIR", &target);
+            cargo.env("RUSTC", &compiler).env("CARGO_BUILD_BUILD_DIR", &target);
             cargo.env_remove("CARGO_INCREMENTAL").env("CARGO_BUILD_INCREMENTAL", "true");
             let output = cargo.output().unwrap();
             assert!(output.status.success(), "{output:?}");
             String::from_utf8(output.stdout).unwrap().contains("\"fresh\":false")
         };
-        let incremental_crates = || fs::read_dir(target.join("debug/incremental")).unwrap().count();
+        let incremental_crates = || {
+            let calls = fs::read_to_string(scratch.path.join("rustc.log")).unwrap();
+            calls.matches("-C incremental=").count()
+        };
         let wrapper = crate::root().join(".cargo/rustc");
 
         scratch.write("src/main.rs", "fn main() {}");
