@@ -53,7 +53,9 @@ fn refusal(result: Result<ClusterHandle, StartError>) -> (u8, String) {
     }
 }
 
+// tier: quick
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn three_agents_form_a_cluster() {
     let (sites, handles) = three().await;
     let view = handles[2].status.borrow().cluster.clone().unwrap();
@@ -68,7 +70,9 @@ async fn three_agents_form_a_cluster() {
     }
 }
 
+// tier: quick
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn restarted_cluster_keeps_members_and_data() {
     let (sites, handles) = three().await;
     let ids = |s: &ClusterStatus| -> Vec<String> {
@@ -90,6 +94,7 @@ async fn restarted_cluster_keeps_members_and_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn all_writes_succeed_with_one_dead_endpoint() {
     let (sites, handles) = three().await;
     let urls: Vec<String> = sites.iter().map(Host::client_url).collect();
@@ -108,6 +113,7 @@ async fn all_writes_succeed_with_one_dead_endpoint() {
 
 /// Such a leader still renews leases. That must not count as a sign of health.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd, needs strace"]
 async fn client_leaves_a_leader_whose_disk_hangs() {
     if Command::new("strace").arg("-V").output().is_err() {
         return support::skip("some tests need strace");
@@ -147,7 +153,9 @@ async fn client_leaves_a_leader_whose_disk_hangs() {
     stop_all(handles).await;
 }
 
+// tier: quick
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn spare_waits_at_desired_size_and_replaces_leaving_voter() {
     let (sites, handles) = three().await;
     let fourth = Host::new("h4");
@@ -169,6 +177,7 @@ async fn spare_waits_at_desired_size_and_replaces_leaving_voter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn spare_replaces_dead_voter() {
     let (sites, handles) = three().await;
     let fourth = Host::new("h4");
@@ -197,6 +206,7 @@ async fn spare_replaces_dead_voter() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn wiped_seed_creates_a_separate_cluster() {
     let (sites, handles) = three().await;
     let uuid = |h: &ClusterHandle| h.status.borrow().cluster.as_ref().map(|c| c.uuid.clone());
@@ -229,6 +239,7 @@ async fn wiped_seed_creates_a_separate_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn start_with_conflicting_directory_name_or_port_is_rejected() {
     let site = Host::new("h1");
     let handle = begin(&site, &[]).await;
@@ -276,6 +287,7 @@ async fn start_with_conflicting_directory_name_or_port_is_rejected() {
 /// a copy of itself as a child process, with `QUORATE_TEST_AGENT` set. The child only runs the
 /// agent.
 #[test]
+#[ignore = "needs etcd"]
 fn killed_agent_leaves_no_etcd_and_rejoins() {
     const NAME: &str = "etcd::killed_agent_leaves_no_etcd_and_rejoins";
     const VARIABLE: &str = "QUORATE_TEST_AGENT";
@@ -308,7 +320,7 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
             sites[1].peer_url()
         );
         let mut agent = std::process::Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", NAME, "--nocapture"])
+            .args(["--exact", NAME, "--include-ignored", "--nocapture"])
             .env(VARIABLE, spec)
             .spawn()
             .unwrap();
@@ -330,6 +342,7 @@ fn killed_agent_leaves_no_etcd_and_rejoins() {
 /// can reject this transaction. `read_many` then reads the prefixes one by one. Both ways must
 /// return the same entries.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn sequential_and_batched_reads_return_same_entries() {
     let site = Host::new("h1");
     let handle = begin(&site, &[]).await;
@@ -407,11 +420,13 @@ async fn fill_store(afterwards: Duration) -> Duration {
 
 /// The leases that reserve the host names would expire within 11 s without a refresh.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn full_store_accepts_writes_again_and_keeps_leases() {
     fill_store(Duration::from_secs(11)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn endpoint_list_follows_the_voters() {
     let (sites, handles) = three().await;
     let listed = async |store: &Arc<dyn Store>| {
@@ -438,7 +453,9 @@ mod timing {
     use super::*;
 
     /// `cargo xtask bench cluster` measures all cluster sizes.
+    // tier: long
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs etcd"]
     async fn three_agents_form_a_cluster_within_5_seconds() {
         let started = Instant::now();
         let (_sites, handles) = three().await;
@@ -446,7 +463,9 @@ mod timing {
         stop_all(handles).await;
     }
 
+    // tier: long
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs etcd"]
     async fn full_store_accepts_writes_again_within_5_seconds() {
         assert_within(5, "writable again", fill_store(Duration::ZERO).await);
     }

@@ -323,6 +323,7 @@ async fn thousand(store: &dyn Store, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn exports_are_read_once_and_then_only_their_changes() {
     let etcd = Etcd::start();
     let folder = tempfile::tempdir().expect("a folder");
@@ -346,6 +347,7 @@ async fn exports_are_read_once_and_then_only_their_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn changes_during_an_outage_are_read_after_compaction() {
     let etcd = Etcd::start();
     let folder = tempfile::tempdir().expect("a folder");
@@ -382,6 +384,7 @@ async fn changes_during_an_outage_are_read_after_compaction() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn two_hundred_changes_are_seen_at_once() {
     let etcd = Etcd::start();
     let folder = tempfile::tempdir().expect("a folder");
@@ -424,6 +427,7 @@ async fn two_hundred_changes_are_seen_at_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn large_field_arrives_and_its_pieces_go_with_it() {
     let etcd = Etcd::start();
     let folder = tempfile::tempdir().expect("a folder");
@@ -442,6 +446,7 @@ async fn large_field_arrives_and_its_pieces_go_with_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn empty_store_withdraws_nothing() {
     let mut etcd = Etcd::start();
     let folder = tempfile::tempdir().expect("a folder");
@@ -504,7 +509,9 @@ fn wait_for(what: &str, agents: &[Agent], condition: impl Fn() -> bool) {
     wait_with(|| format!("{what}:\n{}", logs()), || condition().then_some(()));
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn three_agents_collect_the_files_of_all() {
     let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
     let graph = |name: &str| {
@@ -543,6 +550,7 @@ fn three_agents_collect_the_files_of_all() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn foreign_etcd_that_ends_early_is_reported_with_members() {
     let (mut etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
     let agents = [agent(folder.path(), &etcd, "h1", "graph: empty\n")];
@@ -557,6 +565,7 @@ fn foreign_etcd_that_ends_early_is_reported_with_members() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn member_changes_are_rejected_on_external_etcd() {
     let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
     let agents = [agent(folder.path(), &etcd, "h1", "graph: empty\n")];
@@ -580,6 +589,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs etcd"]
     fn files_fail_alone_until_their_directory_exists() {
         let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
         let dirs: String = ["A", "B", "C", "D", "E"]
@@ -605,6 +615,7 @@ mod timing {
     }
 
     #[test]
+    #[ignore = "needs etcd"]
     fn edited_export_arrives_soon_and_goes_with_withdraw() {
         let (etcd, folder) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
         let one = |content: &str| {

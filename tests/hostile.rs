@@ -210,6 +210,7 @@ fn check_rejects_hostile_files_in_bounded_memory() {
     }
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
 fn run_rejects_hostile_files_before_start() {
     for hostile in for_an_agent() {
@@ -224,6 +225,7 @@ fn run_rejects_hostile_files_before_start() {
 
 const GOOD: &str = "graph: good\nresources:\n  file:\n  - name: DIR/f\n    content: x\n";
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
 fn running_agent_keeps_its_graph_after_hostile_edits() {
     let site = Site::new();
@@ -291,7 +293,9 @@ mod timing {
 
     use super::*;
 
+    // tier: long
     #[test]
+    #[ignore = "slow"]
     fn check_rejects_each_hostile_file_within_30_seconds() {
         for hostile in &ALL {
             let site = Site::new();

@@ -124,6 +124,7 @@ fn truncated_file_heals_and_contested_file_is_reported() {
 
 /// This test runs only as root, because it mounts a file.
 #[test]
+#[ignore = "needs root"]
 fn mounted_file_is_kept_after_changes_through_other_path() {
     if !root() {
         return support::skip("some tests need root");
@@ -152,6 +153,7 @@ fn mounted_file_is_kept_after_changes_through_other_path() {
 
 /// This test runs only as root, because the agent must start a command as the user `nobody`.
 #[test]
+#[ignore = "needs root"]
 fn command_runs_as_user_without_access_to_agent_directory() {
     if !root() {
         return support::skip("some tests need root");
@@ -172,6 +174,7 @@ fn command_runs_as_user_without_access_to_agent_directory() {
 
 /// This test runs only as root, because it mounts directories and a file.
 #[test]
+#[ignore = "needs root"]
 fn watches_follow_mounts() {
     if !root() {
         return support::skip("some tests need root");

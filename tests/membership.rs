@@ -24,13 +24,15 @@ fn asked(name: &str) -> Option<u64> {
 
 #[test]
 fn hosts_form_one_cluster_of_the_desired_size() {
-    live(asked("QUORATE_SEED").map_or(0..FIRST_SEEDS, |seed| seed..seed + 1));
+    live(asked("QUORATE_SEED").map_or(dice::shifted(0..FIRST_SEEDS), |seed| seed..seed + 1));
 }
 
+// tier: long
 #[test]
+#[ignore = "slow"]
 fn hosts_form_one_cluster_with_further_seeds() {
     if asked("QUORATE_SEED").is_none() {
-        live(FIRST_SEEDS..asked("QUORATE_SEEDS").unwrap_or(SEEDS));
+        live(dice::shifted(FIRST_SEEDS..asked("QUORATE_SEEDS").unwrap_or(SEEDS)));
     }
 }
 

@@ -25,11 +25,12 @@ fn asked(name: &str) -> Option<u64> {
     Some(text.parse().unwrap_or_else(|_| panic!("{name} is a number, not {text}")))
 }
 
+// tier: repeat with QUORATE_SEEDS=500
 #[test]
 fn all_hosts_end_up_as_their_files_say() {
     let first = asked("QUORATE_SEED");
     let count = asked("QUORATE_SEEDS").unwrap_or(if first.is_some() { 1 } else { SEEDS });
-    for seed in (first.unwrap_or(0)..).take(count as usize) {
+    for seed in (first.unwrap_or_else(dice::seed_offset)..).take(count as usize) {
         let mut trace = (count == 1).then(String::new);
         let result = simulate(seed, &mut trace);
         print!("{}", trace.unwrap_or_default());

@@ -187,6 +187,7 @@ fn dry_run_uses_the_real_output() {
 }
 
 #[test]
+#[ignore = "needs age"]
 fn secret_arrives_byte_for_byte() {
     let Some(age) = Age::key() else { return };
     let site = site(
@@ -215,6 +216,7 @@ fn secret_arrives_byte_for_byte() {
 }
 
 #[test]
+#[ignore = "needs user namespaces"]
 fn new_address_runs_only_its_reader() {
     let site = site(
         // A file would run a second time, whenever the event of its own write arrives.
@@ -276,6 +278,7 @@ fn check_expands_the_site_for_listed_hosts() {
 }
 
 #[test]
+#[ignore = "needs script"]
 fn log_on_a_terminal_gets_the_plain_diagnostic() {
     if Command::new("script").arg("--version").output().is_err() {
         return support::skip("a test on a terminal needs `script`");
@@ -314,6 +317,7 @@ fn messages_of_a_reader_hide_the_output() {
 }
 
 #[test]
+#[ignore = "needs age"]
 fn edit_creates_a_private_file_for_a_secret_in_language_3() {
     let Some(age) = Age::key() else { return };
     let text = "graph: g

@@ -337,6 +337,7 @@ mod long {
 
     /// Repeats each expression until the budget ends, and keeps its results.
     #[test]
+    #[ignore = "slow"]
     fn filters_and_macros_pay_for_their_work() {
         let start = "{% set t = 'é <\\n\\x01' * 9999 %}{% set l = range(9999) %}{% set all = [] %}\
                      {% set m = dict(l | zip(l)) %}{% macro f(n) %}{{ f(n - 1) ~ f(n - 1) if n }}\

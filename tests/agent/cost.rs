@@ -135,6 +135,7 @@ fn calls(n: usize) -> [u64; 2] {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn file_needs_at_most_five_system_calls() {
     if no_strace() {
         return;
@@ -171,6 +172,7 @@ fn two_folders(n: usize) -> Site {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn durable_agent_syncs_file_system_once() {
     if no_strace() {
         return;
@@ -195,6 +197,7 @@ fn durable_agent_syncs_file_system_once() {
 }
 
 #[test]
+#[ignore = "needs strace"]
 fn durable_agent_never_converges_on_failing_disk() {
     if no_strace() {
         return;

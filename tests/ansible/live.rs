@@ -64,6 +64,7 @@ fn ansible(templates: &[String]) -> Option<Vec<Option<String>>> {
 }
 
 #[test]
+#[ignore = "needs Ansible"]
 fn recorded_results_are_those_of_ansible() {
     let cases = Case::all();
     let Some(results) = ansible(&Vec::from_iter(cases.iter().map(Case::template))) else { return };
@@ -119,9 +120,10 @@ impl Generator {
 }
 
 #[test]
+#[ignore = "needs Ansible"]
 fn random_expressions_agree_with_ansible() {
     let setting = |name, default| env::var(name).map_or(default, |it| it.parse().expect(name));
-    let mut generator = Generator::new(setting("QUORATE_SEED", 1));
+    let mut generator = Generator::new(setting("QUORATE_SEED", 1 + dice::seed_offset()));
     let mut templates = BTreeSet::new();
     while (templates.len() as u64) < setting("QUORATE_CASES", 10_000) {
         templates.insert(format!("={{{{ {} }}}}", generator.grow('A', 2 + templates.len() % 3)));

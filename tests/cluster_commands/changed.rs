@@ -9,6 +9,7 @@ use support::wait_with;
 use super::hosts::{Host, hosts, of, up, writer};
 
 #[test]
+#[ignore = "needs etcd"]
 fn size_rejects_impossible_and_explains_even_numbers() {
     let hosts = hosts(3, 3);
     let ask = |words: &[&str]| hosts[0].cluster(words);
@@ -39,6 +40,7 @@ fn size_rejects_impossible_and_explains_even_numbers() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn size_exits_with_4_after_timeout_and_continues() {
     let hosts = hosts(3, 1);
     // Pause both spares. The cluster still lists them as spares, but they cannot become voters.
@@ -52,7 +54,9 @@ fn size_exits_with_4_after_timeout_and_continues() {
     hosts[0].until("three voters", |report| up(report) == 3);
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn leave_works_for_own_host_and_for_another_one() {
     let mut hosts = hosts(4, 3);
     let report = hosts[3].cluster(&["status", "--json"]).json();
@@ -73,6 +77,7 @@ fn leave_works_for_own_host_and_for_another_one() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn leave_is_rejected_if_it_would_end_the_quorum() {
     let hosts = hosts(1, 1);
     let said = hosts[0].cluster(&["leave"]);
@@ -91,6 +96,7 @@ fn leave_is_rejected_if_it_would_end_the_quorum() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn remove_needs_dead_member_or_force_and_a_quorum() {
     let mut hosts = hosts(3, 3);
     let leader = hosts[0].cluster(&["status", "--json"]).json()["cluster"]["leader"].clone();
@@ -128,6 +134,7 @@ fn remove_needs_dead_member_or_force_and_a_quorum() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn move_leader_accepts_each_voter_and_no_spare() {
     let hosts = hosts(4, 3);
     let report = hosts[0].cluster(&["status", "--json"]).json();
@@ -151,6 +158,7 @@ fn move_leader_accepts_each_voter_and_no_spare() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_that_is_away_keeps_its_place_until_its_time_ends() {
     let mut hosts = hosts(4, 3);
     let report = hosts[0].cluster(&["status", "--json"]).json();
@@ -185,6 +193,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs etcd"]
     fn cluster_size_changes_without_losing_writes() {
         let hosts = hosts(7, 1);
         let writer = writer(&hosts);

@@ -32,6 +32,7 @@ fn good(said: Said) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn facts_outlive_the_agent_until_a_decommission() {
     let mut hosts = hosts(2, 1);
     let endpoints =
@@ -57,6 +58,7 @@ fn facts_outlive_the_agent_until_a_decommission() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn upgraded_voter_grants_the_right_to_store_facts() {
     let [mut voter, mut client] = ["h1", "h2"].map(Host::new);
     let url = voter.secured_url();
@@ -109,6 +111,7 @@ fn isolated(script: &str) -> Command {
 }
 
 #[test]
+#[ignore = "needs etcd, needs user namespaces"]
 fn facts_follow_only_real_changes_of_the_machine() {
     let mut host = Host::new("h1");
     let os_release = host.write("os-release", "ID=one\n");

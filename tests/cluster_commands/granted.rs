@@ -171,6 +171,7 @@ fn deny(late: &Host, hosts: &[Host], runtime: &tokio::runtime::Runtime) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_cannot_write_records_of_another_with_auth() {
     let (mut hosts, token) = three();
     let seed = hosts[0].secured_url();
@@ -265,6 +266,7 @@ collect:
 ";
 
 #[test]
+#[ignore = "needs etcd"]
 fn operator_labels_select_exports_and_collectors_at_once() {
     let host = alone(LABELLED);
     let there = |name: &str| wait(name, || out(&host, name).ok_or("missing".to_owned()));
@@ -296,6 +298,7 @@ fn operator_labels_select_exports_and_collectors_at_once() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn standalone_host_opens_its_own_sealed_fields() {
     let host = alone(
         "resources:
@@ -337,6 +340,7 @@ collect:
 ";
 
 #[test]
+#[ignore = "needs etcd"]
 fn policy_applies_at_once_and_invalid_one_is_rejected() {
     let host = alone(TWO);
     until_collected(&host, &["a", "b"]);
@@ -436,6 +440,7 @@ fn expected(n: usize) -> (&'static str, String, &'static str) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn collect_explain_matches_agent_for_200_exports() {
     let host = alone(&many());
     let (status, explained) = wait("it settles", || {
@@ -471,6 +476,7 @@ fn collect_explain_matches_agent_for_200_exports() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rules_file_follows_graph_rules_and_is_watched() {
     let mut host = Host::new("h1");
     std::fs::create_dir(host.path("out")).expect("a folder");
@@ -515,6 +521,7 @@ fn rules_file_follows_graph_rules_and_is_watched() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn graph_file_behind_symlink_is_watched() {
     let mut host = Host::new("h1");
     let edition = |host: &Host, folder: &str, word: &str| {

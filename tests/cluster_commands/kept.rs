@@ -33,7 +33,9 @@ fn archives(host: &Host, reason: &str) -> usize {
     entries.flatten().filter(|one| named(&one.file_name().to_string_lossy())).count()
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn running_survivor_recovers_and_lost_hosts_rejoin() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
@@ -76,6 +78,7 @@ fn running_survivor_recovers_and_lost_hosts_rejoin() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn stopped_host_recovers_unless_a_quorum_is_possible() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "kept");
@@ -125,6 +128,7 @@ fn one_behind() -> Vec<Host> {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn recovery_from_older_survivor_needs_from_flag() {
     let hosts = one_behind();
     let said = hosts[0].cluster(&["recover", "--lost-quorum"]);
@@ -139,7 +143,9 @@ fn recovery_from_older_survivor_needs_from_flag() {
 
 /// `--from h1` recovers the cluster from h1, although h2 has newer data. The new cluster has h1 as
 /// its only voter, and lacks the write that h1 missed.
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn recovery_from_named_older_survivor_uses_its_data() {
     let hosts = one_behind();
     let said = hosts[0].cluster(&["recover", "--lost-quorum", "--from", "h1"]);
@@ -151,6 +157,7 @@ fn recovery_from_named_older_survivor_uses_its_data() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn snapshots_are_checked_and_the_last_five_kept() {
     let hosts = hosts(1, 1);
     let none = hosts[0].cluster(&["snapshot", "list"]);
@@ -182,6 +189,7 @@ fn snapshots_are_checked_and_the_last_five_kept() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn old_members_join_restored_cluster_only_after_rejoin() {
     let mut hosts = hosts(3, 3);
     put(&hosts[0], "a", "old");
@@ -227,6 +235,7 @@ fn old_members_join_restored_cluster_only_after_rejoin() {
 /// The new host collects nothing from the restored store until the user runs
 /// `collect accept --store`. Until then, the host must not overwrite `list` with an empty file.
 #[test]
+#[ignore = "needs etcd"]
 fn restore_on_a_new_machine_keeps_a_gathered_file() {
     let folder = tempfile::tempdir().unwrap();
     let (site, list) = (folder.path().join("site.yaml"), folder.path().join("list"));
@@ -262,6 +271,7 @@ fn restore_on_a_new_machine_keeps_a_gathered_file() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn state_reset_needs_stopped_agent_and_archives_data() {
     let mut hosts = hosts(1, 1);
     let running: Said = state_reset(&hosts[0], &[]);
@@ -291,6 +301,7 @@ mod timing {
     /// old agent as online for another minute. The new agent must publish its exports without
     /// waiting that long.
     #[test]
+    #[ignore = "needs etcd"]
     fn host_restored_on_a_new_machine_publishes_at_once() {
         let start = |content: &str| {
             let mut host = Host::new("h1");

@@ -25,6 +25,7 @@ fn snapshot(host: &Host) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn restore_keeps_expel_and_authentication() {
     let h1 = founder();
     let seed = h1.secured_url();
@@ -58,6 +59,7 @@ fn restore_keeps_expel_and_authentication() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn dry_run_of_a_roll_leaves_out_an_expelled_host() {
     let h1 = founder();
     let token = h1.cluster(&["token"]).exits(0).out;
@@ -72,6 +74,7 @@ fn dry_run_of_a_roll_leaves_out_an_expelled_host() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn restore_completes_after_the_program_was_removed() {
     let mut host = Host::new("h1");
     let program = host.path("quorate");
@@ -86,6 +89,7 @@ fn restore_completes_after_the_program_was_removed() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failed_restore_and_recovery_change_nothing() {
     let mut hosts = hosts(3, 3);
     let file = snapshot(&hosts[0]);
@@ -118,6 +122,7 @@ fn failed_restore_and_recovery_change_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn authority_status_names_the_missing_restart() {
     let host = founder();
     let ask = |step| match ask_cluster(&host.state(), &Request::Authority { step }) {

@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::hosts::{hosts, of, up, writer};
 
 #[test]
+#[ignore = "needs etcd"]
 fn roll_of_single_voter_needs_allow_gap() {
     let hosts = hosts(1, 1);
     let said = hosts[0].cluster(&["roll"]);
@@ -32,6 +33,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs etcd"]
     fn roll_restarts_each_agent_once_and_leader_last() {
         let hosts = hosts(3, 3);
         let before = hosts[0].cluster(&["status", "--json"]).json();

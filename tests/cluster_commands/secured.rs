@@ -35,6 +35,7 @@ fn good(said: &Said) {
 
 /// The cluster uses the CA of its first host, and etcd authentication is enabled.
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_with_own_authority_recovers() {
     let mut hosts = ["h1", "h2", "h3"].map(Host::new);
     let seed = hosts[0].secured_url();
@@ -75,7 +76,9 @@ fn cluster_with_own_authority_recovers() {
 /// The cluster uses certificate files from an external CA. The paths of these files appear only on
 /// the agent's command line. So `cluster recover` cannot find the files while the agent is stopped.
 /// The recovery must work anyway.
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_with_certificate_files_recovers() {
     let authority = Authority::new("a test");
     let text = |path: &Path| path.display().to_string();
@@ -113,7 +116,9 @@ fn cluster_with_certificate_files_recovers() {
 
 /// After all addresses have changed, no member can reach any other.
 /// `cluster recover --addresses-changed` must repair the cluster.
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_recovers_after_all_addresses_changed() {
     let mut hosts = hosts(3, 3);
     let uuid = all_three(&hosts[0])["cluster"]["uuid"].clone();
@@ -149,6 +154,7 @@ fn cluster_recovers_after_all_addresses_changed() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn recovery_from_a_learner_uses_the_new_peer_url() {
     let mut hosts = ["h1", "h2"].map(Host::new);
     let seed = hosts[0].client_url();
@@ -171,6 +177,7 @@ fn recovery_from_a_learner_uses_the_new_peer_url() {
 /// into a new cluster with a different CA. That cluster would reject the old certificates, so the
 /// command must suggest `state reset` instead.
 #[test]
+#[ignore = "needs etcd"]
 fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
     let started = |name: &str| {
         let mut host = Host::new(name);
@@ -193,6 +200,7 @@ fn restore_suggests_a_reset_if_the_cluster_has_another_ca() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn recovery_checks_new_peer_urls_before_any_change() {
     let mut hosts = hosts(3, 3);
     hosts.iter_mut().for_each(Host::kill);
@@ -206,6 +214,7 @@ fn recovery_checks_new_peer_urls_before_any_change() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn recovery_accepts_a_peer_url_without_a_scheme() {
     let mut hosts = hosts(3, 3);
     for host in &mut hosts {
@@ -219,6 +228,7 @@ fn recovery_accepts_a_peer_url_without_a_scheme() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn https_on_a_cluster_without_tls_is_explained() {
     let mut hosts = hosts(1, 1);
     let host = &mut hosts[0];
@@ -233,6 +243,7 @@ fn https_on_a_cluster_without_tls_is_explained() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn authority_is_replaced_while_the_cluster_runs() {
     let mut hosts = ["h1", "h2", "h3", "h4"].map(Host::new);
     let seed = hosts[0].secured_url();

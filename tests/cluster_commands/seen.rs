@@ -5,7 +5,9 @@ use support::wait_for;
 
 use super::hosts::{Host, hosts, of, up};
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn status_is_equal_on_all_hosts_and_explains_the_spare() {
     let hosts = hosts(4, 3);
     let why = "stays a spare, because the cluster already has 3 voters";
@@ -42,6 +44,7 @@ fn etcd_version(host: &Host) -> String {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_explain_works_from_a_saved_file() {
     let hosts = hosts(1, 1);
     hosts[0].until("a decision", |_| hosts[0].cluster(&["explain"]).code == 0);
@@ -58,6 +61,7 @@ fn cluster_explain_works_from_a_saved_file() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn status_without_quorum_names_missing_hosts_and_next_step() {
     let mut hosts = hosts(3, 3);
     hosts[1].kill();
@@ -89,6 +93,7 @@ fn status_without_quorum_names_missing_hosts_and_next_step() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_status_distinguishes_standalone_from_no_agent() {
     let mut host = Host::new("h1");
     let said = host.cluster(&["status"]);

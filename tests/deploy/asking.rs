@@ -21,6 +21,7 @@ fn until_says(cluster: &Cluster, words: &[&str], text: &str) -> Said {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn error_of_a_failed_step_outlasts_the_rollback() {
     let cluster = Cluster::before_second_deploy();
     let check = "  exec: [{name: check, shell: /bin/sh, cmd: 'echo no disk; exit 3'}]\n";
@@ -34,6 +35,7 @@ fn error_of_a_failed_step_outlasts_the_rollback() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failure_is_retried_and_a_hand_edit_comes_back() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", "test -e OUT/h1/ready")]);
@@ -50,6 +52,7 @@ fn failure_is_retried_and_a_hand_edit_comes_back() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_waits_for_a_paused_host() {
     let cluster = Cluster::before_second_deploy();
     run(&cluster, &["pause", "1h", "-m", "new disk", "--on", "h2"]).exits(0);
@@ -62,6 +65,7 @@ fn deploy_waits_for_a_paused_host() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn live_plan_names_overwritten_files_and_changes_nothing() {
     let cluster = Cluster::new();
     cluster.manages(&["motd"]);
@@ -81,6 +85,7 @@ fn live_plan_names_overwritten_files_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn live_plan_runs_guards_and_retry_of_all_repairs() {
     let cluster = Cluster::new();
     let site = "graph: g
@@ -107,6 +112,7 @@ edges: [{from: {kind: exec, name: grant}, to: {kind: exec, name: reload}, notify
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn live_plan_shows_the_lines_of_public_files_only() {
     let cluster = Cluster::new();
     let site = "graph: g
@@ -138,6 +144,7 @@ resources:
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn hosts_that_do_not_answer_are_named_with_the_reason() {
     let mut cluster = Cluster::of(&["h1", "h2", "h3", "h4"]);
     cluster.write("own.yaml", "graph: own\n");
@@ -162,6 +169,7 @@ fn hosts_that_do_not_answer_are_named_with_the_reason() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn status_of_another_host_has_the_deploys_of_all_hosts() {
     let cluster = Cluster::before_second_deploy();
     let answer = run(&cluster, &["status", "--on", "h2", "--json"]).exits(0).json();

@@ -3,7 +3,9 @@
 
 use crate::deploy::cluster::{Cluster, put, records};
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn second_deploy_runs_only_resources_of_changed_files() {
     let cluster = Cluster::new();
     cluster.manages(&["motd", "issue"]);
@@ -25,6 +27,7 @@ fn second_deploy_runs_only_resources_of_changed_files() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn equal_directory_is_not_stored_again() {
     let cluster = Cluster::new();
     cluster.manages(&["motd"]);
@@ -36,6 +39,7 @@ fn equal_directory_is_not_stored_again() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn simultaneous_deploys_get_consecutive_numbers() {
     let cluster = Cluster::new();
     let graph = cluster.managing(&["motd"]);
@@ -72,6 +76,7 @@ fn simultaneous_deploys_get_consecutive_numbers() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_after_partial_deploy_changes_only_that_part() {
     let cluster = Cluster::new();
     cluster.manages(&["motd"]);
@@ -93,6 +98,7 @@ fn rollback_after_partial_deploy_changes_only_that_part() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn plan_shows_what_a_dropped_export_removes_elsewhere() {
     let cluster = Cluster::new();
     cluster.manages(&[]);
@@ -116,6 +122,7 @@ fn plan_shows_what_a_dropped_export_removes_elsewhere() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn small_deploy_is_one_transaction_without_a_lock() {
     let cluster = Cluster::before_second_deploy();
     let (_, written) = cluster.written_during(|| cluster.deploy(&[]).exits(0));
@@ -123,6 +130,7 @@ fn small_deploy_is_one_transaction_without_a_lock() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn damaged_previous_deploy_does_not_prevent_the_next() {
     let cluster = Cluster::before_second_deploy();
     let damaged = vec![(quorate::deploy::data_key(1, 0), b"damaged".to_vec())];
@@ -132,6 +140,7 @@ fn damaged_previous_deploy_does_not_prevent_the_next() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn entry_for_no_host_causes_a_warning() {
     let cluster = Cluster::before_second_deploy();
     assert!(!cluster.ask(&["plan", "site"]).exits(0).err.contains("warning"));
@@ -143,6 +152,7 @@ fn entry_for_no_host_causes_a_warning() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failed_deploy_says_that_it_stays_active() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", "false")]);
@@ -150,6 +160,7 @@ fn failed_deploy_says_that_it_stays_active() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_of_the_last_deploy_causes_a_warning() {
     let cluster = Cluster::before_second_deploy();
     cluster.ask(&["rollback"]).exits(0).says("warning: no deploy is left");
@@ -157,6 +168,7 @@ fn rollback_of_the_last_deploy_causes_a_warning() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn plan_names_the_changed_files_of_a_directory() {
     let cluster = Cluster::before_second_deploy();
     let copy = "{name: OUT/h1/www/, source: www/, recurse: true, hosts: [h1]}";
@@ -169,6 +181,7 @@ fn plan_names_the_changed_files_of_a_directory() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn template_of_a_rule_that_fails_on_a_host_fails_the_deploy() {
     let cluster = Cluster::before_second_deploy();
     let graph = "graph: site\nresources:\n  kv: [{name: k, value: v, hidden: true, export: true}]\n\
@@ -183,6 +196,7 @@ fn template_of_a_rule_that_fails_on_a_host_fails_the_deploy() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn sealed_field_in_a_deploy_causes_a_warning() {
     let cluster = Cluster::before_second_deploy();
     let file = "{name: /pw, content: pw, hidden: true, export: {to: [h1], seal: [content]}}";
@@ -196,7 +210,9 @@ mod timing {
 
     use super::*;
 
+    // tier: long
     #[test]
+    #[ignore = "needs etcd"]
     fn deploy_reaches_three_hosts_within_two_seconds() {
         let cluster = Cluster::of_voters();
         cluster.manages(&["motd"]);

@@ -45,6 +45,7 @@ fn held_on_h2(cluster: &Cluster, deploy: u64) -> Option<usize> {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn outdated_copy_needs_consent_for_exactly_its_commands() {
     let cluster = with_rows(CONFIRMS, DATABASE);
     let refused = deploy(&cluster, "", "", &["--on", "h1"]).exits(1);
@@ -62,6 +63,7 @@ fn outdated_copy_needs_consent_for_exactly_its_commands() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs script"]
 fn deploy_asks_at_a_terminal() {
     if Command::new("script").arg("--version").output().is_err() {
         return support::skip("a test on a terminal needs `script`");
@@ -82,6 +84,7 @@ fn deploy_asks_at_a_terminal() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_that_was_off_holds_an_undocmd_that_nobody_saw() {
     let mut cluster = with_rows(WARNS, DATABASE);
     // What was shown for an earlier database does not count.
@@ -104,6 +107,7 @@ fn host_that_was_off_holds_an_undocmd_that_nobody_saw() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_that_was_off_runs_an_undocmd_that_was_shown() {
     let mut cluster = with_rows(WARNS, DATABASE);
     cluster.stop("h2");
@@ -117,6 +121,7 @@ fn host_that_was_off_runs_an_undocmd_that_was_shown() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn older_deployer_is_held_only_if_the_site_demands_consent() {
     for (keys, held) in [(WARNS, None), (CONFIRMS, Some(1))] {
         let cluster = with_rows(keys, DATABASE);
@@ -128,6 +133,7 @@ fn older_deployer_is_held_only_if_the_site_demands_consent() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_names_an_older_agent_and_what_it_would_run() {
     let database = DATABASE.replace("ifcmd: 'test ! -e ", "creates: '");
     let mut cluster = with_rows(WARNS, &database);
@@ -143,6 +149,7 @@ fn deploy_names_an_older_agent_and_what_it_would_run() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_stops_only_if_an_unmatched_name_causes_the_undo() {
     let on = |hosts: &str| DATABASE.replace("{name", &format!("{{hosts: {hosts}, name"));
     let groups = |text: &str| format!("{WARNS}\ngroups: {{{text}}}");
@@ -161,6 +168,7 @@ fn deploy_stops_only_if_an_unmatched_name_causes_the_undo() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn named_rollback_has_a_plan_and_happens_once() {
     let cluster = with_rows(CONFIRMS, DATABASE);
     deploy(&cluster, CONFIRMS, &format!("{DATABASE}, noop: [{{name: bad}}]"), &[]).exits(0);
@@ -179,6 +187,7 @@ fn named_rollback_has_a_plan_and_happens_once() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_over_several_deploys_holds_what_it_did_not_show() {
     let cluster = pair();
     for resources in ["", DATABASE, ""] {
@@ -190,6 +199,7 @@ fn rollback_over_several_deploys_holds_what_it_did_not_show() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failed_step_undoes_its_new_command_without_consent() {
     let cluster = pair();
     let failing = DATABASE.replace("}]", "}, {name: 'false'}]");
@@ -198,6 +208,7 @@ fn failed_step_undoes_its_new_command_without_consent() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn undocmd_with_an_output_is_confirmed_without_its_value() {
     let cluster = pair();
     let database = DATABASE.replace("rm -r", "env PW={{ outputs.pw }} rm -r");
@@ -212,6 +223,7 @@ fn undocmd_with_an_output_is_confirmed_without_its_value() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn plan_says_what_stops_in_plain_words() {
     let mut cluster = pair();
     cluster.stop("h2");

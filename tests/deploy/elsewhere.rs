@@ -116,6 +116,7 @@ fn text(path: &Path) -> &str {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deployer_may_deploy_until_it_is_revoked() {
     let (cluster, _agent) = Secure::start();
     cluster.deploy("none", &[]).exits(1).says("quorate cluster token --deployer");
@@ -141,6 +142,7 @@ fn deployer_may_deploy_until_it_is_revoked() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deployer_learns_that_the_ca_was_replaced() {
     let (cluster, _agent) = Secure::start();
     let token = cluster.token(&["--deployer", "--uses", "2"]);
@@ -160,6 +162,7 @@ fn deployer_learns_that_the_ca_was_replaced() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_certificate_may_not_deploy_once_etcd_checks_users() {
     let (cluster, _agent) = Secure::start();
     let (second, _client) = cluster.client(&[]);
@@ -179,6 +182,7 @@ fn block_on<T>(work: impl Future<Output = T>) -> T {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn machine_remembers_its_clusters() {
     let (cluster, _agent) = Secure::start();
     let (_second, _client) = cluster.client(&["--label", "role=web"]);
@@ -202,6 +206,7 @@ fn machine_remembers_its_clusters() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn only_deployers_ask_and_read_answers_with_auth() {
     let (cluster, _agent) = Secure::start();
     let (second, _client) = cluster.client(&[]);
@@ -253,6 +258,7 @@ fn enable_auth(cluster: &Secure) -> bool {
 
 /// `cargo xtask test` gives this test and the next one the etcd that they need.
 #[test]
+#[ignore = "needs etcd of bookworm"]
 fn reader_token_is_refused_if_etcd_lets_readers_write() {
     let (cluster, _agent) = Secure::start();
     if enable_auth(&cluster) {
@@ -262,6 +268,7 @@ fn reader_token_is_refused_if_etcd_lets_readers_write() {
 }
 
 #[test]
+#[ignore = "needs etcd of sid"]
 fn reader_plans_but_changes_nothing_with_auth() {
     let (cluster, _agent) = Secure::start();
     if !enable_auth(&cluster) {
@@ -304,6 +311,7 @@ fn reader_plans_but_changes_nothing_with_auth() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn laptop_reaches_a_voter_when_its_seed_is_down() {
     let (cluster, _agent) = Secure::start();
     let token = cluster.token(&["--deployer"]);
@@ -317,6 +325,7 @@ fn laptop_reaches_a_voter_when_its_seed_is_down() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deployer_gets_tokens_labels_and_jobs_but_a_client_does_not() {
     let (cluster, _agent) = Secure::start();
     cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
@@ -346,6 +355,7 @@ fn deployer_gets_tokens_labels_and_jobs_but_a_client_does_not() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deployer_manages_the_cluster_through_a_voter() {
     let (cluster, _agent) = Secure::start();
     let (second, mut client) = cluster.client(&[]);
@@ -363,6 +373,7 @@ fn deployer_manages_the_cluster_through_a_voter() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn revoking_a_deployer_ends_the_logins_that_it_has_made() {
     let (cluster, _agent) = Secure::start();
     cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
@@ -380,6 +391,7 @@ fn revoking_a_deployer_ends_the_logins_that_it_has_made() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_with_a_token_never_stays_alone_without_a_word() {
     let (cluster, _agent) = Secure::start();
     let (token, lone) = (cluster.token(&[]), Host::secured("h2"));

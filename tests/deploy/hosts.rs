@@ -8,6 +8,7 @@ use support::StatusExt;
 use crate::deploy::cluster::Cluster;
 
 #[test]
+#[ignore = "needs etcd"]
 fn offline_host_applies_only_the_newest_deploy() {
     let mut cluster = Cluster::new();
     let deploy = |cluster: &Cluster, name: &str| {
@@ -30,6 +31,7 @@ fn offline_host_applies_only_the_newest_deploy() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn status_check_fails_for_failed_and_offline_hosts() {
     let mut cluster = Cluster::before_second_deploy();
     cluster.ask(&["status", "--check"]).exits(0);
@@ -45,6 +47,7 @@ fn status_check_fails_for_failed_and_offline_hosts() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_to_one_host_leaves_the_others_unchanged() {
     let mut cluster = Cluster::new();
     cluster.manages(&["motd"]);
@@ -67,6 +70,7 @@ fn deploy_to_one_host_leaves_the_others_unchanged() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn restarted_agent_withdraws_no_export() {
     let mut cluster = Cluster::new();
     cluster.manages(&[]);
@@ -98,6 +102,7 @@ fn restarted_agent_withdraws_no_export() {
 /// report from h2 still names deploy 1, so the rollback looks complete. But `rollback` cannot know
 /// that h2 is frozen. It must assume that h2 has applied deploy 2 and has not reported that yet.
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_waits_for_a_host_that_has_not_reported() {
     let cluster = Cluster::before_second_deploy();
     let h2 = nix::unistd::Pid::from_raw(cluster.agent("h2").pid());

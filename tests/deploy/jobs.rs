@@ -20,6 +20,7 @@ fn exec(cluster: &Cluster, flags: &str, script: &str) -> Said {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failure_stops_the_job_and_resume_repeats_no_host() {
     let cluster = Cluster::before_second_deploy();
     let script = "printf x >>OUT/h1/runs; printf 'a\\033b'; test $(cat OUT/h1/runs) != xx";
@@ -40,6 +41,7 @@ fn failure_stops_the_job_and_resume_repeats_no_host() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn job_outlives_its_agent_and_runs_once() {
     let mut cluster = Cluster::before_second_deploy();
     let script = "printf x >>OUT/h2/runs; until [ -e OUT/h2/go ]; do sleep 0.1; done";
@@ -55,6 +57,7 @@ fn job_outlives_its_agent_and_runs_once() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn unavailable_host_keeps_all_hosts_from_starting() {
     let mut cluster = Cluster::before_second_deploy();
     cluster.write("own.yaml", "graph: own\n");
@@ -71,6 +74,7 @@ fn unavailable_host_keeps_all_hosts_from_starting() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn paused_host_starts_nothing_and_long_lines_stay_whole() {
     let cluster = Cluster::before_second_deploy();
     Said::run(PROGRAM.command().args(["pause", "1h", "--prefix"]).arg(cluster.host("h2").state()))
@@ -83,6 +87,7 @@ fn paused_host_starts_nothing_and_long_lines_stay_whole() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn job_that_vanishes_is_unknown_and_never_repeated() {
     let cluster = Cluster::before_second_deploy();
     let script = "printf x >>OUT/h2/runs; kill -KILL $PPID";
@@ -93,6 +98,7 @@ fn job_that_vanishes_is_unknown_and_never_repeated() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn gate_stops_at_a_new_failure() {
     let cluster = Cluster::before_second_deploy();
     let flags = "--converge --allow-gap --pause 0";
@@ -107,6 +113,7 @@ fn gate_stops_at_a_new_failure() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn gate_stops_before_a_host_costs_the_quorum() {
     let mut cluster = Cluster::of_voters();
     cluster.manages(&[]);
@@ -123,6 +130,7 @@ fn gate_stops_before_a_host_costs_the_quorum() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn job_starts_no_further_host_after_a_lost_quorum() {
     let mut cluster = Cluster::before_second_deploy();
     let script = "printf x >>OUT/h1/runs; while [ -e OUT/h1/runs ]; do sleep 0.1; done";
@@ -138,6 +146,7 @@ fn job_starts_no_further_host_after_a_lost_quorum() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn resume_stops_at_a_failure_that_nobody_has_seen() {
     let cluster = Cluster::before_second_deploy();
     let script = "printf x >>OUT/h1/runs; until [ -e OUT/h1/go ]; do sleep 0.1; done; exit 7";
@@ -160,6 +169,7 @@ fn resume_stops_at_a_failure_that_nobody_has_seen() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn cut_output_and_a_background_process_are_marked() {
     let cluster = Cluster::before_second_deploy();
     exec(&cluster, "--on h2", "seq 30000").exits(0).says("bytes are left out]");

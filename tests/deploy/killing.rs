@@ -24,7 +24,9 @@ fn start(cluster: &Cluster, step: &str) -> Agent {
     host.start_with_fault(&words.map(Into::into), Some(&fault))
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn killed_agent_runs_old_or_new_deploy_as_a_whole() {
     let names: Vec<&str> = [&["h1"][..], &STEPS].concat();
     let mut cluster = Cluster::of(&names);
@@ -80,6 +82,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs etcd"]
     fn killed_upload_is_not_noticed_and_is_removed_by_the_next() {
         let cluster = Cluster::new();
         cluster.manages(&["motd"]);

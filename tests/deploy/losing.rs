@@ -12,6 +12,7 @@ use support::etcd::etcd;
 use crate::deploy::cluster::Cluster;
 
 #[test]
+#[ignore = "needs etcd"]
 fn restarted_host_applies_its_deploy_without_a_quorum() {
     let mut cluster = Cluster::of_voters();
     cluster.manages(&["motd"]);
@@ -95,6 +96,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn emptied_or_restored_store_takes_no_graph_from_a_host() {
     let mut cluster = Cluster::of(&["h1", "h2"]);
     let (folder, port) = (cluster.hosts[0].folder().to_owned(), cluster.hosts[0].client);
@@ -137,6 +139,7 @@ fn emptied_or_restored_store_takes_no_graph_from_a_host() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn restarted_host_keeps_a_rollback_that_the_store_has_lost() {
     let mut cluster = Cluster::of(&["h1"]);
     let backup = cluster.hosts[0].folder().join("backup");

@@ -25,6 +25,7 @@ fn role(cluster: &Cluster, text: &str) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn equal_role_in_mcl_changes_nothing() {
     let cluster = pair();
     let yaml = "resources:
@@ -47,6 +48,7 @@ fn equal_role_in_mcl_changes_nothing() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn plan_shows_live_parts_and_starts_no_command() {
     let cluster = pair();
     let text = r#"$line = os.system("echo >>HOME/starts; echo on")
@@ -74,6 +76,7 @@ fn plan_shows_live_parts_and_starts_no_command() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs age"]
 fn secret_passes_through_a_template_into_its_file() {
     let Some(age) = Age::key() else { return };
     let cluster = pair();
@@ -101,6 +104,7 @@ fn secret_passes_through_a_template_into_its_file() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn older_agent_gets_no_mcl_and_stored_yaml_still_wins() {
     let mut cluster = pair();
     cluster.kill("h2");
@@ -120,6 +124,7 @@ fn older_agent_gets_no_mcl_and_stored_yaml_still_wins() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_example_gives_the_same_files_as_in_yaml() {
     let hosts = [("h1", 'a'), ("h2", 'b'), ("h3", 'c'), ("h4", 'd'), ("h5", 'e')];
     let [yaml, mcl] = ["yaml", "lang"].map(|front_end| {
@@ -146,6 +151,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs etcd"]
     fn values_of_other_hosts_arrive_within_2_seconds() {
         let cluster = pair();
         role(

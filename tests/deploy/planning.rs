@@ -208,7 +208,9 @@ fn verify(
     }
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn plan_announces_what_happens_on_disk() {
     let cluster = Cluster::new();
     for folder in HOSTS.iter().flat_map(|host| ["d", "www"].map(|it| cluster.path(host, it))) {

@@ -5,6 +5,7 @@ use std::fs;
 use crate::deploy::cluster::{Cluster, put, records};
 
 #[test]
+#[ignore = "needs etcd"]
 fn mistakes_for_one_host_are_all_listed_and_store_nothing() {
     let cluster = Cluster::new();
     cluster.manages(&["motd"]);
@@ -75,6 +76,7 @@ fn exports(cluster: &Cluster, names: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rejecting_host_keeps_its_graph_which_follows_exports() {
     let cluster = collecting();
     cluster.write("files/motd", "two");
@@ -95,6 +97,7 @@ fn rejecting_host_keeps_its_graph_which_follows_exports() {
 /// store such a graph. The host h2 must reject the deploy, keep its previous graph, and continue to
 /// collect.
 #[test]
+#[ignore = "needs etcd"]
 fn host_rejects_stored_deploy_that_does_not_compile() {
     let cluster = collecting();
     let twice = "  noop:\n  - {name: x, hosts: [h2]}\n  - {name: x, hosts: [h2]}\n";
@@ -110,6 +113,7 @@ fn host_rejects_stored_deploy_that_does_not_compile() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn nothing_is_stored_if_all_hosts_run_their_own_files() {
     let mut cluster = Cluster::of(&["h1", "h2"]);
     for name in ["h1", "h2"] {

@@ -25,6 +25,7 @@ fn lose_store_during_deploy(return_after: &str) -> Cluster {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn return_restores_changed_files_and_leaves_new_ones() {
     let cluster = lose_store_during_deploy("2");
     cluster.gets("h2", "motd", "one");
@@ -32,6 +33,7 @@ fn return_restores_changed_files_and_leaves_new_ones() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn returned_host_rejects_the_deploy_until_it_is_repeated() {
     let mut cluster = lose_store_during_deploy("2");
     cluster.gets("h2", "motd", "one");
@@ -46,6 +48,7 @@ fn returned_host_rejects_the_deploy_until_it_is_repeated() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn short_outage_causes_no_return() {
     let mut cluster = lose_store_during_deploy("120");
     cluster.start(&["h1"]);
@@ -54,6 +57,7 @@ fn short_outage_causes_no_return() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_without_a_return_converges_without_the_store() {
     let cluster = lose_store_during_deploy("0");
     let is_done = |status: &Status| status.converged;
@@ -61,6 +65,7 @@ fn deploy_without_a_return_converges_without_the_store() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn slow_resource_causes_no_return() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", "sleep 5")]);

@@ -66,7 +66,9 @@ fn running(cluster: &Cluster, host: &str) -> BTreeMap<String, Option<String>> {
     resources.map(|resource| (resource.id.clone(), content(&resource.id))).collect()
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn graph_of_each_host_equals_the_plan() {
     let cluster = Cluster::new();
     cluster.host("h1").ask(&["host", "label", "h2", "env=stage"]).exits(0);
@@ -120,6 +122,7 @@ fn graph_of_each_host_equals_the_plan() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn site_is_not_stored_for_an_older_agent() {
     let mut cluster = Cluster::new();
     cluster.kill("h3");
@@ -134,6 +137,7 @@ fn site_is_not_stored_for_an_older_agent() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_names_the_hosts_too_old_for_a_sealed_value() {
     let mut cluster = Cluster::new();
     cluster.kill("h3");
@@ -150,6 +154,7 @@ fn deploy_names_the_hosts_too_old_for_a_sealed_value() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn agent_of_language_2_gets_only_sites_of_that_language() {
     let mut cluster = Cluster::new();
     cluster.kill("h3");
@@ -163,6 +168,7 @@ fn agent_of_language_2_gets_only_sites_of_that_language() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_returns_a_host_to_its_group() {
     let cluster = Cluster::new();
     for role in ["web", "db"] {
@@ -184,6 +190,7 @@ fn rollback_returns_a_host_to_its_group() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn names_of_hosts_add_no_steps() {
     let cluster = Cluster::new();
     site(&cluster, "resources: {file: [{name: 'HOME/f', content: '{{ me.host }}', export: true}]}");
@@ -207,6 +214,7 @@ collect:
 ";
 
 #[test]
+#[ignore = "needs etcd"]
 fn one_deploy_spreads_the_keys() {
     let cluster = Cluster::new();
     site(&cluster, KEYS);
@@ -218,6 +226,7 @@ fn one_deploy_spreads_the_keys() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn restart_or_lost_key_rewrites_nothing_elsewhere() {
     let mut cluster = Cluster::new();
     site(&cluster, KEYS);
@@ -281,6 +290,7 @@ pub(crate) fn leaks(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs etcd, needs age"]
 fn secret_appears_only_in_its_files() {
     let Some(age) = Age::key() else { return };
     let cluster = with_secret(&age);
@@ -311,6 +321,7 @@ fn secret_appears_only_in_its_files() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs age"]
 fn facts_never_make_a_host_a_reader() {
     let Some(age) = Age::key() else { return };
     let mut cluster = with_secret(&age);
@@ -331,6 +342,7 @@ fn facts_never_make_a_host_a_reader() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs age"]
 fn new_host_gets_the_secret_with_the_next_deploy() {
     let Some(age) = Age::key() else { return };
     let mut cluster = with_secret(&age);
@@ -364,6 +376,7 @@ fn new_host_gets_the_secret_with_the_next_deploy() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failed_declaration_keeps_its_exports_after_a_restart() {
     let mut cluster = Cluster::new();
     let label = |cluster: &Cluster, label| {
@@ -394,6 +407,7 @@ fn failed_declaration_keeps_its_exports_after_a_restart() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn private_key_in_the_site_is_not_deployed() {
     let cluster = Cluster::new();
     site(&cluster, "");
@@ -405,6 +419,7 @@ fn private_key_in_the_site_is_not_deployed() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failing_gather_template_stops_the_deploy() {
     let cluster = Cluster::new();
     let gather = |content: &str| {
@@ -427,6 +442,7 @@ fn failing_gather_template_stops_the_deploy() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn unknown_host_in_a_group_or_an_export_gets_a_warning() {
     let cluster = Cluster::new();
     let export = "resources: {value: [{name: v, any: x, export: {to: [h2, lb1]}}]}";
@@ -435,6 +451,7 @@ fn unknown_host_in_a_group_or_an_export_gets_a_warning() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs age"]
 fn secret_that_another_resource_prints_stays_hidden() {
     let Some(age) = Age::key() else { return };
     let cluster = with_secret(&age);

@@ -19,7 +19,9 @@ fn listed(cluster: &Cluster) -> Vec<u64> {
     all.iter().filter_map(|one: &Value| one["id"].as_u64()).collect()
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn newest_50_deploys_stay_and_can_be_restored() {
     let cluster = Cluster::new();
     let graph = cluster.managing(&["motd"]);
@@ -66,6 +68,7 @@ fn newest_50_deploys_stay_and_can_be_restored() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn directory_of_50_mb_is_rejected_with_its_largest_files() {
     let cluster = Cluster::new();
     cluster.manages(&["a"]);
@@ -85,7 +88,9 @@ mod timing {
 
     use super::*;
 
+    // tier: long
     #[test]
+    #[ignore = "needs etcd"]
     fn largest_deploy_delays_no_other_write_by_a_second() {
         let cluster = Cluster::of_voters();
         cluster.manages(&["data"]);

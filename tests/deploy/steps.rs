@@ -12,6 +12,7 @@ use crate::deploy::cluster::Cluster;
 use crate::deploy::undoing::{deploy, on_h1, pair};
 
 #[test]
+#[ignore = "needs etcd"]
 fn steps_reach_all_hosts_in_order_with_one_deploy() {
     let cluster = Cluster::before_second_deploy();
     let commands = ["h1", "h2", "h3"].map(|host| (host, format!("echo {host} >>OUT/h1/order")));
@@ -26,6 +27,7 @@ fn steps_reach_all_hosts_in_order_with_one_deploy() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn failed_step_is_rolled_back_and_spares_later_hosts() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", "exit 1")]);
@@ -38,6 +40,7 @@ fn failed_step_is_rolled_back_and_spares_later_hosts() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn first_step_takes_a_host_on_which_something_changes() {
     let cluster = Cluster::before_second_deploy();
     cluster.write("files/motd", "one");
@@ -48,6 +51,7 @@ fn first_step_takes_a_host_on_which_something_changes() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_that_goes_offline_fails_its_step() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", &format!("kill -KILL {}", cluster.agent("h2").pid()))]);
@@ -57,6 +61,7 @@ fn host_that_goes_offline_fails_its_step() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn mistake_for_the_last_host_prevents_the_first_step() {
     let cluster = Cluster::before_second_deploy();
     cluster.write("h3.yaml", "graph: site\nresources: {fiel: [{name: /a}]}\n");
@@ -75,6 +80,7 @@ fn start_slow_deploy(cluster: &Cluster, steps: &str) -> std::process::Child {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn interrupted_steps_continue_with_the_same_command() {
     let cluster = Cluster::before_second_deploy();
     let child = start_slow_deploy(&cluster, "1,all");
@@ -89,6 +95,7 @@ fn interrupted_steps_continue_with_the_same_command() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn steps_stop_after_a_deploy_of_somebody_else() {
     let cluster = Cluster::before_second_deploy();
     let child = start_slow_deploy(&cluster, "1,all");
@@ -103,6 +110,7 @@ fn steps_stop_after_a_deploy_of_somebody_else() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn paused_steps_do_not_continue_past_an_offline_host() {
     let mut cluster = Cluster::before_second_deploy();
     cluster.deploy(&["--steps", "2"]).exits(0);
@@ -116,6 +124,7 @@ fn paused_steps_do_not_continue_past_an_offline_host() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn steps_without_time_to_wait_are_rejected() {
     let cluster = Cluster::before_second_deploy();
     cluster.deploy(&["--steps", "1,all", "--wait", "0"]).exits(2);
@@ -123,6 +132,7 @@ fn steps_without_time_to_wait_are_rejected() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_that_somebody_rolls_back_exits_with_6() {
     let cluster = Cluster::before_second_deploy();
     let child = start_slow_deploy(&cluster, "all");
@@ -133,6 +143,7 @@ fn deploy_that_somebody_rolls_back_exits_with_6() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn restart_of_an_agent_fails_no_step() {
     let mut cluster = Cluster::before_second_deploy();
     let child = start_slow_deploy(&cluster, "2,all");
@@ -145,6 +156,7 @@ fn restart_of_an_agent_fails_no_step() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn old_failure_counts_only_if_the_deploy_touches_it() {
     let cluster = pair();
     let resources = |other: u8, earlier: u8| {
@@ -164,6 +176,7 @@ fn old_failure_counts_only_if_the_deploy_touches_it() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn paused_host_is_no_tester_and_causes_no_rollback() {
     let cluster = Cluster::before_second_deploy();
     on_h1(&cluster, &["pause", "1h"]).exits(0);
@@ -178,6 +191,7 @@ fn paused_host_is_no_tester_and_causes_no_rollback() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn required_host_that_is_offline_prevents_the_deploy() {
     let mut cluster = Cluster::before_second_deploy();
     cluster.stop("h2");
@@ -186,6 +200,7 @@ fn required_host_that_is_offline_prevents_the_deploy() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_warns_if_it_repeats_a_rolled_back_change() {
     let cluster = Cluster::before_second_deploy();
     cluster.deploy(&[]).exits(0);

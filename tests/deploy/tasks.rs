@@ -8,6 +8,7 @@ use crate::deploy::sites::store_facts;
 use crate::deploy::undoing::{deploy, pair};
 
 #[test]
+#[ignore = "needs etcd"]
 fn assertion_stops_a_deploy_and_a_probe_stops_its_steps() {
     let cluster = pair();
     let file = "file: [{name: 'HOME/new', content: x}]";
@@ -28,6 +29,7 @@ fn assertion_stops_a_deploy_and_a_probe_stops_its_steps() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_names_an_agent_that_lacks_a_form() {
     let mut cluster = pair();
     cluster.stop("h2");

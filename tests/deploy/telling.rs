@@ -18,6 +18,7 @@ fn label(cluster: &Cluster, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn doubtful_files_get_warnings_before_they_are_stored() {
     let cluster = Cluster::before_second_deploy();
     let at = |name: &str| cluster.directory().join(name);
@@ -42,6 +43,7 @@ fn doubtful_files_get_warnings_before_they_are_stored() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn error_in_the_old_deploy_does_not_block_its_correction() {
     let cluster = Cluster::new();
     ["h1", "h2", "h3"].into_iter().for_each(|host| label(&cluster, &[host, "role=web"]));
@@ -56,6 +58,7 @@ fn error_in_the_old_deploy_does_not_block_its_correction() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn check_fails_for_an_export_that_is_not_published() {
     let cluster = Cluster::new();
     let export = "{name: a, value: x, hidden: true, export: {set: {value: '{{ me.labels.ip }}'}}}";
@@ -65,6 +68,7 @@ fn check_fails_for_an_export_that_is_not_published() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn damaged_deploy_is_rolled_back_and_a_failed_one_is_listed() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", "exit 1")]);
@@ -77,6 +81,7 @@ fn damaged_deploy_is_rolled_back_and_a_failed_one_is_listed() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_to_damaged_files_is_refused_and_a_damaged_record_is_overcome() {
     let cluster = Cluster::before_second_deploy();
     cluster.deploy(&[]).exits(0);
@@ -91,6 +96,7 @@ fn rollback_to_damaged_files_is_refused_and_a_damaged_record_is_overcome() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn steps_try_each_branch_meta_parameter_and_edge() {
     let cluster = Cluster::new();
     let graph = |meta: &str, edges: &str| {
@@ -110,6 +116,7 @@ fn steps_try_each_branch_meta_parameter_and_edge() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_with_other_content_under_the_same_number_has_not_converged() {
     let cluster = Cluster::before_second_deploy();
     let text = cluster.managing(&["motd"]);
@@ -122,6 +129,7 @@ fn host_with_other_content_under_the_same_number_has_not_converged() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn false_number_in_a_report_does_not_end_deploys() {
     let cluster = Cluster::before_second_deploy();
     let report = format!(
@@ -136,6 +144,7 @@ fn false_number_in_a_report_does_not_end_deploys() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn busy_host_says_what_it_waits_for() {
     let cluster = Cluster::before_second_deploy();
     cluster.also_runs(&[("h2", "while test -d OUT -a ! -e OUT/h2/go; do sleep 0.05; done")]);

@@ -155,13 +155,18 @@ impl World {
     }
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn any_history_ends_in_its_start_state() {
-    let seed = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let seed =
+        std::env::var("QUORATE_SEED").map_or(1 + dice::seed_offset(), |seed| seed.parse().unwrap());
+    println!("QUORATE_SEED={seed}");
+    let bytes = seed.to_le_bytes().repeat(4);
     let cluster = pair();
     let roots = ["h2", "twin"].map(|name| cluster.path("", name));
     let mut world =
-        World { random: TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]), cluster, roots };
+        World { random: TestRng::from_seed(RngAlgorithm::ChaCha, &bytes), cluster, roots };
     (0..HISTORIES).for_each(|history| world.start_state(history));
     (0..support::scaled(7, 14)).for_each(|round| world.round(round));
     // Another name of the graph makes the host hold all undos.

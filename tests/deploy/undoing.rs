@@ -30,6 +30,7 @@ fn count(cluster: &Cluster, host: &str) -> usize {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_undoes_only_what_its_deploy_has_done() {
     let mut cluster = pair();
     let base = "{name: 'HOME/base', content: x}, {name: 'HOME/d/', source: d/, recurse: true}";
@@ -61,6 +62,7 @@ fn rollback_undoes_only_what_its_deploy_has_done() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn plain_rollback_names_what_it_leaves() {
     let cluster = pair();
     deploy(&cluster, "", "line: [{name: l, file: 'HOME/f', content: a}]", &[]).exits(0);
@@ -72,6 +74,7 @@ fn plain_rollback_names_what_it_leaves() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_to_a_whole_file_leaves_no_setting() {
     let cluster = pair();
     for resources in [
@@ -86,6 +89,7 @@ fn rollback_to_a_whole_file_leaves_no_setting() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn many_undos_need_a_permission() {
     let cluster = pair();
     let files = "file: [{name: 'HOME/{{ item }}', content: x, for_each: [a,b,c,d,e,f,g,h,i,j,k]}]";
@@ -101,6 +105,7 @@ fn many_undos_need_a_permission() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn revoked_key_does_not_wait_for_many_undos() {
     let mut cluster = pair();
     let files = |count: usize| {
@@ -126,6 +131,7 @@ fn revoked_key_does_not_wait_for_many_undos() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn removed_label_is_held_also_on_a_host_that_was_off() {
     let mut cluster = pair();
     let label = |cluster: &Cluster, word| {
@@ -150,6 +156,7 @@ fn removed_label_is_held_also_on_a_host_that_was_off() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn collecting_host_undoes_before_it_converges() {
     let cluster = pair();
     let key = "gone: remove\ncollect: [{kind: file, into: 'HOME/'}]";
@@ -161,6 +168,7 @@ fn collecting_host_undoes_before_it_converges() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_that_is_cut_off_runs_undocmd() {
     let mut cluster = pair();
     deploy(&cluster, "", "", &[]).exits(0);
@@ -189,6 +197,7 @@ fn cut_off_by_first_deploy(return_after: &str) -> Cluster {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn first_deploy_that_cuts_a_host_off_is_undone() {
     let mut cluster = cut_off_by_first_deploy("2");
     wait_for("the undo", || cluster.file("h2", "wall").is_none().then_some(()));
@@ -197,6 +206,7 @@ fn first_deploy_that_cuts_a_host_off_is_undone() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn restart_without_the_store_undoes_an_untried_first_deploy() {
     let mut cluster = cut_off_by_first_deploy("600");
     let note = cluster.host("h2").state().join("deploy/running.json");
@@ -207,6 +217,7 @@ fn restart_without_the_store_undoes_an_untried_first_deploy() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn new_keys_are_not_stored_for_an_older_agent() {
     let mut cluster = pair();
     cluster.kill("h2");
@@ -219,6 +230,7 @@ fn new_keys_are_not_stored_for_an_older_agent() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_names_its_undos_and_a_misspelt_forget() {
     let cluster = pair();
     let files =
@@ -234,6 +246,7 @@ fn deploy_names_its_undos_and_a_misspelt_forget() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_passes_a_failure_and_repeats_a_lost_refresh() {
     let cluster = pair();
     cluster.write("d/page", "x");
@@ -255,6 +268,7 @@ fn rollback_passes_a_failure_and_repeats_a_lost_refresh() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn rollback_undoes_nothing_for_a_lost_label() {
     for (key, is_off) in
         [("gone: remove", false), ("rollback: undo", false), ("gone: remove", true)]
@@ -288,6 +302,7 @@ fn rollback_undoes_nothing_for_a_lost_label() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn file_of_a_source_becomes_a_directory_and_back() {
     let cluster = pair();
     let tree = "file: [{name: 'HOME/d/', source: d/, recurse: true}]";
@@ -302,6 +317,7 @@ fn file_of_a_source_becomes_a_directory_and_back() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn command_that_rejects_everything_stops_no_rollback() {
     let cluster = pair();
     let files = |text: &str, set: &str, single: &str| {

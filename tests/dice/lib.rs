@@ -1,5 +1,22 @@
 //! Pseudo-random numbers for tests and the toolkit. A seed gives the same numbers on every machine.
 
+use std::ops::Range;
+
+/// The number that simulations add to their usual seeds: `XTASK_SEED_OFFSET`, or 0. The weekly run
+/// sets another one each time.
+///
+/// # Panics
+/// Panics if the variable is not a number.
+pub fn seed_offset() -> u64 {
+    let offset = std::env::var("XTASK_SEED_OFFSET");
+    offset.map_or(0, |text| text.parse().expect("XTASK_SEED_OFFSET must be a number"))
+}
+
+/// Moves a range of seeds by [`seed_offset`].
+pub fn shifted(seeds: Range<u64>) -> Range<u64> {
+    seed_offset() + seeds.start..seed_offset() + seeds.end
+}
+
 /// A pseudo-random number generator (splitmix64).
 #[derive(Debug)]
 pub struct Dice(u64);

@@ -71,6 +71,7 @@ async fn until_noted(agent: &ClusterHandle, text: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn running_agent_names_a_wrong_certificate() {
     let authority = Authority::new("ours");
     let mut found = existing(&authority, 2050).await;
@@ -88,6 +89,7 @@ async fn running_agent_names_a_wrong_certificate() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn agent_uses_external_etcd_with_ca_and_password() {
     let authority = Authority::new("ours");
     let found = existing(&authority, 2050).await;
@@ -157,6 +159,7 @@ async fn agent_uses_external_etcd_with_ca_and_password() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn seed_with_expired_certificate_is_rejected() {
     let authority = Authority::new("ours");
     let found = existing(&authority, 2025).await;

@@ -18,6 +18,7 @@ async fn one(authority: &Authority) -> (Host, quorate::cluster::runtime::Cluster
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn cluster_with_certificate_files_rejects_plain_clients() {
     let authority = Authority::new("ours");
     let (first, handle) = one(&authority).await;
@@ -56,6 +57,7 @@ async fn cluster_with_certificate_files_rejects_plain_clients() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let (first, handle) = one(&ours).await;
@@ -105,6 +107,7 @@ async fn seed_with_unacceptable_tls_is_rejected_with_advice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn seed_name_missing_in_its_certificate_is_rejected() {
     let authority = Authority::new("ours");
     let first = Host::secured("h1");
@@ -124,6 +127,7 @@ async fn seed_name_missing_in_its_certificate_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn seed_without_tls_is_rejected_for_https_url() {
     let first = Host::new("h1");
     let handle = started(first.config(&[])).await;
@@ -141,6 +145,7 @@ async fn seed_without_tls_is_rejected_for_https_url() {
 }
 
 #[tokio::test]
+#[ignore = "needs etcd"]
 async fn faulty_certificate_files_are_rejected_before_start() {
     let (ours, theirs) = (Authority::new("ours"), Authority::new("theirs"));
     let site = Host::secured("h1");

@@ -45,6 +45,7 @@ fn request(host: &str, names: &[&str], member: bool) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn ca_key_goes_only_to_the_recorded_member() {
     let (first, one) = founder().await;
     let (_second, two) = joined((&first, &one), "h2", false).await;
@@ -69,6 +70,7 @@ async fn ca_key_goes_only_to_the_recorded_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn renewal_rejects_names_of_other_live_hosts() {
     let (first, one) = founder().await;
     let (second, two) = joined((&first, &one), "h2", true).await;
@@ -104,6 +106,7 @@ async fn renewal_rejects_names_of_other_live_hosts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn port_of_members_takes_only_certificates_of_members() {
     let (first, one) = founder().await;
     let (second, two) = joined((&first, &one), "h2", false).await;
@@ -118,6 +121,7 @@ async fn port_of_members_takes_only_certificates_of_members() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn decommissioned_host_gets_no_certificate_and_loses_vote() {
     let (first, one) = founder().await;
     let (second, two) = joined((&first, &one), "h2", false).await;
@@ -135,6 +139,7 @@ async fn decommissioned_host_gets_no_certificate_and_loses_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn label_decides_who_votes() {
     let (first, one) = founder().await;
     assert!(put(&one.store, "/quorate/1/h/h2", r#"{"v":1,"labels":{"quorate/vote":"no"}}"#).await);
@@ -163,6 +168,7 @@ async fn label_decides_who_votes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn certificates_of_an_expelled_host_are_refused_at_once() {
     let (first, one) = founder().await;
     let (second, two) = joined((&first, &one), "h2", true).await;
@@ -206,6 +212,7 @@ async fn until_true(what: &str, condition: impl Fn() -> bool) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn token_gives_a_host_no_more_labels_than_the_limit() {
     let (first, one) = founder().await;
     assert!(put(&one.store, "/quorate/1/h/h2", r#"{"v":1,"labels":{"old":"x"}}"#).await);
@@ -222,6 +229,7 @@ async fn token_gives_a_host_no_more_labels_than_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn revocation_list_outlives_no_restart_or_rejoin() {
     let (first, one) = founder().await;
     stop_all([one]).await;

@@ -97,6 +97,7 @@ async fn row(server: &Host, who: Who<'_>) -> Vec<bool> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn cluster_without_tls_allows_everything_to_anyone() {
     let first = Host::new("h1");
     let one = started(first.config(&[])).await;
@@ -106,6 +107,7 @@ async fn cluster_without_tls_allows_everything_to_anyone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn certificates_let_hosts_in_and_auth_limits_them() {
     let first = Host::secured("h1");
     let one = started(first.config(&[])).await;
@@ -128,6 +130,7 @@ async fn certificates_let_hosts_in_and_auth_limits_them() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn enabling_auth_replaces_an_expired_operator_certificate() {
     let first = Host::secured("h1");
     let one = started(first.config(&[])).await;

@@ -62,7 +62,9 @@ async fn until_key(site: &Host) -> String {
     panic!("{} has no key of the authority", site.name);
 }
 
+// tier: quick
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn three_agents_join_by_tokens() {
     let (sites, handles) = three().await;
     assert!(put(&handles[2].store, "/quorate/1/kv/a", "1").await);
@@ -96,6 +98,7 @@ async fn three_agents_join_by_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn any_voter_issues_certificates_without_the_first_host() {
     let (sites, [first, second, third]) = three().await;
     let key = until_key(&sites[0]).await;
@@ -118,6 +121,7 @@ async fn any_voter_issues_certificates_without_the_first_host() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn used_forged_and_expired_tokens_are_rejected() {
     let (first, handle) = founder().await;
     let (url, join) = (first.client_url(), format!("https://127.0.0.1:{}", first.client + 2));
@@ -184,6 +188,7 @@ async fn used_forged_and_expired_tokens_are_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn token_file_must_be_private() {
     let (first, handle) = founder().await;
     let site = Host::secured("h2");
@@ -208,6 +213,7 @@ async fn token_file_must_be_private() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn joining_host_waits_for_seed_that_is_not_up_yet() {
     // Start the first host only to create a token, and then stop it again.
     let (first, handle) = founder().await;
@@ -224,6 +230,7 @@ async fn joining_host_waits_for_seed_that_is_not_up_yet() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn certificates_are_renewed_before_they_expire() {
     let short = |mut config: Config| {
         config.flags.tls.lifetime = Some(Duration::from_secs(12));
@@ -255,6 +262,7 @@ async fn certificates_are_renewed_before_they_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn only_voters_hold_the_ca_key() {
     let (first, handle) = founder().await;
     let made = token(&handle, HOUR, 1).await;
@@ -287,6 +295,7 @@ async fn only_voters_hold_the_ca_key() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn cluster_with_certificate_files_issues_no_tokens() {
     let authority = Authority::new("ours");
     let site = Host::secured("h1");
@@ -300,6 +309,7 @@ async fn cluster_with_certificate_files_issues_no_tokens() {
     stop_all([handle]).await;
 }
 
+// tier: full
 #[test]
 fn exec_commands_cannot_see_the_join_token() {
     let site = Host::secured("h1");
@@ -329,7 +339,9 @@ mod timing {
 
     use super::*;
 
+    // tier: long
     #[tokio::test(flavor = "multi_thread")]
+    #[ignore = "needs etcd"]
     async fn three_agents_join_by_tokens_within_5_seconds() {
         let started = Instant::now();
         let (_sites, handles) = three().await;

@@ -25,6 +25,7 @@ fn since(site: &Site, id: &str) -> u64 {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn first_export_adds_its_edge_and_refreshes_once() {
     let site = Site::of(
         "graph: lb\nresources:\n  exec:\n  - name: served\n    cmd: echo served >> DIR/served\n    \
@@ -41,6 +42,7 @@ fn first_export_adds_its_edge_and_refreshes_once() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn resource_after_empty_rule_is_not_run_again() {
     let site = Site::of(
         "graph: lb\nresources:\n  file:\n  - name: vhost\n    path: DIR/vhost\n    content: v\n\
@@ -55,6 +57,7 @@ fn resource_after_empty_rule_is_not_run_again() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn export_is_published_after_the_resources_before_it() {
     let site = Site::of("graph: lb\nresources: {}\ncollect:\n- {kind: file, into: DIR/}\n");
     let web = "graph: web\nresources:\n  exec:\n  - name: made\n    cmd: test -e DIR/go\n    \
@@ -81,6 +84,7 @@ fn export_is_published_after_the_resources_before_it() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn purge_after_start_waits_until_all_exports_are_known() {
     let graph = "graph: lb\nresources:\n  file:\n  - name: DIR/here/\n    state: exists\n    \
         recurse: true\n    purge: true\ncollect:\n- {rule: all, kind: file, into: DIR/here/}\n";
@@ -107,6 +111,7 @@ fn purge_after_start_waits_until_all_exports_are_known() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn start_gathers_nothing_before_all_exports_are_known() {
     let mut site = Site::new();
     let folder = site.folder.path().to_owned();
@@ -128,7 +133,9 @@ fn start_gathers_nothing_before_all_exports_are_known() {
     }
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn withdrawn_file_is_removed_if_the_rule_says_so() {
     let site = Site::of(
         "graph: lb\nresources: {}\ncollect:\n- {rule: all, kind: file, into: DIR/here/, gone: \
@@ -153,6 +160,7 @@ fn withdrawn_file_is_removed_if_the_rule_says_so() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn withdrawn_file_is_removed_by_the_next_run() {
     let graph = "graph: lb\nresources: {}\ncollect:\n- {rule: all, kind: file, into: DIR/here/, \
         gone: remove, allow: [remove]}\n";
@@ -199,6 +207,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs etcd"]
     fn waiting_rule_makes_one_graph_of_many_changes() {
         let site = Site::of(
             "graph: lb\nresources: {}\ncollect:\n- rule: list\n  kind: file\n  within: DIR/\n  \

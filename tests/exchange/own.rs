@@ -27,18 +27,21 @@ fn versions(resources: &str, last: &str) -> String {
 
 const EXPORT: &str = "  value: [{name: key, any: \"{{ outputs.key }}\", export: true}]\n";
 
+// tier: full
 #[test]
 fn first_list_has_the_hosts_own_export() {
     let output = "  output: [{name: key, cmd: \"sleep 0.5; echo mine\", shell: /bin/sh}]\n";
     assert_eq!(versions(&format!("{output}{EXPORT}"), "mine"), "[mine]\n");
 }
 
+// tier: full
 #[test]
 fn list_does_not_wait_for_an_export_that_has_failed() {
     let output = "  output: [{name: key, cmd: \"false\"}]\n";
     assert_eq!(versions(&format!("{output}{EXPORT}"), ""), "[]\n");
 }
 
+// tier: full
 #[test]
 fn list_does_not_wait_for_an_export_that_depends_on_it() {
     let output = "  output: [{name: key, shell: /bin/sh, after: \"exec[reload]\", cmd: \"until \

@@ -133,7 +133,9 @@ impl Site {
 
 /// To save time, the test revokes the lease of the killed agent. With `QUORATE_LEASES=whole`, the
 /// test waits until the lease expires instead. That takes another minute.
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn exports_of_killed_host_go_with_its_lease() {
     let site = Site::new();
     let web1 = site.web1(&["a", "b"], &[]);
@@ -160,6 +162,7 @@ fn exports_of_killed_host_go_with_its_lease() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn exporting_host_that_restarts_soon_causes_no_event() {
     let site = Site::new();
     site.ran(&["a", "b"]);
@@ -181,6 +184,7 @@ fn exporting_host_that_restarts_soon_causes_no_event() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn export_deleted_while_agent_was_down_is_withdrawn() {
     let site = Site::new();
     site.ran(&["a", "b"]);
@@ -191,6 +195,7 @@ fn export_deleted_while_agent_was_down_is_withdrawn() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn noop_run_writes_nothing_and_logs_what_it_would() {
     let site = Site::new();
     site.ran(&["a", "b"]);
@@ -213,6 +218,7 @@ fn noop_run_writes_nothing_and_logs_what_it_would() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn second_agent_with_same_host_name_publishes_nothing() {
     let site = Site::new();
     let first = site.web1(&["a"], &[]);
@@ -251,6 +257,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs etcd"]
     fn host_that_leaves_withdraws_its_exports_at_once() {
         let site = Site::new();
         let web1 = site.web1(&["a", "b"], &[]);

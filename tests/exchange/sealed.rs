@@ -124,6 +124,7 @@ fn assert_described(folder: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn sealed_fields_are_opened_only_by_named_hosts() {
     let (etcd, temporary) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
     let folder = temporary.path();
@@ -169,6 +170,7 @@ fn sealed_fields_are_opened_only_by_named_hosts() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn newly_sealed_field_is_never_published_in_the_open() {
     let (etcd, temporary) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
     let folder = temporary.path();
@@ -241,6 +243,7 @@ if $sent->ready { file "DIR/db-mcl" { content => $sent->value, mode => "0600" } 
 "#;
 
 #[test]
+#[ignore = "needs etcd"]
 fn sealed_value_stays_secret_in_recv_and_mcl() {
     let (etcd, temporary) = (Etcd::start(), tempfile::tempdir().expect("a folder"));
     let folder = temporary.path();

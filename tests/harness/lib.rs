@@ -8,9 +8,14 @@ pub use self::wait::{
 };
 
 /// A number of rounds or the size of an input: `usual`, or `long` if `QUORATE_LONG` is set.
-/// `xtask/src/test/long.rs` lists the tests that `--long` runs with that variable.
+/// `--long` sets that variable for a test whose tier is `repeat with QUORATE_LONG=1`.
 pub fn scaled<T>(usual: T, long: T) -> T {
     if std::env::var_os("QUORATE_LONG").is_some() { long } else { usual }
+}
+
+/// Whether `cargo xtask test` has started this test.
+pub fn is_run_by_xtask() -> bool {
+    std::env::var_os("XTASK_TEST_PROGRAM").is_some()
 }
 
 /// Ends a test that this machine cannot run. `cargo xtask test` reports the test as skipped.
@@ -25,7 +30,7 @@ pub fn skip(reason: &str) {
 /// Like [`skip`], for what CI cannot install, such as a feature of the kernel.
 pub fn skip_even_in_ci(reason: &str) {
     eprintln!("{reason}");
-    if std::env::var_os("XTASK_TEST_PROGRAM").is_some() {
+    if is_run_by_xtask() {
         std::process::exit(77);
     }
 }

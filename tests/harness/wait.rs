@@ -36,14 +36,14 @@ pub fn timed<T>(work: impl FnOnce() -> T) -> (T, Duration) {
     (work(), started.elapsed())
 }
 
-/// Checks a limit on speed, unless `QUORATE_SPEED_LIMITS` is `off`. `cargo xtask test` sets that
-/// for a test that shares the machine. Only a test in a module named `timing` may have a limit.
+/// Checks a limit on speed if `QUORATE_SPEED_LIMITS` is `on`. `cargo xtask test --long` sets that
+/// for a test that runs alone. Only a test in a module named `timing` may have a limit.
 #[track_caller]
 pub fn assert_within(seconds: u64, what: &str, took: Duration) {
     let test = std::thread::current().name().unwrap_or_default().to_owned();
     assert!(test.contains("timing::") || test == "main", "{test} is not a timing test");
     println!("{what}: {took:?}");
-    if std::env::var_os("QUORATE_SPEED_LIMITS").is_none_or(|value| value != "off") {
+    if std::env::var_os("QUORATE_SPEED_LIMITS").is_some_and(|value| value != "off") {
         assert!(took < Duration::from_secs(seconds), "{what}: {took:?}, more than {seconds} s");
     }
 }

@@ -41,6 +41,7 @@ fn inside(agent: &Agent, host: &Host, name: &str) -> PathBuf {
 }
 
 #[test]
+#[ignore = "needs etcd, needs root"]
 fn last_deploy_is_applied_until_the_own_name_resolves() {
     if !can_mount() {
         return;
@@ -73,6 +74,7 @@ fn last_deploy_is_applied_until_the_own_name_resolves() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs root"]
 fn graph_is_applied_until_the_disk_has_space() {
     if !can_mount() {
         return;
@@ -102,6 +104,7 @@ fn graph_is_applied_until_the_disk_has_space() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn agent_that_exits_by_itself_does_not_wait_for_its_address() {
     let host = Host::new("h1");
     let graph = host.write("site.yaml", GRAPH).display().to_string();

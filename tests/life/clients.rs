@@ -10,6 +10,7 @@ use support::host::{Host, healthy};
 use support::{Role, StatusExt, wait_with};
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_without_etcd_is_a_client_and_says_what_to_install() {
     let (seed, host) = (Host::new("h1"), Host::new("h2"));
     let first = seed.start(&[]);
@@ -31,6 +32,7 @@ fn host_without_etcd_is_a_client_and_says_what_to_install() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn running_client_names_a_cluster_that_replaced_its_own() {
     let seed = Host::new("h1");
     let host = Host::new("h2");
@@ -52,6 +54,7 @@ fn running_client_names_a_cluster_that_replaced_its_own() {
 /// `QUORATE_ETCD` selects the etcd program. That program must exist, print its version, and be new
 /// enough.
 #[test]
+#[ignore = "needs etcd"]
 fn named_etcd_must_exist_answer_and_support_learners() {
     let host = Host::new("h1");
     let program = |name: &str, does: &str| {
@@ -80,6 +83,7 @@ fn named_etcd_must_exist_answer_and_support_learners() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn disconnected_client_keeps_files_and_collects_afterwards() {
     collect_after_outage();
 }
@@ -130,6 +134,7 @@ pub(crate) fn collect_after_outage() -> Duration {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn removed_member_stays_out_with_no_rejoin_flag() {
     let (hosts, [first, second, mut third]) = support::host::three();
     let fourth = Host::new("h4");

@@ -127,7 +127,9 @@ impl Sample {
     }
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn state_of_released_version_opens() {
     let sample = Sample::start(FIRST, &["yaml", "DIR/site.yaml"]);
     sample.is_whole();
@@ -138,7 +140,9 @@ fn state_of_released_version_opens() {
 }
 
 /// The store has three deploys. The third is rolled back, and `site/` is the second.
+// tier: quick
 #[test]
+#[ignore = "needs etcd, needs xz"]
 fn deploys_of_released_version_open() {
     if !has_xz() {
         return support::skip("some tests need xz");
@@ -169,7 +173,9 @@ fn deploys_of_released_version_open() {
 
 /// The store has two deploys of a site with a role, templates and a secret. The agent has repaired
 /// a hand edit, and kept a copy of it.
+// tier: quick
 #[test]
+#[ignore = "needs etcd, needs xz"]
 fn site_events_and_copies_of_released_version_open() {
     if !has_xz() {
         return support::skip("some tests need xz");
@@ -197,6 +203,7 @@ fn site_events_and_copies_of_released_version_open() {
 
 /// The site has mcl, and a command, a setting and a replaced file that the ledger can undo.
 #[test]
+#[ignore = "needs etcd, needs xz"]
 fn ledger_of_released_version_opens_and_undoes() {
     if !has_xz() {
         return support::skip("some tests need xz");
@@ -245,6 +252,7 @@ fn open_and_undo(archive: &str) -> Sample {
 }
 
 #[test]
+#[ignore = "needs etcd, needs xz"]
 fn voter_of_version_with_client_opens() {
     if !has_xz() {
         return support::skip("some tests need xz");
@@ -257,7 +265,9 @@ fn voter_of_version_with_client_opens() {
     sample.stop();
 }
 
+// tier: full
 #[test]
+#[ignore = "needs xz"]
 fn saved_exports_of_released_client_open_without_the_store() {
     if !has_xz() {
         return support::skip("some tests need xz");
@@ -309,6 +319,7 @@ fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
 }
 
 #[test]
+#[ignore = "needs xz"]
 fn released_commands_flags_and_variables_exist() {
     if !has_xz() {
         return support::skip("some tests need xz");
@@ -356,6 +367,7 @@ fn offered(help: &str) -> BTreeSet<&str> {
 mod library {
     include!("../compat/library.rs.txt");
 
+    // tier: full
     #[test]
     fn program() {
         main();
@@ -363,6 +375,7 @@ mod library {
 }
 
 /// This stops compiling if a public struct gets a field.
+// tier: full
 #[test]
 fn released_rule_can_be_built_with_a_struct_literal() {
     use quorate::spec::FullRule;
@@ -375,6 +388,7 @@ fn released_rule_can_be_built_with_a_struct_literal() {
     assert_eq!(rule, usual);
 }
 
+// tier: full
 #[test]
 fn released_library_example_builds_and_prints_the_same() {
     let own = std::env::current_exe().expect("this program");

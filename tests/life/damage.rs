@@ -54,7 +54,9 @@ fn comes_back_after(what: &str, damage: impl FnOnce(&[Host; 3])) -> Duration {
     took
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn member_rejoins_after_its_data_was_deleted() {
     comes_back_after("deleted", |hosts| {
         fs::remove_dir_all(hosts[2].state().join("etcd")).expect("a test's own file");
@@ -64,6 +66,7 @@ fn member_rejoins_after_its_data_was_deleted() {
 /// Deletes the etcd data of a running member. The host must rejoin as a new member. If the host
 /// kept its old member ID, the cluster would assume that the host still has the deleted data.
 #[test]
+#[ignore = "needs etcd"]
 fn member_rejoins_after_data_loss_while_running() {
     let (hosts, agents) = three();
     let old = hosts[2].identity("member");
@@ -78,6 +81,7 @@ fn member_rejoins_after_data_loss_while_running() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn member_rejoins_after_its_log_was_truncated() {
     comes_back_after("cut", |hosts| {
         let log =
@@ -86,7 +90,9 @@ fn member_rejoins_after_its_log_was_truncated() {
     });
 }
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn member_rejoins_after_its_log_was_overwritten() {
     rejoin_with_overwritten_log();
 }
@@ -95,7 +101,9 @@ pub(crate) fn rejoin_with_overwritten_log() -> Duration {
     comes_back_after("log overwritten", |hosts| flip(&log_of(&hosts[2]), 300, 97, 4_000))
 }
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn member_rejoins_after_its_database_was_overwritten() {
     comes_back_after("database overwritten", |hosts| {
         flip(&hosts[2].state().join("etcd/member/snap/db"), 0, 13, u64::MAX);
@@ -104,7 +112,9 @@ fn member_rejoins_after_its_database_was_overwritten() {
 
 /// Copies the etcd data from h2 to h3. The host h3 must rejoin as a new member. Otherwise, two etcd
 /// processes would vote with the same member ID.
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn member_rejoins_if_it_has_data_of_another() {
     comes_back_after("exchanged", |hosts| {
         let [_, second, third] = hosts;
@@ -127,6 +137,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn host_rejoins_after_its_state_directory_was_deleted() {
     rejoin_without_state();
 }
@@ -168,6 +179,7 @@ pub(crate) fn rejoin_without_state() -> Duration {
 /// Damages the etcd log of the only member. The agent must leave the damaged data in place, because
 /// no other host has a copy.
 #[test]
+#[ignore = "needs etcd"]
 fn only_member_keeps_its_damaged_data() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
@@ -197,6 +209,7 @@ fn only_member_keeps_its_damaged_data() {
 /// its log, but the log lists no voter yet. So etcd can never elect a leader. The agent must start
 /// over with new data. That is safe, because no other host can have joined yet.
 #[test]
+#[ignore = "needs etcd"]
 fn first_host_killed_at_creation_starts_with_new_data() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);

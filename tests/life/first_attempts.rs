@@ -36,6 +36,7 @@ fn shipped(host: &Host, name: &str) -> String {
 
 /// Runs the example `etcd1-uncorrected`, and then its corrected version.
 #[test]
+#[ignore = "needs etcd"]
 fn graph_without_directory_names_it_and_heals() {
     let host = Host::new("h1");
     let made = host.folder().join("mgmtA/fA");
@@ -61,6 +62,7 @@ fn graph_without_directory_names_it_and_heals() {
 /// Runs two `superposition` examples. In each, a collect rule puts exports with different paths
 /// into the same directory.
 #[test]
+#[ignore = "needs etcd"]
 fn collected_resources_share_one_directory() {
     let host = Host::new("h1");
     let state = host.state().display().to_string();
@@ -93,6 +95,7 @@ fn collected_resources_share_one_directory() {
 /// etcd can listen only on IP addresses, so the agent resolves host names before it passes them to
 /// etcd. The agent still advertises the names to other hosts.
 #[test]
+#[ignore = "needs etcd"]
 fn host_names_in_urls_are_advertised_as_typed() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
     let named = |url: &str| url.replace("127.0.0.1", "localhost");
@@ -114,6 +117,7 @@ fn host_names_in_urls_are_advertised_as_typed() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn deploy_of_missing_file_creates_no_state() {
     let host = Host::new("h1");
     let line = format!("deploy --seeds {} x.yaml", host.client_url());
@@ -126,6 +130,7 @@ fn deploy_of_missing_file_creates_no_state() {
 /// Starts h2 with the state directory of h1. That start must be rejected. Afterwards, a third host
 /// must still be able to join, and h1 must not log excessively.
 #[test]
+#[ignore = "needs etcd"]
 fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
     let (h1, h2, h3) = (Host::new("h1"), Host::new("h2"), Host::new("h3"));
     let mut first = h1.start(&[]);
@@ -153,6 +158,7 @@ fn one_ctrl_c_ends_each_agent_after_directory_conflict() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn wrong_commands_suggest_working_ones() {
     let host = Host::new("h2");
     let seed = Host::new("h1");
@@ -204,6 +210,7 @@ fn wrong_commands_suggest_working_ones() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn agent_names_missing_seed_and_joins_when_it_is_up() {
     let (seed, host) = (Host::new("h1"), Host::new("h2"));
     let agent = host.start(&[&seed]);
@@ -220,6 +227,7 @@ fn agent_names_missing_seed_and_joins_when_it_is_up() {
 /// Starts three agents on one machine, each with `--tmp-prefix`. Then kills h2, and restarts it
 /// with a new state directory. That start must be rejected, because the name h2 is still in use.
 #[test]
+#[ignore = "needs etcd"]
 fn three_commands_create_a_cluster_with_unique_names() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
     let agents: Vec<Agent> = hosts

@@ -11,6 +11,7 @@ use support::writer::Writer;
 use support::{Agent, Role, Status, StatusExt, wait_with};
 
 #[test]
+#[ignore = "needs etcd"]
 fn joining_host_killed_at_any_step_joins_at_next_start() {
     let steps = [
         "claimed",
@@ -52,7 +53,9 @@ pub(crate) fn join_after_kills(steps: &[&str]) -> Duration {
 
 /// A host ignores a seed that points to itself, even if the seed uses another name for the host,
 /// such as `localhost`.
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn hosts_with_the_same_seed_form_a_cluster() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
     let seed = hosts[0].client_url().replace("127.0.0.1", "localhost");
@@ -108,6 +111,7 @@ fn with_stand_in(joiner: &Host, seed: &Host, does: &str) -> Agent {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn joining_host_that_never_answers_blocks_no_other() {
     join_beside_silent_host();
 }
@@ -116,7 +120,9 @@ pub(crate) fn join_beside_silent_host() -> [Duration; 2] {
     others_join_in_spite_of("silent", |joiner, seed| with_stand_in(joiner, seed, "exec sleep 1000"))
 }
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn joining_host_that_answers_slowly_blocks_no_other() {
     join_beside_slow_host();
 }
@@ -145,14 +151,18 @@ pub(crate) fn join_beside_slow_host() -> [Duration; 2] {
     [took, written.gap]
 }
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn joining_host_that_keeps_crashing_blocks_no_other() {
     others_join_in_spite_of("panics", |joiner, seed| {
         with_stand_in(joiner, seed, "echo 'panic: runtime error: index out of range' >&2; exit 2")
     });
 }
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn joining_host_with_wrong_address_blocks_no_other() {
     others_join_in_spite_of("wrong address", |joiner, seed| {
         let mut words = joiner.words(&[seed]);
@@ -173,6 +183,7 @@ fn flags(host: &Host, start: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn joining_host_adopts_and_keeps_cluster_timers() {
     let (founder, joiner) = (Host::new("h1"), Host::new("h2"));
     let with = |host: &Host, seeds: &[&Host], timers: &[&str]| {

@@ -121,7 +121,9 @@ impl Site {
     }
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn agent_rejoins_after_kills_at_random_moments() {
     let mut site = Site::new();
     let wanted = numbers("QUORATE_KILLS", || support::scaled(vec![0, 1, 8], (0..30).collect()));

@@ -86,7 +86,9 @@ fn leaves(size: usize, way: Way) {
     println!("{size} hosts, {way:?}: left after {took:?}, {written:?}");
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_keeps_data_after_first_host_leaves() {
     let times = std::env::var("QUORATE_LEAVES").ok().map(|text| {
         text.parse::<usize>().unwrap_or_else(|_| panic!("QUORATE_LEAVES is a number, not {text}"))
@@ -102,6 +104,7 @@ fn cluster_keeps_data_after_first_host_leaves() {
 /// The only voter is lost permanently. The learner has a copy of all data, so it can recover the
 /// cluster.
 #[test]
+#[ignore = "needs etcd"]
 fn learner_recovers_cluster_after_only_voter_is_lost() {
     let hosts = ["h1", "h2"].map(Host::new);
     let mut agents = [hosts[0].start(&[]), hosts[1].start(&[&hosts[0]])];

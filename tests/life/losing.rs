@@ -19,6 +19,7 @@ fn members(agent: &Agent) -> Vec<(String, String)> {
 /// Removing a dead voter gains nothing if no spare host can replace it. If the voter stays a
 /// member, it can return later with its old ID.
 #[test]
+#[ignore = "needs etcd"]
 fn dead_voter_keeps_its_place_without_a_spare() {
     let (hosts, mut agents) = three();
     let before = members(&agents[0]);
@@ -37,6 +38,7 @@ fn dead_voter_keeps_its_place_without_a_spare() {
 
 /// A spare replaces a dead voter, but not a voter that was only away for a moment.
 #[test]
+#[ignore = "needs etcd"]
 fn voter_that_returns_in_time_keeps_its_place() {
     let (hosts, mut agents) = three();
     let spare = Host::new("h4");
@@ -52,6 +54,7 @@ fn voter_that_returns_in_time_keeps_its_place() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn two_dead_voters_of_five_are_removed_and_rejoin() {
     lose_two_of_five();
 }
@@ -99,6 +102,7 @@ mod timing {
     /// After the leader fails, writes must resume within 3 seconds. This test checks only that
     /// limit. To measure the actual delay, run `cargo xtask bench cluster`.
     #[test]
+    #[ignore = "needs etcd"]
     fn writes_resume_within_3_seconds_after_leader_fails() {
         for freezes in [false, true] {
             let (hosts, mut agents) = three();

@@ -204,7 +204,9 @@ fn wrongs(words: &[String]) -> Vec<Wrong> {
     all
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn wrong_options_never_delete_files() {
     let runs = numbers("QUORATE_OPTIONS", || {
         // Take every 31st case. This sample covers members, clients and standalone agents, each

@@ -11,7 +11,9 @@ use support::host::{Host, healthy, three};
 use support::writer::Writer;
 use support::{Agent, PROGRAM, Role, Said, StatusExt, scaled, wait_with};
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn killed_cluster_accepts_writes_with_two_of_three_hosts() {
     let orders = [[0, 1, 2], [2, 1, 0], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1]];
     restart_killed_cluster(&orders[..scaled(2, 6)]);
@@ -48,6 +50,7 @@ fn restart_killed_cluster(orders: &[[usize; 3]]) -> Duration {
 /// First, h1 and h2 get new peer URLs, so that the etcd of h3 cannot reach them. Second, the test
 /// freezes etcd on h1 and h2 while h3 starts, so that the agent of h3 gets no answer.
 #[test]
+#[ignore = "needs etcd"]
 fn member_removed_while_away_rejoins_in_same_process() {
     let (mut hosts, agents) = three();
     let mut agents = Vec::from(agents);
@@ -90,6 +93,7 @@ fn release(program: &Path) -> String {
 /// Upgrades from the etcd program in the variable `QUORATE_ETCD` to the one in `QUORATE_ETCD_NEXT`.
 /// `cargo xtask test` sets both.
 #[test]
+#[ignore = "needs etcd of bookworm and trixie"]
 fn rolling_etcd_upgrade_loses_no_write() {
     let Some(next) = std::env::var_os("QUORATE_ETCD_NEXT") else {
         return support::skip(
@@ -153,12 +157,15 @@ mod timing {
 
     use super::*;
 
+    // tier: long
     #[test]
+    #[ignore = "needs etcd"]
     fn killed_cluster_accepts_writes_within_10_seconds() {
         assert_within(10, "the first write", restart_killed_cluster(&[[2, 1, 0]]));
     }
 
     #[test]
+    #[ignore = "needs etcd"]
     fn member_is_listed_at_its_new_address_after_a_move() {
         let (mut hosts, agents) = three();
         let mut agents = Vec::from(agents);

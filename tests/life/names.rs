@@ -9,6 +9,7 @@ use support::writer::Writer;
 use support::{Agent, Role, Status, StatusExt, fits, wait_with};
 
 #[test]
+#[ignore = "needs etcd"]
 fn second_agent_on_a_directory_leaves_first_undisturbed() {
     let host = Host::new("h1");
     let first = host.start(&[]);
@@ -49,6 +50,7 @@ fn second_agent_on_a_directory_leaves_first_undisturbed() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn one_of_ten_agents_gets_a_contested_name() {
     let seed = Host::new("h1");
     let first = seed.start(&[]);
@@ -71,6 +73,7 @@ fn one_of_ten_agents_gets_a_contested_name() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn name_in_use_is_rejected_and_kept_after_a_kill() {
     let (seed, host, twin) = (Host::new("h1"), Host::new("h2"), Host::new("h2"));
     let first = seed.start(&[]);
@@ -91,6 +94,7 @@ fn name_in_use_is_rejected_and_kept_after_a_kill() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn copied_state_directory_of_running_agent_is_rejected() {
     let (seed, host, mut copy) = (Host::new("h1"), Host::new("h2"), Host::new("h2"));
     let _first = seed.start(&[]);
@@ -113,6 +117,7 @@ fn copied_state_directory_of_running_agent_is_rejected() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn state_of_one_cluster_is_rejected_at_seed_of_another() {
     let (one, other, host) = (Host::new("h1"), Host::new("h9"), Host::new("h2"));
     let first = one.start(&[]);
@@ -141,6 +146,7 @@ mod timing {
     /// h2 and h3 join a cluster with h1 as their seed. Then h1 loses its state directory, and
     /// creates a new cluster at the same address.
     #[test]
+    #[ignore = "needs etcd"]
     fn wiped_seed_is_reported_within_4_seconds() {
         let (hosts, [mut first, second, third]) = three();
         let [h1, h2, h3] = &hosts;
@@ -173,6 +179,7 @@ mod timing {
     }
 
     #[test]
+    #[ignore = "needs etcd"]
     fn conflicts_are_rejected_soon_and_delay_no_write() {
         let (seed, host, twin) = (Host::new("h1"), Host::new("h2"), Host::new("h2"));
         let _first = seed.start(&[]);

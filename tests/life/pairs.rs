@@ -139,7 +139,9 @@ pub(crate) fn play(joiner: &str, decider: &str) -> Duration {
     last.elapsed()
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn join_completes_after_both_sides_were_killed() {
     for n in wanted() {
         let (joiner, decider) = (JOINER[n / DECIDER.len()], DECIDER[n % DECIDER.len()]);

@@ -17,7 +17,9 @@ fn with(mut words: Vec<String>, flag: &str, value: &str) -> Vec<String> {
     words
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn impossible_flags_are_rejected() {
     let host = Host::new("h1");
     for (flag, value, code, sentence) in [
@@ -71,6 +73,7 @@ fn impossible_flags_are_rejected() {
 
 /// An agent can only listen on addresses of its own host.
 #[test]
+#[ignore = "needs etcd"]
 fn addresses_of_other_hosts_are_rejected() {
     let host = Host::new("h1");
     for (url, sentence) in [
@@ -94,6 +97,7 @@ fn addresses_of_other_hosts_are_rejected() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn contradicting_and_incomplete_flags_are_rejected() {
     let host = Host::new("h1");
     let mixed = format!(
@@ -122,6 +126,7 @@ fn contradicting_and_incomplete_flags_are_rejected() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn port_in_use_is_rejected_with_its_owner() {
     let host = Host::new("h1");
     let other = TcpListener::bind(("127.0.0.1", host.client)).unwrap();
@@ -159,6 +164,7 @@ fn port_in_use_is_rejected_with_its_owner() {
 /// The agent must not start if its metrics port is in use. The test checks this on a new host, and
 /// again after the host has become a member.
 #[test]
+#[ignore = "needs etcd"]
 fn metrics_port_in_use_is_rejected_before_state_changes() {
     let host = Host::new("h1");
     let other = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -176,6 +182,7 @@ fn metrics_port_in_use_is_rejected_before_state_changes() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn state_without_valid_identity_is_rejected() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
@@ -219,6 +226,7 @@ fn state_without_valid_identity_is_rejected() {
 /// An agent must not start with another host's data. The test first swaps the etcd data of h1 and
 /// h2. Then it gives h1 the whole state directory of h2.
 #[test]
+#[ignore = "needs etcd"]
 fn data_of_another_member_is_rejected_without_a_quorum() {
     let hosts = ["h1", "h2"].map(Host::new);
     for host in &hosts {
@@ -251,6 +259,7 @@ fn data_of_another_member_is_rejected_without_a_quorum() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn cluster_state_is_rejected_without_cluster_options() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
@@ -270,6 +279,7 @@ fn cluster_state_is_rejected_without_cluster_options() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn directory_in_other_use_is_rejected_as_state() {
     let host = Host::new("h1");
     fs::create_dir(host.state()).expect("a directory");

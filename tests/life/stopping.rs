@@ -22,6 +22,7 @@ fn leader(agent: &Agent) -> String {
 /// not yet know that other hosts have joined. If h1 is asked to leave (SIGINT) during this time, it
 /// must still leave the cluster and release its host name.
 #[test]
+#[ignore = "needs etcd"]
 fn host_that_leaves_at_once_releases_its_name() {
     let hosts = ["h1", "h2", "h3"].map(Host::new);
     let mut agents = hosts.each_ref().map(|host| host.again(&hosts[0]));
@@ -62,7 +63,9 @@ fn kill_repeatedly(host: &Host, count: u64) -> Duration {
     (0..count).map(|round| kill_during_start(host, round * 3)).max().unwrap_or_default()
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn killed_agents_leave_no_etcd_and_lose_no_write() {
     let host = Host::new("h1");
     // These kills hit the creation of the cluster.
@@ -91,7 +94,9 @@ fn killed_agents_leave_no_etcd_and_lose_no_write() {
 
 /// Kills an agent and immediately starts a new one. The start must succeed, although the killed
 /// agent's etcd may still be running and holding its ports.
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn agent_restarted_right_after_a_kill_is_accepted() {
     let host = Host::new("h1");
     let mut agent = host.start(&[]);
@@ -106,6 +111,7 @@ fn agent_restarted_right_after_a_kill_is_accepted() {
 
 /// The test makes a task panic by setting `QUORATE_FAULT`. Only debug builds read this variable.
 #[test]
+#[ignore = "needs etcd"]
 fn agent_names_a_crashed_task_and_shuts_down() {
     let host = Host::new("h1");
     let mut agent = host.start_with_fault(&host.words(&[]), Some("voter!"));
@@ -134,6 +140,7 @@ mod timing {
     /// Sends SIGINT to one agent of each role, such as client or leader. Then restarts the three
     /// former voters, which must form a healthy cluster again.
     #[test]
+    #[ignore = "needs etcd"]
     fn every_role_leaves_within_3_seconds() {
         let (hosts, agents) = three();
         let [client, spare] = ["c1", "h4"].map(Host::new);
@@ -175,6 +182,7 @@ mod timing {
 
     /// In this test, the first host is still the leader when it leaves the cluster.
     #[test]
+    #[ignore = "needs etcd"]
     fn writes_continue_after_first_host_leaves() {
         let (hosts, [mut founder, mut second, mut third]) = three();
         let writer = Writer::start(&[&hosts[1], &hosts[2]]);
@@ -192,6 +200,7 @@ mod timing {
     /// Sends SIGTERM to each of three voters in turn, including the leader. Then restarts one host
     /// alone, and sends it SIGINT while it waits for a quorum.
     #[test]
+    #[ignore = "needs etcd"]
     fn every_role_stops_within_3_seconds_and_stays_a_member() {
         let (hosts, mut agents) = three();
         for (host, agent) in hosts.iter().zip(&mut agents) {
@@ -210,7 +219,9 @@ mod timing {
 
     /// Freezes the etcd of every host, so that a stopping agent keeps waiting for answers. Sending
     /// the agent more signals must end that wait.
+    // tier: alone
     #[test]
+    #[ignore = "needs etcd"]
     fn second_signal_skips_waits_and_third_ends_everything() {
         let (hosts, [mut first, mut second, _third]) = three();
         for host in &hosts {
@@ -242,6 +253,7 @@ mod timing {
     /// A terminal sends Ctrl-C to all its foreground processes. The agent must react to the signal,
     /// but etcd must keep running until another member is the leader.
     #[test]
+    #[ignore = "needs etcd"]
     fn etcd_survives_ctrl_c_until_leadership_has_moved() {
         let hosts = ["h1", "h2", "h3"].map(Host::new);
         // Use `exec` to replace the shell with the agent. Otherwise, some shells stay as the parent
@@ -278,12 +290,15 @@ mod timing {
         assert!(others[0].try_status().is_some_and(|s| s.voters() == 2));
     }
 
+    // tier: long
     #[test]
+    #[ignore = "needs etcd"]
     fn etcd_of_killed_agent_ends_within_a_second() {
         assert_within(1, "the slowest etcd", kill_repeatedly(&Host::new("h1"), 10));
     }
 
     #[test]
+    #[ignore = "needs etcd"]
     fn effect_of_signals_on_membership_is_configurable() {
         let (hosts, [_first, mut second, third]) = three();
         assert_eq!(second.stop(Signal::SIGTERM), 0);

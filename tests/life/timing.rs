@@ -5,7 +5,9 @@ use support::assert_within;
 
 use crate::life::{clients, damage, joining, losing, pairs};
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn clusters_heal_within_their_limits() {
     std::thread::scope(|scope| {
         let silent = scope.spawn(joining::join_beside_silent_host);
@@ -28,18 +30,24 @@ fn clusters_heal_within_their_limits() {
     });
 }
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn damaged_member_rejoins_within_20_seconds() {
     assert_within(20, "the return", damage::rejoin_with_overwritten_log());
 }
 
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn client_collects_within_4_seconds_after_an_outage() {
     assert_within(4, "the next export", clients::collect_after_outage());
 }
 
 /// The limit is 15 s plus `--dead-after`.
+// tier: long
 #[test]
+#[ignore = "needs etcd"]
 fn join_completes_within_18_seconds_after_two_kills() {
     assert_within(15 + 3, "the join", pairs::play("joining", "add-made"));
 }

@@ -21,7 +21,9 @@ fn date_ahead(host: &Host) {
     .expect("a file");
 }
 
+// tier: quick
 #[test]
+#[ignore = "needs etcd"]
 fn voter_issues_a_certificate_and_a_client_says_what_it_needs() {
     let (first, second) = (Host::secured("h1"), Host::secured("h2"));
     let mut voter = first.start(&[]);

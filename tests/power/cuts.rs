@@ -175,8 +175,8 @@ impl Host {
 }
 
 fn cut_at_seeded_moments(kind: &'static str) {
-    let first: u64 =
-        std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().expect("a number"));
+    let first: u64 = std::env::var("QUORATE_SEED")
+        .map_or(1 + dice::seed_offset(), |seed| seed.parse().expect("a number"));
     let (hosts, rounds) = scaled((2, 4), (20, 10));
     for seed in first..first + hosts {
         let Some(mut host) = Host::new(kind, seed) else { return };
@@ -192,12 +192,16 @@ fn cut_at_seeded_moments(kind: &'static str) {
     println!("{} cuts on {kind}", hosts * rounds);
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs root"]
 fn no_cut_on_ext4_loses_anything() {
     cut_at_seeded_moments("ext4");
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs root"]
 fn no_cut_on_xfs_loses_anything() {
     cut_at_seeded_moments("xfs");
 }

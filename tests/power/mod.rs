@@ -120,6 +120,7 @@ fn original_that_cannot_come_back_becomes_a_copy() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn file_without_a_ledger_is_old_or_new_after_a_power_loss() {
     let site = Site::new();
     let Some(disk) = Disk::new(&site, "root", "xfs") else { return };
@@ -139,6 +140,7 @@ fn file_without_a_ledger_is_old_or_new_after_a_power_loss() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn archive_and_block_are_whole_after_a_power_loss() {
     let site = Site::new();
     let Some(disk) = Disk::new(&site, "root", "xfs") else { return };
@@ -163,6 +165,7 @@ fn archive_and_block_are_whole_after_a_power_loss() {
 }
 
 #[test]
+#[ignore = "needs root"]
 fn sync_succeeds_while_others_remove_the_directory() {
     let site = Site::new();
     let Some(disk) = Disk::in_user_space(&site, "disk") else { return };

@@ -5,20 +5,28 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 
-use crate::program::profile_directory;
+use crate::cargo::TARGET;
 
 /// The etcd program that the tests run. Tries `QUORATE_ETCD`, then the copies that the toolkit
 /// downloads into the target directory, and then PATH.
 pub fn etcd() -> PathBuf {
-    let tools = profile_directory().with_file_name("tools");
+    if let Some(given) = std::env::var_os("QUORATE_ETCD") {
+        return given.into();
+    }
+    assert!(
+        !harness::is_run_by_xtask(),
+        "no etcd program: the test lacks #[ignore = \"needs etcd\"], or the download has failed"
+    );
+
+    let tools = TARGET.join("tools");
     let downloads = ["bookworm", "node"].map(|folder| tools.join(folder).join("usr/bin/etcd"));
     let on_path = || {
         let path = std::env::var_os("PATH")?;
         std::env::split_paths(&path).map(|dir| dir.join("etcd")).find(|f| f.is_file())
     };
-    std::env::var_os("QUORATE_ETCD")
-        .map(PathBuf::from)
-        .or_else(|| downloads.into_iter().find(|path| path.is_file()))
+    downloads
+        .into_iter()
+        .find(|path| path.is_file())
         .or_else(on_path)
         .expect("no etcd program: set QUORATE_ETCD, or run `cargo xtask test`, which fetches one")
 }

@@ -8,6 +8,7 @@
 pub mod age;
 mod agent;
 pub mod authority;
+mod cargo;
 pub mod etcd;
 pub mod host;
 pub mod http;

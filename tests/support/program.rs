@@ -15,15 +15,13 @@ pub const PROGRAM: Program = Program(&UNDER_TEST);
 /// at the fault point given in `QUORATE_FAULT`. Release builds ignore that variable.
 pub const WITH_FAULTS: Program = Program(&BUILT);
 
-static BUILT: LazyLock<PathBuf> = LazyLock::new(|| profile_directory().join("quorate"));
+static BUILT: LazyLock<PathBuf> = LazyLock::new(|| {
+    // Cargo, nextest and `cargo xtask test` set the variable. A debugger does not.
+    let reported = std::env::var_os("CARGO_BIN_EXE_quorate");
+    reported.map_or_else(crate::cargo::build_agent, Into::into)
+});
 static UNDER_TEST: LazyLock<PathBuf> =
     LazyLock::new(|| std::env::var_os("QUORATE_AGENT").map_or_else(|| BUILT.clone(), Into::into));
-
-/// The directory of this build, such as `target/debug`. The test program is in its `deps`.
-pub(crate) fn profile_directory() -> PathBuf {
-    let test = std::env::current_exe().expect("the path of the test program");
-    test.ancestors().nth(2).expect("a program in `deps`").to_owned()
-}
 
 /// The path of a `quorate` binary, which is known only at run time.
 #[derive(Clone, Copy)]

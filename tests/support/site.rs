@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use crate::program::profile_directory;
 use crate::{Agent, PROGRAM, Said};
 
 /// A folder for one test, with a state directory in it.
@@ -22,7 +21,7 @@ impl Site {
     /// Creates an empty folder outside `/tmp`. The agent watches the parent folders of its files.
     /// If it watched `/tmp`, it would wake up whenever another program creates a file there.
     pub fn apart() -> Self {
-        let folder = tempfile::tempdir_in(profile_directory().with_file_name("tmp"));
+        let folder = tempfile::Builder::new().prefix("quorate-test-").tempdir_in("/var/tmp");
         Site { folder: folder.expect("a temporary folder") }
     }
 

@@ -34,6 +34,7 @@ fn holds(site: &Site, host: &str, name: &str, text: &str) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn exported_files_reach_all_hosts_and_local_ones_stay() {
     let site = Site::new();
     let hosts = ["a", "b", "c"];
@@ -68,6 +69,7 @@ fn exported_files_reach_all_hosts_and_local_ones_stay() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn empty_pattern_keeps_path_of_exporting_host() {
     let site = Site::new();
     let file = "  file:\n  - {name: '@@f3', path: DIR/f3, content: three}\n";
@@ -83,6 +85,7 @@ fn empty_pattern_keeps_path_of_exporting_host() {
     holds(&site, "b", "f3", "three");
 }
 
+// tier: full
 #[test]
 fn collected_file_fails_until_its_directory_exists() {
     std::thread::scope(|scope| {

@@ -143,11 +143,13 @@ const SHELL_ROWS: [(&str, &str); 29] = [
     ("many files", "surface::files::edit_of_one_in_10000_files_touches_only_that_file"),
 ];
 
+/// Keeps the tables above from going stale. It does not run mgmt's files, which are under the GPL.
 /// Only `cargo xtask test` knows the tests of all packages, and which of them it requires.
 #[test]
-fn every_mgmt_example_has_a_test() {
+#[ignore = "needs cargo xtask test"]
+fn mgmt_tables_name_only_required_tests() {
     let Some(list) = std::env::var_os("XTASK_REQUIRED_TESTS") else {
-        return support::skip("the list of tests is missing; run `cargo xtask test every_mgmt`");
+        return support::skip("the list of tests is missing; run `cargo xtask test mgmt_tables`");
     };
     let list = std::fs::read_to_string(list).expect("the list of tests");
     let required: BTreeSet<&str> = list.lines().collect();

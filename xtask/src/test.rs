@@ -1,10 +1,12 @@
 //! `cargo xtask test` builds the tests, runs each in a process of its own, and counts the results.
 //!
-//! `programs` finds the tests, `plan` and `long` choose those of the tier, `schedule` runs them
-//! within one budget of clusters, and `outcome` prints the table of results.
+//! `programs` finds the tests, and `marks` reads their needs and tiers. `plan` and `long` choose
+//! those of the run, `schedule` runs them within one budget of clusters, and `outcome` prints the
+//! table of results.
 
 mod failures;
 mod long;
+mod marks;
 mod outcome;
 mod plan;
 mod programs;
@@ -21,7 +23,7 @@ use self::failures::Failures;
 use self::long::Part;
 use self::outcome::Outcome;
 use self::plan::{Job, Plan, Selection, Tier};
-use self::programs::Built;
+use self::programs::Build;
 use self::schedule::TestEnvironment;
 use lab::paths::{self, Exit};
 use lab::ui::Ui;
@@ -39,6 +41,7 @@ const USUAL_RELEASE: &str = "bookworm";
   cargo xtask test --part chaos         one part of --long
   cargo xtask test --filter life        all tests in tests/life, with the debug agent
   cargo xtask test joining              all tests with `joining` in their name
+  cargo xtask test --rest --list        the names of the tests that --full adds
   cargo xtask test --failed             the tests that have failed and not passed since
   .ci/engine podman cargo xtask test --containers
                                         the tests in containers, on a current Podman
@@ -77,6 +80,9 @@ pub(crate) struct Args {
     /// --full
     #[arg(long)]
     containers: bool,
+    /// Print the selected tests with their groups, and do not run them
+    #[arg(long)]
+    list: bool,
 }
 
 impl Args {
@@ -122,23 +128,36 @@ pub(crate) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let needs_programs = plan::needs_programs(&selection)
         .map_err(|unknown| Exit::error(Exit::FAILED, unknown.to_string()))?
         || args.failed;
-    println!("{}", introduction(&args));
+    if !args.list {
+        println!("{}", introduction(&args));
+    }
     interrupt::block_on(|stop| async move {
         // Parts of each build use only one thread, so both run at once.
         let given = std::env::var_os("QUORATE_AGENT").filter(|path| !path.is_empty());
-        let optimised = (given.is_none() && args.wants_optimised_agent())
+        let optimised = (given.is_none() && !args.list && args.wants_optimised_agent())
             .then(|| tokio::spawn(image::optimised_agent()));
-        let built = if needs_programs { programs::build(programs).await? } else { Vec::new() };
+        let build =
+            if needs_programs { programs::build(programs).await? } else { Build::default() };
         let plan = if args.failed {
-            let mut jobs = failures.select(plan::all_jobs(&built)?);
+            let mut jobs = failures.select(plan::all_jobs(&build.programs)?);
             failures.save()?;
             jobs.retain(|job| selection.has(job));
             anyhow::ensure!(!jobs.is_empty(), "no such test has failed; leave out --failed");
             Plan { jobs, left_out: Vec::new() }
         } else {
-            plan::plan(&built, &selection)?
+            plan::plan(&build.programs, &selection)?
         };
-        let mut environment = prepare(&plan.jobs, &built).await?;
+        if args.list {
+            for Job { group, name, variable, .. } in &plan.jobs {
+                match variable {
+                    Some((key, value)) => println!("{group}: {name} with {key}={value}"),
+                    None => println!("{group}: {name}"),
+                }
+            }
+            return Ok(ExitCode::SUCCESS);
+        }
+
+        let mut environment = prepare(&plan.jobs, &build).await?;
         environment.agent = match optimised {
             Some(build) => Some(build.await??),
             None => given.map(PathBuf::from).or(environment.agent),
@@ -198,13 +217,13 @@ async fn usual_release() -> Option<&'static str> {
 
 /// Fetches and builds the programs that the jobs need. A missing program fails or skips only the
 /// jobs that need it.
-async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironment> {
+async fn prepare(jobs: &[Job], build: &Build) -> anyhow::Result<TestEnvironment> {
     let engine = image::engine_address().filter(|_| image::engine_listens());
     let mut etcds = BTreeMap::new();
     let mut suites: BTreeSet<Option<&str>> = BTreeSet::new();
     for job in jobs.iter().filter(|job| job.starts_cluster()) {
-        suites.insert(job.suite);
-        suites.extend(job.next_suite().map(Some));
+        suites.insert(job.marks.suite);
+        suites.extend(job.marks.next_suite.map(Some));
     }
     let release = if suites.is_empty() { None } else { usual_release().await };
     for suite in suites {
@@ -226,12 +245,13 @@ async fn prepare(jobs: &[Job], built: &[Built]) -> anyhow::Result<TestEnvironmen
     // Use a short name, because the length of a socket path is limited.
     let temporary = tempfile::Builder::new().prefix("q").rand_bytes(4).tempdir();
     let temporary = temporary.context("cannot make a temporary directory")?;
-    let required: Vec<String> = plan::required(built).into_iter().map(|job| job.name).collect();
+    let required: Vec<String> =
+        plan::required(&build.programs).into_iter().map(|job| job.name).collect();
     std::fs::write(temporary.path().join(schedule::REQUIRED_TESTS), required.join("\n"))
         .context("cannot write the list of tests")?;
     Ok(TestEnvironment {
-        // Cargo has built the debug agent together with the tests.
-        agent: (!built.is_empty()).then(|| paths::target().join("debug/quorate")),
+        agent: build.agent.clone(),
+        debug_agent: build.agent.clone(),
         etcds,
         release,
         engine,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 const KINDS: [&str; 4] = ["stall-leader", "restart-in-outage", "fail-together", "lose-state"];
 
 #[test]
+#[ignore = "needs etcd of bookworm"]
 fn collected_files_are_right_at_every_moment() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("history");

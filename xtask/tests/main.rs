@@ -16,7 +16,7 @@ mod release;
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 /// A number of rounds or the size of an input: `usual`, or `long` if `QUORATE_LONG` is set.
-/// `xtask/src/test/long.rs` lists the tests that `--long` runs with that variable.
+/// `--long` sets that variable for a test whose tier is `repeat with QUORATE_LONG=1`.
 fn scaled<T>(usual: T, long: T) -> T {
     if std::env::var_os("QUORATE_LONG").is_some() { long } else { usual }
 }

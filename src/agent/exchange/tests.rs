@@ -796,6 +796,7 @@ async fn large_export_is_fetched_only_by_matching_hosts() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "slow"]
 async fn too_large_export_does_not_block_the_others() {
     let site = Site::new();
     let one = site.start("h1", &[published("big", &"x".repeat(20 << 20)), published("a", "1")]);

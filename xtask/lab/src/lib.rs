@@ -21,6 +21,7 @@ macro_rules! eprintln {
 // `.cargo/config.toml`.
 const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
+pub mod cargo;
 pub mod cluster;
 pub mod doctor;
 pub mod engine;

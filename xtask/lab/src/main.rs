@@ -5,7 +5,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 use clap::{Parser, Subcommand};
 use lab::{cluster, engine, eprintln, paths};
 
@@ -40,12 +40,10 @@ fn main() -> ExitCode {
 /// Builds the whole toolkit, and lets it run the command. Only it can read examples and serve the
 /// view. Returns only after a failure.
 fn hand_over<T>() -> anyhow::Result<T> {
-    let toolkit = paths::program()?.with_file_name("xtask");
+    let mut toolkit = paths::program()?.with_file_name("xtask");
     if !toolkit.exists() {
         eprintln!("Cargo compiles the rest of the toolkit. This takes about a minute, once.");
-        let mut cargo = paths::cargo();
-        cargo.args(["build", "--workspace", "--bin", "xtask"]).current_dir(paths::root());
-        ensure!(cargo.status().context("cannot start cargo")?.success(), "xtask does not build");
+        toolkit = lab::cargo::build("xtask", &["--workspace"])?;
     }
     let failure = Command::new(&toolkit).args(std::env::args_os().skip(1)).exec();
     Err(failure).with_context(|| format!("cannot start {}", toolkit.display()))

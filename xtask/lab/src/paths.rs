@@ -3,6 +3,7 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
+use std::sync::LazyLock;
 
 use anyhow::Context as _;
 
@@ -90,9 +91,14 @@ pub fn is_installed(program: &str) -> bool {
     std::env::split_paths(&path).any(|folder| folder.join(program).is_file())
 }
 
-/// The target folder of this workspace.
+/// The absolute path of this workspace's target folder.
 pub fn target() -> PathBuf {
-    std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
+    static TARGET: LazyLock<PathBuf> = LazyLock::new(|| {
+        // The variable overrides cargo's other settings. `cargo xtask` sets it to cargo's answer.
+        let given = std::env::var_os("CARGO_TARGET_DIR").map(|path| root().join(path));
+        given.or_else(crate::cargo::target_directory).unwrap_or_else(|| root().join("target"))
+    });
+    TARGET.clone()
 }
 
 /// Prints the error of a command, if it has one. Returns the exit code for the process.

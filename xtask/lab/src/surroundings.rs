@@ -26,7 +26,7 @@ pub fn set(surroundings: Surroundings) {
 pub fn get() -> &'static Surroundings {
     SURROUNDINGS.get_or_init(|| Surroundings {
         cache: paths::target(),
-        toolkit: Some(paths::program().unwrap_or_else(|_| paths::target().join("debug/xtask"))),
+        toolkit: Some(paths::program().unwrap_or_else(|_| "xtask".into())),
     })
 }
 

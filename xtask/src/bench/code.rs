@@ -5,22 +5,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-use anyhow::{Context, ensure};
+use anyhow::Context;
 use object::{Object as _, ObjectSection as _, ObjectSymbol as _, SymbolKind};
 
 use super::table::{self, Row};
-use lab::paths;
 
 /// Builds the debug agent. An optimised one no longer has all the code that was compiled.
 pub(super) fn debug_agent() -> anyhow::Result<PathBuf> {
-    let status = paths::cargo()
-        .args(["build", "--workspace", "--bin", "quorate"])
-        .current_dir(paths::root())
-        .env("CARGO_TARGET_DIR", paths::target())
-        .status()
-        .context("cannot start cargo")?;
-    ensure!(status.success(), "the agent does not build");
-    Ok(paths::target().join("debug/quorate"))
+    lab::cargo::build("quorate", &["--workspace"])
 }
 
 pub(super) fn run(agent: &Path, json: Option<&Path>) -> anyhow::Result<ExitCode> {

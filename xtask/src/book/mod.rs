@@ -15,7 +15,7 @@ use chapters::library::{Library, Overrides, Page};
 use chapters::verify::{self, Manner, Selection};
 use chapters::{build, draft, list, problem, shell};
 use clap::Subcommand;
-use lab::paths::{self, Exit};
+use lab::paths;
 
 /// The documents outside the book that name commands.
 const DOCUMENTS: [&str; 5] =
@@ -151,20 +151,8 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
 /// # Errors
 /// Fails if cargo is missing or exits with an error.
 pub(crate) fn build_program() -> anyhow::Result<PathBuf> {
-    // With `--workspace`, the libraries get the same features as in the toolkit's other builds, so
-    // cargo does not compile them again.
-    // Without `--quiet`, cargo says when it waits for the lock of another build.
-    let mut cargo = paths::cargo();
-    cargo.args(["build", "--workspace", "--bin", "quorate-book"]);
-    cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
-    let program = paths::root().join(paths::target()).join("debug/quorate-book");
-    if !program.exists() {
-        eprintln!("building quorate-book; the first time takes some minutes");
-    }
-    if !cargo.status().context("cannot start cargo")?.success() {
-        return Err(Exit::error(Exit::FAILED, "quorate-book does not build"));
-    }
-    Ok(program)
+    // Without `--quiet`, cargo shows its progress, and says when it waits for another build.
+    lab::cargo::build("quorate-book", &["--workspace"])
 }
 
 /// The commands and flags of the agent, from its completion script.

@@ -34,11 +34,8 @@ pub(super) const PROFILE: &str = "release";
 /// Builds the program, and returns its path.
 pub(super) fn optimised(ui: Ui) -> anyhow::Result<PathBuf> {
     ui.line("book", "building quorate-book; this takes about 4 minutes on 2 processors");
-    let mut cargo = paths::cargo();
-    cargo.args(["build", "--quiet", "--locked", "--profile", PROFILE, "--package", PACKAGE.name]);
-    cargo.env("CARGO_TARGET_DIR", paths::target()).current_dir(paths::root());
-    finish(cargo)?;
-    Ok(paths::root().join(paths::target()).join(PROFILE).join(PACKAGE.name))
+    let flags = ["--quiet", "--locked", "--profile", PROFILE, "--package", PACKAGE.name];
+    lab::cargo::build(PACKAGE.name, &flags)
 }
 
 /// Writes both files into `folder`, and returns their paths as JSON.

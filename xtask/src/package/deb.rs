@@ -150,6 +150,7 @@ mod tests {
     use super::*;
 
     #[test]
+    #[ignore = "needs dpkg-deb"]
     fn directories_are_readable_whatever_the_umask_was() {
         if !paths::is_installed("dpkg-deb") {
             return lab::skip::unless_ci("one test needs dpkg-deb");

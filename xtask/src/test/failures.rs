@@ -50,7 +50,7 @@ impl Failures {
 }
 
 fn file() -> PathBuf {
-    paths::root().join(paths::target()).join("failed-tests.json")
+    paths::target().join("failed-tests.json")
 }
 
 fn key(job: &Job) -> (String, String) {

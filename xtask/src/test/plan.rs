@@ -6,68 +6,12 @@ use std::path::PathBuf;
 use anyhow::bail;
 
 use super::long::{self, Part};
+use super::marks::{MarkedTier, Marks};
 use super::programs::Built;
 use lab::image::SUITES;
 
 /// The root of the agent's tests. Each of its modules is a group.
 const AGENT_TESTS: &str = include_str!("../../../tests/main.rs");
-/// The groups whose tests start clusters of processes.
-const CLUSTER_GROUPS: [&str; 6] =
-    ["cluster_commands", "deploy", "etcd", "etcd_tls", "exchange", "life"];
-/// The tests of [`CLUSTER_GROUPS`] in the quick tier. The quick tier has all tests of the other
-/// groups, except for [`SLOW`], timing tests and containers.
-const QUICK: &[&str] = &[
-    "cluster_commands::changed::leave_works_for_own_host_and_for_another_one",
-    "cluster_commands::kept::running_survivor_recovers_and_lost_hosts_rejoin",
-    "cluster_commands::seen::status_is_equal_on_all_hosts_and_explains_the_spare",
-    "deploy::changing::second_deploy_runs_only_resources_of_changed_files",
-    "deploy::killing::killed_agent_runs_old_or_new_deploy_as_a_whole",
-    "etcd::restarted_cluster_keeps_members_and_data",
-    "etcd::spare_waits_at_desired_size_and_replaces_leaving_voter",
-    "etcd::three_agents_form_a_cluster",
-    "etcd_tls::tokens::three_agents_join_by_tokens",
-    "exchange::coming::withdrawn_file_is_removed_if_the_rule_says_so",
-    "exchange::presence::exports_of_killed_host_go_with_its_lease",
-    "exchange::three_agents_collect_the_files_of_all",
-    "life::compat::deploys_of_released_version_open",
-    "life::compat::released_commands_flags_and_variables_exist",
-    "life::compat::site_events_and_copies_of_released_version_open",
-    "life::compat::state_of_released_version_opens",
-    "life::damage::member_rejoins_after_its_data_was_deleted",
-    "life::joining::hosts_with_the_same_seed_form_a_cluster",
-    "life::refusals::impossible_flags_are_rejected",
-];
-/// Tests without a cluster that the quick tier leaves out. Each computes for about 10 s or more in
-/// a debug build, and has a quicker test of the same code beside it.
-const SLOW: &[&str] = &[
-    "agent::exchange::tests::too_large_export_does_not_block_the_others",
-    "checks::shown::tests::additional_line_on_a_page_is_reported",
-    "leader::decide::rules::model::policies_and_zones_never_break_an_invariant",
-];
-/// Tests that replace or measure the images of the engine, which all tests share, and one that must
-/// send a signal at the right moment.
-const ALONE: &[&str] = &[
-    "engine_cluster::composed::timing::engine_compose_takes_the_files_and_three_nodes_get_healthy",
-    "engine_cluster::figures::engine_image_is_small_and_reproducible",
-    "life::stopping::timing::second_signal_skips_waits_and_third_ends_everything",
-];
-/// The group `smoke`: tests that depend most on the engine. `.ci/run` gives them the newest Docker.
-const SMOKE: &[&str] = &[
-    "debian::nodes::engine_site_of_the_readme_passes_its_test",
-    "debian::system::engine_system_kinds_apply_or_fail_cleanly",
-    "engine_cluster::doctor::engine_doctor_tries_nodes_and_leaves_nothing",
-];
-/// The variable of a timing test that shares the machine.
-const NO_SPEED_LIMITS: Option<(&str, &str)> = Some(("QUORATE_SPEED_LIMITS", "off"));
-/// Tests that need the etcd of one Debian release.
-const WITH_OWN_ETCD: [(&str, &str); 4] = [
-    ("collected_files::collected_files_are_right_at_every_moment", "bookworm"),
-    ("deploy::elsewhere::reader_plans_but_changes_nothing_with_auth", "sid"),
-    ("deploy::elsewhere::reader_token_is_refused_if_etcd_lets_readers_write", "bookworm"),
-    (ETCD_UPGRADE.0, "bookworm"),
-];
-/// The test that upgrades etcd, and the Debian release of its newer etcd.
-const ETCD_UPGRADE: (&str, &str) = ("life::moving::rolling_etcd_upgrade_loses_no_write", "trixie");
 /// The example of the quick tier.
 const QUICK_EXAMPLE: &str = "etcd1";
 /// The chapter of the quick tier.
@@ -109,7 +53,7 @@ impl Selection {
         if self.except.as_ref() == Some(&job.group) {
             return false;
         }
-        if self.only_containers && !(job.needs_engine && job.is_test()) {
+        if self.only_containers && !(job.marks.needs_engine && job.is_test()) {
             return false;
         }
         self.has_group(&job.group) && self.name.as_ref().is_none_or(|text| job.name.contains(text))
@@ -129,11 +73,10 @@ pub(super) struct Job {
     pub(super) name: String,
     pub(super) runner: Runner,
     pub(super) load: Load,
-    pub(super) needs_engine: bool,
+    /// What the job needs. A command of the toolkit has no tier.
+    pub(super) marks: Marks,
     /// An environment variable that selects another version of the test, as (name, value).
-    pub(super) variable: Option<(&'static str, &'static str)>,
-    /// The test uses the etcd from this Debian release instead of the default etcd.
-    pub(super) suite: Option<&'static str>,
+    pub(super) variable: Option<(String, String)>,
 }
 
 /// The program that runs a [`Job`].
@@ -159,45 +102,36 @@ pub(super) enum Load {
 }
 
 impl Job {
-    fn test(built: &Built, name: &str) -> Job {
+    fn test(built: &Built, name: &str, marks: &Marks) -> Job {
         let Built { program, executable, .. } = built;
         let mut modules: Vec<&str> = name.split("::").collect();
-        let function = modules.pop().unwrap_or(name);
-        let needs_engine = !program.is_of_agent() && function.starts_with("engine_");
+        modules.pop();
         let subject = match (program.kind.as_str(), &modules[..]) {
             ("test", ["engine_cluster", "view", ..]) => "view",
             ("test", ["ansible", "live"] | [.., "long"]) => "machines",
-            _ if SMOKE.contains(&name) => "smoke",
-            _ if needs_engine => "containers",
+            _ if marks.tier == Some(MarkedTier::Smoke) => "smoke",
+            _ if marks.needs_engine => "containers",
             _ if !program.is_of_agent() => "toolkit",
             ("test", [group, ..]) => group,
             _ => "unit",
         };
-        // These modules start clusters or a browser, although the rest of their groups does not.
-        let has_cluster = matches!(
-            (subject, &modules[..]),
-            ("toolkit", [_, "local"] | ["collected_files"])
-                | ("surface", [_, "cluster"])
-                | ("view", _)
-        );
-        let (group, variable) = if modules.contains(&"figures") {
-            ("figures".to_owned(), NO_SPEED_LIMITS)
+        let group = if modules.contains(&"figures") {
+            "figures".to_owned()
         } else if modules.last() == Some(&"timing") {
-            (format!("{subject} timing"), NO_SPEED_LIMITS)
+            format!("{subject} timing")
         } else {
-            (subject.to_owned(), None)
+            subject.to_owned()
         };
-        let load = if ALONE.contains(&name) {
+        let load = if marks.runs_alone {
             Load::Alone
-        } else if needs_engine || CLUSTER_GROUPS.contains(&subject) || has_cluster {
+        } else if marks.needs_engine || marks.needs_etcd || marks.needs_browser {
             Load::Clusters(1)
         } else {
             Load::Light
         };
         let runner =
             Runner::Tests { executable: executable.clone(), directory: program.folder.clone() };
-        let suite = WITH_OWN_ETCD.iter().find(|(test, _)| *test == name).map(|(_, suite)| *suite);
-        Job { group, name: name.into(), runner, load, needs_engine, variable, suite }
+        Job { group, name: name.into(), runner, load, marks: marks.clone(), variable: None }
     }
 
     pub(super) fn toolkit(group: &str, arguments: &str, load: Load) -> Job {
@@ -206,10 +140,19 @@ impl Job {
             name: arguments.into(),
             runner: Runner::Toolkit,
             load,
-            needs_engine: !["heal", "stall", "browser"].contains(&group),
+            marks: Marks {
+                needs_etcd: true,
+                needs_engine: !["heal", "stall", "browser"].contains(&group),
+                ..Marks::default()
+            },
             variable: None,
-            suite: None,
         }
+    }
+
+    /// The same job with the etcd of a Debian release.
+    pub(super) fn with_etcd_of(mut self, suite: &'static str) -> Job {
+        self.marks.suite = Some(suite);
+        self
     }
 
     /// Whether the job is one test, and not a command of the toolkit.
@@ -218,23 +161,15 @@ impl Job {
     }
 
     fn is_quick(&self) -> bool {
-        let is_cheap = self.load == Load::Light && !self.is_timing() && !self.computes_long();
-        is_cheap || QUICK.contains(&&*self.name)
+        match self.marks.tier {
+            Some(tier) => tier == MarkedTier::Quick,
+            None => self.load == Load::Light && !self.is_timing() && !self.marks.is_slow,
+        }
     }
 
-    /// The Debian release with the etcd to which the test upgrades.
-    pub(super) fn next_suite(&self) -> Option<&'static str> {
-        let (name, suite) = ETCD_UPGRADE;
-        (self.name == name).then_some(suite)
-    }
-
-    pub(super) fn computes_long(&self) -> bool {
-        SLOW.contains(&&*self.name)
-    }
-
-    /// Whether the job is a timing test that runs without its limits.
+    /// Whether the job is a timing test in its usual group, where it shares the machine.
     pub(super) fn is_timing(&self) -> bool {
-        self.variable == NO_SPEED_LIMITS
+        self.group == "figures" || self.group.ends_with(" timing")
     }
 
     /// Whether the job belongs to [`Part::Variants`].
@@ -249,7 +184,7 @@ impl Job {
 
     /// Whether the job may build `netshim` or `quorate-book`, if they are missing.
     pub(super) fn builds_tools(&self) -> bool {
-        self.needs_engine && self.is_test()
+        self.marks.needs_engine && self.is_test()
     }
 }
 
@@ -264,13 +199,9 @@ pub(super) struct Plan {
 /// Chooses the jobs of a run.
 ///
 /// # Errors
-/// Fails if a list here or in [`long`] names a test that does not exist, or if no job is selected.
+/// Fails if no job is selected.
 pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Plan> {
     let tests = tests(built);
-    let missing = listed_tests().into_iter().find(|name| tests.iter().all(|job| job.name != *name));
-    if let Some(name) = missing.filter(|_| !built.is_empty()) {
-        bail!("there is no test {name}; correct its list in xtask/src/test/");
-    }
     let usual = required(built).into_iter();
     let (quick, rest): (Vec<Job>, Vec<Job>) = usual.clone().partition(Job::is_quick);
     let left_out = if selection.tier == Tier::Quick { describe(&rest) } else { Vec::new() };
@@ -297,8 +228,11 @@ pub(super) fn plan(built: &[Built], selection: &Selection) -> anyhow::Result<Pla
 }
 
 fn tests(built: &[Built]) -> Vec<Job> {
-    let jobs_of = |built| Built::tests(built).map(move |name| Job::test(built, name));
-    built.iter().flat_map(jobs_of).collect()
+    let mut jobs = Vec::new();
+    for program in built {
+        jobs.extend(program.tests.iter().map(|(name, marks)| Job::test(program, name, marks)));
+    }
+    jobs
 }
 
 /// Returns the tests that must pass before a change lands.
@@ -306,19 +240,6 @@ pub(super) fn required(built: &[Built]) -> Vec<Job> {
     let mut tests = tests(built);
     tests.retain(|test| !long::is_long(test));
     tests
-}
-
-/// The names of all tests that the lists of the plan mention.
-fn listed_tests() -> Vec<&'static str> {
-    let mut names =
-        [QUICK, SLOW, ALONE, SMOKE, long::SCALED, &[long::PORTABLE, long::ARM64]].concat();
-    names.extend(WITH_OWN_ETCD.map(|(name, _)| name));
-    names.extend(long::MORE_CASES.iter().map(|(name, ..)| name));
-    for (required, further) in long::FURTHER {
-        names.push(required);
-        names.extend(*further);
-    }
-    names
 }
 
 /// Returns each job that any selection can have, once.
@@ -376,12 +297,12 @@ fn describe(rest: &[Job]) -> Vec<String> {
     let (timing, rest): (Vec<&Job>, Vec<&Job>) = rest.iter().partition(|job| job.is_timing());
     let count = |is_meant: fn(&Job) -> bool| rest.iter().filter(|job| is_meant(job)).count();
     let clusters = count(|job| matches!(job.load, Load::Clusters(_)));
-    let containers = count(|job| matches!(job.load, Load::Clusters(_)) && job.needs_engine);
+    let containers = count(|job| matches!(job.load, Load::Clusters(_)) && job.marks.needs_engine);
     vec![
         format!("{} tests of clusters", clusters - containers),
         format!("{containers} tests in containers"),
         format!("{} timing tests", timing.len()),
-        format!("{} slow tests without a cluster", count(|job| job.load == Load::Light)),
+        format!("{} tests without a cluster", count(|job| job.load == Load::Light)),
         format!("all chapters except {QUICK_EXAMPLE} and {QUICK_CHAPTER}"),
     ]
 }
@@ -436,46 +357,54 @@ mod tests {
     use crate::test::programs::Program;
     use lab::paths;
 
-    /// Programs with all tests that the lists mention, and a few more.
-    fn built() -> Vec<Built> {
-        let mut unit = BTreeSet::from(["engine::tests::engine_stops", "a::timing::is_fast"]);
-        let mut agent = BTreeSet::from(["cli::help", "etcd::slow", "etcd::timing::forms"]);
-        let mut toolkit = BTreeSet::from([
-            "books::pages::long::engine_clients",
-            "engine_cluster::figures::engine_up",
-            "engine_cluster::local::up",
-            "engine_cluster::timing::engine_delay",
-        ]);
-        for name in listed_tests() {
-            let program = match name.split("::").next().unwrap() {
-                "books" | "collected_files" | "debian" | "engine_cluster" | "machines" => {
-                    &mut toolkit
-                }
-                _ if name.contains("::tests::")
-                    || name.contains("::model::")
-                    || name.contains("::random::") =>
-                {
-                    &mut unit
-                }
-                _ => &mut agent,
-            };
-            program.insert(name);
-        }
+    const ETCD: Option<&str> = Some("needs etcd");
+    const ENGINE: Option<&str> = Some("needs a container engine");
 
-        let built = |folder: &str, kind: &str, tests: BTreeSet<&str>| Built {
-            program: Program {
-                folder: paths::root().join(folder),
-                kind: kind.into(),
-                name: kind.into(),
-            },
+    /// A program with tests, each given by its name, its needs and its tier.
+    fn program(folder: &str, kind: &str, tests: &[(&str, Option<&str>, Option<&str>)]) -> Built {
+        let folder = paths::root().join(folder);
+        let tests = tests
+            .iter()
+            .map(|&(name, needs, tier)| (name.into(), Marks::parse(needs, tier).unwrap()));
+        Built {
+            program: Program { folder, kind: kind.into(), name: kind.into(), source: kind.into() },
             executable: kind.into(),
-            list: tests.iter().map(|test| format!("{test}: test\n")).collect(),
-        };
+            tests: tests.collect(),
+        }
+    }
+
+    fn built() -> Vec<Built> {
+        let unit = [
+            ("engine::tests::engine_stops", None, Some("repeat with ROUNDS=9")),
+            ("a::timing::is_fast", None, None),
+            ("a::model", Some("slow"), None),
+        ];
+        let agent = [
+            ("cli::help", None, None),
+            ("cli::rare", None, Some("full")),
+            ("cli::owner", Some("needs root"), None),
+            ("etcd::forms", ETCD, Some("quick")),
+            ("etcd::slow", ETCD, None),
+            ("etcd::timing::forms", ETCD, Some("long")),
+            ("life::variant", Some("needs etcd of sid"), Some("long")),
+        ];
+        let library =
+            [("bench::timing::tests::sums", None, None), ("lab::engine_lab", ENGINE, None)];
+        let toolkit = [
+            ("books::pages::long::engine_clients", ENGINE, None),
+            ("debian::engine_site", ENGINE, Some("smoke")),
+            ("engine_cluster::figures::engine_up", ENGINE, None),
+            ("engine_cluster::figures::engine_image", ENGINE, Some("alone")),
+            ("engine_cluster::local::up", ETCD, None),
+            ("engine_cluster::timing::engine_delay", ENGINE, None),
+            ("machines::long::arm", Some("needs root"), Some("part arm64")),
+            ("machines::long::engine_package", ENGINE, Some("part portable")),
+        ];
         vec![
-            built("", "lib", unit),
-            built("", "test", agent),
-            built("xtask", "bin", ["bench::timing::tests::sums", "lab::engine_lab"].into()),
-            built("xtask", "test", toolkit),
+            program("", "lib", &unit),
+            program("", "test", &agent),
+            program("xtask", "bin", &library),
+            program("xtask", "test", &toolkit),
         ]
     }
 
@@ -496,8 +425,8 @@ mod tests {
     }
 
     #[test]
-    fn name_of_a_test_decides_its_group_and_load() {
-        let jobs = jobs(Tier::Full, false, None);
+    fn module_and_marks_decide_group_and_load() {
+        let jobs = tests(&built());
         for (name, group, load, needs_engine) in [
             ("engine::tests::engine_stops", "unit", Load::Light, false),
             ("a::timing::is_fast", "unit timing", Load::Light, false),
@@ -505,14 +434,17 @@ mod tests {
             ("bench::timing::tests::sums", "toolkit", Load::Light, false),
             ("lab::engine_lab", "containers", Load::Clusters(1), true),
             ("engine_cluster::figures::engine_up", "figures", Load::Clusters(1), true),
-            (ALONE[1], "figures", Load::Alone, true),
+            ("engine_cluster::figures::engine_image", "figures", Load::Alone, true),
             ("engine_cluster::local::up", "toolkit", Load::Clusters(1), false),
             ("engine_cluster::timing::engine_delay", "containers timing", Load::Clusters(1), true),
             ("etcd::slow", "etcd", Load::Clusters(1), false),
             ("etcd::timing::forms", "etcd timing", Load::Clusters(1), false),
         ] {
             let job = jobs.iter().find(|job| job.name == name).unwrap();
-            assert_eq!((&*job.group, job.load, job.needs_engine), (group, load, needs_engine));
+            assert_eq!(
+                (&*job.group, job.load, job.marks.needs_engine),
+                (group, load, needs_engine)
+            );
         }
     }
 
@@ -549,16 +481,26 @@ mod tests {
         let others =
             Selection { except: Some("smoke".into()), ..selection(Tier::Rest, false, None) };
         let others = plan(&built(), &others).unwrap().jobs;
-        assert_eq!(jobs(Tier::Full, false, Some("smoke")).len(), SMOKE.len());
-        assert_eq!(others.len() + SMOKE.len(), jobs(Tier::Rest, false, None).len());
+        assert_eq!(jobs(Tier::Full, false, Some("smoke")).len(), 1);
+        assert_eq!(others.len() + 1, jobs(Tier::Rest, false, None).len());
     }
 
     #[test]
-    fn list_must_not_name_a_missing_test() {
-        let mut built = built();
-        built[1].list = built[1].list.replace("three_agents_join_by_tokens:", "renamed:");
-        let failure = plan(&built, &selection(Tier::Quick, false, None)).err().unwrap();
-        assert!(failure.to_string().starts_with("there is no test etcd_tls::tokens::"));
+    fn needs_decide_the_tier_unless_the_test_names_one() {
+        let quick = jobs(Tier::Quick, false, None).into_iter().filter(Job::is_test);
+        let expected = [
+            "engine::tests::engine_stops",
+            "cli::help",
+            "cli::owner",
+            "etcd::forms",
+            "bench::timing::tests::sums",
+        ];
+        assert_eq!(Vec::from_iter(quick.map(|job| job.name)), expected);
+
+        let variants = jobs(Tier::Full, true, Some("variants"));
+        let variables = Vec::from_iter(variants.iter().map(|job| (&*job.name, &job.variable)));
+        let rounds = Some(("ROUNDS".into(), "9".into()));
+        assert_eq!(variables, [("engine::tests::engine_stops", &rounds), ("life::variant", &None)]);
     }
 
     #[test]
@@ -570,10 +512,7 @@ mod tests {
         for test in tests(&built()) {
             assert!(all.contains(&test.name), "{test:?}");
         }
-        for (test, further) in long::FURTHER {
-            assert!(required.contains(*test), "{test}");
-            assert!(further.iter().all(|name| !required.contains(*name)), "{further:?}");
-        }
+        assert!(required.contains("etcd::slow") && !required.contains("life::variant"));
     }
 
     #[test]
@@ -632,7 +571,9 @@ mod tests {
     fn long_option_runs_each_timing_test_alone_with_its_limits() {
         let speed = jobs(Tier::Full, true, Some("speed"));
         assert_eq!(speed.len(), tests(&built()).iter().filter(|job| job.is_timing()).count());
-        assert!(speed.iter().all(|job| job.load == Load::Alone && job.variable.is_none()));
+        let limits = Some(("QUORATE_SPEED_LIMITS".into(), "on".into()));
+        assert!(speed.iter().all(|job| job.load == Load::Alone && job.variable == limits));
+        assert!(required(&built()).iter().all(|job| job.variable.is_none()));
     }
 
     #[test]

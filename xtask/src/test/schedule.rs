@@ -34,6 +34,8 @@ const COMMAND_LIMIT: Duration = Duration::from_mins(60);
 const NOTABLE: Duration = Duration::from_secs(1);
 /// If more tests fail, the cause is not chance, and none gets a second try.
 const SECOND_TRIES_MAX: usize = 12;
+/// The address of the engine for a test that has not asked for one. Errors show it.
+const WITHHELD_ENGINE: &str = "unix:///nowhere/mark-the-test-with-needs-a-container-engine";
 /// The file in the temporary directory that lists the required tests. A test finds it through
 /// `XTASK_REQUIRED_TESTS`.
 pub(super) const REQUIRED_TESTS: &str = "required-tests";
@@ -42,6 +44,8 @@ pub(super) const REQUIRED_TESTS: &str = "required-tests";
 pub(super) struct TestEnvironment {
     /// The agent to test. With `None`, the toolkit builds one when it needs it.
     pub(super) agent: Option<PathBuf>,
+    /// The agent that cargo has built with the tests.
+    pub(super) debug_agent: Option<PathBuf>,
     /// The etcd program of each Debian release, or the reason why it is missing. The key `None`
     /// stands for the default etcd.
     pub(super) etcds: BTreeMap<Option<&'static str>, Result<PathBuf, String>>,
@@ -107,7 +111,7 @@ async fn within_budget<'a, T, F: Future<Output = anyhow::Result<T>>>(
         let _share = match job.load {
             Load::Clusters(count) => budgets[1].acquire_many(count).await?,
             // Several of these at once would starve the clusters, and each other.
-            Load::Light if job.computes_long() => {
+            Load::Light if job.marks.is_slow => {
                 budgets[0].acquire_many(light.div_ceil(2) as u32).await?
             }
             Load::Light | Load::Alone => budgets[0].acquire().await?,
@@ -132,13 +136,13 @@ async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyho
     // shared directory, the files of one job would wake the agents of another.
     let shared = environment.temporary.path();
     let own = tempfile::Builder::new().prefix("t").rand_bytes(4).tempdir_in(shared)?;
-    command.env("TMPDIR", if job.needs_engine { shared } else { own.path() });
+    command.env("TMPDIR", if job.marks.needs_engine { shared } else { own.path() });
     let test_limit = if job.is_variant() { VARIANT_LIMIT } else { TEST_LIMIT };
     let (time, on_stop) = match job.runner {
         Runner::Tests { .. } if job.group == "machines" => {
             (COMMAND_LIMIT, OnStop::InterruptCommands)
         }
-        Runner::Tests { .. } if job.needs_engine => (test_limit, OnStop::Finish),
+        Runner::Tests { .. } if job.marks.needs_engine => (test_limit, OnStop::Finish),
         Runner::Tests { .. } => (test_limit, OnStop::Kill),
         Runner::Toolkit => (COMMAND_LIMIT, OnStop::Interrupt),
         Runner::OnEngine(_) => (COMMAND_LIMIT, OnStop::InterruptCommands),
@@ -164,7 +168,7 @@ async fn run_job(job: &Job, environment: &TestEnvironment, stop: &Stop) -> anyho
 /// Returns the outcome of a job for which the machine lacks something.
 fn cannot_run(job: &Job, environment: &TestEnvironment) -> Option<Outcome> {
     let outcome = |counts, note| Some(Outcome { counts, notes: vec![note], ..Outcome::default() });
-    if job.needs_engine && environment.engine.is_none() {
+    if job.marks.needs_engine && environment.engine.is_none() {
         let counts = if environment.requires_engine { Counts::FAILED } else { Counts::SKIPPED };
         return outcome(counts, "no container engine answers; see `cargo xtask doctor`".into());
     }
@@ -172,7 +176,7 @@ fn cannot_run(job: &Job, environment: &TestEnvironment) -> Option<Outcome> {
         let counts = if environment.is_ci { Counts::FAILED } else { Counts::SKIPPED };
         return outcome(counts, "only root can start another container engine".into());
     }
-    match (job.suite, environment.etcds.get(&job.suite)) {
+    match (job.marks.suite, environment.etcds.get(&job.marks.suite)) {
         (Some(_), Some(Err(why))) => {
             let counts = if environment.is_ci { Counts::FAILED } else { Counts::SKIPPED };
             outcome(counts, format!("no etcd: {why}"))
@@ -186,7 +190,11 @@ fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> 
     match &job.runner {
         Runner::Tests { executable, directory } => {
             command = Command::new(executable);
-            command.args(["--exact", &job.name, "--nocapture"]).current_dir(directory);
+            command.args(["--exact", &job.name, "--include-ignored", "--nocapture"]);
+            command.current_dir(directory).env("CARGO_TARGET_DIR", paths::target());
+            if let Some(agent) = &environment.debug_agent {
+                command.env("CARGO_BIN_EXE_quorate", agent);
+            }
         }
         Runner::Toolkit => {
             command = Command::new(paths::program()?);
@@ -200,21 +208,31 @@ fn command(job: &Job, environment: &TestEnvironment) -> anyhow::Result<Command> 
     }
     command.envs(environment.release.map(|release| (RELEASE_VARIABLE, release)));
     command.envs(environment.agent.iter().map(|agent| ("QUORATE_AGENT", agent)));
-    if job.needs_engine {
+    if job.marks.needs_engine {
         command.envs(environment.engine.iter().map(|address| ("DOCKER_HOST", address)));
     }
-    let etcd =
-        environment.etcds.get(&job.suite).filter(|_| !job.needs_engine || job.suite.is_some());
+    let etcd = environment
+        .etcds
+        .get(&job.marks.suite)
+        .filter(|_| !job.marks.needs_engine || job.marks.suite.is_some());
     if let Some(Ok(etcd)) = etcd {
         command.env("QUORATE_ETCD", etcd);
     }
-    if let Some(suite) = job.next_suite()
+    if let Some(suite) = job.marks.next_suite
         && let Some(Ok(etcd)) = environment.etcds.get(&Some(suite))
     {
         command.env("QUORATE_ETCD_NEXT", etcd);
     }
     command.env("XTASK_REQUIRED_TESTS", environment.temporary.path().join(REQUIRED_TESTS));
-    command.envs(job.variable);
+    command.envs(job.variable.clone());
+
+    // A test that has forgotten a need must fail here, as it would in a plain `cargo test`.
+    if job.is_test() && !job.marks.needs_engine {
+        command.env("DOCKER_HOST", WITHHELD_ENGINE);
+        if !job.marks.needs_etcd {
+            command.env_remove("QUORATE_ETCD");
+        }
+    }
     Ok(command)
 }
 
@@ -223,11 +241,40 @@ mod tests {
     use std::cell::RefCell;
 
     use super::*;
+    use crate::test::marks::Marks;
 
     fn job(load: Load, needs_engine: bool) -> Job {
-        let runner = Runner::Toolkit;
-        let name = String::new();
-        Job { group: name.clone(), name, runner, load, needs_engine, variable: None, suite: None }
+        let mut job = Job::toolkit("", "", load);
+        job.marks.needs_engine = needs_engine;
+        job
+    }
+
+    #[test]
+    fn test_gets_etcd_and_the_engine_only_if_it_asks() {
+        let environment = TestEnvironment {
+            agent: None,
+            debug_agent: None,
+            etcds: [(None, Ok("/etcd".into()))].into(),
+            release: None,
+            engine: Some("unix:///engine".into()),
+            requires_engine: false,
+            is_ci: false,
+            temporary: tempfile::tempdir().unwrap(),
+        };
+        let variable = |needs, name: &str| {
+            let runner = Runner::Tests { executable: "t".into(), directory: "/".into() };
+            let marks = Marks::parse(needs, None).unwrap();
+            let command = command(&Job { runner, marks, ..job(Load::Light, false) }, &environment);
+            let command = command.unwrap().into_std();
+            command.get_envs().find(|(key, _)| *key == name).unwrap().1.map(ToOwned::to_owned)
+        };
+        assert_eq!(variable(None, "QUORATE_ETCD"), None);
+        assert_eq!(variable(Some("needs etcd"), "QUORATE_ETCD").unwrap(), "/etcd");
+        assert_eq!(variable(Some("needs etcd"), "DOCKER_HOST").unwrap(), WITHHELD_ENGINE);
+        assert_eq!(
+            variable(Some("needs a container engine"), "DOCKER_HOST").unwrap(),
+            "unix:///engine"
+        );
     }
 
     #[tokio::test(start_paused = true)]
@@ -259,6 +306,7 @@ mod tests {
         for (requires_engine, expected) in [(false, Counts::SKIPPED), (true, Counts::FAILED)] {
             let environment = TestEnvironment {
                 agent: None,
+                debug_agent: None,
                 etcds: BTreeMap::new(),
                 release: None,
                 engine: None,

@@ -51,9 +51,9 @@ impl Visit<'_> for Habits<'_> {
                  it is no longer needed";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
-        if attribute.path().is_ident("ignore") {
+        if attribute.path().is_ident("ignore") && attribute.meta.require_name_value().is_err() {
             let message =
-                "a test that never runs; delete it, or make it fast and remove `#[ignore]`";
+                "`#[ignore]` has no reason; say what the test needs, such as \"needs etcd\"";
             self.found.push(Finding::new(&self.source.path, line, message));
         }
     }
@@ -110,7 +110,8 @@ mod tests {
                  `#[expect]` and a reason, so rustc warns when it is no longer needed",
                 )],
             ),
-            ("//! For x.\n#[test]\n#[ignore]\nfn f() {}", vec![(3, "a test that never runs")]),
+            ("//! For x.\n#[test]\n#[ignore]\nfn f() {}", vec![(3, "`#[ignore]` has no reason")]),
+            ("//! For x.\n#[test]\n#[ignore = \"needs etcd\"]\nfn f() {}", vec![]),
         ] {
             let expected: Vec<(usize, String)> =
                 expected.into_iter().map(|(line, text)| (line, text.into())).collect();

@@ -3,6 +3,7 @@
 use crate::books::support::{Book, assert_has};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_directory_and_variables_last_until_a_restart() {
     let body = r#"```console
 $ cd /etc && export A='x  y' && B=local
@@ -47,6 +48,7 @@ $ echo "$A,$PWD"
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_failed_commands_are_reported_with_their_line_and_a_hint() {
     let book = Book::new("failing", "nodes = 1", "");
     for (command, expected) in [
@@ -65,6 +67,7 @@ fn engine_failed_commands_are_reported_with_their_line_and_a_hint() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_values_that_differ_pass_after_one_accept_and_are_shown() {
     let body = "```console\n$ echo at $(date +%s) pid $$ dice $RANDOM$RANDOM; date\n```\n\
                 ```console\n$ echo checked; echo un''read\nchecked\n...\n```\n";
@@ -84,6 +87,7 @@ fn engine_values_that_differ_pass_after_one_accept_and_are_shown() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_refused_accept_keeps_the_record() {
     let body = "```console {id=a}\n$ true\n```\n```console {id=b}\n$ test 1\n```\n";
     let book = Book::new("refused", "nodes = 1", body);
@@ -95,6 +99,7 @@ fn engine_refused_accept_keeps_the_record() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_shell_on_a_node_that_is_off_is_rejected() {
     let book = Book::new("off", "nodes = 1", "```text {event=\"kill h1\"}\n```\n");
     assert_has(&book.run("shell h1", 2), &["`h1` is off since src/off.md:3", "--at ID"]);

@@ -3,6 +3,7 @@
 use crate::books::support::{Book, assert_has};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_accept_keeps_a_block_that_it_cannot_prove() {
     for (block, expected) in [
         ("}\n$ mkdir a \\\n  b", "4: the command is not complete"),
@@ -18,6 +19,7 @@ fn engine_accept_keeps_a_block_that_it_cannot_prove() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_check_names_what_it_skips_or_doubts() {
     let body = "```console\n$ A=1; su\n```\n```console\n$ : $A\n```\n```sh\nfalse\n```\n";
     let book = Book::new("a-b", "nodes = 1", body);
@@ -34,6 +36,7 @@ fn engine_check_names_what_it_skips_or_doubts() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_source_shows_listings_and_hides_steps() {
     let hidden = "```console {hide}\n$ tool >b\n```\n";
     let body = format!("{hidden}\n```ini {{file=a.conf}}\n```\n\n```console\n$ cat b\n```\n");

@@ -8,5 +8,5 @@ mod honesty;
 mod nodes;
 mod pages;
 mod publishing;
-mod support;
+pub(crate) mod support;
 mod writing;

@@ -3,6 +3,7 @@
 use crate::books::support::{Book, assert_has, run};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_root_has_usual_rights_and_files_arrive_unchanged() {
     let body = "```text {file=bytes to=/srv/bytes mode=750 owner=nobody hide}\n```\n\
         ```console\n$ stat -c '%a %U' /srv/bytes\n750 nobody\n\
@@ -23,6 +24,7 @@ fn engine_root_has_usual_rights_and_files_arrive_unchanged() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_changed_package_image_or_file_is_checked_again() {
     const PACK: &str = "mkdir -p p/DEBIAN p/srv; echo $WORD >p/srv/word; chmod -R a+rX p
         printf 'Package: app\\nVersion: 1\\nArchitecture: all\\nMaintainer: a\\nDescription: a\\n' \
@@ -55,12 +57,14 @@ fn engine_changed_package_image_or_file_is_checked_again() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_misspelt_package_is_reported_with_the_header() {
     let book = Book::new("misspelt", "packages = ['jqq']", "```console\n$ true\n```\n");
     assert_has(&book.run("accept --yes", 3), &["src/misspelt.md:1", "jqq"]);
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_systemd_needs_consent_and_starts_services_after_a_power_cut() {
     let body = "```ini {file=app.service to=/etc/systemd/system/app.service}\n```\n\
         ```console {timeout=60s}\n$ systemctl --quiet enable --now app && sync -f /etc\n```\n\

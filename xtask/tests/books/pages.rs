@@ -12,6 +12,7 @@ fn project(text: &str) -> Book {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_page_runs_in_place_and_gets_only_real_output() {
     let text = include_str!("pages/hugo.md").trim_end().replace('\n', "\r\n");
     let project = project(&text);
@@ -37,6 +38,7 @@ fn engine_page_runs_in_place_and_gets_only_real_output() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_failure_in_a_page_has_its_line() {
     for (words, body, expected) in [
         ("", "true\nfalse && true\ntrue", ["p.md:5", "exit 1 instead of 0"]),
@@ -52,6 +54,7 @@ fn engine_failure_in_a_page_has_its_line() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_finding_is_a_warning_unless_the_check_is_strict() {
     let project = project(include_str!("pages/findings.md"));
     let text = project.read("p.md");
@@ -64,6 +67,7 @@ fn engine_finding_is_a_warning_unless_the_check_is_strict() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_page_for_several_machines_runs_as_it_is_written() {
     let project = Book::empty("p");
     project.write("machines.md", include_str!("pages/machines.md"));
@@ -76,6 +80,7 @@ fn engine_page_for_several_machines_runs_as_it_is_written() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_write_and_shell_go_on_at_a_block_of_a_page() {
     let page = |last: &str| {
         format!(
@@ -106,6 +111,7 @@ fn engine_write_and_shell_go_on_at_a_block_of_a_page() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_draft_and_list_need_no_header() {
     let text = "On node2:\n```sh\nshop --peer <node1-ip>\n```\n";
     let project = project(text);
@@ -117,6 +123,7 @@ fn engine_draft_and_list_need_no_header() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_paths_that_cannot_run_are_refused() {
     let book = Book::new("paths", "nodes = 1", "```console\n$ true\n```\n");
     book.write("p.md", "# No header\n");
@@ -133,12 +140,15 @@ fn engine_paths_that_cannot_run_are_refused() {
     }
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_page_starts_and_breaks_a_cluster() {
     project(include_str!("pages/etcd.md")).run("check p.md", 0);
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_ordinary_mdbook_is_adopted_and_published() {
     let book = Book::empty("a");
     book.write("book.toml", "[book]\ntitle = 'Shop'\n");
@@ -174,6 +184,7 @@ mod long {
     use super::*;
 
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_accept_fails_if_a_strict_check_would() {
         let text = "<!-- quorate: strict = true -->\n```sh\nbusybox httpd\ncurl -s h1/none\n```\n";
         let project = project(text);
@@ -182,6 +193,7 @@ mod long {
     }
 
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_page_talks_to_real_clients() {
         let text = include_str!("pages/dialogues.md");
         project(text).run("check p.md", 0);

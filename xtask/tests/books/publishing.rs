@@ -5,6 +5,7 @@ use std::process::Command;
 use crate::books::support::{Book, PROGRAM, XTASK, assert_has, run};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_new_book_passes_the_lines_of_its_workflow() {
     let book = Book::empty("first");
     run(&mut book.shell("git init -q && quorate-book new docs"), 0);
@@ -32,6 +33,7 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
 
 /// `stored` was written by the first version that had these records. Never record it again.
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_stored_records_of_both_formats_build() {
     let book = Book::empty("stored");
     let root = concat!(env!("CARGO_MANIFEST_DIR"), "/..");
@@ -42,12 +44,12 @@ fn engine_stored_records_of_both_formats_build() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_package_has_the_program_and_its_manual() {
     let book = Book::empty("package");
     // `packaging/try` tests the agent's package. A script in its place saves the compression.
     let agent = book.path("agent");
-    let script =
-        format!("#!/bin/sh\nexec '{}' \"$@\"\n", PROGRAM.with_file_name("quorate").display());
+    let script = format!("#!/bin/sh\nexec '{}' \"$@\"\n", lab::agent_program().unwrap().display());
     std::fs::write(&agent, script).unwrap();
     let mut package = Command::new(XTASK);
     package.args(["package", "--out"]).arg(book.path("")).env("DPKG_DEB_COMPRESSOR_TYPE", "none");
@@ -58,6 +60,7 @@ fn engine_package_has_the_program_and_its_manual() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_build_runs_no_program_and_stays_in_the_repository() {
     let html = |keys: &str| format!("printf '[output.html]\\n{keys}\\n' >>book.toml");
     for (script, expected) in [
@@ -80,6 +83,7 @@ fn engine_build_runs_no_program_and_stays_in_the_repository() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_build_removes_only_its_own_files() {
     let book = Book::new("a", "nodes = 1", "");
     for out in ["nope/..", "src/site"] {

@@ -1,18 +1,16 @@
 //! A book in a temporary directory, and the program that runs it.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 pub(crate) const XTASK: &str = env!("CARGO_BIN_EXE_xtask");
 
-/// The path of `quorate-book`. The toolkit builds it for each command that needs mdBook.
-pub(crate) static PROGRAM: LazyLock<PathBuf> = LazyLock::new(|| {
-    run(Command::new(XTASK).args(["book", "preprocess", "supports", "html"]), 0);
-    Path::new(XTASK).with_file_name("quorate-book")
-});
+/// The path of `quorate-book`. It belongs to another package, so `cargo test` has not built it.
+pub(crate) static PROGRAM: LazyLock<PathBuf> =
+    LazyLock::new(|| lab::cargo::build("quorate-book", &["--workspace", "--quiet"]).unwrap());
 
 /// A book of version 2.
 pub(crate) struct Book {
@@ -67,7 +65,7 @@ impl Book {
         let mut command = Command::new("/bin/bash");
         command.args(["-ec", script]).current_dir(self.path(""));
         command.env("PATH", format!("{}:/usr/sbin:/usr/bin:/sbin:/bin", programs.display()));
-        command.env("XDG_CACHE_HOME", programs.with_file_name("authors")).env("CI", "true");
+        command.env("XDG_CACHE_HOME", lab::paths::target().join("authors")).env("CI", "true");
         command
     }
 

@@ -32,6 +32,7 @@ fn on_node(book: &Book, command: &str) -> bool {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_write_fills_new_blocks_and_keeps_text_that_changed_meanwhile() {
     let book = Book::new("writing", "nodes = 1", "```console\n$ expr 6 '*' 7\n```\n");
     let text = || book.read(&book.file());
@@ -55,6 +56,7 @@ fn engine_write_fills_new_blocks_and_keeps_text_that_changed_meanwhile() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_interrupted_run_leaves_no_container() {
     let body = "```console {timeout=80s}\n$ touch begun; sleep 80\n```\n";
     let book = Book::new("stopped", "nodes = 1", body);

@@ -17,6 +17,7 @@ fn apply(node: &Nodes, resources: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_users_and_groups() {
     let node = Nodes::one();
     accounts_come_before_their_files_and_go_after_them(&node);

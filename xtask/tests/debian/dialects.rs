@@ -92,7 +92,9 @@ const PROGRAMS: [Program; 8] = [
     },
 ];
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_programs_read_back_the_values_of_settings() {
     let count: usize = std::env::var("QUORATE_VALUES").map_or(30, |text| text.parse().unwrap());
     let node = Nodes::with_packages(&PACKAGES);

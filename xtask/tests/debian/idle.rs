@@ -28,6 +28,7 @@ const STAYS_ASLEEP: &str = "pid=$(systemctl show --value --property MainPID idle
     echo \"$after\"; test \"$before\" = \"$after\"";
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_idle_agent_never_wakes_up() {
     let node = Nodes::one();
     let first = node.run_once("", GRAPH);

@@ -19,6 +19,7 @@ fn next_down(laptop: &Servers) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_each_host_reboots_once_despite_a_killed_caller() {
     let laptop = Servers::bare(4);
     laptop.expect(VOTERS, 0, "joined as h4");
@@ -55,6 +56,7 @@ fn engine_each_host_reboots_once_despite_a_killed_caller() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_upgrade_goes_back_if_the_agent_does_not_start() {
     let laptop = Servers::bare(3);
     laptop.sh(VOTERS);
@@ -94,6 +96,7 @@ fn engine_upgrade_goes_back_if_the_agent_does_not_start() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_laptop_adds_and_removes_voters_and_loses_no_write() {
     let laptop = Servers::bare(4);
     // With fuse-overlayfs, a file of the image comes back when its replacement is deleted.
@@ -128,6 +131,7 @@ fn engine_laptop_adds_and_removes_voters_and_loses_no_write() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_add_and_remove_end_well_after_each_interruption() {
     let laptop = Servers::bare(3);
     laptop.get_etcd();
@@ -154,6 +158,7 @@ fn engine_add_and_remove_end_well_after_each_interruption() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_join_keeps_applied_files_and_hides_its_token() {
     let laptop = Servers::bare(3);
     let site = |resources: &str| {
@@ -184,6 +189,7 @@ fn engine_join_keeps_applied_files_and_hides_its_token() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_site_test_finds_a_command_without_a_guard() {
     let site = tempfile::tempdir().unwrap();
     fs::create_dir(site.path().join("tests")).unwrap();
@@ -203,12 +209,14 @@ fn engine_site_test_finds_a_command_without_a_guard() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_edits_of_manifests_are_followed() {
     let node = puppet::nodes(&["--nodes", "1", "--no-agents"]);
     puppet::run(&node, "h1", include_str!("puppet/running.sh"));
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_each_edit_ends_as_under_puppet() {
     let nodes = puppet::nodes(&["--nodes", "2", "--no-agents"]);
     let script = include_str!("puppet/edits.sh");
@@ -219,12 +227,14 @@ fn engine_each_edit_ends_as_under_puppet() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_mistakes_in_manifests_have_their_places() {
     let node = puppet::nodes(&["--nodes", "1", "--no-agents"]);
     puppet::run(&node, "h1", include_str!("puppet/mistakes.sh"));
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_site_mixes_classes_and_roles_of_yaml() {
     let site = tempfile::tempdir().unwrap();
     fs::write(site.path().join("site.yaml"), "graph: s\n").unwrap();
@@ -235,6 +245,7 @@ fn engine_site_mixes_classes_and_roles_of_yaml() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_modules_leave_the_same_state_as_under_puppet() {
     let packages = include_str!("puppet/packages").split_whitespace().collect::<Vec<_>>().join(",");
     let nodes = puppet::nodes(&["--nodes", "2", "--no-agents", "--packages", &packages]);

@@ -7,23 +7,22 @@ use crate::debian::support::Nodes;
 
 /// Runs `quorate test`, and returns its exit code and its output.
 pub(super) fn test_site(site: &Path, hosts: [&str; 2]) -> (Option<i32>, String) {
-    let toolkit = Path::new(env!("CARGO_BIN_EXE_xtask"));
-    // This command builds `quorate-book`.
-    let built = Command::new(toolkit).args(["book", "preprocess", "supports", "html"]).status();
-    assert!(built.unwrap().success());
+    let programs = crate::books::support::PROGRAM.parent().unwrap();
     // With the toolkit's cache, Debian is downloaded only once.
     let cache = tempfile::tempdir().unwrap();
-    let target = lab::paths::root().join(lab::paths::target());
+    let target = lab::paths::target();
     std::os::unix::fs::symlink(target, cache.path().join("quorate-book")).unwrap();
 
     let mut command = Command::new(lab::agent_program().unwrap());
     command.args(["test", "--allow-systemd", "--host", hosts[0], "--host", hosts[1]]).arg(site);
-    command.env("PATH", format!("{}:/usr/sbin:/usr/bin", toolkit.parent().unwrap().display()));
+    command.env("PATH", format!("{}:/usr/sbin:/usr/bin", programs.display()));
     let done = command.env("XDG_CACHE_HOME", cache.path()).output().unwrap();
     (done.status.code(), String::from_utf8([done.stdout, done.stderr].concat()).unwrap())
 }
 
+// tier: smoke
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_site_of_the_readme_passes_its_test() {
     let readme = std::fs::read_to_string(lab::paths::root().join("README.md")).unwrap();
     let graph = readme.split("```").find_map(|block| block.strip_prefix("yaml\n")).unwrap();
@@ -37,7 +36,9 @@ fn engine_site_of_the_readme_passes_its_test() {
     assert!(code == Some(0) && output.contains("verify    ok      tests/h2.sh"), "{output}");
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_node_installs_packages_from_its_repository() {
     let node = Nodes::server();
     assert_eq!(node.sh("systemctl is-system-running --wait || systemctl --failed"), "running");
@@ -57,6 +58,7 @@ fn engine_node_installs_packages_from_its_repository() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_cluster_commands_work_on_debian_nodes() {
     let nodes = Nodes::up(&["--nodes", "2", "--voters", "1"]);
     nodes.sh("systemctl is-active quorate; getent hosts h2; quorate host label h2 role=web");

@@ -31,6 +31,7 @@ fn variables(text: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_voters_survive_settings_that_stop_the_agent() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("site.yaml"), site("")).unwrap();

@@ -4,6 +4,7 @@
 use super::support::Nodes;
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_converged_server_works_despite_its_past() {
     Nodes::server().run_scripts(include_str!("prelude.sh"), "past");
 }

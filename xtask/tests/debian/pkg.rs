@@ -67,6 +67,7 @@ fn state(node: &Nodes, package: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_single_runs_change_only_declared_packages() {
     let node = node();
     nothing_asks_a_question(&node);
@@ -206,6 +207,7 @@ fn missing_root_or_apt_fails_only_pkg(node: &Nodes) {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_running_agent_keeps_packages_installed() {
     let node = node();
     script(&node, "gate", "postinst", GATE);
@@ -294,6 +296,7 @@ fn agent_upgrades_itself(node: &Nodes) {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_package_does_not_start_a_managed_service() {
     let node = Nodes::one();
     let graph = graph(&["nginx", "haproxy"]) + "  svc: [{name: nginx, state: stopped}]\n";
@@ -303,7 +306,9 @@ fn engine_package_does_not_start_a_managed_service() {
     assert_eq!(node.sh("journalctl --quiet --unit nginx"), "");
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_dnf_installs_upgrades_and_removes() {
     let node = Nodes::with_packages(&["dnf", "rpm", "createrepo-c"]);
     node.sh(r#"apt-get --yes -o Dpkg::Options::=--force-unsafe-io install dnf rpm createrepo-c

@@ -13,6 +13,7 @@ resources:
 "#;
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_server_gets_a_site_once_and_then_a_cluster() {
     let laptop = Servers::bare(1);
     laptop.write("/site/site.yaml", SITE);

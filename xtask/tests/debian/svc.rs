@@ -49,6 +49,7 @@ fn reloads(node: &Nodes) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_svc_refreshes_and_repairs_a_service() {
     let node = Nodes::one();
     add_service(&node, "app", APP);
@@ -124,6 +125,7 @@ fn killed_service_runs_again_also_after_reexec(node: &Nodes) {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_svc_reports_errors_and_cron_runs_jobs() {
     let node = Nodes::one();
     unusable_services_fail_with_the_reason(&node);

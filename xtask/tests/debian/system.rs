@@ -9,7 +9,9 @@ fn graph(resources: &str) -> String {
     format!("graph: g\nresources: {{{resources}}}\n")
 }
 
+// tier: smoke
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_system_kinds_apply_or_fail_cleanly() {
     let nodes = Nodes::one();
     kinds_need_root(&nodes);

@@ -13,7 +13,9 @@ pub(super) fn rules(demo: &Named) -> String {
     ["h1", "h2", "h3"].map(|node| meddle(demo, node, script)).concat()
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_repeated_cuts_leave_nothing_behind() {
     need_engine();
     let demo = Named::new("again");
@@ -49,7 +51,9 @@ mod timing {
     use super::*;
     use crate::engine_cluster::{assert_within, wait_for};
 
+    // tier: long
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_timed_cut_ends_after_its_command_was_killed() {
         need_engine();
         let demo = Named::new("orphan");
@@ -66,7 +70,9 @@ mod timing {
         assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     }
 
+    // tier: long
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_rejected_connection_fails_immediately() {
         need_engine();
         let demo = Named::new("reject");

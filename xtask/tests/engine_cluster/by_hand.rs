@@ -3,6 +3,7 @@
 use super::{Named, need_engine};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_example_starts_with_its_files() {
     need_engine();
     let demo = Named::new("follow");

@@ -6,7 +6,9 @@ use serde_json::Value;
 
 use super::need_engine;
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_cluster_recovers_from_a_schedule_of_faults() {
     need_engine();
     let folder = tempfile::tempdir().unwrap();
@@ -39,7 +41,9 @@ fn engine_cluster_recovers_from_a_schedule_of_faults() {
 /// With random seed 17, `chaos` kills all nodes after 3 s and then sends five deploy or rollback
 /// requests. There is no quorum, so each request waits 10 s for the store. These waits must not
 /// delay the restart of the killed nodes.
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_requests_without_a_quorum_do_not_delay_the_repair() {
     need_engine();
     let folder = tempfile::tempdir().unwrap();

@@ -52,7 +52,9 @@ fn all_healthy(start: Instant) -> bool {
 mod timing {
     use super::*;
 
+    // tier: alone
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_compose_takes_the_files_and_three_nodes_get_healthy() {
         need_engine();
         let Some(form) = compose() else {

@@ -6,6 +6,7 @@ use std::fs;
 use super::{Named, need_engine};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
     need_engine();
     let demo = Named::new("deploy");
@@ -36,7 +37,9 @@ fn engine_directory_of_this_machine_is_deployed_to_all_nodes() {
 /// Simulates a deploy with a bad firewall rule that disconnects a node. A node cannot change its
 /// own firewall, so the deploy only writes "closed" to a file. When that text appears, the test
 /// itself disconnects the node with `cluster isolate`.
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_host_that_a_deploy_cuts_off_returns_by_itself() {
     need_engine();
     let (demo, home) = (Named::new("return"), tempfile::tempdir().unwrap());
@@ -74,6 +77,7 @@ mod long {
     use super::*;
 
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_host_behind_a_slow_link_gets_a_deploy() {
         need_engine();
         let (demo, home) = (Named::new("far"), tempfile::tempdir().unwrap());

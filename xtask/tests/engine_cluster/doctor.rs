@@ -26,7 +26,9 @@ fn doctor(proxy: &Proxy) -> (Option<i32>, Vec<String>) {
     (output.status.code(), problems.map(|it| it["what"].as_str().unwrap().to_owned()).collect())
 }
 
+// tier: smoke
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_doctor_tries_nodes_and_leaves_nothing() {
     need_engine();
     let (code, problems) = doctor(&Proxy::new());
@@ -35,6 +37,7 @@ fn engine_doctor_tries_nodes_and_leaves_nothing() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_doctor_rejects_an_engine_that_cannot_run_nodes() {
     need_engine();
     let (code, problems) = doctor(&Proxy::refusing(b"POST /networks/create"));

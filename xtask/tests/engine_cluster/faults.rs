@@ -17,6 +17,7 @@ pub(super) fn routes(demo: &Named) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_cut_survives_a_restart_and_heals() {
     need_engine();
     let demo = Named::new("cut");
@@ -60,6 +61,7 @@ fn engine_cut_survives_a_restart_and_heals() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_unplugged_node_returns_at_its_old_address() {
     need_engine();
     let demo = Named::new("cable");
@@ -112,6 +114,7 @@ fn engine_unplugged_node_returns_at_its_old_address() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_timed_cut_ends_by_itself() {
     need_engine();
     let demo = Named::new("timed");
@@ -209,6 +212,7 @@ fn run_beside(id: &str, image: &str, script: &str) -> Option<(i64, String)> {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_ineffective_cut_is_undone_and_exits_with_7() {
     need_engine();
     let demo = Named::new("leak");
@@ -224,7 +228,9 @@ fn engine_ineffective_cut_is_undone_and_exits_with_7() {
     assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_ring_and_bridge_cut_distant_nodes() {
     need_engine();
     let demo = Named::new("ring");

@@ -18,7 +18,9 @@ fn bounded<T>(what: &str, seconds: f64, work: impl FnOnce() -> T) -> T {
     within(what, if quiet() { seconds } else { 2.0 * seconds }, work)
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_clusters_of_each_size_come_up_and_go_in_time() {
     need_engine();
     let demo = Named::new("size");
@@ -38,7 +40,9 @@ fn engine_clusters_of_each_size_come_up_and_go_in_time() {
     }
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_snapshot_is_saved_in_time() {
     need_engine();
     let demo = Named::new("saved");
@@ -82,7 +86,9 @@ fn forget(id: &str) {
     assert_eq!(ask("DELETE", &path, &Value::Null).unwrap().0, 200);
 }
 
+// tier: alone
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_image_is_small_and_reproducible() {
     need_engine();
     // Run `up` first, so that the measurements below do not include building the agent or locating

@@ -4,6 +4,7 @@
 use super::{Named, need_engine};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_node_volumes_are_kept_until_removed() {
     need_engine();
     let demo = Named::new("kept");

@@ -100,6 +100,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_edit_runs_after_the_blocks_before_it() {
         need_engine();
         let folder = tempfile::tempdir().unwrap();

@@ -25,6 +25,7 @@ fn processes(demo: &Named) -> usize {
     all.filter(|entry| marked(&entry.path())).count()
 }
 
+// tier: full
 #[test]
 fn a_plan_builds_nothing() {
     let demo = Named::local("plan");
@@ -45,6 +46,7 @@ fn a_plan_builds_nothing() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_plain_processes_are_a_cluster_where_no_engine_answers() {
     let demo = Named::local("plain");
     let output = run_auto(&demo, &["up", "--wait", "60s"]);
@@ -129,14 +131,12 @@ fn power(demo: &Named) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn first_program_runs_commands_and_hands_examples_over() {
-    let mut cargo = lab::paths::cargo();
-    cargo.args(["build", "--quiet", "--workspace", "--bin", "xtask-cluster"]);
-    assert!(cargo.current_dir(lab::paths::root()).status().unwrap().success());
-
+    let first = lab::cargo::build("xtask-cluster", &["--workspace", "--quiet"]).unwrap();
     let toolkit = std::path::Path::new(env!("CARGO_BIN_EXE_xtask"));
     for words in ["cluster --help", "cluster schema status", "cluster up --example nowhere"] {
-        let [part, whole] = [&toolkit.with_file_name("xtask-cluster"), toolkit]
+        let [part, whole] = [&first, toolkit]
             .map(|program| Command::new(program).args(words.split(' ')).output().unwrap());
         assert_eq!(part, whole, "{words}");
     }

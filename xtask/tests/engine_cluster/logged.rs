@@ -27,6 +27,7 @@ fn seconds(stamp: &str) -> f64 {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_logs_are_sorted_by_time() {
     need_engine();
     let demo = Named::new("logs");

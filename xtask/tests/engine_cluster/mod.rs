@@ -2,7 +2,7 @@
 //!
 //! To find leftovers, the tests query the container engine directly instead of trusting the
 //! toolkit. The name of a test that needs an engine starts with `engine_`. Without an engine,
-//! `cargo xtask test` reports these tests as skipped, and `cargo test` fails them.
+//! `cargo xtask test` reports these tests as skipped.
 
 use std::io::Write;
 use std::os::unix::net::UnixStream;
@@ -100,10 +100,10 @@ fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     eventually(|| condition().then_some(()).ok_or(what));
 }
 
-/// Whether limits on speed apply. `cargo xtask test` turns them off for a test that shares the
-/// machine. Only tests in a module named `timing` or `figures` may have such limits.
+/// Whether limits on speed apply. `cargo xtask test --long` turns them on for a test that runs
+/// alone. Only tests in a module named `timing` or `figures` may have such limits.
 fn limits_speed() -> bool {
-    std::env::var_os("QUORATE_SPEED_LIMITS").is_none_or(|value| value != "off")
+    std::env::var_os("QUORATE_SPEED_LIMITS").is_some_and(|value| value != "off")
 }
 
 /// Checks a limit on speed; see [`limits_speed`].
@@ -130,6 +130,7 @@ fn rounds(usual: u64) -> u64 {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_cluster_is_created_repaired_and_removed() {
     need_engine();
     let demo = Named::new("up");
@@ -221,6 +222,7 @@ fn copies(demo: &Named) {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_commands_files_and_logs_reach_the_nodes() {
     need_engine();
     let demo = Named::new("exec");
@@ -290,7 +292,9 @@ fn passes_input_and_tails_logs(demo: &Named) {
     assert_eq!(demo.expect(0, &["logs", "h1", "--tail", "1"]).lines().count(), 1);
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_an_interrupt_at_any_moment_of_up_leaves_nothing() {
     need_engine();
     let demo = Named::new("int");
@@ -316,7 +320,9 @@ fn engine_an_interrupt_at_any_moment_of_up_leaves_nothing() {
     }
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_gc_removes_only_leftovers_of_a_killed_up() {
     need_engine();
     let demo = Named::new("kill");
@@ -345,6 +351,7 @@ fn engine_gc_removes_only_leftovers_of_a_killed_up() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_foreign_objects_with_our_name_are_kept() {
     need_engine();
     let demo = Named::new("alien");
@@ -364,6 +371,7 @@ fn engine_foreign_objects_with_our_name_are_kept() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_only_a_missing_node_is_created_again() {
     need_engine();
     let demo = Named::new("hand");
@@ -387,6 +395,7 @@ fn engine_only_a_missing_node_is_created_again() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_only_one_command_creates_a_cluster() {
     need_engine();
     let demo = Named::new("twice");
@@ -414,6 +423,7 @@ fn engine_only_one_command_creates_a_cluster() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_clusters_created_at_once_get_different_addresses() {
     need_engine();
     let (one, two) = (Named::new("side"), Named::new("side2"));
@@ -512,13 +522,17 @@ fn delays(count: u64, most: u64) -> Vec<Duration> {
 mod timing {
     use super::*;
 
+    // tier: long
     #[test]
+    #[ignore = "slow"]
     fn without_an_engine_every_verb_says_so_at_once() {
         let slowest = slowest_verb_without_an_engine();
         assert_within("the slowest command", 1.0, slowest);
     }
 
+    // tier: long
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_up_with_nothing_to_do_ends_within_a_second() {
         need_engine();
         let demo = Named::new("idle");

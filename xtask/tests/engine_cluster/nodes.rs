@@ -12,7 +12,9 @@ fn hosts(demo: &Named, role: &str) -> Vec<String> {
     of.filter_map(|node| node["name"].as_str().map(str::to_owned)).collect()
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_added_node_replaces_a_leaving_voter() {
     need_engine();
     let demo = Named::new("node");
@@ -60,6 +62,7 @@ fn engine_added_node_replaces_a_leaving_voter() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_status_reports_nodes_out_of_memory() {
     need_engine();
     let demo = Named::new("memory");
@@ -85,7 +88,9 @@ fn engine_status_reports_nodes_out_of_memory() {
     assert!(demo.until(&["status"]).contains("  ran out of memory\n"));
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_a_cluster_shrinks_to_one_node_that_can_not_be_removed() {
     need_engine();
     let demo = Named::new("shrink");

@@ -45,7 +45,9 @@ fn comes_back(demo: &Named, outage: impl FnOnce()) {
     }
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_cluster_returns_after_a_power_cut() {
     need_engine();
     let demo = Named::new("outage");
@@ -57,6 +59,7 @@ fn engine_cluster_returns_after_a_power_cut() {
 /// This test stops every container of the machine. It runs only if `QUORATE_RESTART_ENGINE` is set
 /// to a command that restarts the container engine.
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_a_cluster_outlives_the_engine() {
     let Ok(command) = std::env::var("QUORATE_RESTART_ENGINE") else {
         return skip::always("one test restarts the engine, and needs QUORATE_RESTART_ENGINE");
@@ -77,6 +80,7 @@ mod timing {
     use super::*;
 
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_cluster_accepts_writes_while_a_node_is_dead() {
         need_engine();
         let demo = Named::new("power");

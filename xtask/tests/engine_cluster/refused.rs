@@ -64,6 +64,7 @@ fn an_engine_that_is_too_old_is_refused() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_missing_programs_are_named_with_a_solution() {
     need_engine();
     let (_, about) = ask("GET", "/version", &Value::Null).unwrap();
@@ -104,6 +105,7 @@ etcd-client busybox-static; Fedora: dnf install etcd busybox), or pass --etcd, -
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_foreign_container_with_our_name_is_kept() {
     need_engine();
     let demo = Named::new("other");
@@ -141,6 +143,7 @@ fn tags() -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_failed_up_shows_the_last_lines_of_a_node() {
     need_engine();
     let demo = Named::new("ends");
@@ -170,6 +173,7 @@ fn instead_of_nft(program: &str) -> tempfile::TempDir {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_impossible_faults_change_nothing() {
     need_engine();
     let demo = Named::new("vain");

@@ -7,6 +7,7 @@ use std::time::Instant;
 use super::{Named, need_engine};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_watched_status_restores_the_terminal() {
     need_engine();
     let demo = Named::new("watch");

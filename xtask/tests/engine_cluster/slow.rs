@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::{Named, need_engine};
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_status_waits_for_a_node_that_starts_programs_slowly() {
     need_engine();
     let demo = Named::new("slow");
@@ -18,6 +19,7 @@ fn engine_status_waits_for_a_node_that_starts_programs_slowly() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_long_wait_ends_when_the_first_node_fails() {
     need_engine();
     let demo = Named::new("founder");

@@ -5,6 +5,7 @@ use super::{Named, need_engine};
 const ETCDCTL: &str = "ETCDCTL_API=3 etcdctl --endpoints http://$(hostname):2379";
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_snapshot_starts_a_second_cluster() {
     need_engine();
     let (one, two) = (Named::new("save"), Named::new("back"));

@@ -192,6 +192,7 @@ fn gather(value: &Value, all: &mut BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_nothing_is_written_when_nothing_is_to_do() {
     need_engine();
     let demo = Named::new("wire");
@@ -207,6 +208,7 @@ fn engine_nothing_is_written_when_nothing_is_to_do() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_requests_suit_the_oldest_engine() {
     need_engine();
     let (demo, two) = (Named::new("verbs"), Named::new("verbs2"));
@@ -260,6 +262,7 @@ fn engine_requests_suit_the_oldest_engine() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_a_question_to_a_registry_is_refused_by_these_tests() {
     need_engine();
     let proxy = Proxy::new();

@@ -15,6 +15,7 @@ fn address(demo: &Named, node: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_bad_network_survives_a_restart_and_heals() {
     need_engine();
     let demo = Named::new("worn");
@@ -47,7 +48,9 @@ fn engine_bad_network_survives_a_restart_and_heals() {
     demo.until(&["status"]);
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_a_bad_network_ends_by_itself() {
     need_engine();
     let demo = Named::new("timed");
@@ -103,6 +106,7 @@ mod timing {
     }
 
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_delay_to_one_node_is_exact_and_ends() {
         need_engine();
         let demo = Named::new("late");
@@ -155,7 +159,9 @@ mod timing {
         assert_eq!(demo.expect(0, &["faults"]), "no faults\n");
     }
 
+    // tier: long
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_rate_to_one_node_does_not_limit_others() {
         need_engine();
         let demo = Named::new("slow");

@@ -4,20 +4,9 @@ use lab::paths::is_installed;
 
 use crate::machines::support::{Machine, Registry};
 
-/// Keeps a plain `cargo test` from running these tests beside each other.
-fn is_unwanted() -> bool {
-    let is_unwanted = std::env::var_os("XTASK_TEST_PROGRAM").is_none();
-    if is_unwanted {
-        lab::skip::always("run this test with: cargo xtask test --long --filter machines");
-    }
-    is_unwanted
-}
-
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_thirty_nodes_start_and_stay_healthy_while_asked() {
-    if is_unwanted() {
-        return;
-    }
     let machine = Machine::new("thirty");
     // The README's command runs the debug agent, which is the harder case.
     machine.sh("xtask cluster up --nodes 30 --voters 7 --agent \"${XTASK%/*}/quorate\"");
@@ -27,10 +16,8 @@ fn engine_thirty_nodes_start_and_stay_healthy_while_asked() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_machine_without_apt_runs_debian_nodes_and_books() {
-    if is_unwanted() {
-        return;
-    }
     let machine = Machine::new("no-apt");
     let Some(registry) = Registry::with_debian(&machine) else { return };
     // Builds `quorate-book`.
@@ -51,10 +38,8 @@ fn engine_machine_without_apt_runs_debian_nodes_and_books() {
 
 /// The new system is a container with this machine's Rust, engine, network and trusted authorities.
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
-    if is_unwanted() {
-        return;
-    }
     if !["docker", "mmdebstrap"].into_iter().all(is_installed) {
         return lab::skip::unless_ci("one test needs docker and mmdebstrap");
     }
@@ -79,11 +64,10 @@ fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
     assert!(output.contains("localhost/quorate-node:") && output.contains("3 of 3 voters"));
 }
 
+// tier: part portable
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_portable_package_runs_on_debian_12() {
-    if is_unwanted() {
-        return;
-    }
     let machine = Machine::new("portable");
     let tag = concat!("v", env!("CARGO_PKG_VERSION"));
     let output = machine.sh(&format!(r#""$CLONE/packaging/release" build {tag} files"#));
@@ -93,10 +77,8 @@ fn engine_portable_package_runs_on_debian_12() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs root, needs QEMU"]
 fn guest_with_its_own_kernel_survives_a_power_loss() {
-    if is_unwanted() {
-        return;
-    }
     let has_tools = ["qemu-system-x86_64", "mmdebstrap", "ssh"].into_iter().all(is_installed);
     if !has_tools || !nix::unistd::Uid::effective().is_root() || !cfg!(target_arch = "x86_64") {
         return lab::skip::always("one test needs root, x86-64, QEMU, mmdebstrap and ssh");
@@ -110,11 +92,10 @@ fn guest_with_its_own_kernel_survives_a_power_loss() {
     assert!(output.ends_with("the deploy is finished after a power loss\n"), "{output}");
 }
 
+// tier: part arm64
 #[test]
+#[ignore = "needs root, needs mmdebstrap"]
 fn agents_for_arm64_form_a_cluster() {
-    if is_unwanted() {
-        return;
-    }
     if !is_installed("mmdebstrap")
         || !nix::unistd::Uid::effective().is_root()
         || !cfg!(target_arch = "x86_64")
@@ -127,10 +108,8 @@ fn agents_for_arm64_form_a_cluster() {
 
 /// The stand-in for the image is a Debian 13 with the same user.
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_setup_of_the_dev_container_provides_all_tools() {
-    if is_unwanted() {
-        return;
-    }
     let output = Machine::new("dev").sh(r#"
         socket=${DOCKER_HOST:-/var/run/docker.sock}; socket=${socket#unix://}
         "$CLONE/.ci/debian-tree" trixie root.tar --variant=minbase --include=sudo \

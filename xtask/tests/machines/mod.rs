@@ -8,6 +8,7 @@ mod support;
 use support::{Machine, Registry};
 
 #[tokio::test]
+#[ignore = "needs a container engine"]
 async fn engine_node_runs_with_busybox_and_etcd_of_debian_13() {
     let etcd = lab::image::etcd_of_release("trixie").await.unwrap();
     let machine = Machine::new("trixie");
@@ -22,6 +23,7 @@ async fn engine_node_runs_with_busybox_and_etcd_of_debian_13() {
 /// The stand-in for the agent has its loader in an unusual place. Only that loader knows the folder
 /// of a library, from which the program needs a version of glibc that Debian lacks.
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_program_of_another_linux_starts_in_all_nodes() {
     let machine = Machine::new("layout");
     machine.sh(r#"mkdir loader libraries
@@ -42,6 +44,7 @@ fn engine_program_of_another_linux_starts_in_all_nodes() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_machine_without_apt_gets_programs_from_a_registry() {
     let machine = Machine::new("pull");
     let Some(registry) = Registry::with_debian(&machine) else { return };

@@ -27,7 +27,7 @@ impl Machine {
         let programs = r#"xtask() { "$XTASK" "$@"; }; book() { "${XTASK%/*}/quorate-book" "$@"; }"#;
         command.args(["-ec", &format!("{programs}\n{script}")]).current_dir(&self.folder);
         command.env("XTASK", env!("CARGO_BIN_EXE_xtask")).env("CLONE", paths::root());
-        command.env("CARGO_TARGET_DIR", paths::root().join(paths::target()));
+        command.env("CARGO_TARGET_DIR", paths::target());
         command.env("QUORATE_CLUSTER", &self.cluster).env("QUORATE_ENGINE", "docker");
         command
     }

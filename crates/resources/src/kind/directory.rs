@@ -490,6 +490,7 @@ mod tests {
 
     /// This test needs the permission to change the owner of a link.
     #[test]
+    #[ignore = "needs root"]
     fn link_of_another_user_is_reported_with_its_owner() {
         if !Uid::effective().is_root() {
             return harness::skip("some tests need root");

@@ -371,6 +371,7 @@ mod tests {
 
     /// This test needs the permission to change the owner of a link.
     #[tokio::test]
+    #[ignore = "needs root"]
     async fn input_behind_a_link_of_another_user_is_rejected() {
         if !nix::unistd::geteuid().is_root() {
             return harness::skip("some tests need root");

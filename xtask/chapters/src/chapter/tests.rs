@@ -184,6 +184,7 @@ fn file_block_has_source_node_and_target() {
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
+    // tier: repeat with PROPTEST_CASES=10000
     #[test]
     fn no_text_makes_the_reader_panic(
         text in "(```|~~~|console|yaml| |\\{|\\}|node=h1|id=a|bg=b|stop=b|file=x|exit=1|\"|\n|\\$ \

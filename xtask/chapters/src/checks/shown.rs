@@ -274,6 +274,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "slow"]
     fn additional_line_on_a_page_is_reported() {
         let mut blocks = 0;
         for page in built() {

@@ -386,6 +386,7 @@ mod tests {
 
     proptest! {
         #![proptest_config(ProptestConfig::with_cases(1_000))]
+        // tier: repeat with PROPTEST_CASES=10000
         #[test]
         fn redaction_is_idempotent(
             line in "(\\[ID1\\]|\\[|\\]|ID|x|5s|[0-9a-f]{16}|  | |é|2026-01-02T03:04:05Z){0,12}"

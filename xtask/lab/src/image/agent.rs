@@ -9,38 +9,38 @@
 //! then decides what to rebuild.
 
 use std::path::{Path, PathBuf};
-use std::process::Stdio;
 use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
 use super::sources::Given;
 use super::stamp::{self, Seen};
+use crate::cargo;
 use crate::paths::{self, Exit};
 
 /// The command that builds the debug agent. With `--workspace`, the dependencies get the same Cargo
 /// features as in the build of `xtask`, so cargo need not compile them again.
 pub(crate) const COMMAND: &str = "cargo build --workspace --bin quorate";
 const AGENT: Program =
-    Program { name: "the agent", command: COMMAND, place: "debug/quorate", memory: "agent.json" };
+    Program { name: "the agent", command: COMMAND, file: "quorate", memory: "agent.json" };
 /// The release build of the agent, which is the build of `cargo install`.
 const OPTIMISED: Program = Program {
     name: "the optimised agent",
     command: "cargo build --release --locked --package quorate --bin quorate",
-    place: "release/quorate",
+    file: "quorate",
     memory: "optimised.json",
 };
 /// The agent of the packages, with all optimisations.
 const DIST: Program = Program {
     name: "the agent for packages",
     command: "cargo build --profile dist --locked --package quorate --bin quorate",
-    place: "dist/quorate",
+    file: "quorate",
     memory: "dist.json",
 };
 const SHIM: Program = Program {
     name: "netshim, which delays packets,",
     command: "cargo build --workspace --bin netshim",
-    place: "debug/netshim",
+    file: "netshim",
     memory: "netshim.json",
 };
 
@@ -48,8 +48,8 @@ const SHIM: Program = Program {
 struct Program {
     name: &'static str,
     command: &'static str,
-    /// The path of the built program in the target folder.
-    place: &'static str,
+    /// The file name of the built program.
+    file: &'static str,
     /// The file that records the state of the sources at the last build.
     memory: &'static str,
 }
@@ -60,6 +60,8 @@ struct Memory {
     /// The path of the checkout in which the binary was built. If the target folder is copied to
     /// another checkout, the path no longer matches and the binary counts as out of date.
     root: PathBuf,
+    /// The path of the binary, as cargo has reported it.
+    program: PathBuf,
     /// The timestamps and the size of each source file and of the program.
     files: Vec<Seen>,
 }
@@ -73,7 +75,7 @@ impl Memory {
             return None;
         }
         files.extend(stamp::look(program));
-        Some(Memory { root: root.to_owned(), files })
+        Some(Memory { root: root.to_owned(), program: program.to_owned(), files })
     }
 
     fn holds(&self, root: &Path) -> bool {
@@ -133,45 +135,41 @@ impl Program {
 
     fn fresh(&self) -> Option<PathBuf> {
         let memory: Memory = stamp::read(self.memory)?;
-        memory.holds(paths::root()).then(|| self.binary())
+        memory.holds(paths::root()).then_some(memory.program)
     }
 
     async fn build(&self) -> anyhow::Result<PathBuf> {
         let began = SystemTime::now();
-        let status = tokio::process::Command::from(paths::cargo())
-            .args(self.command.split(' ').skip(1))
-            .current_dir(paths::root())
-            .env("CARGO_TARGET_DIR", paths::target())
-            .stdin(Stdio::null())
+        let command = cargo::reporting(&Vec::from_iter(self.command.split(' ').skip(1)));
+        let child = tokio::process::Command::from(command)
             .kill_on_drop(true)
-            .status()
-            .await
+            .spawn()
             .map_err(|e| Exit::error(Exit::MISSING, format!("cargo could not be started: {e}")))?;
-        if !status.success() {
+        let output = child.wait_with_output().await?;
+        if !output.status.success() {
             return Err(Exit::error(
                 Exit::FAILED,
                 format!("{} does not build: {} failed", self.name, self.command),
             ));
         }
-        if let Some(memory) = Memory::new(paths::root(), began, &self.inputs(), &self.binary()) {
+
+        let binary = cargo::built_program(self.file, &output)?;
+        if let Some(memory) = Memory::new(paths::root(), began, &inputs(&binary), &binary) {
             stamp::write(self.memory, &memory);
         }
-        Ok(self.binary())
+        Ok(binary)
     }
+}
 
-    fn binary(&self) -> PathBuf {
-        paths::target().join(self.place)
-    }
-
-    fn inputs(&self) -> Vec<PathBuf> {
-        let listed = std::fs::read_to_string(self.binary().with_extension("d")).unwrap_or_default();
-        let mut inputs = sources(&listed);
-        let shared = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml"];
-        inputs.extend(shared.map(|name| paths::root().join(name)));
-        let libraries = std::fs::read_dir(paths::root().join("crates")).into_iter().flatten();
-        inputs.extend(libraries.flatten().map(|library| library.path().join("Cargo.toml")));
-        inputs
-    }
+/// The files that a binary is built from. Cargo lists the sources beside it, for tools like this.
+fn inputs(binary: &Path) -> Vec<PathBuf> {
+    let listed = std::fs::read_to_string(binary.with_extension("d")).unwrap_or_default();
+    let mut inputs = sources(&listed);
+    let shared = ["Cargo.toml", "Cargo.lock", ".cargo/config.toml"];
+    inputs.extend(shared.map(|name| paths::root().join(name)));
+    let libraries = std::fs::read_dir(paths::root().join("crates")).into_iter().flatten();
+    inputs.extend(libraries.flatten().map(|library| library.path().join("Cargo.toml")));
+    inputs
 }
 
 /// Parses the source paths from a dependency file (`.d`) that cargo wrote. The format is
@@ -231,7 +229,8 @@ mod tests {
         let run = |root: &Path| {
             let mut cargo = paths::cargo();
             cargo.args(["run", "--quiet", "--offline"]).current_dir(root);
-            let output = cargo.env_remove("CARGO_TARGET_DIR").output().unwrap();
+            cargo.env("CARGO_TARGET_DIR", "target").env("CARGO_BUILD_BUILD_DIR", "target");
+            let output = cargo.output().unwrap();
             String::from_utf8(output.stdout).unwrap()
         };
         assert_eq!(run(&checkouts[0]), "first");

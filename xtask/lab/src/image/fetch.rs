@@ -60,7 +60,9 @@ pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
 /// The same as for [`programs`].
 pub async fn etcd_archive() -> anyhow::Result<PathBuf> {
     let etcd = etcd_of_release(SUITES[SUITES.len() - 1]).await?;
-    let target = crate::paths::target();
+    // The book names this path, so it does not follow cargo's settings.
+    let target = crate::paths::root().join("target");
+    std::fs::create_dir_all(&target)?;
     let packed = tempfile::NamedTempFile::new_in(&target)?;
     let mut tar = tokio::process::Command::new("tar");
     tar.args(["-I", "gzip -1", "-cf"]).arg(packed.path()).arg("-C").arg(etcd.with_file_name(".."));

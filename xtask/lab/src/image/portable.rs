@@ -92,7 +92,7 @@ impl Compiler {
 }
 
 fn folder() -> PathBuf {
-    paths::root().join(paths::target()).join("portable")
+    paths::target().join("portable")
 }
 
 async fn image(engine: &Engine, ui: &Ui) -> anyhow::Result<String> {

@@ -566,6 +566,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs a container engine"]
     fn engine_lab_has_files_runs_commands_and_is_removed() {
         runtime().unwrap().block_on(Engine::connect()).expect("a container engine");
         let name = format!("t-lab-{:04x}", std::process::id() & 0xffff);

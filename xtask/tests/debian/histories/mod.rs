@@ -220,9 +220,12 @@ impl History {
     }
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_no_history_locks_out_or_loses_data() {
-    let first = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let first =
+        std::env::var("QUORATE_SEED").map_or(1 + dice::seed_offset(), |seed| seed.parse().unwrap());
     let (seeds, steps) = crate::scaled((1, 7), (2, 25));
     for seed in first..first + seeds {
         let mut history = History::start(seed);

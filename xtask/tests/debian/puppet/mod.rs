@@ -20,6 +20,7 @@ pub(crate) fn run(nodes: &Nodes, host: &str, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_disk_is_as_after_puppet() {
     let node = nodes(&["--nodes", "1", "--no-agents"]);
     run(&node, "h1", include_str!("differences.sh"));

@@ -75,6 +75,7 @@ fn finish(laptop: &Servers, restore: &str, list: &str) {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_interrupted_restore_finishes_on_old_servers() {
     let laptop = cluster_with_snapshot(4);
     laptop.expect("quorate cluster restore /backup.db ssh://h3", 3, "still runs at");
@@ -99,6 +100,7 @@ fn engine_interrupted_restore_finishes_on_old_servers() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_interrupted_restore_finishes_on_new_servers() {
     let laptop = cluster_with_snapshot(7);
     let restore = "quorate cluster restore /backup.db --etcd /etcd.tgz ssh://h6 ssh://h7 ssh://h8";

@@ -43,6 +43,7 @@ fn book(words: &[&str], last: &Path) -> (bool, String) {
 
 /// The name says `engine_`, so that `quorate-book` is built before the test begins.
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_clips_play_from_files_and_without_scripts() {
     let Some(mut page) = Page::blank() else { return };
     let out = tempfile::tempdir().unwrap();
@@ -82,6 +83,7 @@ fn engine_clips_play_from_files_and_without_scripts() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_recording_changes_only_with_its_commands() {
     const CHAPTER: &str = r#"<!-- quorate: nodes = 1 -->
 # Clip

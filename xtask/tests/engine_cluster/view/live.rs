@@ -137,7 +137,9 @@ fn json(demo: &Named, arguments: &[&str]) -> Value {
     serde_json::from_slice(&demo.run(arguments).stdout).unwrap()
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_deploy_rolls_out_and_back() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
@@ -192,6 +194,7 @@ fn engine_deploy_rolls_out_and_back() {
 }
 
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_spare_fails_and_text_stays_text() {
     const GRAPH: &str = r#"
 graph: site
@@ -253,6 +256,7 @@ resources:
 }
 
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_node_thaws_although_it_froze_right_after_its_start() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
@@ -266,6 +270,7 @@ fn engine_node_thaws_although_it_froze_right_after_its_start() {
 }
 
 #[test]
+#[ignore = "needs etcd, needs Chromium"]
 fn plain_processes_cannot_be_cut_off() {
     let Some(mut page) = Page::blank() else { return };
     let demo = Named::local("t-view");
@@ -290,6 +295,7 @@ mod timing {
     use crate::engine_cluster::{limits_speed, within};
 
     #[test]
+    #[ignore = "needs a container engine, needs Chromium"]
     fn engine_election_guards_and_keyboard() {
         need_engine();
         let Some(mut page) = Page::blank() else { return };
@@ -367,7 +373,9 @@ mod timing {
         page.shows("#connection", "disconnected");
     }
 
+    // tier: long
     #[test]
+    #[ignore = "needs a container engine, needs Chromium"]
     fn engine_page_keeps_up() {
         need_engine();
         let Some(mut page) = Page::blank() else { return };

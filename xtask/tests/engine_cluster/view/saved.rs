@@ -71,6 +71,7 @@ impl Page {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn a_step_looks_the_same_however_it_is_reached() {
     let Some(mut page) = open() else { return };
     let middle = THREE.match_indices('\n').nth(THREE.lines().count() / 2).unwrap().0 + 1;
@@ -95,6 +96,7 @@ fn a_step_looks_the_same_however_it_is_reached() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn many_hosts_fit_each_screen() {
     let Some(mut page) = open() else { return };
     let phone = View { size: (390, 844), phone: true, ..DESK };
@@ -110,6 +112,7 @@ fn many_hosts_fit_each_screen() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_fits_beside_a_book_and_takes_its_theme() {
     let Some(mut page) = open() else { return };
     page.0.view(View { size: (480, 600), ..DESK }).unwrap();
@@ -122,6 +125,7 @@ fn page_fits_beside_a_book_and_takes_its_theme() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn nothing_moves_without_a_reason() {
     let Some(mut page) = open() else { return };
     page.load(THREE);
@@ -158,6 +162,7 @@ fn nothing_moves_without_a_reason() {
 
 /// With `QUORATE_BLESS=1`, this test saves the picture of the README.
 #[test]
+#[ignore = "needs Chromium"]
 fn failure_selects_its_host_and_shows_the_error() {
     let Some(mut page) = open() else { return };
     page.load(THREE);
@@ -172,6 +177,7 @@ fn failure_selects_its_host_and_shows_the_error() {
 }
 
 #[test]
+#[ignore = "needs Chromium"]
 fn page_keeps_2000_steps_and_the_sum_of_older_ones() {
     let Some(mut page) = open() else { return };
     page.load(THREE);

@@ -294,6 +294,7 @@ async fn play(seed: u64) -> (usize, bool) {
     (collected, is_good)
 }
 
+// tier: repeat with QUORATE_CASES=400
 #[tokio::test]
 async fn predicted_graphs_are_those_that_hosts_reach() {
     let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
@@ -302,7 +303,7 @@ async fn predicted_graphs_are_those_that_hosts_reach() {
         return;
     }
     let (count, mut collected, mut good) = (number("QUORATE_CASES").unwrap_or(CASES), 0, 0);
-    for seed in 0..count {
+    for seed in dice::shifted(0..count) {
         let (resources, is_good) = play(seed).await;
         collected += resources;
         good += u64::from(is_good);

@@ -427,12 +427,13 @@ fn schedules() -> std::ops::Range<u64> {
     };
     match asked("QUORATE_SCHEDULE") {
         Some(seed) => seed..seed + 1,
-        None => 0..asked("QUORATE_SCHEDULES").unwrap_or(100),
+        None => dice::shifted(0..asked("QUORATE_SCHEDULES").unwrap_or(100)),
     }
 }
 
 /// Compares the engine with the model on random combinations of locks, timeouts, rate limits,
 /// retries and sent values.
+// tier: repeat with QUORATE_SCHEDULES=1000
 #[test]
 fn random_schedules_match_the_model() {
     for seed in schedules() {

@@ -288,6 +288,7 @@ mod tests {
     /// This test needs the permission to mount. It creates its bind mount in a separate mount
     /// namespace.
     #[test]
+    #[ignore = "needs root"]
     fn bind_mount_is_not_removed() {
         if let Some(dir) = std::env::var_os(BOUND).map(PathBuf::from) {
             let mut root = Root::source(&dir).unwrap();
@@ -313,7 +314,7 @@ mod tests {
         fs::create_dir(dir.path().join("precious")).unwrap();
         fs::write(dir.path().join("precious/f"), "untouched").unwrap();
         fs::write(dir.path().join("d/other"), "").unwrap();
-        let script = "mount --bind precious d/bound && exec \"$0\" --exact \"$1\"";
+        let script = "mount --bind precious d/bound && exec \"$0\" --ignored --exact \"$1\"";
         let name = std::thread::current().name().unwrap().to_owned();
         let mut run = std::process::Command::new("unshare");
         run.args(["--mount", "sh", "-c", script]).arg(std::env::current_exe().unwrap()).arg(name);

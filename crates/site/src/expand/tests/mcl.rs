@@ -218,6 +218,7 @@ fn growing_programs_end_with_an_error() {
 proptest! {
     #![proptest_config(Config { cases: 2_000, rng_seed: RngSeed::Fixed(1), ..Config::default() })]
 
+    // tier: repeat with PROPTEST_CASES=10000
     #[test]
     fn damaged_program_gets_errors_with_places(
         places in any::<[Index; 4]>(),

@@ -16,6 +16,7 @@ fn typed(node: &str, command: &str) -> Value {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_foreign_request_runs_nothing() {
     need_engine();
     let book = book(FILE);
@@ -41,6 +42,7 @@ fn engine_foreign_request_runs_nothing() {
     assert_eq!(tour.board()["nodes"]["phase"], "absent");
 }
 
+// tier: full
 #[test]
 fn without_containers_nothing_runs() {
     let book = book(FILE);
@@ -54,6 +56,7 @@ fn without_containers_nothing_runs() {
 }
 
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_text_of_the_reader_never_runs_on_the_machine() {
     need_engine();
     let blocks = "```console {node=h1 id=a capture=WORD:(\\S+)}\n$ cat note\n...\n```\n\
@@ -77,7 +80,9 @@ fn engine_text_of_the_reader_never_runs_on_the_machine() {
     assert_eq!(std::fs::read(book.path().join("note.txt")).unwrap(), b"from the book\n");
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine"]
 fn engine_systemd_nodes_take_text_only_with_the_flag() {
     const PAGE: &str = "install-by-hand.md";
     need_engine();
@@ -93,6 +98,7 @@ fn engine_systemd_nodes_take_text_only_with_the_flag() {
 }
 
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_markup_of_a_book_or_an_output_does_nothing() {
     const OUTPUT: &str = "<img src=x onerror=stolen=location.hash><b>bold</b>";
     const MARKUP: &str = r#"<script>stolen = location.hash</script>

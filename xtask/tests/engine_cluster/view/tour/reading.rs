@@ -7,6 +7,7 @@ use super::{PAGE, Page, Tour, block, book, tour_of, xtask};
 use crate::engine_cluster::{need_engine, wait_for};
 
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_edited_export_reaches_other_hosts() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
@@ -48,6 +49,7 @@ fn engine_edited_export_reaches_other_hosts() {
 }
 
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_tabs_reloads_and_kills_leave_no_stray_nodes() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
@@ -89,6 +91,7 @@ fn engine_tabs_reloads_and_kills_leave_no_stray_nodes() {
 }
 
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_page_goes_on_after_the_reader_has_killed_its_node() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
@@ -114,7 +117,9 @@ fn engine_page_goes_on_after_the_reader_has_killed_its_node() {
     page.gets_mark(second, "differs");
 }
 
+// tier: long
 #[test]
+#[ignore = "needs a container engine, needs Chromium"]
 fn engine_all_pages_of_the_first_three_parts_pass() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
@@ -150,7 +155,9 @@ mod timing {
         block.querySelector('.run').click();
     })";
 
+    // tier: long
     #[test]
+    #[ignore = "needs a container engine, needs Chromium"]
     fn engine_output_appears_within_300_ms() {
         const ROUNDS: usize = 9;
         need_engine();

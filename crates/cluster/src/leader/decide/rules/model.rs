@@ -428,6 +428,7 @@ fn small_clusters_never_break_an_invariant() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn policies_and_zones_never_break_an_invariant() {
     let asked = std::env::var("QUORATE_HOSTS").ok().map(|text| {
         text.parse().unwrap_or_else(|_| panic!("QUORATE_HOSTS is a number, not {text}"))

@@ -183,7 +183,7 @@ fn random_schedules_of_a_cluster_violate_nothing() {
     };
     let seeds = match asked("QUORATE_SCHEDULE") {
         Some(seed) => seed..seed + 1,
-        None => 0..asked("QUORATE_SCHEDULES").unwrap_or(2_000),
+        None => dice::shifted(0..asked("QUORATE_SCHEDULES").unwrap_or(2_000)),
     };
     println!("seeds {seeds:?}");
     seeds.for_each(live);

@@ -92,6 +92,7 @@ fn any_pattern() -> impl Strategy<Value = Option<String>> {
 proptest! {
     #![proptest_config(ProptestConfig { cases: cases(), ..ProptestConfig::default() })]
 
+    // tier: repeat with QUORATE_CASES=10000
     #[test]
     fn legacy_rules_give_the_paths_of_the_model(
         name in "[ab]{1,3}|/[ab]{1,2}/?",

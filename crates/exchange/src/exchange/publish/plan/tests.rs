@@ -259,7 +259,9 @@ fn export_that_exceeds_the_room_of_its_host_is_refused() {
     assert_eq!(total, HOST_BYTES_MAX);
 }
 
+// tier: long
 #[test]
+#[ignore = "slow"]
 fn exports_of_one_host_are_limited_in_size() {
     let large = "x".repeat(15 << 20);
     let wanted: Vec<WantedExport> = (0..9).map(|n| published(&format!("f{n}"), &large)).collect();
@@ -515,6 +517,7 @@ fn of_two_kinds(names: &[(usize, usize)]) -> Vec<WantedExport> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(32))]
 
+    // tier: repeat with PROPTEST_CASES=256
     #[test]
     fn watches_that_tell_in_any_order_never_show_a_mix(
         rounds in prop::collection::vec(

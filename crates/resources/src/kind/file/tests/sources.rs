@@ -434,6 +434,7 @@ async fn tree_changed_by_others_meanwhile_ends_right() {
 
 /// This test needs the permission to change the owner of a file.
 #[tokio::test]
+#[ignore = "needs root"]
 async fn planted_link_on_the_way_does_not_redirect_writes() {
     if !nix::unistd::geteuid().is_root() {
         return harness::skip("some tests need root");

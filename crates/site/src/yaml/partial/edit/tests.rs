@@ -300,6 +300,7 @@ fn random_texts_are_mostly_valid_and_their_edits_read_alone() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
+    // tier: repeat with PROPTEST_CASES=10000
     #[test]
     fn an_edit_that_is_read_alone_gives_what_the_whole_text_gives(
         text in text(),
@@ -314,6 +315,7 @@ proptest! {
         }
     }
 
+    // tier: repeat with PROPTEST_CASES=10000
     #[test]
     fn two_changes_far_apart_are_one_edit(
         text in text(),

@@ -178,6 +178,7 @@ fn most_random_texts_that_are_right_are_read_in_pieces() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(500))]
 
+    // tier: repeat with PROPTEST_CASES=10000
     #[test]
     fn joined_pieces_equal_the_whole_text(
         text in with_edges(),
