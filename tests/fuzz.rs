@@ -40,7 +40,7 @@ fn seeds(target: &str) -> Vec<Vec<u8>> {
 
 /// The assertions are in the targets.
 #[test]
-fn each_target_passes_its_seeds() {
+fn targets_with_seeds_pass_them() {
     for seed in seeds("record") {
         record::test_input(&seed);
     }
@@ -53,12 +53,54 @@ fn each_target_passes_its_seeds() {
             run(&String::from_utf8_lossy(&seed));
         }
     }
+}
 
-    // These targets have no seeds.
-    let text = "graph: g\nresources:\n  noop: [{name: a}]\n";
-    graph::test_input(text);
-    yaml::test_input(text);
-    mode::test_input("0644");
-    sema::test_input("db:2");
-    seal::test_input(("context", b"plain", 7, 1, "text", b"bytes"));
+/// The graph files of the YAML tests are the seeds of these two targets.
+#[test]
+fn yaml_and_graph_targets_pass_the_sample_files() {
+    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/yaml");
+    let mut valid = 0;
+    let mut invalid = 0;
+    for file in folder.read_dir().unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_none_or(|extension| extension != "yaml") {
+            continue;
+        }
+
+        println!("{}", path.display());
+        let text = String::from_utf8_lossy(&std::fs::read(path).unwrap()).into_owned();
+        yaml::test_input(&text);
+        graph::test_input(&text);
+        match quorate::yaml::parse(&text).0 {
+            Some(_) => valid += 1,
+            None => invalid += 1,
+        }
+    }
+    // `graph` checks only valid files, and `yaml` mostly the messages of invalid ones.
+    assert!(valid >= 10 && invalid >= 10, "{valid} valid and {invalid} invalid files");
+}
+
+#[test]
+fn mode_and_sema_targets_pass_any_three_pieces() {
+    let pieces =
+        ["", "0", "0o", "7", "644", "8", "4294967296", "u", "=", "+", "rw", ",", ":", " ", "é"];
+    for first in pieces {
+        for second in pieces {
+            for third in pieces {
+                let text = [first, second, third].concat();
+                mode::test_input(&text);
+                sema::test_input(&text);
+            }
+        }
+    }
+}
+
+#[test]
+fn seal_target_passes_intact_and_damaged_fields() {
+    seal::test_input(("", b"", 0, 0, "", b""));
+    // The last value is long enough for a key. A key of zeros parses, but cannot encrypt.
+    seal::test_input(("context", b"plain", 0, 0, "two\nlines", &[0; 32]));
+    for position in (0..128).step_by(5) {
+        seal::test_input(("context", b"plain", position, 1, "text", &[9; 32]));
+    }
 }

@@ -35,6 +35,20 @@ impl Database {
     }
 }
 
+/// The steps of one round, which a history takes in random order. Two rounds include a restore.
+const ROUND: [fn(&mut History); 10] = [
+    History::back_up_or_restore,
+    |history| history.switch("h2"),
+    |history| history.switch("h2"),
+    History::deploy_outdated_copy,
+    History::deploy_outdated_copy,
+    History::roll_back,
+    History::roll_back,
+    History::edit,
+    History::edit,
+    History::edit,
+];
+
 struct History {
     cluster: Cluster,
     store: Etcd,
@@ -88,7 +102,23 @@ impl History {
         history.deploy(None);
         history.deploy(Some(Database::default()));
         history.judge();
+        assert_eq!(history.hosts_with_rows.len(), 2, "both hosts must have rows to lose");
         history
+    }
+
+    /// Shows that the rows are at risk, so that a history can fail: only the missing consent keeps
+    /// a site without the database from deleting them.
+    fn drop_database(&mut self) {
+        site(&self.cluster, &self.keys);
+        let refusal = self.cluster.ask(&["site", "--json"]).json();
+        let code = refusal["allow_undocmd"].as_str().expect("the deploy asks for consent");
+        self.judge();
+
+        self.cluster.ask(&["site", "--allow-undocmd", code]).exits(0);
+        for host in &self.hosts_with_rows {
+            let rows = self.cluster.path(host, "db/rows");
+            wait_for("the undo of the database", || (!rows.exists()).then_some(()));
+        }
     }
 
     fn below(&mut self, limit: usize) -> usize {
@@ -160,6 +190,10 @@ impl History {
     }
 
     fn roll_back(&mut self) {
+        while self.active.len() < 2 {
+            self.edit();
+            self.judge();
+        }
         let at = self.below(self.active.len() - 1);
         let to = self.active[at].to_string();
         self.steps.push(format!("roll back to {to}"));
@@ -199,28 +233,33 @@ impl History {
         }
     }
 
-    fn step(&mut self) {
-        match self.below(12) {
-            0 => self.back_up_or_restore(),
-            1 | 2 => self.switch("h2"),
-            3 | 4 => self.deploy_outdated_copy(),
-            5 | 6 if self.active.len() > 1 => self.roll_back(),
-            _ => self.edit(),
+    fn round(&mut self) {
+        let mut left = ROUND.to_vec();
+        while !left.is_empty() {
+            // After a consent, the next step needs new rows to lose.
+            while !self.hosts_with_rows.contains("h1") {
+                self.edit();
+                self.judge();
+                assert!(self.steps.len() < 1000, "no edit creates the database again");
+            }
+            let step = left.swap_remove(self.below(left.len()));
+            step(self);
+            self.judge();
         }
-        self.judge();
     }
 }
 
+// tier: repeat with QUORATE_LONG=1
 #[test]
+#[ignore = "needs etcd"]
 fn no_history_loses_a_row_without_consent() {
-    let first = std::env::var("QUORATE_SEED").map_or(1, |seed| seed.parse().unwrap());
+    let first =
+        std::env::var("QUORATE_SEED").map_or(1 + dice::seed_offset(), |seed| seed.parse().unwrap());
+    History::start(first).drop_database();
+
     for seed in (first..).take(support::scaled(1, 5)) {
         let mut history = History::start(seed);
-        (0..support::scaled(20, 40)).for_each(|_| history.step());
-        if !history.cluster.agents.contains_key("h2") {
-            history.switch("h2");
-            history.judge();
-        }
+        (0..support::scaled(2, 4)).for_each(|_| history.round());
         eprintln!("seed {seed}: {}", history.steps.join("; "));
     }
 }
