@@ -20,3 +20,26 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
       - run: sudo --preserve-env=RUSTUP_HOME env "PATH=$PATH" .ci/run
+
+  # A newcomer has the newest Rust, is not root, and tries cargo's own commands first.
+  stable:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v7
+        with:
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          rust: stable
+      - uses: taiki-e/install-action@v2
+        with:
+          tool: cargo-nextest
+      - name: Test without etcd and without a container engine
+        run: |
+          cargo test --locked --workspace
+          cargo nextest run --locked --workspace
+        env:
+          DOCKER_HOST: unix:///nowhere
+      # With the variable CI, the tests that need root would fail instead of being skipped.
+      - run: env --unset CI QUORATE_REQUIRE_ENGINE=1 cargo xtask test

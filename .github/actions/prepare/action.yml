@@ -1,13 +1,20 @@
 name: prepare
 description: Lets a runner of GitHub build Debian images, and gives root the runner's Rust
 
+inputs:
+  rust:
+    description: The toolchain. The default is the oldest one that Cargo.toml allows
+    required: false
+
 runs:
   using: composite
   steps:
     - shell: bash
+      env:
+        RUST: ${{ inputs.rust }}
       run: |
         # A newer clippy has other lints.
-        rust=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
+        rust=${RUST:-$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)}
         rustup toolchain install "$rust" --profile default --no-self-update
         rustup default "$rust"
         echo "RUSTUP_HOME=$(rustup show home)" >>"$GITHUB_ENV"
