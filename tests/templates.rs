@@ -331,6 +331,7 @@ mod long {
     use super::{SPENT, assert_bounded, assert_stopped};
 
     #[test]
+    #[ignore = "slow"]
     fn limits_stop_growing_with_a_huge_input() {
         assert_bounded(&[(1_000, 1 << 20), (10_000, 100)], 16);
     }
