@@ -39,6 +39,8 @@ pub(crate) struct Known {
     pub(crate) exports: Exports,
     /// Hosts that have received all of `exports` report this digest.
     pub(crate) digest: String,
+    /// The revision of the newest publisher record.
+    pub(crate) published: i64,
     /// The hosts whose exports count.
     pub(crate) present: Arc<Vec<HostName>>,
     /// The last facts of each host. An older agent has none.
@@ -64,7 +66,10 @@ impl Known {
         let hosts = hosts.map(|_| next());
         let unenforced = unenforced(&hosts);
         let mut hosts = hosts_of(hosts);
-        let roster = roster_of(export_prefixes().map(|_| next()));
+        let exchange = export_prefixes().map(|_| next());
+        let [_, publishers, ..] = &exchange;
+        let published = publishers.entries.iter().map(|it| it.revision).max().unwrap_or_default();
+        let roster = roster_of(exchange);
         let (exports, digest) = (roster.exports(), roster.digest());
         let record = |it: Entry| Some((facts::host_of(&it.key)?, FactsRecord::decode(&it.value)?));
         let facts = next().entries.into_iter().filter_map(record).collect_map();
@@ -85,6 +90,7 @@ impl Known {
             site,
             exports,
             digest,
+            published,
             present: roster.present_hosts(),
             facts,
             auth_since,

@@ -4,6 +4,7 @@
 mod asking;
 mod changing;
 mod cluster;
+mod collectors;
 mod consent;
 mod data_histories;
 mod elsewhere;
@@ -17,6 +18,7 @@ mod planning;
 mod rejecting;
 mod removing;
 mod returning;
+mod rollback_steps;
 mod sites;
 mod sizes;
 mod steps;

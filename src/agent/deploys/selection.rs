@@ -64,6 +64,12 @@ pub enum Choice {
 impl Selection {
     pub fn choose(&mut self, host: &HostName, is_paused: bool) -> Choice {
         let Some(known) = &self.known else { return Choice::Keep };
+        // A host may keep a rolled-back deploy until its step, but it never switches to one.
+        let is_over = known.of_host(host).is_some_and(|(id, record)| {
+            record.rolled_back.is_some() && self.running.as_ref().is_none_or(|it| it.id != id)
+        });
+        let finished = is_over.then(|| known.with_finished_rollbacks());
+        let known = finished.as_ref().unwrap_or(known);
         let next = if is_paused || known.of_host(host).is_some_and(|deploy| self.revives(deploy)) {
             Next::Keep
         } else {
@@ -123,14 +129,25 @@ impl Selection {
     pub(super) fn history(&self, host: &HostName, deploy: Option<&RunningDeploy>) -> History {
         let id = deploy.map(|deploy| deploy.id);
         let notices = self.known.as_ref().map(|all| consent::notices(all, host, id, &self.revoked));
-        History {
+        let mut history = History {
             running: deploy.map(|deploy| Deploy::new(deploy.id, &deploy.sha256)),
             rolled_back: self.rolled_back_deploys(),
             failed: self.failed_deploys(),
             notices: Some(notices.unwrap_or_default()),
             is_fallback: self.known.is_none(),
             allowed: self.record(deploy).and_then(|record| record.allow_undo).unwrap_or_default(),
+        };
+
+        // An agent that restarts before its step of a rollback must undo nothing yet.
+        let is_waiting = self.record(deploy).is_some_and(|record| record.rolled_back.is_some());
+        for (number, record) in self.known.iter().flat_map(Deploys::iter) {
+            if is_waiting && record.rolled_back.is_some() && !record.is_rolled_back_for(host) {
+                let deploy = Deploy::new(number, &record.sha256);
+                history.rolled_back.remove(&deploy);
+                history.failed.remove(&deploy);
+            }
         }
+        history
     }
 
     pub(super) fn accept_store(&mut self) {

@@ -47,7 +47,7 @@ pub struct Inputs {
     pub site: Arc<Site>,
     pub facts: Arc<Facts>,
     pub outputs: BTreeMap<ResourceId, String>,
-    pub(super) exports: ExportsView,
+    pub(in crate::agent) exports: ExportsView,
     /// The queries of mcl that the agent follows.
     pub(super) queries: Queries,
     pub(super) answers: Arc<Answers>,

@@ -9,6 +9,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Agent;
+use super::acks::Acks;
 use crate::agent::executor::disk_sync::DiskSync;
 use crate::agent::own_service::fallback;
 use crate::protocol::status::StoreState;
@@ -39,6 +40,7 @@ pub(super) struct Convergence {
     waits: Option<String>,
     /// When to update `waits`.
     pub(super) waits_due: Option<Instant>,
+    pub(super) acks: Acks,
 }
 
 /// The cached names of failed resources. The list is rebuilt only after a resource has run or the
@@ -71,6 +73,7 @@ impl Default for Convergence {
             failed: Mutex::default(),
             waits: None,
             waits_due: None,
+            acks: Acks::default(),
         }
     }
 }
@@ -214,6 +217,7 @@ impl Agent {
         };
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
         record.answers = Some(answers.into());
+        self.acknowledge(&mut record);
         self.exchange.publish_convergence(record.with_deploy(self.deploy_status()));
     }
 

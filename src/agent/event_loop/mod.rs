@@ -3,6 +3,7 @@
 //! Only the files of this folder see the whole [`Agent`]. Each has the handlers of one subject. The
 //! components in the folder above know neither the agent nor its loop.
 
+mod acks;
 mod apply;
 mod busy_inputs;
 mod catalog;

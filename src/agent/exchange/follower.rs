@@ -17,12 +17,12 @@ use super::tracker::{OwnRecords, Tracker};
 use super::{ExportsView, Trust, unix_now};
 use quorate_base::deadline::until;
 use quorate_base::store::Store;
-use quorate_base::store::follow::{FollowEvent, follow};
+use quorate_base::store::follow::{FollowEvent, follow, follow_quietly};
 use quorate_base::task;
-use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::roster::interest::Interest;
+use quorate_exchange::exchange::{Site, acks};
 use quorate_template::matching::ThisHost;
 
 /// The capacity of the shared queue of events. Each followed prefix also has its own queue.
@@ -78,7 +78,13 @@ impl Follower {
         let mut verdicts = self.trust.subscribe();
         let mut fetching = Fetching::new(self.store.clone());
         let mut clock = StoreClock::new(self.store.clone(), keys::presence(&me.host));
+        let mut requests = None;
         loop {
+            if !tracker.collects() {
+                requests = None;
+            } else if requests.is_none() && self.store.leases_expire() {
+                requests = Some(follow_quietly(self.store.clone(), &acks::deployer_prefix()));
+            }
             let wanted = tracker.watches();
             watches.retain(|number, _| wanted.contains_key(number));
             for (number, prefix) in wanted {
@@ -96,6 +102,9 @@ impl Follower {
                     for WatchEvent { watch, event } in events.drain(..) {
                         tracker.take(watch, event, self.store.identity());
                     }
+                }
+                Some(event) = async { requests.as_mut()?.recv().await } => {
+                    tracker.take_requests(&acks::deployer_prefix(), &event);
                 }
                 Ok(()) = self.interest.changed() => self.take_interest(&mut tracker),
                 Ok(()) = self.needs_digest.changed() => self.take_interest(&mut tracker),

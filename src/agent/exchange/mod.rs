@@ -22,6 +22,7 @@ use quorate_base::seal::PrivateKey;
 use quorate_base::store::{Store, StoreError};
 use quorate_base::task;
 use quorate_cluster::leader::writes::NameClaim;
+use quorate_exchange::exchange::acks::Request;
 use quorate_exchange::exchange::collector::AwaitedExport;
 use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::publish::plan::WantedExport;
@@ -87,6 +88,8 @@ pub struct ExportsView {
     pub waits_for: Option<String>,
     /// A message for the user, set while the exports cannot be saved.
     pub unsaved: Option<String>,
+    /// The requests for an acknowledgement whose exports are in this view, unless it is `partial`.
+    pub requests: Vec<(i64, Arc<Request>)>,
 }
 
 impl ExportsView {

@@ -475,6 +475,8 @@ impl Publisher {
                 (state.pending_since, state.busy_since) = (None, None);
                 return Ok(None);
             }
+            // Somebody waits for this acknowledgement.
+            Some((_, before, _)) if record.acks.iter().any(|ack| !before.acks.contains(ack)) => {}
             Some((_, before, at)) => {
                 let now = Instant::now();
                 let pending_since = *state.pending_since.get_or_insert(now);

@@ -17,6 +17,7 @@ use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Change, LeaseId, Snapshot};
+use quorate_exchange::exchange::acks::Requests;
 use quorate_exchange::exchange::publish::plan::{StoredExports, WantedExport};
 use quorate_exchange::exchange::records::keys::{self, Key};
 use quorate_exchange::exchange::roster::interest::Interest;
@@ -142,6 +143,7 @@ pub struct Tracker {
     parts: BTreeMap<Followed, FollowedPrefix>,
     last_number: u64,
     rules: Option<Rules>,
+    requests: Requests,
     needs_digest: bool,
     /// Whether everything that the rules need has been read once.
     started: bool,
@@ -192,6 +194,7 @@ impl Tracker {
             parts: BTreeMap::new(),
             last_number: 0,
             rules: None,
+            requests: Requests::default(),
             needs_digest: true,
             started: false,
             incomplete: BTreeMap::new(),
@@ -355,6 +358,9 @@ impl Tracker {
         }
         let turned = answered != part.answers;
         let ours = of.is_own() && (self.take_own(&prefix, &message) || turned);
+        if of == Followed::Presences {
+            self.take_requests(&prefix, &message);
+        }
         if !of.is_own() {
             match message {
                 FollowEvent::Reset(snapshot) => self.roster.replace(&prefix, snapshot),
@@ -369,6 +375,21 @@ impl Tracker {
             self.has_outage |= self.has_lost_own_lease();
             self.follow_own();
             self.has_own_news = true;
+        }
+    }
+
+    pub(super) fn collects(&self) -> bool {
+        self.rules.as_ref().is_some_and(|rules| !rules.topics.is_empty())
+    }
+
+    /// Notes the requests for an acknowledgement among the keys below `prefix`.
+    pub(super) fn take_requests(&mut self, prefix: &str, message: &FollowEvent) {
+        match message {
+            FollowEvent::Reset(all) => self.requests.replace(&self.host, prefix, &all.entries),
+            FollowEvent::Changes(batch) => {
+                batch.changes.iter().for_each(|change| self.requests.change(&self.host, change));
+            }
+            FollowEvent::Lost(_) => {}
         }
     }
 
@@ -577,6 +598,9 @@ impl Tracker {
         if self.knows_hosts() {
             new.hosts = self.roster.present_hosts();
             new.digest = self.roster.digest();
+            if self.collects() {
+                new.requests = self.requests.up_to(self.parts[&Followed::Publishers].revision);
+            }
         }
         if state == StoreState::Stale {
             new.since = Some(view.since.unwrap_or(header.saved_at));

@@ -2,6 +2,7 @@
 //! host applies the deploy only if it is configured to follow deploys. The subcommands show,
 //! preview and roll back deploys.
 
+mod collectors;
 mod consent;
 mod get;
 mod live;
@@ -81,6 +82,8 @@ Examples:
 JSON output:
   v:      version of the format (currently 1)
   newest: the number (`id`) and details (`record`) of the newest deploy
+  unfinished_rollback: only while hosts wait for their step of a rollback: its
+          `deploy`, these `hosts`, and the `command` that finishes it
   hosts:  one entry for each host, with the keys `host`, `state` and `text`,
           and `problem` if the host has a problem that `state` does not show.
           `paused` is null or describes the pause, and `drift` counts the
@@ -138,6 +141,7 @@ struct Submit {
     /// Each value is a number of hosts, or a percentage. Only online hosts on which something
     /// changes count. The values are cumulative: `1,3` deploys to one host, and then to two more.
     /// The command adds a step if the last one would bring a change that no host has tried.
+    /// A step also waits until the hosts that collect its exports have applied them.
     /// A paused host, or an older failure that the deploy does not touch, causes no rollback.
     /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
@@ -193,6 +197,18 @@ impl Output {
         Duration::from_secs(self.wait)
     }
 
+    fn must_wait_if(&self, has_steps: bool) -> Result<(), CommandError> {
+        if self.wait == 0 && has_steps {
+            let sentence =
+                "--steps cannot be used with --wait 0, because each step must wait for its hosts";
+            return Err(CommandError {
+                code: crate::cli::EXIT_USAGE,
+                sentence: sentence.to_owned(),
+            });
+        }
+        Ok(())
+    }
+
     /// Prints a line of progress, unless the output is JSON.
     fn progress(&self, text: impl std::fmt::Display) {
         if !self.json {
@@ -244,7 +260,7 @@ enum Verb {
     #[command(after_help = STATUS_HELP)]
     Status {
         /// Exit with code 6 if a host is offline, has not applied its deploy yet, or has a problem
-        /// that makes its `quorate status` fail
+        /// that makes its `quorate status` fail, or if a rollback is unfinished
         #[arg(long)]
         check: bool,
         /// Print one JSON document
@@ -343,7 +359,9 @@ async fn answer(args: Args) -> CommandResult {
         }
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
-            let fails = check && !known.states().values().all(HostState::is_healthy);
+            let is_healthy = known.states().values().all(HostState::is_healthy)
+                && known.deploys.unfinished_rollback(&known.hosts).is_none();
+            let fails = check && !is_healthy;
             Ok(Completed::text(show::status(&known, json)).with_code(if fails {
                 EXIT_HOSTS
             } else {
@@ -413,10 +431,18 @@ fn with_new(
     let (size, files) = (directory.data().len() as u64, directory.paths().count() as u64);
     let record = DeployRecord::new(directory.sha256(), size, files, by, now_seconds());
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
-    let has = follows.map(|(name, host)| (name.clone(), host.has(name, &known.deploys)));
+    // No host returns to a deploy whose rollback had not reached it yet.
+    let deploys = known.deploys.with_finished_rollbacks();
+    let has = follows.map(|(name, host)| (name.clone(), host.has(name, &deploys)));
+    let troubled_collectors = quorate_exchange::deploy::collectors::troubled(&known.hosts);
     let files_sha256 = Some(quorate_exchange::deploy::sealed::Sealed::files_sha256(directory));
-    let record =
-        DeployRecord { on, files_sha256, before: Some(known.deploys.before(has)), ..record };
+    let record = DeployRecord {
+        on,
+        files_sha256,
+        before: Some(deploys.before(has)),
+        troubled_collectors,
+        ..record
+    };
     let after = known.deploys.with([(id, record.clone())]);
     (id, record, after)
 }

@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::{consent, now_seconds};
 use crate::cli::request::table;
+use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
 use crate::fleet::deploy::secrets::NewReaders;
 use crate::fleet::known::Known;
@@ -81,6 +82,9 @@ pub(super) fn states_json(states: &BTreeMap<HostName, HostState>) -> Json {
 
 pub(super) fn status(known: &Known, json: bool) -> String {
     let (states, newest) = (known.states(), known.deploys.newest());
+    let unfinished = known.deploys.unfinished_rollback(&known.hosts);
+    let waiting = known.deploys.waiting_hosts(&known.hosts);
+    let waiting = Vec::from_iter(waiting.into_iter().map(HostName::as_str));
     if json {
         let newest = newest.map(|(id, record)| json!({"id": id, "record": record}));
         let mut hosts = states_json(&states);
@@ -88,9 +92,21 @@ pub(super) fn status(known: &Known, json: bool) -> String {
             entry["paused"] = json!(host.status().and_then(|status| status.paused.as_ref()));
             entry["drift"] = json!(host.status().map_or(0, |status| status.drift));
         }
-        return document(&json!({"v": 1, "newest": newest, "hosts": hosts}));
+        let mut status = json!({"v": 1, "newest": newest, "hosts": hosts});
+        if let Some(id) = unfinished {
+            status["unfinished_rollback"] =
+                json!({"deploy": id, "hosts": waiting, "command": rollback_command(id)});
+        }
+        return document(&status);
     }
-    let left_alone = left_alone(known);
+    let mut left_alone = left_alone(known);
+    if let Some(id) = unfinished {
+        left_alone += &format!(
+            "the rollback of deploy {id} has not reached {}; to finish it, run `{}`\n",
+            waiting.join(", "),
+            rollback_command(id)
+        );
+    }
     let Some((id, record)) = newest else {
         let why = match known.deploys.iter().next() {
             Some(_) => "all deploys were rolled back",
@@ -107,6 +123,15 @@ pub(super) fn status(known: &Known, json: bool) -> String {
     let step = step.unwrap_or_default();
     let about = format!("{step}{on}by {}, {ago} ago{message}", shown(&record.by));
     row(&format!("deploy {id}"), &about) + &self::states(&states, Some(id)) + &left_alone
+}
+
+pub(super) fn rollback_command(from: u64) -> String {
+    format!("quorate deploy rollback --from {from}")
+}
+
+/// The line for the step of a rollback with the index `at`.
+pub(super) fn rollback_step(steps: &[Vec<String>], at: usize) -> String {
+    row(&format!("back {}/{}", at + 1, steps.len()), &plain(&steps[at].join(", ")))
 }
 
 /// Lists the hosts that are paused or have drift.
@@ -277,22 +302,32 @@ pub(super) fn numbers(ids: &[u64]) -> String {
 pub(super) fn rollback_plan(
     checked: &Checked,
     ids: &[u64],
+    steps: &[Vec<String>],
     options: &super::rollback::Options,
     json: bool,
 ) -> String {
     if json {
-        return plan_document(json!({"v": 1, "rolls_back": ids}), checked, options.diff);
+        let mut document = json!({"v": 1, "rolls_back": ids});
+        if !steps.is_empty() {
+            document["steps"] = json!(steps);
+        }
+        return plan_document(document, checked, options.diff);
     }
     let groups = changes(checked, options.diff, |_| true);
-    let lines =
+    let mut lines =
         if groups.is_empty() { "nothing would change\n".to_owned() } else { change_lines(&groups) };
+    lines.extend((0..steps.len()).map(|at| rollback_step(steps, at)));
+    let mut flags = consent::flag(&checked.commands);
+    if !options.steps.is_empty() {
+        let steps = Vec::from_iter(options.steps.iter().map(ToString::to_string));
+        flags += &format!(" --steps {}", steps.join(","));
+    }
     let from = ids.last().copied().unwrap_or_default();
     let to = options.to.map(|to| format!(" {to}")).unwrap_or_default();
     format!(
-        "a rollback of deploy {}:\n{lines}to apply this plan: quorate deploy rollback \
-         --from {from}{}{to}\n",
+        "a rollback of deploy {}:\n{lines}to apply this plan: {}{flags}{to}\n",
         numbers(ids),
-        consent::flag(&checked.commands)
+        rollback_command(from)
     )
 }
 

@@ -6,6 +6,7 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
+use super::collectors::{Collected, Collectors, FinishedStep};
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
 use super::{
@@ -25,12 +26,14 @@ use crate::protocol::status::Status;
 use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_base::task;
+use quorate_exchange::deploy::collectors::Outcome;
 use quorate_exchange::deploy::consent::{ShownCommands, UndoCommand};
 use quorate_exchange::deploy::progress::{HostState, grouped};
 use quorate_exchange::deploy::rollout::Expectation;
 use quorate_exchange::deploy::{
     self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout,
 };
+use quorate_exchange::exchange::acks::Absence;
 use quorate_exchange::exchange::convergence::FAILED_MAX;
 use quorate_exchange::questions::Query;
 use quorate_resources::undo;
@@ -40,24 +43,20 @@ const ERRORS_LIMIT: std::time::Duration = std::time::Duration::from_secs(3);
 
 pub(super) async fn run(
     path: &Path,
-    mut submit: Submit,
+    submit: Submit,
     output: &Output,
     connected: &Connected,
 ) -> CommandResult {
-    if output.wait == 0 && !submit.steps.is_empty() {
-        let sentence =
-            "--steps cannot be used with --wait 0, because each step must wait for its hosts"
-                .to_owned();
-        return Err(CommandError { code: crate::cli::EXIT_USAGE, sentence });
-    }
+    output.must_wait_if(!submit.steps.is_empty())?;
     connected.announce();
     let folder = path.to_owned();
     let git = task::spawn_blocking(move || source::checkout(&folder));
-    let known = Known::read(&*connected.store).await?;
+    let mut known = Known::read(&*connected.store).await?;
     let mut source = read_source(path, &submit.on, submit.allow_incomplete, &known)?;
     submit.age_identity.iter().try_for_each(|identity| source.must_lack(identity))?;
     some_host_follows(&known, connected)?;
-    let (on, steps) = (chosen(&submit.on, &source, &known)?, std::mem::take(&mut submit.steps));
+    let on = chosen(&submit.on, &source, &known)?;
+    let steps = submit.steps.clone();
     let secrets = Secrets::of(&source, &known, &*connected.store).await?;
     let (identity, accepted) = (submit.age_identity.as_deref(), &submit.accept_new_key);
     secrets.new_readers().iter().for_each(tell);
@@ -84,10 +83,11 @@ pub(super) async fn run(
     }
     new.check_online(&known)?;
     if let Submission::Nothing(_) = new.submission(&known)? {
-        return Ok(new.apply(known).await?.answer(output));
+        return Ok(new.apply(&mut known).await?.answer(output));
     }
     let is_same = |(_, it): &(u64, &DeployRecord)| it.sha256 == new.source.directory.sha256();
-    let begun = known.deploys.newest().filter(is_same);
+    let unfinished = known.deploys.unfinished_rollback(&known.hosts);
+    let begun = known.deploys.newest().filter(is_same).filter(|(id, _)| unfinished < Some(*id));
     let depth = match steps.is_empty() {
         true => Depth::Mistakes,
         false => Depth::Steps { begun: begun.map(|(id, _)| id) },
@@ -111,7 +111,7 @@ pub(super) async fn run(
     new.commands = checked.commands;
     secrets.remember_keys(&known, &*connected.store).await?;
     if steps.is_empty() {
-        return Ok(new.apply(known).await?.answer(output));
+        return Ok(new.apply(&mut known).await?.answer(output));
     }
     let begun = begun.map(|(_, record)| record);
     if let Some(host) = begun.and_then(|begun| rollout::lost_host(begun, &known.hosts)) {
@@ -126,13 +126,22 @@ pub(super) async fn run(
     let mut tries = checked.tries;
     let targets = checked.hosts.into_iter().filter_map(|host| tries.remove_entry(&host));
     let (online, offline) = targets.partition(|(host, _)| {
-        known.hosts[host].is_reporting() && !new.expected.paused.contains(host)
+        known.hosts[host].is_reporting() && !new.expected.not_awaited.contains(host)
     });
     let stages = deploy::stages(&steps, &online, begun).map_err(failed)?;
     if stages.last() == Some(&None) {
         warn_about_untried(&online, &offline);
     }
-    new.apply_in_stages(stages).await
+    for (host, forecast) in &checked.collectors {
+        if known.hosts[host].absence() == Some(Absence::TooOld)
+            && let Some(wait) = forecast.interest.longest_wait()
+        {
+            new.expected.rule_waits.insert(host.clone(), wait);
+        }
+    }
+    let collectors =
+        Collectors::survey(&connected.store, &known, checked.collectors, begun).await?;
+    new.apply_in_stages(stages, collectors).await
 }
 
 /// Warns if the last step gives an offline host a change that no online host can try.
@@ -172,6 +181,7 @@ struct Applied {
     /// Whether this command wrote the deploy's record.
     is_new: bool,
     states: BTreeMap<HostName, HostState>,
+    collected: Collected,
     /// The errors of the failed resources, each with its host.
     errors: Vec<(HostName, String)>,
     undone: BTreeMap<HostName, Vec<ResourceId>>,
@@ -180,15 +190,15 @@ struct Applied {
 }
 
 impl Applied {
+    fn has_failed(&self) -> bool {
+        rollout::has_failed(self.id, &self.states, &self.expected) || self.collected.has_failed()
+    }
+
     fn exit_code(&self) -> u8 {
         let holds = self.states.values().any(HostState::holds_undos);
         // A paused host causes no rollback, but the deploy has not reached it.
         let waits = self.states.values().any(|state| matches!(state, HostState::Busy(_)));
-        if holds || waits || rollout::has_failed(self.id, &self.states, &self.expected) {
-            EXIT_HOSTS
-        } else {
-            0
-        }
+        if holds || waits || self.has_failed() { EXIT_HOSTS } else { 0 }
     }
 
     fn json(&self) -> Json {
@@ -207,13 +217,16 @@ impl Applied {
             };
             document["undoes"] = self.undone.iter().map(of_host).collect();
         }
+        self.collected.add_to(&mut document);
         consent::add_to(&mut document, &self.commands);
         document
     }
 
     fn text(&self) -> String {
         let errors = self.errors.iter().map(|(host, text)| (host, text.clone()));
-        show::states(&self.states, Some(self.id)) + &remote::lines(errors)
+        show::states(&self.states, Some(self.id))
+            + &self.collected.text(&self.states)
+            + &remote::lines(errors)
     }
 
     fn answer(&self, output: &Output) -> Completed {
@@ -255,7 +268,7 @@ impl NewDeploy<'_> {
         let mut rows = Vec::new();
         for host in hosts.iter().filter(|host| known.hosts[*host].online) {
             if let Some(pause) = known.hosts[host].status().and_then(|it| it.paused.as_ref()) {
-                self.expected.paused.insert(host.clone());
+                self.expected.not_awaited.insert(host.clone());
                 rows.push((host.to_string(), format!("{pause}; the steps do not wait for that")));
             }
             for name in self.expected.old_failures.get(host).iter().flat_map(|old| &old.names) {
@@ -296,10 +309,10 @@ impl NewDeploy<'_> {
     }
 
     /// Repeats the check for a changed cluster. Fails if a command is new to the user.
-    async fn check_again(&self, known: &Known) -> Result<(), CommandError> {
+    async fn check_again(&self, known: &Known) -> Result<Checked, CommandError> {
         let checked = self.check(known, Depth::Mistakes).await?;
         let Some(new) = checked.commands.iter().find(|it| !self.seen.allows(it)) else {
-            return Ok(());
+            return Ok(checked);
         };
         Err(failed(format!(
             "the cluster has changed, and {} would now run the `undocmd` of {}; read `quorate \
@@ -310,9 +323,9 @@ impl NewDeploy<'_> {
     }
 
     /// Stores the checked directory as a deploy, and waits until the target hosts have applied it.
-    async fn apply(&self, mut known: Known) -> Result<Applied, CommandError> {
+    async fn apply(&self, known: &mut Known) -> Result<Applied, CommandError> {
         let Connected { store, by, .. } = self.connected;
-        let (id, deploys) = self.store(&mut known).await?;
+        let (id, deploys) = self.store(known).await?;
         let is_new = deploys != known.deploys;
         self.output.progress(match is_new {
             true => format!("deploy {id}  stored\n"),
@@ -321,20 +334,22 @@ impl NewDeploy<'_> {
         let is_meant = |host: &&HostName| deploys.get(id).is_some_and(|one| one.is_for(host));
         let hosts = known.hosts.keys().filter(is_meant).cloned().collect();
         let states =
-            wait(store, (&known, deploys.clone()), &hosts, &self.expected, self.output.limit())
+            wait(store, (known, deploys.clone()), &hosts, &self.expected, self.output.limit())
                 .await;
         if is_new {
             writer::note_failures(&**store, &known.deploys, &known.states()).await;
             writer::note_failures(&**store, &deploys, &states).await;
         }
-        if is_new && let Err(error) = writer::clean(store, by, &known).await {
+        if is_new && let Err(error) = writer::clean(store, by, known).await {
             tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
         }
-        let errors = self.errors(&states).await.unwrap_or_default();
+        let failed = states.iter().filter(|(_, it)| matches!(it, HostState::Failed { .. }));
+        let errors = self.errors(failed.map(|(host, _)| host).collect()).await.unwrap_or_default();
         Ok(Applied {
             id,
             is_new,
             states,
+            collected: Collected::default(),
             errors,
             undone: self.undone.clone(),
             commands: self.commands.clone(),
@@ -343,14 +358,8 @@ impl NewDeploy<'_> {
     }
 
     /// Asks the failed hosts for their errors, while they still have them.
-    async fn errors(
-        &self,
-        states: &BTreeMap<HostName, HostState>,
-    ) -> Option<Vec<(HostName, String)>> {
-        let has_failed = |state: &HostState| matches!(state, HostState::Failed { .. });
-        let mut failed =
-            states.iter().filter(|(_, it)| has_failed(it)).map(|(host, _)| host).peekable();
-        failed.peek()?;
+    async fn errors(&self, failed: Vec<&HostName>) -> Option<Vec<(HostName, String)>> {
+        failed.first()?;
         let hosts = Known::read(&*self.connected.store).await.ok()?.among(failed);
         let answers = remote::ask(self.connected, &hosts, &Query::Status, None, ERRORS_LIMIT);
         let mut errors = Vec::new();
@@ -418,7 +427,11 @@ impl NewDeploy<'_> {
 
     /// Extends the deploy to more hosts, one stage at a time. If the deploy fails on a host, this
     /// method stops after that stage and undoes the deploy.
-    async fn apply_in_stages(mut self, stages: Vec<Option<Vec<String>>>) -> CommandResult {
+    async fn apply_in_stages(
+        mut self,
+        stages: Vec<Option<Vec<String>>>,
+        mut collectors: Collectors,
+    ) -> CommandResult {
         let (all, count) = (self.on.clone(), u32::try_from(stages.len()).unwrap_or(u32::MAX));
         let mut last: Option<Applied> = None;
         for (number, hosts) in (1..).zip(stages) {
@@ -428,11 +441,18 @@ impl NewDeploy<'_> {
             let hosts = self.on.as_ref().map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
             self.output.progress(last.as_ref().map(Applied::text).unwrap_or_default());
             self.output.progress(format_args!("step {number}/{count}  {hosts}\n"));
-            let applied = self.apply_stage().await.map_err(|error| match &last {
-                Some(last) => unfinished(last.id, &error),
-                None => error,
-            })?;
-            if rollout::has_failed(applied.id, &applied.states, &self.expected) {
+            let mut applied =
+                self.apply_stage(&mut collectors).await.map_err(|error| match &last {
+                    Some(last) if error.code != EXIT_HOSTS => unfinished(last.id, &error),
+                    _ => error,
+                })?;
+            if let Some(last) = last.filter(|_| self.output.json) {
+                // The one document stands for all steps.
+                for (host, outcome) in last.collected.outcomes {
+                    applied.collected.outcomes.entry(host).or_insert(outcome);
+                }
+            }
+            if applied.has_failed() {
                 return self.undo(&applied).await.map_err(|error| unfinished(applied.id, &error));
             }
             // If somebody else deploys or rolls back in the meantime, the next step must fail
@@ -448,11 +468,33 @@ impl NewDeploy<'_> {
     /// The check before the first stage is not enough, because it assumed that all target hosts get
     /// the deploy at once. With `--steps`, the hosts of later stages still publish their old
     /// exports. Collecting these old exports can cause errors.
-    async fn apply_stage(&self) -> Result<Applied, CommandError> {
-        let known = Known::read(&*self.connected.store).await?;
+    async fn apply_stage(&mut self, collectors: &mut Collectors) -> Result<Applied, CommandError> {
+        let store = &self.connected.store;
+        let mut known = Known::read(&**store).await?;
         self.check_online(&known)?;
-        self.check_again(&known).await?;
-        self.apply(known).await
+        let forecasts = &self.check_again(&known).await?.collectors;
+        for host in forecasts.keys() {
+            let is_tester = self.expected.testers.contains(&host.to_string());
+            if known.hosts[host].absence() == Some(Absence::Paused) && !is_tester {
+                self.expected.not_awaited.insert(host.clone());
+            }
+        }
+        let mut applied = self.apply(&mut known).await?;
+        if applied.has_failed() {
+            return Ok(applied);
+        }
+
+        let is_begun = |host| known.deploys.get(applied.id).is_some_and(|it| it.is_for(host));
+        let is_repeated = matches!(self.step, Some((1, _))) && applied.states.keys().any(is_begun);
+        let before = (!is_repeated).then_some(&known);
+        let step = FinishedStep { before, hosts: &applied.states, forecasts };
+        let collected = collectors.wait(store, step, self.output.limit(), true).await;
+        applied.collected = collected.map_err(|error| unfinished(applied.id, &error))?;
+        let outcomes = applied.collected.outcomes.iter();
+        let failed = outcomes.filter(|(_, it)| matches!(it, Outcome::Failed(_)));
+        let errors = self.errors(failed.map(|(host, _)| host).collect()).await;
+        applied.errors.extend(errors.unwrap_or_default());
+        Ok(applied)
     }
 
     /// Rolls back the deploy after one of its steps (`--steps`) has failed. The parameter `stage`
@@ -464,7 +506,16 @@ impl NewDeploy<'_> {
             return Err(failed("somebody else has deployed or rolled back at the same time"));
         }
         let ids = [stage.id];
-        let checked = rollback::Rollback::check(known, ids.to_vec(), self.connected).await?;
+        // A collecting host recovers only when the exports that it cannot use are gone.
+        let mut broken = stage.collected.exporters.clone();
+        for (host, state) in &stage.states {
+            if state.has_failed() && !self.expected.excuses(host, state) {
+                broken.insert(host.clone());
+            }
+        }
+        let steps = &self.submit.steps;
+        let checked =
+            rollback::Rollback::check(known, ids.to_vec(), steps, broken, self.connected).await?;
         let reason = rollback::Reason::FailedStep;
         let rollback::Finished { states, undos, .. } =
             checked.apply(reason, self.output, self.connected).await?;

@@ -20,17 +20,17 @@ use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::roster::{outline_of, outline_prefixes};
 
 /// The interval between progress lines, which list the hosts that have not finished.
-const PROGRESS: Duration = Duration::from_secs(1);
+pub(super) const PROGRESS: Duration = Duration::from_secs(1);
 /// After this time, the progress lines give a reason.
 const LONG: Duration = Duration::from_secs(15);
 /// After this time, they also go to a log. A usual deploy then prints the same on a slow machine.
-const VERY_LONG: Duration = Duration::from_mins(3);
+pub(super) const VERY_LONG: Duration = Duration::from_mins(3);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE: Duration = Duration::from_secs(5);
 /// How long the store may take for the last request, after the time limit has passed.
-const LAST_LOOK: Duration = Duration::from_secs(2);
+pub(super) const LAST_LOOK: Duration = Duration::from_secs(2);
 
-type Hosts = BTreeMap<HostName, KnownHost>;
+pub(super) type Hosts = BTreeMap<HostName, KnownHost>;
 
 /// Waits until these hosts are ready, or until `limit` has passed. Returns their last states.
 ///
@@ -52,6 +52,7 @@ pub(super) async fn wait(
     let [mut reports, mut claims, mut records] = prefixes.map(|one| follow(store.clone(), &one));
     let (mut hosts, mut tick) = (before.hosts.clone(), PROGRESS);
     let mut named_as_paused = BTreeSet::new();
+    let mut time_limit = rollout::TimeLimit::new(limit);
     loop {
         hosts.retain(|host, _| awaited.contains(host));
         let awaits_silent = start.elapsed() < SILENCE;
@@ -65,7 +66,12 @@ pub(super) async fn wait(
             states = progress::states_since(&before.hosts, &hosts, &deploys, Some(&digest));
         }
         let pending = rollout::awaited(&states, expected, awaits_silent);
-        let Some(left) = limit.checked_sub(start.elapsed()) else {
+        let judged = || states.iter().filter(|(host, state)| !expected.excuses(host, state));
+        let rule_wait = (judged().filter(|(_, state)| matches!(state, HostState::Busy(_))))
+            .filter_map(|(it, _)| hosts[it].rule_wait().or(expected.rule_waits.get(it).copied()))
+            .max()
+            .filter(|_| !judged().any(|(_, state)| state.has_failed()));
+        let Some(left) = time_limit.left(start.elapsed(), rule_wait) else {
             if limit >= LONG && states.values().any(|state| matches!(state, HostState::Busy(_))) {
                 let seconds = limit.as_secs();
                 tell(format_args!(
@@ -103,7 +109,7 @@ pub(super) async fn wait(
                 FollowEvent::Changes(new) => new.changes.iter().for_each(|one| deploys.change(one)),
                 FollowEvent::Lost(_) => {}
             },
-            () = sleep_until(start + tick.min(limit)) => {
+            () = sleep_until(start + tick) => {
                 tick += PROGRESS;
                 for (host, known) in hosts.iter().filter(|(it, _)| pending.contains(&it.as_str())) {
                     if let Some(pause) = known.status().and_then(|status| status.paused.as_ref())
@@ -136,7 +142,7 @@ fn reason(state: &HostState) -> Option<&str> {
 
 /// Updates `hosts` from one etcd watch event. A `Reset` event is a full snapshot, so the function
 /// first calls `clear` on each host to drop the old data.
-fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
+pub(super) fn update_hosts(hosts: &mut Hosts, event: FollowEvent, clear: fn(&mut KnownHost)) {
     let changes = match event {
         FollowEvent::Reset(all) => {
             hosts.values_mut().for_each(clear);

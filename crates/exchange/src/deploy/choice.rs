@@ -1,7 +1,8 @@
 //! Decides which deploy a host runs. Also decides whether a deploy may be stored, rolled back or
 //! removed.
 //!
-//! A host runs the newest deploy that targets it and has not been rolled back.
+//! A host runs the newest deploy that targets it and has not been rolled back. In a rollback in
+//! steps, a deploy counts as rolled back for a host once that host's step has begun.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -218,7 +219,7 @@ impl Deploys {
 
     /// The deploy that this host should run.
     pub fn of_host(&self, host: &HostName) -> Option<(u64, &DeployRecord)> {
-        self.iter().rfind(|(_, one)| one.rolled_back.is_none() && one.is_for(host))
+        self.iter().rfind(|(_, one)| !one.is_rolled_back_for(host) && one.is_for(host))
     }
 
     /// Whether the store has this deploy. Agents of older versions report no digest.
@@ -250,7 +251,7 @@ impl Deploys {
     /// The newest rolled-back deploy that targets this host.
     pub fn newest_rolled_back(&self, host: &HostName) -> Option<u64> {
         self.iter()
-            .rfind(|(_, one)| one.rolled_back.is_some() && one.is_for(host))
+            .rfind(|(_, one)| one.is_rolled_back_for(host) && one.is_for(host))
             .map(|(id, _)| id)
     }
 
@@ -425,7 +426,9 @@ impl Deploys {
     /// Returns the old deploys that can be removed. A deploy stays if it is in `running`, if one of
     /// `hosts` should run it, or if a rollback to a kept deploy would give it to a host.
     pub fn removable(&self, hosts: &[HostName], running: &BTreeSet<u64>) -> Vec<u64> {
-        let wanted = hosts.iter().filter_map(|host| self.of_host(host)).map(|(id, _)| id);
+        let finished = self.with_finished_rollbacks();
+        let wanted = hosts.iter().flat_map(|host| [self.of_host(host), finished.of_host(host)]);
+        let wanted = wanted.flatten().map(|(id, _)| id);
         // Also keep the newest deploy that targets all hosts: a host that joins later needs it.
         let open = || self.iter().rev().filter(|(_, one)| one.rolled_back.is_none());
         let for_all = open().find(|(_, one)| one.on.is_none()).or_else(|| open().next());

@@ -5,6 +5,7 @@
 
 pub mod accepted;
 mod choice;
+pub mod collectors;
 pub mod consent;
 pub mod contents;
 mod directory;
@@ -13,6 +14,7 @@ mod inputs;
 pub mod preview;
 pub mod progress;
 mod record;
+pub mod rollback;
 pub mod rollout;
 pub mod sealed;
 mod site_files;

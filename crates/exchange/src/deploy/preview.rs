@@ -6,6 +6,7 @@
 //! assumes that every resource succeeds.
 
 mod failures;
+mod mismatch;
 mod purge;
 
 use std::cell::LazyCell;
@@ -13,16 +14,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::mismatch::Mismatch;
 use self::purge::{Deleted, below_files, deleted};
 use super::Changes;
 use super::directory::digest;
 use crate::desired::{self, Input, Overrides, Planner};
 use crate::exchange::collector::KnownExports;
 use crate::exchange::publish::plan::WantedExport;
+use crate::exchange::roster::interest::Interest;
 use crate::exchange::{Content, Export, Exports, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{Fields, Value};
+use quorate_base::spec::{CollectRule, Fields, Value};
 use quorate_resources::graph::{self, EdgeOrigin, EdgeSpec, Graph, Program, ResourceSpec, Vertex};
 use quorate_resources::kind::file::template;
 use quorate_resources::kind::ledger;
@@ -123,6 +126,16 @@ pub struct HostPreview {
     pub problems: Vec<String>,
     /// The fields of each resource that the host begins to manage.
     pub added: Vec<(ResourceId, Fields)>,
+    /// How many more exports and rules than before the host will not apply.
+    pub new_holds: usize,
+}
+
+/// What a host fails to publish or to apply.
+#[derive(Default)]
+struct Omitted {
+    problems: Vec<String>,
+    /// The number of exports and rules that it does not apply.
+    held: usize,
 }
 
 /// The effects on one host, or the errors that would make the host reject its graph file.
@@ -162,7 +175,19 @@ impl<'s> Preview<'s> {
     pub fn problems(&self, host: &HostName) -> HostChanges {
         let (planner, program) = (&mut Planner::default(), &self.scene.hosts[host].after);
         let new = settled(planner, self.scene, host, program, &self.after, Duration::ZERO);
-        new.map(|(_, problems)| HostPreview { problems, ..HostPreview::default() })
+        let (_, Omitted { problems, held }) = new?;
+        let limits_drops = |rule: &CollectRule| matches!(rule, CollectRule::Full(rule) if rule.expect.max_drop.is_some());
+        // The result of a guard depends on what the host has collected before.
+        if held > 0 || self.interest(host).rules().iter().any(limits_drops) {
+            let HostPreview { problems, new_holds, .. } = self.changes(host)?;
+            return Ok(HostPreview { problems, new_holds, ..HostPreview::default() });
+        }
+        Ok(HostPreview { problems, ..HostPreview::default() })
+    }
+
+    /// The rules that a host has after the deploy.
+    pub fn interest(&self, host: &HostName) -> Interest {
+        Interest::of(&self.scene.hosts[host].after.collect, this_host(&self.scene.site, host))
     }
 }
 
@@ -265,16 +290,15 @@ fn host_changes(
     // If the old graph file has errors, the host never ran it. Use an empty graph as the old graph
     // in that case.
     let compile_old = |planner: &mut Planner| {
-        settled(planner, scene, host, &programs.before, before, Duration::ZERO)
-            .unwrap_or_default()
-            .0
+        settled(planner, scene, host, &programs.before, before, Duration::ZERO).unwrap_or_default()
     };
     // Only collect rules make the new graph depend on the old one.
     let collects = !(programs.before.collect.is_empty() && programs.after.collect.is_empty());
-    let old = collects.then(|| compile_old(&mut planner));
-    let (new, mut problems) = settled(&mut planner, scene, host, &programs.after, after, LATER)?;
+    let (old, earlier) = collects.then(|| compile_old(&mut planner)).unzip();
+    let (new, Omitted { mut problems, held }) =
+        settled(&mut planner, scene, host, &programs.after, after, LATER)?;
     let old = old.or_else(|| graph::amend(&new, &edited(programs)?));
-    let old = old.unwrap_or_else(|| compile_old(&mut Planner::default()));
+    let old = old.unwrap_or_else(|| compile_old(&mut Planner::default()).0);
     problems.extend(below_files(&new));
     let removed: BTreeSet<&ResourceId> =
         planner.collected().iter().filter(|one| one.gone).map(|one| &one.id).collect();
@@ -282,7 +306,8 @@ fn host_changes(
     let added = new.vertices.values().filter(|vertex| !old.vertices.contains_key(&vertex.id));
     let added = added.map(|vertex| (vertex.id.clone(), vertex.fields.clone())).collect();
     let changes = differences([&old, &new], &removed, &me, &scene.inputs);
-    Ok(HostPreview { changes, problems, added })
+    let new_holds = held.saturating_sub(earlier.unwrap_or_default().held);
+    Ok(HostPreview { changes, problems, added, new_holds })
 }
 
 /// The old versions of the resources that differ, if both programs have the same resources and
@@ -317,7 +342,7 @@ fn settled(
     program: &Arc<Program>,
     exports: &[Arc<Export>],
     mut now: Duration,
-) -> Result<(Arc<Graph>, Vec<String>), Vec<Diagnostic>> {
+) -> Result<(Arc<Graph>, Omitted), Vec<Diagnostic>> {
     let me = this_host(&scene.site, host);
     let (site, overrides) = (&scene.site, &Overrides::default());
     let known = KnownExports { now: true, once: true };
@@ -332,7 +357,9 @@ fn settled(
     }
     let own = desired::exports(program, &me, &site.policy).into_iter();
     let collected = plan.messages.into_iter().filter(|_| plan.problems.count > 0);
-    Ok((plan.graph, own.filter_map(|export| export.problem).chain(collected).collect()))
+    let problems = own.filter_map(|export| export.problem).chain(collected).collect();
+    let held = plan.problems.count.saturating_sub(plan.problems.template_failures.len());
+    Ok((plan.graph, Omitted { problems, held }))
 }
 
 fn differences(
@@ -471,7 +498,7 @@ mod tests {
     use super::*;
     use quorate_site::yaml;
 
-    fn host(name: &str) -> HostName {
+    pub(super) fn host(name: &str) -> HostName {
         HostName::parse(name).unwrap()
     }
 
@@ -480,7 +507,7 @@ mod tests {
         Arc::new(program.unwrap_or_else(|| panic!("{found:?}")))
     }
 
-    fn scene(hosts: &[(&str, &str, &str)]) -> Scene {
+    pub(super) fn scene(hosts: &[(&str, &str, &str)]) -> Scene {
         let one = |(name, before, after): &(&str, &str, &str)| {
             (host(name), Programs { before: program(before), after: program(after) })
         };

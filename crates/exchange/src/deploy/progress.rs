@@ -1,6 +1,7 @@
 //! Describes how far each host has got in applying its deploy.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::choice::Deploys;
 use crate::exchange::convergence::{
@@ -8,6 +9,7 @@ use crate::exchange::convergence::{
 };
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, Lenient, counted, shown, shown_up_to};
+use quorate_base::spec::rule::Wait;
 
 /// A host's state according to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -59,6 +61,11 @@ impl KnownHost {
     /// What the host has reported about its deploy.
     pub fn status(&self) -> Option<&DeployStatus> {
         self.record.as_ref()?.deploy.as_ref()
+    }
+
+    /// If the `wait` of a rule delays a change now: the longest such delay.
+    pub fn rule_wait(&self) -> Option<Duration> {
+        Some(Duration::from_secs(self.record.as_ref()?.rule_wait?).min(Wait::MAX))
     }
 
     /// Whether the host has reported its state without a digest of the exports.

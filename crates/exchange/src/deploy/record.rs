@@ -50,7 +50,7 @@ pub struct DeployRecord {
     /// The state of the git checkout, if the directory is in one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub git: Option<Checkout>,
-    /// Set when the deploy was rolled back. No host runs it from then on.
+    /// Set when the deploy was rolled back. No host switches to it from then on.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<RolledBack>,
     /// The value of `--return-after`, in seconds. See [`DeployRecord::return_limit`].
@@ -79,6 +79,10 @@ pub struct DeployRecord {
     /// The `undocmd`s that the user has seen. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undocmds: Option<ShownCommands>,
+    /// The collecting hosts that had a problem before this deploy. When an interrupted rollout
+    /// continues, the problems of all others count as new.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub troubled_collectors: BTreeSet<String>,
 }
 
 /// The deploy that each host had at one moment. The number 0 stands for no deploy.
@@ -121,6 +125,10 @@ pub struct RolledBack {
     /// one lists them. Records of older versions lack it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undocmds: Option<ShownCommands>,
+    /// The hosts of each step that has not begun. They keep the deploy until then. Older agents
+    /// ignore this, and go back at once.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub later: Vec<Vec<String>>,
 }
 
 /// The deploy that a host runs.
@@ -156,6 +164,7 @@ impl DeployRecord {
             allow_undo: None,
             optional_digests: true,
             undocmds: None,
+            troubled_collectors: BTreeSet::new(),
         }
     }
 

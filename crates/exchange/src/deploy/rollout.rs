@@ -2,6 +2,7 @@
 //! step.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use super::progress::{HostState, KnownHost};
 use super::{Changes, DeployRecord, Deploys, Refused, Submission};
@@ -36,6 +37,10 @@ pub fn submission(
             is_ahead && host.follows() && new.is_for(name)
         })
     };
+    // The same holds for a host that an unfinished rollback has left on a later deploy.
+    let is_left = deploys.waiting_hosts(hosts).into_iter().any(|host| new.is_for(host));
+    let is_outrun =
+        |id| is_outrun(id) || (is_left && deploys.unfinished_rollback(hosts) > Some(id));
     match deploys.submit(&new.sha256, new.on.as_deref(), after)? {
         Submission::Nothing(id) | Submission::Extend(id, _) if is_outrun(id) || is_retried(id) => {
             Ok(Submission::Store)
@@ -88,15 +93,17 @@ pub struct Expectation {
     /// The hosts that must converge in this step.
     pub testers: Vec<String>,
     pub old_failures: BTreeMap<HostName, OldFailures>,
-    /// The hosts that were paused before the first step.
-    pub paused: BTreeSet<HostName>,
+    /// The hosts that may stay busy, such as those that were paused before the first step.
+    pub not_awaited: BTreeSet<HostName>,
+    /// The longest `wait` of a rule on each host whose agent is too old to report it.
+    pub rule_waits: BTreeMap<HostName, Duration>,
 }
 
 impl Expectation {
     /// Whether the state of a host is older than the rollout, and says nothing about its deploy.
     pub fn excuses(&self, host: &HostName, state: &HostState) -> bool {
         match state {
-            HostState::Busy(_) => self.paused.contains(host),
+            HostState::Busy(_) => self.not_awaited.contains(host),
             HostState::Failed { count, names } => self.old_failures.get(host).is_some_and(|old| {
                 // A host names only its first failures.
                 let may_hide_new = names.len() >= FAILED_MAX && *count > old.count;
@@ -104,6 +111,35 @@ impl Expectation {
             }),
             _ => false,
         }
+    }
+}
+
+/// The time limit of a wait. Its clock stands still while the `wait` of a rule delays a host.
+#[derive(Clone, Copy, Debug)]
+pub struct TimeLimit {
+    limit: Duration,
+    extension: Duration,
+    /// The arguments of the last call of [`TimeLimit::left`].
+    elapsed: Duration,
+    rule_wait: Option<Duration>,
+}
+
+impl TimeLimit {
+    pub fn new(limit: Duration) -> Self {
+        TimeLimit { limit, extension: Duration::ZERO, elapsed: Duration::ZERO, rule_wait: None }
+    }
+
+    /// The time that is left. `rule_wait` is the longest delay among the rules that wait now. It
+    /// bounds the extension, because exports that keep changing let a rule wait again and again.
+    pub fn left(&mut self, elapsed: Duration, rule_wait: Option<Duration>) -> Option<Duration> {
+        if let Some(longest) = self.rule_wait {
+            // The last export of a step may just miss one delay, and start another.
+            let room = (longest * 2).saturating_sub(self.extension);
+            self.extension += elapsed.saturating_sub(self.elapsed).min(room);
+        }
+        self.elapsed = elapsed;
+        self.rule_wait = rule_wait;
+        self.limit.saturating_add(self.extension).checked_sub(elapsed)
     }
 }
 
@@ -220,6 +256,17 @@ mod tests {
         ] {
             let states = [(name(host), HostState::Failed { count, names: names(letters) })].into();
             assert_eq!(has_failed(2, &states, &expected), fails, "{states:?}");
+        }
+    }
+
+    #[test]
+    fn time_limit_stands_still_for_a_rule_but_not_for_ever() {
+        let seconds = Duration::from_secs;
+        let mut limit = TimeLimit::new(seconds(5));
+        for (now, waits, left) in
+            [(1, true, Some(4)), (11, false, Some(4)), (13, true, Some(2)), (26, true, None)]
+        {
+            assert_eq!(limit.left(seconds(now), waits.then_some(seconds(10))), left.map(seconds));
         }
     }
 

@@ -53,6 +53,16 @@ impl FromStr for Step {
     }
 }
 
+impl std::fmt::Display for Step {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            Step::Count(count) => write!(f, "{count}"),
+            Step::Percent(percent) => write!(f, "{percent}%"),
+            Step::All => f.write_str("all"),
+        }
+    }
+}
+
 /// The changes that a deploy brings to a host. Hosts have the same text for the same change.
 pub type Changes = BTreeSet<String>;
 

@@ -5,10 +5,11 @@
 //! host also reports a digest of the exports that it has received. A host that collects nothing
 //! need not follow the exports, and then has no digest.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use super::acks::Ack;
 use super::records::set_sum::Sum;
 use crate::questions::Answers;
 use quorate_base::ident::{HostName, Lenient, shown, shown_up_to};
@@ -36,6 +37,16 @@ pub struct ConvergenceRecord {
     /// Whether the agent answers questions. Absent for agents that are too old for that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub answers: Answers,
+    /// The topics of the host's collect rules. Absent for agents that are too old to acknowledge
+    /// exports, and to wait for their step of a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collects: Option<BTreeSet<String>>,
+    /// The answers to the requests that are in the store now.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub acks: Vec<Ack>,
+    /// Set while the `wait` of a rule delays a change: the longest such delay, in seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rule_wait: Option<u64>,
 }
 
 /// The time in which an agent changes nothing, after `quorate pause`.
@@ -157,6 +168,9 @@ impl ConvergenceRecord {
             converged,
             deploy: None,
             answers: None,
+            collects: None,
+            acks: Vec::new(),
+            rule_wait: None,
         }
     }
 

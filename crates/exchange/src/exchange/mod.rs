@@ -4,6 +4,7 @@
 //! resources ([`collector`]). These modules do no input or output: callers read the store and the
 //! clock. An invalid record from one host never stops another host's agent.
 
+pub mod acks;
 pub mod collector;
 pub mod convergence;
 mod export;

@@ -7,6 +7,7 @@ mod gather;
 mod parallel;
 mod parts;
 mod returns;
+mod rules;
 mod undos;
 mod warnings;
 
@@ -28,6 +29,7 @@ use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, UndoWhen};
 use quorate_base::store::Store;
+use quorate_exchange::deploy::collectors::Forecasts;
 use quorate_exchange::deploy::consent::UndoCommand;
 use quorate_exchange::deploy::preview::{
     self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
@@ -60,6 +62,8 @@ pub(crate) struct Checked {
     pub(crate) tries: BTreeMap<HostName, Changes>,
     /// Filled for [`Depth::Steps`].
     pub(crate) old_failures: BTreeMap<HostName, OldFailures>,
+    /// The hosts that have collect rules afterwards.
+    pub(crate) collectors: Forecasts,
     /// The deploys whose files are damaged.
     pub(crate) damaged: BTreeSet<u64>,
     /// The host that undoes the most resources, and their number.
@@ -152,6 +156,8 @@ pub(crate) enum Depth {
     Steps {
         begun: Option<u64>,
     },
+    /// Both comparisons, for a rollback in steps.
+    ChangesAndSteps,
 }
 
 /// The deploys of a host before and after the change.
@@ -177,10 +183,9 @@ pub(crate) async fn check(
     let needed = |(host, switch): (&&HostName, &Switch)| {
         let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
         let records = |id: &u64| known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some());
-        [
-            switch.before.filter(|id| records(id) || gets_none || change.depth != Depth::Mistakes),
-            switch.after,
-        ]
+        // New rules meet old exports, and guards remember them.
+        let compares = change.depth != Depth::Mistakes || !known.exports.is_empty();
+        [switch.before.filter(|id| records(id) || gets_none || compares), switch.after]
     };
     let parts = |id: u64, directory, local| {
         let users = switches.iter().filter(|switch| needed(*switch).contains(&Some(id)));
@@ -285,7 +290,12 @@ fn compare(
     let (mut problems, mut today) = (Vec::new(), None);
     let mut forgotten = undos::Forgotten::default();
     let with_placeholders = LazyCell::new(|| gather::kinds_with_placeholders(&scene));
-    for (host, result) in previews(&scene, change.depth) {
+    let preview = Preview::of(&scene);
+    let results = previews(&preview, &scene, change.depth);
+    checked.collectors = rules::forecasts(&preview, &results);
+    let mismatches =
+        rules::note_mismatches(&preview, &mut checked.collectors, change.new.is_some());
+    for (host, result) in results {
         let Switch { before, after, is_target } = switches[&host];
         let [old, new] = [before, after].map(|id| deploys.get(&id?)?.of_host(&host));
         let fates = old
@@ -296,7 +306,7 @@ fn compare(
             forgotten.add(old, new);
         }
         match (result, new) {
-            (Ok(HostPreview { mut changes, problems: texts, added }), part) => {
+            (Ok(HostPreview { mut changes, problems: texts, added, .. }), part) => {
                 let part = part.filter(|_| is_target && change.new.is_some());
                 let program = &scene.hosts[&host].after;
                 for text in texts {
@@ -321,9 +331,14 @@ fn compare(
             (Err(_), None) => {}
         }
     }
-    if matches!(change.depth, Depth::Steps { .. }) {
-        let new = change.new.and_then(|(id, _)| deploys.get(&id));
-        scene.signatures = new.map(|parts| parts.signatures(known)).unwrap_or_default();
+    if matches!(change.depth, Depth::Steps { .. } | Depth::ChangesAndSteps) {
+        for (id, parts) in deploys {
+            let gets_it = |switch: &Switch| switch.is_target && switch.after == Some(*id);
+            if switches.values().any(gets_it) {
+                let all = parts.signatures(known).into_iter();
+                scene.signatures.extend(all.filter(|(host, _)| gets_it(&switches[host])));
+            }
+        }
         checked.tries = preview::own_changes(&scene);
         checked.old_failures = old_failures(&scene, switches, known);
     }
@@ -342,6 +357,7 @@ fn compare(
             );
         }
     }
+    checked.warnings += &mismatches;
     for (hosts, problem) in grouped(problems) {
         checked.warnings +=
             &format!("warning: on {hosts}: {}\n", shown_up_to(&problem, PROBLEM_MAX));
@@ -377,10 +393,10 @@ fn old_failures(
 }
 
 /// Previews the change on each host, in the order of their names.
-fn previews(scene: &Scene, depth: Depth) -> Vec<(HostName, HostChanges)> {
-    let (preview, hosts) = (Preview::of(scene), Vec::from_iter(scene.hosts.keys()));
+fn previews(preview: &Preview<'_>, scene: &Scene, depth: Depth) -> Vec<(HostName, HostChanges)> {
+    let hosts = Vec::from_iter(scene.hosts.keys());
     parallel::map(&hosts, |(): &mut (), &host| match depth {
-        Depth::Changes => (host.clone(), preview.changes(host)),
+        Depth::Changes | Depth::ChangesAndSteps => (host.clone(), preview.changes(host)),
         Depth::Mistakes | Depth::Steps { .. } => (host.clone(), preview.problems(host)),
     })
 }

@@ -1,10 +1,11 @@
 //! Decides which failures of a host a deploy has nothing to do with.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{LATER, Preview, differences, settled, this_host};
 use crate::desired::Planner;
+use crate::exchange::acks::reached;
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_resources::kind::ledger::{Owner, UNDO};
 use quorate_resources::kind::puppet::PUPPET;
@@ -12,16 +13,20 @@ use quorate_resources::kind::puppet::PUPPET;
 impl Preview<'_> {
     /// The `failed` resources of a host that the deploy neither changes nor refreshes, that
     /// follow no such resource, and that block none. The names are those of the host's report.
+    /// A change that only follows from exports does not count.
     pub fn unrelated(&self, host: &HostName, failed: &[String]) -> Vec<String> {
-        let Preview { scene, before, after } = self;
+        let Preview { scene, after, .. } = self;
         let Some(programs) = scene.hosts.get(host) else { return Vec::new() };
         let planner = &mut Planner::default();
-        let old = settled(planner, scene, host, &programs.before, before, Duration::ZERO);
+        let old = settled(planner, scene, host, &programs.before, after, Duration::ZERO);
         let new = settled(planner, scene, host, &programs.after, after, LATER);
         let (Ok((old, _)), Ok((new, _))) = (old, new) else { return Vec::new() };
 
         let me = this_host(&scene.site, host);
         let changes = differences([&old, &new], &BTreeSet::new(), &me, &scene.inputs);
+        if changes.is_empty() && !self.interest(host).rules().is_empty() {
+            return failed.to_vec();
+        }
         let changed = Vec::from_iter(changes.iter().map(|change| &change.id));
         let forwards = old.dependencies().chain(new.dependencies());
         let backwards = new.dependencies().map(|(from, to)| (to, from));
@@ -42,23 +47,4 @@ impl Preview<'_> {
         };
         failed.iter().filter(is_unrelated).cloned().collect()
     }
-}
-
-/// The resources of `start`, and all that the edges lead to from there.
-fn reached<'g>(
-    start: &[&'g ResourceId],
-    edges: impl Iterator<Item = (&'g ResourceId, &'g ResourceId)>,
-) -> BTreeSet<&'g ResourceId> {
-    let mut next: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
-    for (from, to) in edges {
-        next.entry(from).or_default().push(to);
-    }
-
-    let mut found = BTreeSet::new();
-    let mut open = start.to_vec();
-    while let Some(id) = open.pop() {
-        found.insert(id);
-        open.extend(next.remove(id).unwrap_or_default());
-    }
-    found
 }

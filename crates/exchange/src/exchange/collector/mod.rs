@@ -50,6 +50,7 @@ mod places;
 mod removal;
 mod rule;
 mod saved_guards;
+pub mod selection;
 mod sudden_drop;
 pub mod trace;
 

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::Wanting;
 use crate::exchange::{DEFAULT_CHANNEL, Export, ExportTopic};
@@ -35,6 +36,20 @@ impl Interest {
     /// The host that has the rules.
     pub fn host(&self) -> &ThisHost {
         &self.me
+    }
+
+    /// The rules that apply on the host.
+    pub fn rules(&self) -> &[CollectRule] {
+        &self.rules
+    }
+
+    /// The longest time for which the `wait` of a rule can delay a change.
+    pub fn longest_wait(&self) -> Option<Duration> {
+        let waits = self.rules.iter().filter_map(|rule| match rule {
+            CollectRule::Full(rule) => rule.wait,
+            CollectRule::Legacy { .. } => None,
+        });
+        waits.map(|wait| wait.max).max()
     }
 
     /// The topics (pairs of channel and kind) that the host must watch for its collect rules.

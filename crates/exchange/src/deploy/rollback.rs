@@ -1,0 +1,190 @@
+//! Plans a rollback in steps, and keeps track of its progress.
+//!
+//! The first write marks the deploys as rolled back, and lists the hosts of the later steps in
+//! their records. Each step takes its hosts off that list. So any command can finish the rollback,
+//! and a host that is not listed, or that joins meanwhile, never gets the bad deploy.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::progress::{HostState, KnownHost};
+use super::rollout::Expectation;
+use super::{Changes, DeployRecord, Deploys, Step, stages};
+use crate::exchange::acks::Absence;
+use quorate_base::ident::HostName;
+
+/// The order in which hosts go back. Offline and paused hosts are in no step, and wait for none.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Order {
+    /// The hosts that each step adds.
+    pub steps: Vec<Vec<String>>,
+    /// The healthy hosts that are in the first step because their agents cannot wait.
+    pub too_old: Vec<HostName>,
+}
+
+/// Whether a host should go back without delay.
+pub fn is_broken(name: &HostName, host: &KnownHost, deploys: &Deploys, old: &Expectation) -> bool {
+    match HostState::of(name, host, deploys) {
+        HostState::Converged(..) => false,
+        // A host names a reason only if it has been busy for a while.
+        HostState::Busy(why) => {
+            let is_stuck = why.is_some() && host.rule_wait().is_none();
+            is_stuck || host.runs() != deploys.of_host(name).map(|(id, _)| id)
+        }
+        state => !old.excuses(name, &state),
+    }
+}
+
+/// Orders the `returning` hosts: first all that are `broken`, and then the others as in a deploy.
+/// A rollback must reach every host, so without `all`, the size of the last step repeats.
+pub fn order(
+    steps: &[Step],
+    returning: BTreeMap<HostName, Changes>,
+    broken: &BTreeSet<HostName>,
+    hosts: &BTreeMap<HostName, KnownHost>,
+) -> Order {
+    let mut order = Order::default();
+    let mut first = Vec::new();
+    let mut healthy = BTreeMap::new();
+    for (name, changes) in returning {
+        match hosts[&name].absence() {
+            Some(Absence::Offline | Absence::Paused) => {}
+            _ if broken.contains(&name) => first.push(name.to_string()),
+            Some(Absence::TooOld) if changes.is_empty() => {}
+            Some(Absence::TooOld) => {
+                first.push(name.to_string());
+                order.too_old.push(name);
+            }
+            None => drop(healthy.insert(name, changes)),
+        }
+    }
+    order.steps.push(first);
+
+    let mut size = usize::MAX;
+    for stage in stages(steps, &healthy, None).unwrap_or_default() {
+        let is_in =
+            |name: &HostName| stage.as_ref().is_none_or(|it| it.contains(&name.to_string()));
+        let added = healthy.extract_if(.., |name, _| is_in(name));
+        let added = Vec::from_iter(added.map(|(name, _)| name.to_string()));
+        size = added.len().max(1);
+        order.steps.push(added);
+    }
+    let changed = healthy.extract_if(.., |_, changes| !changes.is_empty());
+    let changed = Vec::from_iter(changed.map(|(name, _)| name.to_string()));
+    order.steps.extend(changed.chunks(size).map(<[String]>::to_vec));
+    order.steps.push(healthy.keys().map(ToString::to_string).collect());
+    order.steps.retain(|step| !step.is_empty());
+    order
+}
+
+impl DeployRecord {
+    /// The hosts of each step of its rollback that has not begun.
+    pub fn later_steps(&self) -> &[Vec<String>] {
+        self.rolled_back.as_ref().map_or(&[], |back| &back.later)
+    }
+
+    /// Whether the deploy was rolled back, and `host` does not wait for a later step.
+    pub fn is_rolled_back_for(&self, host: &HostName) -> bool {
+        self.rolled_back.is_some()
+            && !self.later_steps().iter().flatten().any(|name| name == host.as_str())
+    }
+}
+
+impl Deploys {
+    /// The hosts that still run a rolled-back deploy because their step has not begun.
+    pub fn waiting_hosts<'h>(&self, hosts: &'h BTreeMap<HostName, KnownHost>) -> Vec<&'h HostName> {
+        let followers = hosts.iter().filter(|(_, host)| host.follows()).map(|(name, _)| name);
+        let waits = |name| self.of_host(name).is_some_and(|(_, it)| it.rolled_back.is_some());
+        followers.filter(|name| waits(name)).collect()
+    }
+
+    /// The newest deploy whose rollback has not reached all of `hosts`.
+    pub fn unfinished_rollback(&self, hosts: &BTreeMap<HostName, KnownHost>) -> Option<u64> {
+        self.waiting_hosts(hosts).into_iter().filter_map(|it| Some(self.of_host(it)?.0)).max()
+    }
+
+    /// Returns a copy in which all steps of all rollbacks have begun.
+    #[must_use]
+    pub fn with_finished_rollbacks(&self) -> Self {
+        self.with(self.keep_waiting(&[]))
+    }
+
+    /// The records to write so that only the hosts of `later` still wait, in these steps. A host
+    /// that has gone back never waits again.
+    pub fn keep_waiting(&self, later: &[Vec<String>]) -> Vec<(u64, DeployRecord)> {
+        let mut records = Vec::new();
+        for (id, record) in self.iter().filter(|(_, it)| !it.later_steps().is_empty()) {
+            let waiting = BTreeSet::from_iter(record.later_steps().iter().flatten());
+            let mut later = later.to_vec();
+            later.iter_mut().for_each(|step| step.retain(|host| waiting.contains(host)));
+            later.retain(|step| !step.is_empty());
+
+            let mut record = record.clone();
+            if let Some(back) = &mut record.rolled_back {
+                back.later = later;
+            }
+            records.push((id, record));
+        }
+        records
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exchange::convergence::ConvergenceRecord;
+
+    fn name(text: &str) -> HostName {
+        HostName::parse(text).unwrap()
+    }
+
+    /// After a host's letter, `!` means broken, `<` older, `-` offline, and `=` unchanged.
+    fn shown(steps: &str, words: &str) -> String {
+        let steps = Vec::from_iter(steps.split(',').map(|step| step.parse().unwrap()));
+        let mut hosts = BTreeMap::new();
+        let mut returning = BTreeMap::new();
+        let mut broken = BTreeSet::new();
+        for word in words.split(' ') {
+            let (host, mark) = word.split_at(1);
+            let mut record = ConvergenceRecord::new(1, "", true);
+            record.collects = (mark != "<").then(BTreeSet::new);
+            hosts.insert(name(host), KnownHost { online: mark != "-", record: Some(record) });
+            returning.insert(name(host), Changes::from_iter((mark != "=").then(String::new)));
+            broken.extend((mark == "!").then(|| name(host)));
+        }
+        let steps = order(&steps, returning, &broken, &hosts).steps;
+        Vec::from_iter(steps.iter().map(|step| step.concat())).join(" ")
+    }
+
+    #[test]
+    fn broken_hosts_go_first_and_healthy_ones_in_steps() {
+        for (steps, hosts, wanted) in [
+            ("1,all", "a b c", "a bc"),
+            ("1,2,all", "a b! c d! e f", "bd a c ef"),
+            ("1,all", "a! b!", "ab"),
+            ("1,all", "a- b= c d", "c bd"),
+            ("1,all", "a b c< d!", "cd a b"),
+            ("1", "a b= c d", "a c d b"),
+            ("1,50%", "a b c d e f", "a bc de f"),
+            ("1,all", "a-", ""),
+        ] {
+            assert_eq!(shown(steps, hosts), wanted, "{steps} for {hosts}");
+        }
+    }
+
+    #[test]
+    fn stored_rollback_reaches_each_host_once_in_its_step() {
+        let stored = include_bytes!("../../../../tests/compat/deploy-1-later.json");
+        let record = DeployRecord::decode(stored).unwrap();
+        assert_eq!(record.encode(), stored.trim_ascii());
+        let later = record.later_steps().to_vec();
+        let first =
+            Deploys::default().with([(1, DeployRecord::new("a", 0, 0, "", 0)), (2, record)]);
+        let runs = |all: &Deploys| ["h1", "h2", "h3"].map(|it| all.of_host(&name(it)).unwrap().0);
+        assert_eq!(runs(&first), [1, 2, 2]);
+
+        let second = first.with(first.keep_waiting(&later[1..]));
+        assert_eq!(runs(&second), [1, 1, 2]);
+        assert_eq!(runs(&second.with(second.keep_waiting(&later))), [1, 1, 2]);
+        assert_eq!(runs(&second.with_finished_rollbacks()), [1, 1, 1]);
+    }
+}

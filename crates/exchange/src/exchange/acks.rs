@@ -1,0 +1,239 @@
+//! How a collecting host acknowledges that it has applied some exports, and reloaded after them.
+//!
+//! Whoever waits for that keeps a [`Request`] in the store, with a lease. Each named host adds an
+//! [`Ack`] to its report of convergence for as long as the request exists. Without a request,
+//! nothing is written. The same report lists the topics that the host collects, so the waiting side
+//! needs no copy of the rules.
+//!
+//! A deployer asks at `ask/ack/ID`, and a host at `s/HOST/ack`. With authentication, these are keys
+//! that each may already write, also under an older controller. Older agents ignore both.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use super::ExportTopic;
+use super::records::keys;
+use crate::deploy::progress::KnownHost;
+use crate::questions::{self, QUESTION_BYTES_MAX};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::CollectRule;
+use quorate_base::spec::rule::Reference;
+use quorate_base::store::{Change, Entry};
+use quorate_resources::graph::{Collected, Graph};
+
+/// The format version of a request.
+const VERSION: u32 = 1;
+const HOST_SUFFIX: &str = "/ack";
+
+/// The prefix of the requests of deployers.
+pub fn deployer_prefix() -> String {
+    questions::prefix() + "ack/"
+}
+
+/// The key of a host's request. A host has at most one, so it cannot flood the others.
+pub fn host_key(host: &HostName) -> String {
+    keys::presence(host) + HOST_SUFFIX
+}
+
+fn is_request_key(key: &str) -> bool {
+    let presence = key.strip_suffix(HOST_SUFFIX).and_then(keys::parse);
+    matches!(presence, Some(keys::Key::Presence(_))) || key.starts_with(&deployer_prefix())
+}
+
+/// Asks some hosts to acknowledge exports. The revision of its key identifies it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Request {
+    v: u32,
+    /// The hosts that should answer.
+    pub collectors: BTreeSet<String>,
+    /// Only the rules for these topics count.
+    pub topics: BTreeSet<String>,
+    /// The revision of a publisher record. The answer covers all that was published up to it.
+    pub revision: i64,
+}
+
+impl Request {
+    pub fn new(collectors: BTreeSet<String>, topics: BTreeSet<String>, revision: i64) -> Self {
+        Request { v: VERSION, collectors, topics, revision }
+    }
+
+    pub fn encode(&self) -> Vec<u8> {
+        serde_json::to_vec(self).expect("a request has only text keys, so encoding cannot fail")
+    }
+
+    /// The resources that the rules for these topics make, and all that follow them.
+    pub fn resources(
+        &self,
+        rules: &[CollectRule],
+        collected: &[Collected],
+        graph: &Graph,
+    ) -> BTreeSet<ResourceId> {
+        let is_meant = |channel: &str, kind: &str| {
+            self.topics.contains(&ExportTopic::new(channel, kind).to_string())
+        };
+        let mut names = BTreeSet::new();
+        let mut start = Vec::new();
+        for rule in rules {
+            let CollectRule::Full(rule) = rule else { continue };
+            if !rule.channels.iter().any(|on| rule.kinds.iter().any(|kind| is_meant(on, kind))) {
+                continue;
+            }
+            names.insert(&*rule.id);
+            // After a removal, no collected resource leads to these.
+            for reference in rule.notify.iter().chain(&rule.before) {
+                match reference {
+                    Reference::Resource(id) => start.push(id),
+                    Reference::Rule(name) => drop(names.insert(&**name)),
+                }
+            }
+        }
+
+        for one in collected {
+            let counts = match &one.rule {
+                Some(rule) => names.contains(&**rule),
+                None => is_meant(super::DEFAULT_CHANNEL, one.id.kind()),
+            };
+            if counts {
+                start.push(&one.id);
+            }
+        }
+        let purges = graph.vertices.values().filter(|it| it.resource.depends_on_managed_paths());
+        start.extend(purges.map(|vertex| &vertex.id));
+        reached(&start, graph.dependencies()).into_iter().cloned().collect()
+    }
+}
+
+/// The resources of `start`, and all that the edges lead to from there.
+pub fn reached<'g>(
+    start: &[&'g ResourceId],
+    edges: impl Iterator<Item = (&'g ResourceId, &'g ResourceId)>,
+) -> BTreeSet<&'g ResourceId> {
+    let mut next: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
+    for (from, to) in edges {
+        next.entry(from).or_default().push(to);
+    }
+
+    let mut found = BTreeSet::new();
+    let mut open = start.to_vec();
+    while let Some(id) = open.pop() {
+        found.insert(id);
+        open.extend(next.remove(id).unwrap_or_default());
+    }
+    found
+}
+
+/// The requests in the store that name one host, each with the revision of its key.
+#[derive(Default)]
+pub struct Requests(BTreeMap<String, (i64, Arc<Request>)>);
+
+impl Requests {
+    /// Replaces all requests below `prefix`.
+    pub fn replace(&mut self, host: &HostName, prefix: &str, entries: &[Entry]) {
+        self.0.retain(|key, _| !key.starts_with(prefix));
+        entries.iter().for_each(|entry| self.put(host, entry));
+    }
+
+    pub fn change(&mut self, host: &HostName, change: &Change) {
+        match change {
+            Change::Put(entry) => self.put(host, entry),
+            Change::Delete { key } => drop(self.0.remove(key)),
+        }
+    }
+
+    fn put(&mut self, host: &HostName, entry: &Entry) {
+        self.0.remove(&entry.key);
+        // Without a lease, a request would outlive the one who waits.
+        if is_request_key(&entry.key)
+            && entry.lease.is_some()
+            && entry.value.len() <= QUESTION_BYTES_MAX
+            && let Ok(request) = serde_json::from_slice::<Request>(&entry.value)
+            && request.v == VERSION
+            && request.collectors.contains(host.as_str())
+        {
+            self.0.insert(entry.key.clone(), (entry.revision, Arc::new(request)));
+        }
+    }
+
+    /// The requests that a host can work on if it has the publisher records up to `revision`.
+    pub fn up_to(&self, revision: i64) -> Vec<(i64, Arc<Request>)> {
+        self.0.values().filter(|(_, request)| request.revision <= revision).cloned().collect()
+    }
+}
+
+/// A host's answer to a [`Request`]. It has no error texts, because they could contain secrets.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Ack {
+    /// The revision of the request's key.
+    pub request: i64,
+    /// Whether all of [`Request::resources`] have run. The answer then changes no more.
+    pub done: bool,
+    /// How many resources have failed among them, or block one of them.
+    pub failures: usize,
+    /// The first of their names. Empty on a host that answers no questions.
+    pub failed: Vec<String>,
+    /// How many exports and rules the host does not apply, for example because of a guard.
+    pub held: usize,
+}
+
+/// Why nobody waits for the acknowledgement of a host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Absence {
+    Offline,
+    Paused,
+    TooOld,
+}
+
+impl KnownHost {
+    /// The topics that the host collects. `None` if its agent is too old to say, or has not yet.
+    pub fn topics(&self) -> Option<&BTreeSet<String>> {
+        self.record.as_ref()?.collects.as_ref()
+    }
+
+    pub fn absence(&self) -> Option<Absence> {
+        if !self.online || self.record.is_none() {
+            return Some(Absence::Offline);
+        }
+        if self.status().is_some_and(|status| status.paused.is_some()) {
+            return Some(Absence::Paused);
+        }
+        self.topics().is_none().then_some(Absence::TooOld)
+    }
+
+    pub fn ack(&self, request: i64) -> Option<&Ack> {
+        self.record.as_ref()?.acks.iter().find(|ack| ack.request == request)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use quorate_base::store::LeaseId;
+
+    const STORED: &str = r#"{"v":1,"collectors":["lb"],"topics":["default/value"],"revision":7}"#;
+
+    #[test]
+    fn host_takes_only_valid_requests_whose_exports_it_has() {
+        let host = |name| HostName::parse(name).unwrap();
+        let count = |key: &str, value: &str, lease, read| {
+            let entry = Entry { key: key.to_owned(), value: value.into(), revision: 9, lease };
+            let mut requests = Requests::default();
+            requests.change(&host("lb"), &Change::Put(entry));
+            requests.up_to(read).len()
+        };
+        let key = host_key(&host("w1"));
+        let lease = Some(LeaseId(1));
+        assert_eq!(keys::parse(&key), None, "the roster ignores the key");
+        assert_eq!(count(&key, STORED, lease, 7), 1);
+        assert_eq!(count(&(deployer_prefix() + "a"), STORED, lease, 7), 1);
+
+        assert_eq!(count(&key, STORED, lease, 6), 0);
+        assert_eq!(count(&key, STORED, None, 7), 0);
+        assert_eq!(count(&format!("{key}/ack"), STORED, lease, 7), 0);
+        for value in [&STORED.replace("lb", "db"), &STORED.replace(":1", ":2"), "["] {
+            assert_eq!(count(&key, value, lease, 7), 0, "{value}");
+        }
+    }
+}

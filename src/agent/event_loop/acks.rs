@@ -1,0 +1,104 @@
+//! Acknowledges exports to those who wait for that; see [`quorate_exchange::exchange::acks`].
+//!
+//! A request first waits until its exports are in the graph, and then until the resources after
+//! them have run. Neither stage is ever taken back, so later exports cannot starve a request.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Agent;
+use quorate_base::ident::{ResourceId, shown};
+use quorate_exchange::exchange::acks::{Ack, Request, reached};
+use quorate_exchange::exchange::convergence::{ConvergenceRecord, FAILED_MAX};
+use quorate_resources::engine::State;
+
+/// Stands among the names of failed resources if the exports give no valid graph.
+const GRAPH: &str = "the graph";
+
+/// The progress of each request, by the revision of its key.
+#[derive(Default)]
+pub(super) struct Acks(BTreeMap<i64, Progress>);
+
+#[derive(Default)]
+struct Progress {
+    ack: Option<Ack>,
+    is_in_graph: bool,
+    /// [`Request::resources`] in the graph with this generation.
+    resources: BTreeSet<ResourceId>,
+    generation: Option<u64>,
+}
+
+impl Agent {
+    /// Adds to the report what the host collects, and how far it has got with each request.
+    pub(super) fn acknowledge(&mut self, record: &mut ConvergenceRecord) {
+        let topics = record.collects.insert(BTreeSet::new());
+        if let Some(interest) = &*self.exchange.tasks.follower.interest.borrow() {
+            topics.extend(interest.slots().iter().map(ToString::to_string));
+            if self.desired.planner().is_waiting() {
+                record.rule_wait = interest.longest_wait().map(|wait| wait.as_secs() + 1);
+            }
+        }
+
+        let mut earlier = std::mem::take(&mut self.convergence.acks.0);
+        for (id, request) in &self.desired.inputs().exports.requests {
+            let mut progress = earlier.remove(id).unwrap_or_default();
+            if !progress.ack.as_ref().is_some_and(|ack| ack.done) {
+                self.advance(*id, request, &mut progress);
+            }
+            record.acks.extend(progress.ack.clone());
+            self.convergence.acks.0.insert(*id, progress);
+        }
+    }
+
+    fn advance(&self, id: i64, request: &Request, progress: &mut Progress) {
+        let running = &self.executor.running;
+        if progress.generation.replace(running.generation) != Some(running.generation) {
+            let rules = &self.desired.program().collect;
+            progress.resources =
+                request.resources(rules, self.desired.planner().collected(), &running.graph);
+        }
+        let is_active = self.pause.ends.is_none() && self.shutdown.is_running();
+        progress.is_in_graph |= self.desired.has_exchanged(false);
+        let done = is_active
+            && progress.is_in_graph
+            && !self.desired.has_work()
+            && self.have_run(&progress.resources);
+        if !done && progress.ack.is_some() {
+            return;
+        }
+
+        let mut failed = self.failures_of(&progress.resources);
+        let failures = failed.len();
+        failed.truncate(if self.settings.answers() { FAILED_MAX } else { 0 });
+        let problems = &self.desired.report().problems;
+        let held = problems.count.saturating_sub(problems.template_failures.len());
+        progress.ack = Some(Ack { request: id, done, failures, failed, held });
+    }
+
+    fn have_run(&self, resources: &BTreeSet<ResourceId>) -> bool {
+        let engine = &self.executor.engine;
+        if self.executor.brake.waiting().any(|id| resources.contains(id)) {
+            return false;
+        }
+        let mut open = engine.vertices().filter(|view| {
+            matches!(view.state, State::Pending | State::Running)
+                || view.retry.is_some_and(|next| next.left.is_some())
+        });
+        engine.is_quiescent() || !open.any(|view| resources.contains(&view.id.resource))
+    }
+
+    /// The names of the failed resources that are among these, or that block one of them.
+    fn failures_of(&self, resources: &BTreeSet<ResourceId>) -> Vec<String> {
+        let is = |id: &ResourceId, state| self.executor.engine.state_of(id) == Some(state);
+        let backwards = self.executor.running.graph.dependencies().map(|(from, to)| (to, from));
+        let blockages = backwards.filter(|(to, _)| is(to, State::Blocked));
+        let mut names = Vec::new();
+        for id in reached(&Vec::from_iter(resources), blockages) {
+            if is(id, State::Failed) {
+                names.push(shown(&id.to_string()));
+            }
+        }
+        names.extend(self.desired.report().problems.template_failures.iter().cloned());
+        names.extend(self.desired.error().map(|_| GRAPH.to_owned()));
+        names
+    }
+}
