@@ -24,7 +24,7 @@ resources:
      cmd: 'cd OUT/h1 && sh hook && echo $(cat list) >>loaded'}
 collect:
 - {rule: pool, hosts: [h1], kind: value, where: {name: backend}, notify: 'exec[reload]',
-   gather: {kind: file, name: OUT/h1/list,
+   gather: {kind: file, name: list, path: OUT/h1/list,
             content: '{% for e in exports %}{{ e.host }}:{{ e.fields.any }} {% endfor %}'}}
 ";
 
@@ -149,7 +149,8 @@ fn paused_and_offline_collectors_fail_no_step() {
     let mut cluster = Cluster::of(&["h1", "h2", "h3", "h4"]);
     cluster.start(&["h1", "h2", "h3", "h4"]);
     cluster.all_converge();
-    let rule = "- {hosts: [h4], kind: value, gather: {kind: file, name: OUT/h4, content: x}}\n";
+    let rule =
+        "- {hosts: [h4], kind: value, gather: {kind: file, name: f, path: OUT/f, content: x}}\n";
     let mut cluster = deploy_farm(cluster, &format!("{SITE}{rule}"));
     cluster.stop("h4");
     on_h1(&cluster, &["pause", "1h"]).exits(0);
@@ -165,7 +166,16 @@ fn predicted_hold_fails_no_step() {
     let site = with_key("expect: {min: 2}");
     let cluster = farm(&site);
     cluster.write("site.yaml", &site.replace("[h2, h3]", "[h3]"));
-    cluster.deploy(&STEPS).exits(0).says("holds some back, as expected");
+    let plan = cluster.deploy(&["plan", "--json"]).exits(0).says("the entries of h2 stay").json();
+    assert_eq!(
+        plan["guards"],
+        serde_json::json!([{"host": "h1", "rule": "pool", "keeps": ["h2"]}])
+    );
+    cluster
+        .deploy(&STEPS)
+        .exits(0)
+        .says("the entries of h2 stay")
+        .says("holds some back, as expected");
     assert_eq!(loaded(&cluster), "");
 }
 
@@ -233,4 +243,14 @@ fn collector_acknowledges_only_while_a_host_waits() {
     wait_for("the answer", || read().into_iter().find(|ack| ack.request == id && ack.done));
     cluster.with_store(|store| async move { store.revoke(lease).await.unwrap() });
     wait_for("its end", || read().is_empty().then_some(()));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn plan_of_a_rollback_shows_the_undo_of_a_gathered_file() {
+    let cluster = farm(&format!("{SITE}rollback: undo\n"));
+    let plan = cluster.ask(&["rollback", "--plan"]).exits(0).out;
+    assert!(plan.lines().any(|it| it.contains("file[list]") && it.contains("undone")), "{plan}");
+    cluster.deploy(&[]).exits(0);
+    assert!(!cluster.ask(&["rollback", "--plan"]).exits(0).out.contains("undone"));
 }

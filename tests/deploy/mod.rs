@@ -2,6 +2,7 @@
 //! deploys, and recovering from kills and data loss.
 
 mod asking;
+mod blocking;
 mod changing;
 mod cluster;
 mod collectors;

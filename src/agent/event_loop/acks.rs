@@ -38,6 +38,12 @@ impl Agent {
             }
         }
 
+        let engine = &self.executor.engine;
+        record.blocked = engine.awaiting_rules() > 0
+            && engine.is_quiescent()
+            && engine.bad() == 0
+            && self.desired.has_exchanged(false);
+
         let mut earlier = std::mem::take(&mut self.convergence.acks.0);
         for (id, request) in &self.desired.inputs().exports.requests {
             let mut progress = earlier.remove(id).unwrap_or_default();
@@ -76,14 +82,11 @@ impl Agent {
 
     fn have_run(&self, resources: &BTreeSet<ResourceId>) -> bool {
         let engine = &self.executor.engine;
-        if self.executor.brake.waiting().any(|id| resources.contains(id)) {
-            return false;
-        }
-        let mut open = engine.vertices().filter(|view| {
-            matches!(view.state, State::Pending | State::Running)
-                || view.retry.is_some_and(|next| next.left.is_some())
-        });
-        engine.is_quiescent() || !open.any(|view| resources.contains(&view.id.resource))
+        let mut retried =
+            engine.vertices().filter(|it| it.retry.is_some_and(|it| it.left.is_some()));
+        !self.executor.brake.waiting().any(|id| resources.contains(id))
+            && !resources.iter().rev().any(|id| engine.is_busy(id))
+            && !retried.any(|view| resources.contains(&view.id.resource))
     }
 
     /// The names of the failed resources that are among these, or that block one of them.

@@ -434,7 +434,8 @@ impl<'a> Progress<'a> {
     ) -> BTreeMap<HostName, HostState> {
         let store = &self.connected.store;
         let states =
-            wait(store, (before, after.clone()), hosts, &self.expected, self.output.limit()).await;
+            wait(store, (before, after.clone()), hosts, &mut self.expected, self.output.limit())
+                .await;
         let late = states.iter().filter(|(_, state)| matches!(state, HostState::Busy(_)));
         self.expected.not_awaited.extend(late.map(|(host, _)| host.clone()));
         states

@@ -286,6 +286,16 @@ fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
     });
     let hosts = hosts.collect::<Vec<_>>().join(",");
 
+    let mut guards = Vec::new();
+    for (host, forecast) in &checked.collectors {
+        for (rule, kept) in &forecast.kept {
+            let keeps = Vec::from_iter(kept.iter().map(HostName::as_str));
+            guards.push(json!({"host": host.as_str(), "rule": &**rule, "keeps": keeps}));
+        }
+    }
+    if !guards.is_empty() {
+        document["guards"] = guards.into();
+    }
     consent::add_to(&mut document, &checked.commands);
     let keys = document.as_object().into_iter().flatten();
     let mut members: Vec<String> = keys.map(|(key, value)| format!(r#""{key}":{value}"#)).collect();

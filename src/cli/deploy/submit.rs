@@ -310,7 +310,8 @@ impl NewDeploy<'_> {
 
     /// Repeats the check for a changed cluster. Fails if a command is new to the user.
     async fn check_again(&self, known: &Known) -> Result<Checked, CommandError> {
-        let checked = self.check(known, Depth::Mistakes).await?;
+        let depth = if self.step.is_some() { Depth::OneStep } else { Depth::Mistakes };
+        let checked = self.check(known, depth).await?;
         let Some(new) = checked.commands.iter().find(|it| !self.seen.allows(it)) else {
             return Ok(checked);
         };
@@ -333,9 +334,9 @@ impl NewDeploy<'_> {
         });
         let is_meant = |host: &&HostName| deploys.get(id).is_some_and(|one| one.is_for(host));
         let hosts = known.hosts.keys().filter(is_meant).cloned().collect();
+        let mut expected = self.expected.clone();
         let states =
-            wait(store, (known, deploys.clone()), &hosts, &self.expected, self.output.limit())
-                .await;
+            wait(store, (known, deploys.clone()), &hosts, &mut expected, self.output.limit()).await;
         if is_new {
             writer::note_failures(&**store, &known.deploys, &known.states()).await;
             writer::note_failures(&**store, &deploys, &states).await;
@@ -353,7 +354,7 @@ impl NewDeploy<'_> {
             errors,
             undone: self.undone.clone(),
             commands: self.commands.clone(),
-            expected: self.expected.clone(),
+            expected,
         })
     }
 
@@ -473,6 +474,8 @@ impl NewDeploy<'_> {
         let mut known = Known::read(&**store).await?;
         self.check_online(&known)?;
         let forecasts = &self.check_again(&known).await?.collectors;
+        let blocked = forecasts.iter().filter(|(_, forecast)| forecast.is_blocked);
+        self.expected.may_block = blocked.map(|(host, _)| host.clone()).collect();
         for host in forecasts.keys() {
             let is_tester = self.expected.testers.contains(&host.to_string());
             if known.hosts[host].absence() == Some(Absence::Paused) && !is_tester {

@@ -44,7 +44,7 @@ pub(super) async fn wait(
     store: &Arc<dyn Store>,
     (before, mut deploys): (&Known, Deploys),
     awaited: &BTreeSet<HostName>,
-    expected: &rollout::Expectation,
+    expected: &mut rollout::Expectation,
     limit: Duration,
 ) -> BTreeMap<HostName, HostState> {
     let (start, mut shown) = (Instant::now(), String::new());
@@ -55,6 +55,7 @@ pub(super) async fn wait(
     let mut time_limit = rollout::TimeLimit::new(limit);
     loop {
         hosts.retain(|host, _| awaited.contains(host));
+        expected.excuse_blocked(&hosts, &deploys);
         let awaits_silent = start.elapsed() < SILENCE;
         let mut states = progress::states_since(&before.hosts, &hosts, &deploys, None);
         // All hosts seem done. But only the store knows what a host without a digest has published.

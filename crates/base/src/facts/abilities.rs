@@ -30,11 +30,13 @@ pub enum Ability {
     Consent,
     /// Archives, package sources, probes, assertions, and the other additions of that version.
     Tasks,
+    /// Letting the resources after a rule wait for its `min`.
+    Block,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 9] = [
+    pub const OWN: [Ability; 10] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -44,10 +46,12 @@ impl Ability {
         Ability::SecretValues,
         Ability::Consent,
         Ability::Tasks,
+        Ability::Block,
     ];
 
     fn features(self) -> &'static str {
         match self {
+            Ability::Block => "`expect.block`",
             Ability::Consent => "the key `undocmd` of a site, so it cannot hold such an undo",
             Ability::Defaults => "the way in which this site uses defaults, lists of files or `*`",
             Ability::Jobs => "jobs",

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::progress::{HostState, KnownHost};
 use crate::exchange::Export;
 use crate::exchange::acks::{Absence, Ack};
+use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::roster::interest::Interest;
 use quorate_base::ident::HostName;
 
@@ -15,6 +16,9 @@ pub struct Forecast {
     pub interest: Interest,
     /// By how much the change raises [`Ack::held`].
     pub new_holds: usize,
+    /// Whether a rule with `block` will still wait for its `min`.
+    pub is_blocked: bool,
+    pub kept: KeptHosts,
 }
 
 pub type Forecasts = BTreeMap<HostName, Forecast>;

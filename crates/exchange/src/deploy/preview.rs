@@ -18,8 +18,10 @@ pub use self::mismatch::Mismatch;
 use self::purge::{Deleted, below_files, deleted};
 use super::Changes;
 use super::directory::digest;
+use crate::desired::deadlock::{self, Deadlock};
 use crate::desired::{self, Input, Overrides, Planner};
 use crate::exchange::collector::KnownExports;
+use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::publish::plan::WantedExport;
 use crate::exchange::roster::interest::Interest;
 use crate::exchange::{Content, Export, Exports, Site};
@@ -128,6 +130,9 @@ pub struct HostPreview {
     pub added: Vec<(ResourceId, Fields)>,
     /// How many more exports and rules than before the host will not apply.
     pub new_holds: usize,
+    /// Whether a rule with `block` will still wait for its `min`.
+    pub is_blocked: bool,
+    pub kept: KeptHosts,
 }
 
 /// What a host fails to publish or to apply.
@@ -136,6 +141,7 @@ struct Omitted {
     problems: Vec<String>,
     /// The number of exports and rules that it does not apply.
     held: usize,
+    is_blocked: bool,
 }
 
 /// The effects on one host, or the errors that would make the host reject its graph file.
@@ -175,14 +181,25 @@ impl<'s> Preview<'s> {
     pub fn problems(&self, host: &HostName) -> HostChanges {
         let (planner, program) = (&mut Planner::default(), &self.scene.hosts[host].after);
         let new = settled(planner, self.scene, host, program, &self.after, Duration::ZERO);
-        let (_, Omitted { problems, held }) = new?;
+        let (_, Omitted { problems, held, is_blocked }) = new?;
         let limits_drops = |rule: &CollectRule| matches!(rule, CollectRule::Full(rule) if rule.expect.max_drop.is_some());
         // The result of a guard depends on what the host has collected before.
-        if held > 0 || self.interest(host).rules().iter().any(limits_drops) {
-            let HostPreview { problems, new_holds, .. } = self.changes(host)?;
-            return Ok(HostPreview { problems, new_holds, ..HostPreview::default() });
+        if held > 0 || is_blocked || self.interest(host).rules().iter().any(limits_drops) {
+            return Ok(HostPreview {
+                changes: Vec::new(),
+                added: Vec::new(),
+                ..self.changes(host)?
+            });
         }
         Ok(HostPreview { problems, ..HostPreview::default() })
+    }
+
+    /// The rules whose `block` could never end after the deploy.
+    pub fn deadlocks(&self) -> Vec<Deadlock> {
+        let Scene { hosts, site, exports, .. } = self.scene;
+        let places = Vec::from_iter(hosts.keys().map(|host| this_host(site, host)));
+        let programs = hosts.values().map(|programs| &*programs.after);
+        deadlock::find(&Vec::from_iter(places.iter().zip(programs)), exports, site)
     }
 
     /// The rules that a host has after the deploy.
@@ -295,7 +312,7 @@ fn host_changes(
     // Only collect rules make the new graph depend on the old one.
     let collects = !(programs.before.collect.is_empty() && programs.after.collect.is_empty());
     let (old, earlier) = collects.then(|| compile_old(&mut planner)).unzip();
-    let (new, Omitted { mut problems, held }) =
+    let (new, Omitted { mut problems, held, is_blocked }) =
         settled(&mut planner, scene, host, &programs.after, after, LATER)?;
     let old = old.or_else(|| graph::amend(&new, &edited(programs)?));
     let old = old.unwrap_or_else(|| compile_old(&mut Planner::default()).0);
@@ -307,7 +324,14 @@ fn host_changes(
     let added = added.map(|vertex| (vertex.id.clone(), vertex.fields.clone())).collect();
     let changes = differences([&old, &new], &removed, &me, &scene.inputs);
     let new_holds = held.saturating_sub(earlier.unwrap_or_default().held);
-    Ok(HostPreview { changes, problems, added, new_holds })
+    Ok(HostPreview {
+        changes,
+        problems,
+        added,
+        new_holds,
+        is_blocked,
+        kept: planner.kept_hosts().clone(),
+    })
 }
 
 /// The old versions of the resources that differ, if both programs have the same resources and
@@ -359,7 +383,8 @@ fn settled(
     let collected = plan.messages.into_iter().filter(|_| plan.problems.count > 0);
     let problems = own.filter_map(|export| export.problem).chain(collected).collect();
     let held = plan.problems.count.saturating_sub(plan.problems.template_failures.len());
-    Ok((plan.graph, Omitted { problems, held }))
+    let is_blocked = plan.rules.iter().any(|place| place.wait.is_some());
+    Ok((plan.graph, Omitted { problems, held, is_blocked }))
 }
 
 fn differences(

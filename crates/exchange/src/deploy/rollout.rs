@@ -95,11 +95,23 @@ pub struct Expectation {
     pub old_failures: BTreeMap<HostName, OldFailures>,
     /// The hosts that may stay busy, such as those that were paused before the first step.
     pub not_awaited: BTreeSet<HostName>,
+    /// The hosts on which a rule with `block` cannot get its exports in this step.
+    pub may_block: BTreeSet<HostName>,
     /// The longest `wait` of a rule on each host whose agent is too old to report it.
     pub rule_waits: BTreeMap<HostName, Duration>,
 }
 
 impl Expectation {
+    /// Stops waiting for the hosts that have got as far as their `block` lets them.
+    pub fn excuse_blocked(&mut self, hosts: &Hosts, deploys: &Deploys) {
+        for (name, host) in self.may_block.iter().filter_map(|name| hosts.get_key_value(name)) {
+            let has_deploy = host.runs() == deploys.of_host(name).map(|(id, _)| id);
+            if has_deploy && host.record.as_ref().is_some_and(|record| record.blocked) {
+                self.not_awaited.insert(name.clone());
+            }
+        }
+    }
+
     /// Whether the state of a host is older than the rollout, and says nothing about its deploy.
     pub fn excuses(&self, host: &HostName, state: &HostState) -> bool {
         match state {

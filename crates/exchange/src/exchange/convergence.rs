@@ -47,6 +47,9 @@ pub struct ConvergenceRecord {
     /// Set while the `wait` of a rule delays a change: the longest such delay, in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule_wait: Option<u64>,
+    /// Nothing has failed, and all that is left to do waits for the `min` of a rule with `block`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub blocked: bool,
 }
 
 /// The time in which an agent changes nothing, after `quorate pause`.
@@ -171,6 +174,7 @@ impl ConvergenceRecord {
             collects: None,
             acks: Vec::new(),
             rule_wait: None,
+            blocked: false,
         }
     }
 

@@ -257,6 +257,7 @@ impl Source {
                 .chain(self.uses_mcl().then_some(Ability::Mcl))
                 .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))
                 .chain(self.needs_tasks.then_some(Ability::Tasks))
+                .chain(self.has_blocking_rule().then_some(Ability::Block))
                 .collect(),
         }
     }

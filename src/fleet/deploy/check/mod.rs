@@ -149,6 +149,8 @@ pub(crate) struct Change<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Depth {
     Mistakes,
+    /// The same for one step. A `block` may wait there for the exports of later steps.
+    OneStep,
     /// Also compares the graphs, for the user.
     Changes,
     /// Also compares the graphs, to select the hosts of each step. The comparison ignores the
@@ -184,7 +186,8 @@ pub(crate) async fn check(
         let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
         let records = |id: &u64| known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some());
         // New rules meet old exports, and guards remember them.
-        let compares = change.depth != Depth::Mistakes || !known.exports.is_empty();
+        let compares =
+            !matches!(change.depth, Depth::Mistakes | Depth::OneStep) || !known.exports.is_empty();
         [switch.before.filter(|id| records(id) || gets_none || compares), switch.after]
     };
     let parts = |id: u64, directory, local| {
@@ -295,6 +298,15 @@ fn compare(
     checked.collectors = rules::forecasts(&preview, &results);
     let mismatches =
         rules::note_mismatches(&preview, &mut checked.collectors, change.new.is_some());
+    if change.depth != Depth::OneStep {
+        for deadlock in preview.deadlocks() {
+            let (host, switch) =
+                switches.get_key_value(&deadlock.host).expect("it is in the scene");
+            if let Some(part) = part(switch.after, host).filter(|_| switch.is_target) {
+                found.add(Some(host), &part.sources, [&deadlock.diagnostic()]);
+            }
+        }
+    }
     for (host, result) in results {
         let Switch { before, after, is_target } = switches[&host];
         let [old, new] = [before, after].map(|id| deploys.get(&id?)?.of_host(&host));
@@ -397,7 +409,9 @@ fn previews(preview: &Preview<'_>, scene: &Scene, depth: Depth) -> Vec<(HostName
     let hosts = Vec::from_iter(scene.hosts.keys());
     parallel::map(&hosts, |(): &mut (), &host| match depth {
         Depth::Changes | Depth::ChangesAndSteps => (host.clone(), preview.changes(host)),
-        Depth::Mistakes | Depth::Steps { .. } => (host.clone(), preview.problems(host)),
+        Depth::Mistakes | Depth::OneStep | Depth::Steps { .. } => {
+            (host.clone(), preview.problems(host))
+        }
     })
 }
 

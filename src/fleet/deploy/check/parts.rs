@@ -13,7 +13,7 @@ use crate::fleet::known::Known;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::{Ability, Needs};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, HostSelector, UndoPolicy, UndoWhen, Value};
+use quorate_base::spec::{CollectRule, FullRule, HostSelector, UndoPolicy, UndoWhen, Value};
 use quorate_exchange::deploy::preview::Inputs;
 use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
@@ -147,8 +147,10 @@ fn needs_of(program: &Program) -> Needs {
     let undo = UNDO_FIELDS.into_iter().any(has).then_some(Ability::Undo);
     let secret_values = has(SECRET).then_some(Ability::SecretValues);
     let tasks = needs_tasks(program).then_some(Ability::Tasks);
+    let has_block = program.full_rules().any(|rule| rule.set.contains_key(FullRule::BLOCK));
+    let block = has_block.then_some(Ability::Block);
     Needs {
-        abilities: undo.into_iter().chain(secret_values).chain(tasks).collect(),
+        abilities: undo.into_iter().chain(secret_values).chain(tasks).chain(block).collect(),
         ..Needs::default()
     }
 }

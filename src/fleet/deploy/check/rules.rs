@@ -19,7 +19,9 @@ pub(super) fn forecasts(preview: &Preview<'_>, results: &[(HostName, HostChanges
         let interest = preview.interest(host);
         if !interest.rules().is_empty() {
             let new_holds = result.as_ref().map_or(0, |it| it.new_holds);
-            all.insert(host.clone(), Forecast { interest, new_holds });
+            let is_blocked = result.as_ref().is_ok_and(|it| it.is_blocked);
+            let kept = result.as_ref().map(|it| it.kept.clone()).unwrap_or_default();
+            all.insert(host.clone(), Forecast { interest, new_holds, is_blocked, kept });
         }
     }
     all

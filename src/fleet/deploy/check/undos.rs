@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use super::parts::Part;
 use quorate_base::collections::OrderBy as _;
-use quorate_base::ident::shown;
-use quorate_base::spec::UndoWhen;
+use quorate_base::ident::{ResourceId, shown};
+use quorate_base::spec::{UndoWhen, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_resources::graph::Program;
 use quorate_resources::kind::ledger;
@@ -52,7 +52,33 @@ pub(super) fn of(
             };
             (is_undone || is_rollback).then(|| ResourceChange { id: spec.id.clone(), what })
         });
-    fates.collect()
+    let mut fates = Vec::from_iter(fates);
+
+    if is_rollback {
+        for gather in old.full_rules().filter_map(|rule| rule.gather.as_ref()) {
+            let path = path_of(&gather.id, gather.fields.get("path"));
+            if before.undo.gathered.contains(&gather.id) && !manages_file(new, path) {
+                let what = Difference::Undone { is_partial: true };
+                fates.push(ResourceChange { id: gather.id.clone(), what });
+            }
+        }
+    }
+    fates
+}
+
+fn path_of<'a>(id: &'a ResourceId, field: Option<&'a Value>) -> &'a str {
+    match field {
+        Some(Value::Str(path)) => path,
+        _ => id.name(),
+    }
+}
+
+/// Whether a program declares or gathers the file at `path`.
+fn manages_file(program: &Program, path: &str) -> bool {
+    let declared = program.resources.iter().map(|it| (&it.id, it.fields.get("path")));
+    let gathered = program.full_rules().filter_map(|rule| rule.gather.as_ref());
+    let mut all = declared.chain(gathered.map(|it| (&it.id, it.fields.get("path"))));
+    all.any(|(id, field)| id.kind() == "file" && path_of(id, field) == path)
 }
 
 /// The entries of `forget` in a new deploy, and those that are known to mean something.
