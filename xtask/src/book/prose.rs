@@ -337,6 +337,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs the agent of another package"]
     fn renamed_agent_command_is_found_in_prose() {
         let agent = crate::book::agent_verbs().expect("an agent");
         let programs = Programs::new(Verbs::of_command(&crate::Cli::command()), agent.clone());

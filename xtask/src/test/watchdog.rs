@@ -161,7 +161,8 @@ mod tests {
 
     #[tokio::test]
     async fn late_test_with_containers_gets_time_to_clean_up() {
-        let script = "sleep 1000; sleep 1; printf 'cleaned up'; exit 3";
+        // A shell's background job, such as `cargo test &`, starts with SIGINT ignored.
+        let script = "env --default-signal=INT sleep 1000; sleep 1; printf 'cleaned up'; exit 3";
         let ended = run_with(script, 3, OnStop::Finish).await;
         assert_eq!(ended.status.code(), Some(3));
         assert!(ended.output.ends_with("cleaned up\nno result within 3 s"), "{}", ended.output);

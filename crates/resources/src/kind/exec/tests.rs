@@ -563,11 +563,11 @@ mod timing {
     #[tokio::test]
     async fn configured_signal_is_sent_first() {
         let dir = tempfile::tempdir().unwrap();
-        let cmd = "trap 'echo got > ~/note; exit' INT; sleep 600 & wait";
+        let cmd = "trap 'echo got > ~/note; exit' USR1; sleep 600 & wait";
         let fields = [
             ("cmd", text(cmd)),
             ("shell", text("/bin/sh")),
-            ("sig", text("SIGINT")),
+            ("sig", text("SIGUSR1")),
             ("timeout", Value::Int(1)),
         ];
         run_in(&dir, &context(), &fields).await.unwrap_err();

@@ -292,6 +292,8 @@ async fn source_with_a_wrong_size_is_copied_once_or_rejected() {
     assert_eq!(changed(scene.go("v", &version).await), "created");
     assert_eq!(scene.read("v"), fs::read_to_string("/proc/version").unwrap());
     assert_eq!(scene.go("v", &version).await, Ok(Outcome::Unchanged), "it converges");
+    // The copy is read-only, like its source.
+    fs::remove_file(scene.path("v")).unwrap();
     fs::write(scene.path("v"), "").unwrap();
     changed(scene.go("v", &version).await);
     // The reported size of this file is always one memory page, whatever it contains.
