@@ -11,8 +11,10 @@ const STEP_INTERVAL_MS: u64 = 6_000;
 
 pub(crate) struct Deploy {
     pub(crate) edition: Edition,
-    /// The hosts that should run it. Without any, it is rolled back.
+    /// The hosts that should run it now.
     hosts: Vec<usize>,
+    /// The hosts that it has reached, including those that have gone back.
+    reached: Vec<usize>,
     is_going_back: bool,
 }
 
@@ -26,7 +28,12 @@ impl World {
     pub(crate) fn deploy(&mut self, flaw: Flaw) {
         let index = self.deploys.len();
         let edition = Edition { number: index as u64 + 1, flaw };
-        self.deploys.push(Deploy { edition, hosts: Vec::new(), is_going_back: false });
+        self.deploys.push(Deploy {
+            edition,
+            hosts: Vec::new(),
+            reached: Vec::new(),
+            is_going_back: false,
+        });
         self.begin_rollout(index);
     }
 
@@ -62,15 +69,24 @@ impl World {
     }
 
     fn store_deploy(&mut self, index: usize) {
-        let Deploy { edition, ref hosts, .. } = self.deploys[index];
-        let names = Vec::from_iter(hosts.iter().map(|host| format!("h{host}")));
-        self.note(0, format_args!("stores deploy {} for {names:?}", edition.number));
+        let deploy = &mut self.deploys[index];
+        if !deploy.is_going_back {
+            deploy.reached.clone_from(&deploy.hosts);
+        }
+        let edition = deploy.edition;
+        let name = |host: &usize| format!("h{host}");
+        let later = deploy.hosts.iter().map(|host| vec![name(host)]).collect();
         let record = DeployRecord {
-            rolled_back: names.is_empty().then(RolledBack::default),
-            on: (1..HOSTS_MAX).contains(&names.len()).then_some(names),
+            rolled_back: deploy
+                .is_going_back
+                .then(|| RolledBack { later, ..RolledBack::default() }),
+            on: (deploy.reached.len() < HOSTS_MAX)
+                .then(|| deploy.reached.iter().map(name).collect()),
             return_after: Some(20),
             ..DeployRecord::new(&edition.deploy().sha256, 0, 1, "ann", 0)
         };
+        let hosts = deploy.hosts.clone();
+        self.note(0, format_args!("stores deploy {} for the hosts {hosts:?}", edition.number));
         self.store.lock().put(deploy::key(edition.number), record.encode());
     }
 }

@@ -24,3 +24,20 @@ fn collected_files_are_right_at_every_moment() {
     assert!(line["files"]["reloads"].as_u64() > Some(0), "{line}");
     assert_eq!(line["files"]["findings"], json!({}));
 }
+
+#[test]
+#[ignore = "needs etcd of bookworm"]
+fn services_load_the_right_lists_after_edits() {
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("history");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
+    command.args(["chaos", "--seeds", "1", "--nodes", "4", "--for", "20s"]);
+    command.args(["--kinds", "rename-rule,rollout", "--history"]).arg(&file);
+    let output = command.output().unwrap();
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(output.status.success(), "{text}{}", String::from_utf8_lossy(&output.stderr));
+
+    let line: Value = serde_json::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
+    assert!(line["faults"]["rename-rule"] == 1 && line["faults"]["rollout"] == 1, "{line}");
+    assert!(line["files"]["reloads"].as_u64() > Some(0), "{line}");
+}

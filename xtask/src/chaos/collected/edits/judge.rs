@@ -121,7 +121,10 @@ impl Judge {
 
     fn check_restart(&mut self, host: u8) {
         let broken = match self.action {
-            Some(Action::Deploy(_, Pace::InSteps) | Action::RollBack(Pace::InSteps)) => None,
+            Some(Action::Deploy(_, Pace::InSteps)) => None,
+            // An older agent cannot wait for its step of a rollback.
+            _ if !self.layout.is_tested(host) => return,
+            Some(Action::RollBack(Pace::InSteps)) => None,
             Some(Action::FailRollout(broken)) if broken != host => Some(broken),
             _ => return,
         };
