@@ -36,18 +36,18 @@ const RULES: &str = "collect:
   self: exclude
   gone: remove
   allow: [remove]
-  notify: exec[/in/]
+  notify: ['exec[/in/]']
 - rule: pool-$SUFFIX
   kind: value
   where: {name: $POOL, $SELECTION}
-  notify: exec[/pool]
+  notify: ['exec[/pool]']
   expect: {min: 2}
   within: /
   gather: {kind: file, name: /pool, content: '{% for e in exports %}{{ e.fields.any }}{% endfor %}'}
 - rule: list-$SUFFIX
   kind: value
   where: {name: entry}
-  notify: exec[/list]
+  notify: ['exec[/list]']
   within: /
   gather: {kind: file, name: /list, content: '{% for e in exports %}{{ e.fields.any }}{% endfor %}'}
 ";
