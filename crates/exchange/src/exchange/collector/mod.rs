@@ -462,6 +462,7 @@ impl Context<'_> {
 
         let waits = Waits::of(self, &holds.going_on, &mut messages);
         let mut held_rules = holds.note_lost(self, waits.with_lost_export);
+        let lacks_export = !held_rules.is_empty() || !waits.blocked.is_empty();
         let mut earlier = holds.waiting(self, judged);
         let violations = holds.expect(self, judged, &waits.blocked, &mut earlier);
         let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &earlier);
@@ -502,7 +503,8 @@ impl Context<'_> {
         messages.dedup();
         let (messages, mut problems) = messages::split(messages);
         problems.held_rules = held_rules.len();
-        let holds_back = !(guarded.is_empty() && held_rules.is_empty() && waits.blocked.is_empty());
+        // A guard that has its earlier exports still manages their files, so a purge is safe.
+        let holds_back = lacks_export || !guarded.is_empty();
         let is_withheld = holds_back || open || held.iter().any(HeldExport::may_be_applied);
         let results = self.results(&resources, &waits.busy, &held_rules);
         let collection = Collection {

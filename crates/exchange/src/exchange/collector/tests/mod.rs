@@ -20,6 +20,7 @@ mod model;
 mod order;
 mod over_time;
 mod overrides;
+mod purge_during_hold;
 mod security;
 mod selection;
 
