@@ -202,25 +202,29 @@ fn is_refused(hostile: &Hostile, output: &Output) {
 
 #[test]
 fn check_rejects_hostile_files_in_bounded_memory() {
-    for hostile in &ALL {
-        let site = Site::new();
-        put(&site, hostile);
-        let output = answer(&["check", &site.fill("DIR/site.yaml")]);
-        is_refused(hostile, &output);
-    }
+    support::process::isolated(|| {
+        for hostile in &ALL {
+            let site = Site::new();
+            put(&site, hostile);
+            let output = answer(&["check", &site.fill("DIR/site.yaml")]);
+            is_refused(hostile, &output);
+        }
+    });
 }
 
 // tier: repeat with QUORATE_LONG=1
 #[test]
 fn run_rejects_hostile_files_before_start() {
-    for hostile in for_an_agent() {
-        let site = Site::new();
-        put(&site, hostile);
-        let (state, file) = (site.fill("DIR/state"), site.fill("DIR/site.yaml"));
-        let words = ["run", "--hostname", "h1", "--prefix", &state, "yaml", &file];
-        is_refused(hostile, &answer(&words));
-        assert!(!site.path("state").exists(), "{}", hostile.name);
-    }
+    support::process::isolated(|| {
+        for hostile in for_an_agent() {
+            let site = Site::new();
+            put(&site, hostile);
+            let (state, file) = (site.fill("DIR/state"), site.fill("DIR/site.yaml"));
+            let words = ["run", "--hostname", "h1", "--prefix", &state, "yaml", &file];
+            is_refused(hostile, &answer(&words));
+            assert!(!site.path("state").exists(), "{}", hostile.name);
+        }
+    });
 }
 
 const GOOD: &str = "graph: good\nresources:\n  file:\n  - name: DIR/f\n    content: x\n";

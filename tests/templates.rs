@@ -6,7 +6,7 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
@@ -22,9 +22,6 @@ use quorate::spec::{Fields, Value};
 const MEMORY_MAX: u64 = 64 << 20;
 /// The time limit of one evaluation. It is higher in debug builds, which are much slower.
 const TIME_MAX: Duration = Duration::from_millis(if cfg!(debug_assertions) { 2000 } else { 50 });
-
-/// The peak memory belongs to the process, so only one test can measure it at a time.
-static MEASURING: Mutex<()> = Mutex::new(());
 
 /// Templates that used to take seconds and gigabytes to evaluate.
 const GREEDY: &[&str] = &[
@@ -180,13 +177,14 @@ fn evaluate(source: &str, vars: &Vars<'_>, shares: u32) -> Result<(Duration, u64
 
 #[test]
 fn evaluation_stays_within_64_mib_and_50_ms() {
-    assert_bounded(&[(1, 2_000), (10, 100)], 1);
+    support::process::isolated(|| {
+        assert_bounded(&[(1, 2_000), (10, 100)], 1);
+    });
 }
 
 /// Tries greedy and random templates, which may use `shares` times the limits. Each input is a
 /// number of exports, and the size of their fields.
 fn assert_bounded(inputs: &[(usize, usize)], shares: u32) {
-    let _alone = MEASURING.lock();
     let host = HostName::parse("web1").expect("a name");
     let labels = BTreeMap::new();
     let inputs = Vec::from_iter(inputs.iter().map(|(count, bytes)| (*count, fields(*bytes))));
@@ -249,7 +247,6 @@ impl Files for OneTemplate {
 
 /// Checks that a site rejects a template within its limits, with an error that has these words.
 fn assert_stopped(language: u32, source: &str, words: &str) {
-    let _alone = MEASURING.lock();
     let site =
         format!("language: {language}\ngraph: g\nresources: {{file: [{{name: /f, template: t}}]}}");
     let me = ThisHost::new(HostName::parse("web1").expect("a name"));
@@ -273,58 +270,63 @@ const SPENT: &str = "too much time or memory";
 
 #[test]
 fn sites_stop_templates_that_grow() {
-    for language in [2, 3] {
-        assert_stopped(language, "{{ range(999999999999) | length }}", SPENT);
-        assert_stopped(language, "{{ 'a\\nb' | indent(999999999999) }}", SPENT);
-        assert_stopped(
-            language,
-            &("{% set a = 'a' %}".to_owned() + &"{% set a = a ~ a %}".repeat(60)),
-            SPENT,
-        );
-    }
-    for expression in [
-        "'a' * n",
-        "[1] * n",
-        "'a' | center(n)",
-        "'a'.zfill(n)",
-        "[[1]] | to_json(indent=n)",
-        "('%' ~ n ~ 's') % 1",
-        "'a' | comment(prefix_count=n)",
-        "range(9999) | product(range(9999))",
-        "('a' * 99999) | replace('a', 'b' * 99999)",
-        "range(9999) | join('a' * 99999)",
-    ] {
-        assert_stopped(3, &format!("{{% set n = 2 ** 62 %}}{{{{ {expression} }}}}"), SPENT);
-    }
-    assert_stopped(3, "{% include '12' %}", "included files");
+    support::process::isolated(|| {
+        for language in [2, 3] {
+            assert_stopped(language, "{{ range(999999999999) | length }}", SPENT);
+            assert_stopped(language, "{{ 'a\\nb' | indent(999999999999) }}", SPENT);
+            assert_stopped(
+                language,
+                &("{% set a = 'a' %}".to_owned() + &"{% set a = a ~ a %}".repeat(60)),
+                SPENT,
+            );
+        }
+        for expression in [
+            "'a' * n",
+            "[1] * n",
+            "'a' | center(n)",
+            "'a'.zfill(n)",
+            "[[1]] | to_json(indent=n)",
+            "('%' ~ n ~ 's') % 1",
+            "'a' | comment(prefix_count=n)",
+            "range(9999) | product(range(9999))",
+            "('a' * 99999) | replace('a', 'b' * 99999)",
+            "range(9999) | join('a' * 99999)",
+        ] {
+            assert_stopped(3, &format!("{{% set n = 2 ** 62 %}}{{{{ {expression} }}}}"), SPENT);
+        }
+        assert_stopped(3, "{% include '12' %}", "included files");
+    });
 }
 
 #[test]
 fn deep_templates_fit_into_the_stack() {
-    let nested =
-        |start: &str, core: &str, end: &str, times| start.repeat(times) + core + &end.repeat(times);
-    for body in [
-        "{{ m() }}".to_owned(),
-        nested("{% for a in [1] %}", "{{ m() }}", "{% endfor %}", 31),
-        nested("{% filter trim %}", "{{ m() }}", "{% endfilter %}", 31),
-        nested("{% block b %}", "", "{% endblock %}", 99),
-        format!("{{{{ {} }}}}", nested("[", "m()", "]", 40)),
-        format!("{{{{ {} }}}}", nested("1 | d(", "m()", ")", 40)),
-        format!("{{{{ {} }}}}", nested("", "m()", " ~ 1", 250)),
-        format!("{{{{ 'a' | map({}'upper') }}}}", "'map', ".repeat(999)),
-    ] {
-        assert_stopped(
-            3,
-            &format!("{{% macro m() %}}{body}{{% endmacro %}}{{{{ m() }}}}"),
-            "nested",
-        );
-    }
-    for deeper in ["[ns.a]", "ns.a | batch(1)", "ns.a | zip", "dict(a=ns.a)"] {
-        let turns =
-            format!("{{% for i in range(99999) %}}{{% set ns.a = {deeper} %}}{{% endfor %}}");
-        assert_stopped(3, &format!("{{% set ns = namespace(a=[1]) %}}{turns}"), "nested");
-    }
-    assert_stopped(3, "{% include '99' %}", "nested");
+    support::process::isolated(|| {
+        let nested = |start: &str, core: &str, end: &str, times| {
+            start.repeat(times) + core + &end.repeat(times)
+        };
+        for body in [
+            "{{ m() }}".to_owned(),
+            nested("{% for a in [1] %}", "{{ m() }}", "{% endfor %}", 31),
+            nested("{% filter trim %}", "{{ m() }}", "{% endfilter %}", 31),
+            nested("{% block b %}", "", "{% endblock %}", 99),
+            format!("{{{{ {} }}}}", nested("[", "m()", "]", 40)),
+            format!("{{{{ {} }}}}", nested("1 | d(", "m()", ")", 40)),
+            format!("{{{{ {} }}}}", nested("", "m()", " ~ 1", 250)),
+            format!("{{{{ 'a' | map({}'upper') }}}}", "'map', ".repeat(999)),
+        ] {
+            assert_stopped(
+                3,
+                &format!("{{% macro m() %}}{body}{{% endmacro %}}{{{{ m() }}}}"),
+                "nested",
+            );
+        }
+        for deeper in ["[ns.a]", "ns.a | batch(1)", "ns.a | zip", "dict(a=ns.a)"] {
+            let turns =
+                format!("{{% for i in range(99999) %}}{{% set ns.a = {deeper} %}}{{% endfor %}}");
+            assert_stopped(3, &format!("{{% set ns = namespace(a=[1]) %}}{turns}"), "nested");
+        }
+        assert_stopped(3, "{% include '99' %}", "nested");
+    });
 }
 
 mod long {
@@ -333,56 +335,62 @@ mod long {
     #[test]
     #[ignore = "slow"]
     fn limits_stop_growing_with_a_huge_input() {
-        assert_bounded(&[(1_000, 1 << 20), (10_000, 100)], 16);
+        support::process::isolated(|| {
+            assert_bounded(&[(1_000, 1 << 20), (10_000, 100)], 16);
+        });
     }
 
     /// Repeats each expression until the budget ends, and keeps its results.
     #[test]
     #[ignore = "slow"]
     fn filters_and_macros_pay_for_their_work() {
-        let start = "{% set t = 'é <\\n\\x01' * 9999 %}{% set l = range(9999) %}{% set all = [] %}\
+        support::process::isolated(|| {
+            let start = "{% set t = 'é <\\n\\x01' * 9999 %}{% set l = range(9999) %}\
+                {% set all = [] %}\
                      {% set m = dict(l | zip(l)) %}{% macro f(n) %}{{ f(n - 1) ~ f(n - 1) if n }}\
                      {% endmacro %}";
-        for expression in [
-            "f(30)",
-            "namespace(a=t)",
-            "t | list",
-            "t | title",
-            "t.split()",
-            "t[::-1]",
-            "t | comment",
-            "t | trim(t)",
-            "t | urlencode",
-            "t | hash",
-            "t is version(t)",
-            "t | regex_findall('')",
-            "t | regex_replace('(?s).*x|.', '')",
-            "t is search('(?s).{999}x')",
-            "'' is match('(?i)[\\\\w]{9}' ~ i)",
-            "([t] * 9999) | string",
-            "([t] * 9999) | tojson",
-            "([t] * 9999) | to_yaml",
-            "([l] * 9999) | flatten",
-            "([t] * 9999) | sort",
-            "l | sort",
-            "l | batch(1) | unique",
-            "l | union(l)",
-            "l | select('in', l)",
-            "l | map('to_yaml')",
-            "l | batch(1) | sum(start=[])",
-            "l | map(attribute='a.b')",
-            "l | map('round', 9)",
-            "m | dict2items",
-            "m | combine(m)",
-            "m | dictsort",
-            "m == m",
-            "m | to_json | from_json",
-            "'%.300f' % 1e300",
-        ] {
-            let turns =
-                format!("{{% for i in l %}}{{% for j in l %}}{{{{ all.append({expression}) }}}}");
-            println!("{expression}");
-            assert_stopped(3, &format!("{start}{turns}{{% endfor %}}{{% endfor %}}"), SPENT);
-        }
+            for expression in [
+                "f(30)",
+                "namespace(a=t)",
+                "t | list",
+                "t | title",
+                "t.split()",
+                "t[::-1]",
+                "t | comment",
+                "t | trim(t)",
+                "t | urlencode",
+                "t | hash",
+                "t is version(t)",
+                "t | regex_findall('')",
+                "t | regex_replace('(?s).*x|.', '')",
+                "t is search('(?s).{999}x')",
+                "'' is match('(?i)[\\\\w]{9}' ~ i)",
+                "([t] * 9999) | string",
+                "([t] * 9999) | tojson",
+                "([t] * 9999) | to_yaml",
+                "([l] * 9999) | flatten",
+                "([t] * 9999) | sort",
+                "l | sort",
+                "l | batch(1) | unique",
+                "l | union(l)",
+                "l | select('in', l)",
+                "l | map('to_yaml')",
+                "l | batch(1) | sum(start=[])",
+                "l | map(attribute='a.b')",
+                "l | map('round', 9)",
+                "m | dict2items",
+                "m | combine(m)",
+                "m | dictsort",
+                "m == m",
+                "m | to_json | from_json",
+                "'%.300f' % 1e300",
+            ] {
+                let turns = format!(
+                    "{{% for i in l %}}{{% for j in l %}}{{{{ all.append({expression}) }}}}"
+                );
+                println!("{expression}");
+                assert_stopped(3, &format!("{start}{turns}{{% endfor %}}{{% endfor %}}"), SPENT);
+            }
+        });
     }
 }

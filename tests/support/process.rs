@@ -47,3 +47,18 @@ impl Drop for Process {
         drop(self.0.wait());
     }
 }
+
+/// Runs the body of the current test in a process of its own. A test needs that to measure peak
+/// memory, because `cargo test` runs all tests as threads of one process.
+pub fn isolated(body: impl FnOnce()) {
+    const VARIABLE: &str = "ISOLATED_TEST";
+    if harness::is_run_by_xtask() || std::env::var_os(VARIABLE).is_some() {
+        return body();
+    }
+
+    let thread = std::thread::current();
+    let name = thread.name().expect("the thread has the name of its test");
+    let mut test = Command::new(std::env::current_exe().expect("the test program"));
+    test.args(["--exact", name, "--include-ignored", "--nocapture"]).env(VARIABLE, "1");
+    print!("{}", crate::Said::run(&mut test).exits(0).says(" 1 passed;").out);
+}
