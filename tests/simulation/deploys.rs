@@ -19,9 +19,12 @@ pub(crate) struct Deploy {
 }
 
 impl World {
-    /// The newest deploy for this host.
-    pub(crate) fn deploy_for(&self, host: usize) -> Edition {
-        let active = self.deploys.iter().rfind(|deploy| deploy.hosts.contains(&host));
+    /// The newest deploy for this host. A host keeps a rolled-back deploy until its step, but only
+    /// if that is the number which it is `running`.
+    pub(crate) fn deploy_for(&self, host: usize, running: u64) -> Edition {
+        let mut own = self.deploys.iter().rev().filter(|it| it.hosts.contains(&host)).peekable();
+        let active = own.next_if(|it| it.edition.number == running);
+        let active = active.or_else(|| own.find(|it| !it.is_going_back));
         active.expect("the first deploy is never rolled back").edition
     }
 

@@ -56,6 +56,8 @@ pub(crate) struct History {
     holds_pool: bool,
     /// Whether the operator has accepted a smaller `/pool`, and the guard has not been met since.
     pub(crate) has_accepted: bool,
+    /// The number of the edition that it has run last.
+    pub(crate) last_edition: u64,
     /// Whether it has ever written `/list`.
     pub(crate) has_listed: bool,
     /// The end of its last crash or cut. A stall is no fault of the host.
@@ -68,7 +70,7 @@ fn host_of(export: &str) -> &str {
 
 impl Machine {
     fn newest(&self, world: &World) -> Edition {
-        self.file.unwrap_or_else(|| world.deploy_for(self.index))
+        self.file.unwrap_or_else(|| world.deploy_for(self.index, self.history.last_edition))
     }
 
     pub(crate) fn can_run_newest(&self, world: &World) -> bool {

@@ -96,6 +96,7 @@ impl Host<'_> {
         if let Some(version) = run.graph.vertices.get(&ResourceId::new("value", "version")) {
             let number = str_field(&version.fields, "any").and_then(|text| text.parse().ok());
             self.process.runs.edition.number = number.expect("a version is a number");
+            self.machine.history.last_edition = self.process.runs.edition.number;
             self.machine.history.deselected.extend(self.process.runs.edition.outsider());
         }
         self.process.runs.graph = run.graph.clone();
