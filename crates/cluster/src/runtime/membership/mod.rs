@@ -321,7 +321,13 @@ fn words(agent: &Context, why: Wording, heard: Option<&str>) -> Option<String> {
     match why {
         Wording::Nothing => None,
         Wording::Text(text) => Some(text.into()),
-        Wording::Heard => heard.map(Into::into),
+        Wording::Heard => match &agent.etcd.missing {
+            // The store may be unavailable only because this member's etcd cannot run.
+            Some(missing) if agent.folder.identity().member.is_some() => {
+                heard.map(|heard| format!("{heard}; {missing}"))
+            }
+            _ => heard.map(Into::into),
+        },
         Wording::NoEtcd => agent.etcd.missing.clone(),
         Wording::Mend { class, times } => {
             let mut sentence = heard.unwrap_or_default().to_owned();
