@@ -173,26 +173,30 @@ fn recover_through_agent(
     recovery: Recovery,
     patience: &Patience,
 ) -> Result<String, CommandError> {
+    let began = Instant::now();
     if let Recovery::Snapshot { file } = &recovery
         && !patience.no_rehearsal
     {
         rehearse_in_agent(folder, file)?;
     }
+    // A large restore is no late restart. It repeats the rehearsal, and also reads the old data.
+    let seconds = patience.timeout + 3 * began.elapsed().as_secs();
+
     let request = uuid::Uuid::new_v4().to_string();
     ask_in(folder, &Request::Recover { request: request.clone(), recovery })?;
-    let deadline = Instant::now() + Duration::from_secs(patience.timeout);
+    let deadline = Instant::now() + Duration::from_secs(seconds);
     let outcome: Outcome = loop {
         if let Some(outcome) = recovery::outcome(folder, &request) {
             break outcome;
         }
-        wait(deadline, patience.timeout)?;
+        wait(deadline, seconds)?;
     };
     // The agent restarts even if the recovery failed, so always wait for it. If the recovery
     // succeeded, also wait for a quorum.
     while !socket::ask(folder, Topic::Status)
         .is_ok_and(|text| !outcome.done || Status::parse(&text).is_ok_and(|now| now.has_quorum()))
     {
-        wait(deadline, patience.timeout)?;
+        wait(deadline, seconds)?;
     }
     match outcome.done {
         true => Ok(outcome.said),

@@ -59,7 +59,16 @@ pub async fn rehearse(
     quota: u64,
     place: &Path,
 ) -> Result<Rehearsed, RehearsalError> {
-    let source = Source::snapshot(file, etcd).await?;
+    rehearse_with(Source::snapshot(file, etcd).await?, etcd, quota, place).await
+}
+
+/// Like [`rehearse`], for a snapshot that was examined already.
+pub(in crate::runtime) async fn rehearse_with(
+    source: Source,
+    etcd: &process::Program,
+    quota: u64,
+    place: &Path,
+) -> Result<Rehearsed, RehearsalError> {
     remove_leftovers(place);
     // A running etcd on the same disk must not run out of space.
     if let Some(lack) = snapshots::lack_of_room(place, room_needed(source.bytes, quota) + RESERVE) {

@@ -50,25 +50,26 @@ pub(super) async fn answer(agent: &Context, request: &str, recovery: &Recovery) 
 
 /// Rehearses the restore of a snapshot with this agent's etcd, quota and disk.
 pub(super) async fn rehearse(agent: &Context, file: &Path) -> Served {
-    let etcd = check_restore(agent, file).await.map_err(answer_for)?;
-    match rehearsal::rehearse(file, &etcd, agent.settings.quota, agent.folder.path()).await {
+    let (source, etcd) = check_restore(agent, file).await.map_err(answer_for)?;
+    match rehearsal::rehearse_with(source, &etcd, agent.settings.quota, agent.folder.path()).await {
         Ok(_) => Ok(Answer::Said("the snapshot can be restored".into())),
         Err(error) => Err(answer_for(error.before_restore())),
     }
 }
 
-/// Makes the checks that need no copy. Returns the etcd that would restore the snapshot.
-async fn check_restore(agent: &Context, file: &Path) -> Result<Program, Failure> {
+/// Makes the checks that need no copy. Returns the snapshot, and the etcd that would restore it.
+async fn check_restore(agent: &Context, file: &Path) -> Result<(Source, Program), Failure> {
     let etcd = process::find(None, true).await.and_then(Found::program);
     let etcd = etcd.map_err(|why| why.to_string())?;
-    Source::snapshot(file, &etcd).await?.check_access(&agent.folder)?;
+    let source = Source::snapshot(file, &etcd).await?;
+    source.check_access(&agent.folder)?;
     if let Some(host) = others_lead(agent).await {
         return Err(Failure::Refused(format!(
             "the old cluster still answers on {host}. Stop its agents first, or the restore would \
              create a second cluster"
         )));
     }
-    Ok(etcd)
+    Ok((source, etcd))
 }
 
 /// The agent rejects a restore that is bound to fail, whatever the reason.
