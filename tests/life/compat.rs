@@ -310,7 +310,11 @@ fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
             }
         }
         (Value::Array(old), Value::Array(new)) => {
-            if let (Some(old), Some(new)) = (old.first(), new.first()) {
+            // A sample's client may have joined after the output was stored.
+            let is_same_host =
+                |it: &&Value| old.first().is_some_and(|old| old["host"] == it["host"]);
+            let counterpart = new.iter().find(is_same_host).or(new.first());
+            if let (Some(old), Some(new)) = (old.first(), counterpart) {
                 missing(&format!("{at}[0]"), old, new, wrong);
             }
         }
