@@ -232,7 +232,7 @@ fn open_and_undo(archive: &str) -> Sample {
     agent.until(|status| status.deploy_id() == Some(2) && status.cluster_converged == Some(true));
     sample.is_whole();
     sample.answers("hosts", &["host", "list", "--json"]);
-    sample.answers("status-on", &["status", "--on", "all", "--json"]);
+    sample.answers("status-on", &["status", "--on", "compat", "--json"]);
     sample.answers("deploy-status", &["deploy", "status", "--json"]);
     let (old, new) = sample.answers("deploy-list", &["deploy", "list", "--json"]);
     assert_eq!(new["deploys"], old["deploys"]);
