@@ -106,7 +106,7 @@ fn limit_behind_a_faulty_export_drops_no_others() {
 #[test]
 fn field_that_is_invalid_only_in_sum_blames_no_export() {
     // A mode has room for only a few digits.
-    let mode = "04{% for e in exports %}4{% endfor %}";
+    let mode = "01{% for e in exports %}1{% endfor %}";
     let mut monitor = Monitor::new(&format!("{NAMES}\", mode: \"{mode}"));
     assert_eq!(monitor.list(&targets("a")), "a ");
     assert_eq!(monitor.list(&targets("a b c d e f g")), "a ");

@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn guard_stops_a_purge_only_without_its_earlier_exports() {
-    let site = files(Vec::new(), &["expect: {min: 2}"]);
+    let site = files(Vec::new(), &["rule: r, expect: {min: 2}"]);
     let exports = [Arc::new(file("a", "a", "/srv/a")), Arc::new(file("b", "b", "/srv/b"))];
     let mut collector = Collector::default();
     assert!(site.step(&mut collector, 0, &exports[..1]).is_withheld);
