@@ -58,7 +58,7 @@ fn with_key(key: &str) -> String {
 }
 
 fn h3_was_spared(cluster: &Cluster) -> bool {
-    !cluster.agent("h3").log().contains("deploy applied id=2")
+    !cluster.agent("h3").log().contains("deploy applied | id=2")
 }
 
 #[test]
@@ -182,12 +182,14 @@ fn predicted_hold_fails_no_step() {
 #[test]
 #[ignore = "needs etcd"]
 fn unpredicted_hold_stops_the_rollout() {
-    let site = with_key("expect: {min: 1}");
-    let mut cluster = farm(&site);
-    cluster.stop("h3");
-    cluster.start_with("h3", &["--withdraw", "empty"]);
-    cluster.all_converge();
-    cluster.stop("h3");
+    // The plan counts on the export of h3, but a failure keeps it from being published.
+    let site = with_key("expect: {min: 1}")
+        .replace("export: true", "export: true, after: 'exec[start]'")
+        .replace("  exec:\n", "  exec:\n  - {name: start, cmd: 'test {{ me.host }} != h3'}\n");
+    let cluster = Cluster::new();
+    hook(&cluster, "");
+    cluster.write("site.yaml", &site);
+    cluster.deploy(&[]).exits(6);
     cluster.gets("h1", "list", "h2:p80 ");
     cluster.write("site.yaml", &site.replace("[h2, h3]", "[h3]"));
     cluster.deploy(&STEPS).exits(6).says("which the plan did not predict").says("rolled back");

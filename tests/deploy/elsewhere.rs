@@ -409,3 +409,23 @@ fn host_with_a_token_never_stays_alone_without_a_word() {
     agent.refused(3, "seed * is in cluster *, but this host belongs to cluster *");
     assert_eq!(authority(), own);
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn deployer_gets_acknowledgements_with_auth() {
+    let (cluster, _agent) = Secure::start();
+    let (_second, _client) = cluster.client(&[]);
+    cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
+    let token = cluster.token(&["--deployer"]);
+    let url = cluster.url();
+    let site = cluster.folder.path().join("site.yaml");
+    let deploy = |value: &str, flags: &[&str]| {
+        let export = format!("{{name: v, hosts: [h1], any: {value}, export: true}}");
+        let rule = "{rule: r, hosts: [h2], kind: value}";
+        let graph = format!("graph: g\nresources: {{value: [{export}]}}\ncollect: [{rule}]\n");
+        fs::write(&site, graph).unwrap();
+        cluster.run(&[&["deploy", "--seeds", &url, text(&site)], flags].concat()).exits(0)
+    };
+    deploy("one", &["--token-file", text(&token)]);
+    deploy("two", &["--steps", "1,all"]).says("h2        applied the exports");
+}

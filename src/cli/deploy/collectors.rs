@@ -177,7 +177,10 @@ impl Collected {
     }
 
     pub(super) fn add_to(&self, document: &mut Json) {
-        let entry = |(host, outcome): (&HostName, &Outcome)| json!({"host": host.as_str(), "state": outcome.word(), "text": outcome.text()});
+        let entry = |(host, outcome): (&HostName, &Outcome)| {
+            let text = outcome.text();
+            json!({"host": host.as_str(), "state": outcome.word(), "text": text})
+        };
         if !self.outcomes.is_empty() {
             document["collectors"] = self.outcomes.iter().map(entry).collect();
         }
@@ -235,7 +238,8 @@ async fn ask(
             Some(event) = reports.recv() => update_hosts(hosts, event, |it| it.record = None),
             Some(event) = claims.recv() => update_hosts(hosts, event, |it| it.online = false),
             _ = renewals.tick() => {
-                if timeout(LAST_LOOK, store.refresh(lease)).await == Ok(Err(StoreError::LeaseGone)) {
+                let renewed = timeout(LAST_LOOK, store.refresh(lease)).await;
+                if renewed == Ok(Err(StoreError::LeaseGone)) {
                     (lease, id) = post(&**store, &request).await.map_err(silent)?;
                 }
             }

@@ -8,7 +8,7 @@ use crate::exchange::Export;
 use crate::exchange::acks::{Absence, Ack};
 use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::roster::interest::Interest;
-use quorate_base::ident::HostName;
+use quorate_base::ident::{HostName, counted};
 
 /// What a check predicts for a host with collect rules.
 #[derive(Clone, Debug)]
@@ -113,6 +113,10 @@ impl Outcome {
     pub fn text(&self) -> String {
         const STATUS: &str = "see `quorate status --on all`";
         let failures = |ack: &Ack| {
+            if ack.failed.is_empty() {
+                let count = counted(ack.failures, "resource");
+                return format!("{count} failed; run `quorate status` on that host");
+            }
             HostState::Failed { count: ack.failures, names: ack.failed.clone() }.text(None)
         };
         let but = match self {

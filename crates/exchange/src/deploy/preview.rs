@@ -182,7 +182,10 @@ impl<'s> Preview<'s> {
         let (planner, program) = (&mut Planner::default(), &self.scene.hosts[host].after);
         let new = settled(planner, self.scene, host, program, &self.after, Duration::ZERO);
         let (_, Omitted { problems, held, is_blocked }) = new?;
-        let limits_drops = |rule: &CollectRule| matches!(rule, CollectRule::Full(rule) if rule.expect.max_drop.is_some());
+        let limits_drops = |rule: &CollectRule| match rule {
+            CollectRule::Full(rule) => rule.expect.max_drop.is_some(),
+            CollectRule::Legacy { .. } => false,
+        };
         // The result of a guard depends on what the host has collected before.
         if held > 0 || is_blocked || self.interest(host).rules().iter().any(limits_drops) {
             return Ok(HostPreview {

@@ -101,8 +101,8 @@ mod tests {
     const SITE: &str = "
 resources: {kv: [{name: old, hosts: [w1], value: x, export: {labels: {port: '80'}}}]}
 collect:
-- {rule: pool, hosts: [lb], kind: kv, where: {name: old}, gather: {kind: file, name: /list,
-   content: '{% for e in exports %}{{ e.labels.port }}{% endfor %}'}}
+- {rule: pool, hosts: [lb], kind: kv, where: {name: old}, gather: {kind: file, name: list,
+   path: /srv/list, content: '{% for e in exports %}{{ e.labels.port }}{% endfor %}'}}
 ";
 
     #[test]
