@@ -115,7 +115,10 @@ impl Judge {
         // While old and new names do not match, only the guard keeps entries.
         let is_renamed =
             is_guarded && self.before.site.export_suffix != self.intent.site.export_suffix;
-        let has_lost = last.keys().any(|it| wanted.contains_key(it) && !entries.contains_key(it));
+        // Labels return one by one, so a hold can end before a kept host is selected again.
+        let earlier = self.before.selected(self.layout.hosts);
+        let must_stay = |it: &u8| earlier.contains_key(it) && wanted.contains_key(it);
+        let has_lost = last.keys().any(|it| must_stay(it) && !entries.contains_key(it));
         (has_lost && !is_renamed).then_some(Breach::LostRunningHost)
     }
 
