@@ -135,7 +135,7 @@ impl From<&BTreeMap<String, spec::Value>> for Value {
     }
 }
 
-/// A key has the hash of its [`Scalar`], so that a lookup needs no copy.
+/// A key has the hash of its `Scalar`, so that a lookup needs no copy.
 impl Hash for Value {
     fn hash<H: Hasher>(&self, state: &mut H) {
         match self {

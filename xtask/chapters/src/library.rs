@@ -273,7 +273,7 @@ impl Library {
         text.replace(&format!("{} ", Hint::Book), &format!("{} --book {folder} ", Hint::Book))
     }
 
-    /// Formats a [`Drift`] for the terminal. Adds `--book` to the suggested command if needed.
+    /// Formats a `Drift` for the terminal. Adds `--book` to the suggested command if needed.
     pub fn report(&self, drift: &Drift) -> String {
         Drift { next: self.hint(&drift.next), ..drift.clone() }.report()
     }

@@ -17,7 +17,7 @@ use tokio::process::Command;
 use lab::interrupt::Stop;
 
 /// The environment variable that marks a program and all processes that it starts. It also tells a
-/// test that it may exit with [`super::outcome::EXIT_SKIPPED`].
+/// test that it may exit with [`lab::skip::EXIT_CODE`].
 const MARK: &str = "XTASK_TEST_PROGRAM";
 /// How long a late program may take to remove its containers.
 const CLEAN_UP: Duration = Duration::from_mins(1);

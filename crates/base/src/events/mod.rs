@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ident::{Lenient, shown_up_to};
 
-/// How many events of each [`Class`] a host keeps.
+/// How many events of each `Class` a host keeps.
 pub const KEPT: usize = 1_000;
 /// The longest text of an event, in characters. An error can quote the output of a command.
 const TEXT_MAX: usize = 1_000;

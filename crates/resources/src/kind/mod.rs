@@ -641,7 +641,7 @@ impl PathsInGraph {
         }
     }
 
-    /// Sets [`PathsInGraph::copies`] to the directories that `make` returns.
+    /// Sets `PathsInGraph::copies` to the directories that `make` returns.
     #[must_use]
     pub fn with_copies(self, make: impl FnOnce() -> BTreeSet<PathBuf> + Send + 'static) -> Self {
         PathsInGraph { copies: Arc::new(LazyLock::new(Box::new(make))), ..self }

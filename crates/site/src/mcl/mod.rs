@@ -1,5 +1,5 @@
-//! The language mcl. [`Program::compile`] finds the mistakes that need no host, and
-//! [`Program::evaluate`] lists what a program declares on one host.
+//! The language mcl. `Program::compile` finds the mistakes that need no host, and
+//! `Program::evaluate` lists what a program declares on one host.
 //!
 //! | file | for |
 //! |---|---|

@@ -61,7 +61,7 @@ pub enum Query {
 #[derive(Clone, PartialEq)]
 pub enum Answer {
     Value(Value),
-    /// The text of a secret `value`. [`World::ask`] turns it into a value with a private origin.
+    /// The text of a secret `value`. `World::ask` turns it into a value with a private origin.
     Secret(String),
     Zone(TimeZone),
     Missing,

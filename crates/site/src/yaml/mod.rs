@@ -106,7 +106,7 @@ pub fn rules(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     read_rules(text, Findings::default())
 }
 
-/// Like [`rules`], but a part of a template that can only fail is an error, not a warning.
+/// Like [`rules()`], but a part of a template that can only fail is an error, not a warning.
 pub fn rules_strictly(text: &str) -> (Option<Vec<CollectRule>>, Vec<Diagnostic>) {
     read_rules(text, Findings::strict())
 }

@@ -339,7 +339,7 @@ pub enum Stderr {
     /// Mixed with standard output, in the order written.
     #[default]
     Join,
-    /// Standard error is shown after standard output, under the heading `stderr:` ([`SECOND`]).
+    /// Standard error is shown after standard output, under the heading `stderr:` (`SECOND`).
     Split,
     /// Discarded.
     Drop,

@@ -96,7 +96,7 @@ pub(crate) fn fresh(given: &Given) -> Option<PathBuf> {
 /// Builds the optimised agent, unless it is up to date.
 ///
 /// # Errors
-/// The same as for [`build`].
+/// Fails if cargo is missing or exits with an error.
 pub async fn optimised() -> anyhow::Result<PathBuf> {
     OPTIMISED.current().await
 }
@@ -120,7 +120,7 @@ pub(crate) async fn build() -> anyhow::Result<PathBuf> {
 /// The path of `netshim`. Builds it unless it is up to date.
 ///
 /// # Errors
-/// The same as for [`build`].
+/// Fails if cargo is missing or exits with an error.
 pub async fn shim() -> anyhow::Result<PathBuf> {
     SHIM.current().await
 }

@@ -43,7 +43,7 @@ pub(crate) async fn programs(ui: &Ui) -> anyhow::Result<()> {
 /// beside it, and from Debian 13 on, its busybox too. Downloads them if they are not on disk yet.
 ///
 /// # Errors
-/// The same as for [`programs`].
+/// Fails if apt works neither here nor in a container.
 pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
     let home = fetched(Some(suite));
     let etcd = home.join("usr/bin/etcd");
@@ -57,7 +57,7 @@ pub async fn etcd_of_release(suite: &str) -> anyhow::Result<PathBuf> {
 /// Packs the newest etcd like a release of its makers, and returns the path of the archive.
 ///
 /// # Errors
-/// The same as for [`programs`].
+/// Fails if apt works neither here nor in a container.
 pub async fn etcd_archive() -> anyhow::Result<PathBuf> {
     let etcd = etcd_of_release(SUITES[SUITES.len() - 1]).await?;
     // The book names this path, so it does not follow cargo's settings.

@@ -454,13 +454,13 @@ const UNDO: Duration = Duration::from_secs(15);
 /// command can call `wait` on the process, so the signal handler must poll.
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
-/// Registers a child process that works on a cluster. Its pid stays in [`ACTING`] until this guard
+/// Registers a child process that works on a cluster. Its pid stays in `ACTING` until this guard
 /// is dropped. On a stop signal such as Ctrl-C, the signal handler first interrupts the child and
 /// lets it undo its changes. Then the handler removes the cluster.
 pub struct Acting(u32);
 
 impl Acting {
-    /// Adds the pid of a child process to [`ACTING`]. The child must have its own process group.
+    /// Adds the pid of a child process to `ACTING`. The child must have its own process group.
     pub fn new(pid: u32) -> Acting {
         ACTING.lock().unwrap_or_else(PoisonError::into_inner).insert(pid);
         Acting(pid)

@@ -4,14 +4,14 @@
 //!
 //! In one step, the collector:
 //! - compiles the rules that have changed
-//! - evaluates the rules for the exports that have changed ([`judgements`])
-//! - finds the rules that must wait for an export that is not usable yet ([`awaited`])
-//! - keeps a rule's previous resources if the rule finds too few or too many exports ([`guard`])
-//! - combines many exports into one resource, for rules that ask for this ([`gather`])
-//! - resolves conflicts ([`conflicts`])
-//! - removes resources that no host exports any more ([`removal`])
-//! - adds the ordering and notification edges that the rules declare ([`order`])
-//! - gives each rule its lasting place in the graph ([`places`])
+//! - evaluates the rules for the exports that have changed (`judgements`)
+//! - finds the rules that must wait for an export that is not usable yet (`awaited`)
+//! - keeps a rule's previous resources if the rule finds too few or too many exports (`guard`)
+//! - combines many exports into one resource, for rules that ask for this (`gather`)
+//! - resolves conflicts (`conflicts`)
+//! - removes resources that no host exports any more (`removal`)
+//! - adds the ordering and notification edges that the rules declare (`order`)
+//! - gives each rule its lasting place in the graph (`places`)
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
 //! export. If the matching rule has `last: false`, the following rules can select the export too.

@@ -13,7 +13,7 @@ use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
 use quorate_base::disk::{self, CHANGES};
 use quorate_base::ident::ResourceId;
 
-/// The kind of a [`Step`]. No file can declare it.
+/// The kind of a `Step`. No file can declare it.
 pub const UNDO: &str = "undo";
 /// The field that marks the step of a resource with a secret.
 pub const SECRET: &str = "(secret)";

@@ -169,7 +169,7 @@ impl Worker {
         Err(Problem::new(DIED))
     }
 
-    /// The result of the last run of the [`Compiler`].
+    /// The result of the last run of the `Compiler`.
     pub fn take_candidate(&self) -> Option<Holder> {
         self.state().candidate.take()
     }

@@ -50,7 +50,7 @@ pub struct Record {
     /// The generation (version number) of the export set that the record belongs to.
     pub generation: u64,
     /// A text of the form `SESSION@TIME`, with the session ID of the publishing agent and the time
-    /// of writing. Users see this time when they list exports. See [`written_at`].
+    /// of writing. Users see this time when they list exports. See `written_at`.
     pub session: String,
     /// The lifetime of the export.
     pub life: Life,
