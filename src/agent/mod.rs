@@ -6,6 +6,7 @@
 mod copies;
 pub mod deploys;
 pub mod desired;
+mod drain;
 mod event_loop;
 pub mod exchange;
 pub(crate) mod executor;
@@ -13,6 +14,7 @@ pub(crate) mod facts;
 pub mod graph_file;
 pub(crate) mod jobs;
 mod live;
+mod locks;
 mod log_buffer;
 pub(crate) mod own_service;
 mod pause;

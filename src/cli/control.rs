@@ -8,7 +8,8 @@ use super::cluster::parse_duration;
 use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts, plain};
 use crate::fleet::connection::operator;
-use quorate_exchange::questions::Query;
+use crate::stderr::tell;
+use quorate_exchange::questions::{DrainQuery, DrainState, Query};
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -30,6 +31,7 @@ Examples:
   quorate pause 30m --message 'trying a fix for nginx'
   quorate pause 2h --on db1
   quorate resume --on db1
+  quorate pause 1h --drain --on web1
 
 A paused agent checks its resources and reports drift, but changes nothing. It keeps its deploy, \
 so a new deploy waits for it. The pause outlasts a restart. When it ends, the agent repairs the \
@@ -74,6 +76,10 @@ pub(super) struct Pause {
     /// The reason, which `quorate status` and `quorate deploy` show. Every host can read it
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
+    /// Also withdraw the exports with `while`, and wait until their collectors have reloaded. Fails
+    /// if one still uses them
+    #[arg(long)]
+    drain: bool,
     #[command(flatten)]
     common: Common,
 }
@@ -81,7 +87,85 @@ pub(super) struct Pause {
 /// Runs `pause`.
 pub(super) fn pause(args: &Pause) -> CommandResult {
     let message = args.message.clone().filter(|text| !text.trim().is_empty());
-    run(&args.common, Query::Pause { seconds: args.time.as_secs(), message, by: operator() })
+    let seconds = args.time.as_secs();
+    if !args.drain {
+        return run(&args.common, Query::Pause { seconds, message, by: operator() });
+    }
+    let query = Query::PauseAndDrain { seconds, message, by: operator() };
+    if args.common.hosts.on.is_empty() {
+        drain_here(&args.common, query)
+    } else {
+        drain_hosts(&args.common, &query)
+    }
+}
+
+fn drain_here(Common { json, hosts }: &Common, query: Query) -> CommandResult {
+    let mut said: String = hosts.ask_local(query)?;
+    let mut shown = String::new();
+    let state = loop {
+        match hosts.ask_local::<Option<DrainState>>(Query::Drain(DrainQuery::Maintenance))? {
+            Some(state) if state.is_waiting() => show_new(plain(state.text()) + "\n", &mut shown),
+            state => break state,
+        }
+    };
+
+    let is_drained = add_result(state.as_ref(), &mut said);
+    let text = if *json {
+        json!({"v": 1, "said": said, "drained": is_drained}).to_string()
+    } else {
+        plain(&said)
+    };
+    Ok(Completed::text(text + "\n").failed_if(!is_drained))
+}
+
+fn drain_hosts(Common { json, hosts }: &Common, query: &Query) -> CommandResult {
+    let mut answers = hosts.ask::<String>(query)?;
+    let mut shown = String::new();
+    let states = loop {
+        let states = hosts.ask::<Option<DrainState>>(&Query::Drain(DrainQuery::Maintenance))?;
+        let waits = remote::lines(states.iter().filter_map(|(host, state)| match state {
+            Ok(Some(state)) if state.is_waiting() => Some((host, state.text().to_owned())),
+            _ => None,
+        }));
+        if waits.is_empty() {
+            break states;
+        }
+        show_new(waits, &mut shown);
+    };
+
+    let mut is_drained = true;
+    for (host, answer) in &mut answers {
+        let state = states.get(host).and_then(|state| state.as_ref().ok()?.as_ref());
+        is_drained &= answer.as_mut().is_ok_and(|said| add_result(state, said));
+    }
+    let text = if *json {
+        let hosts = remote::entries(&answers, "said");
+        format!("{}\n", json!({"v": 1, "hosts": hosts, "drained": is_drained}))
+    } else {
+        sentences(&answers)
+    };
+    Ok(Completed::text(text).failed_if(!is_drained))
+}
+
+/// Returns whether the host is drained.
+fn add_result(state: Option<&DrainState>, said: &mut String) -> bool {
+    said.push_str("; ");
+    said.push_str(
+        state.map_or("the drain is not confirmed; see `quorate status`", DrainState::text),
+    );
+    matches!(state, Some(DrainState::Drained(_)))
+}
+
+fn show_new(progress: String, shown: &mut String) {
+    if progress != *shown {
+        tell(&progress);
+        *shown = progress;
+    }
+}
+
+fn sentences(answers: &remote::Answers<String>) -> String {
+    let texts = answers.iter().filter_map(|(host, said)| Some((host, said.clone().ok()?)));
+    remote::lines(texts) + &remote::unanswered(answers)
 }
 
 /// Sends a query whose answer is a sentence, and prints the answers.
@@ -94,10 +178,9 @@ pub(super) fn run(Common { json, hosts }: &Common, query: Query) -> CommandResul
         return Ok(Completed::text(plain(&said) + "\n"));
     }
     let answers = hosts.ask::<String>(&query)?;
-    let said = answers.iter().filter_map(|(host, said)| Some((host, said.clone().ok()?)));
     let text = match json {
         true => format!("{}\n", json!({"v": 1, "hosts": remote::entries(&answers, "said")})),
-        false => remote::lines(said) + &remote::unanswered(&answers),
+        false => sentences(&answers),
     };
     Ok(Completed::text(text).failed_if(answers.values().any(Result::is_err)))
 }

@@ -88,8 +88,9 @@ pub(super) fn render(status: &Status, filter: &Filter, now_ms: u64) -> String {
             }
             other => other.clone(),
         };
-        let message = resource.error.as_deref().or(resource.note.as_deref()).or(outcome.as_deref());
-        let message = message.map(replace_control_characters);
+        let message = [&resource.error, &resource.note, &resource.warning, &outcome];
+        let message =
+            message.into_iter().find_map(Option::as_deref).map(replace_control_characters);
         notes.push(message.or(waits).unwrap_or_default());
     }
     let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();

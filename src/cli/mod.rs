@@ -36,6 +36,7 @@ mod jobs;
 mod legacy;
 mod listen;
 mod listing;
+mod lock;
 mod logging;
 mod man;
 mod mcl;
@@ -154,6 +155,8 @@ enum Command {
     Pause(Box<control::Pause>),
     /// End a pause
     Resume(Box<control::Resume>),
+    /// List and release the locks that let hosts restart one at a time
+    Lock(Box<lock::Args>),
     /// Show and change the cluster of this host
     Cluster(Box<cluster::Args>),
     /// Reset the state directory of a stopped agent
@@ -233,6 +236,7 @@ fn dispatch(args: Vec<OsString>) -> CommandResult {
         Command::Retry(args) if args.all => control::run(&args.common, Query::RetryAll),
         Command::Retry(args) => control::run(&args.common, Query::Retry),
         Command::Undo(args) => undo::run(&args),
+        Command::Lock(args) => lock::run(&args),
         Command::Pause(args) => control::pause(&args),
         Command::Resume(args) => control::run(&args.common, Query::Resume),
         Command::Cluster(args) => cluster::run(&args),

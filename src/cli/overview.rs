@@ -7,7 +7,7 @@ const GROUPS: [(&str, &[&str]); 6] = [
     ("Apply it", &["run", "apply", "deploy"]),
     ("Set up servers", &["host", "init", "join", "login", "cluster"]),
     ("See what happens", &["status", "events", "copy", "collect", "exports"]),
-    ("Intervene", &["exec", "retry", "undo", "pause", "resume", "state"]),
+    ("Intervene", &["exec", "retry", "undo", "pause", "resume", "lock", "state"]),
     ("Other", &["completions"]),
 ];
 

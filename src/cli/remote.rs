@@ -124,7 +124,11 @@ impl Hosts {
             let (known, hosts) = select(&self.on, &*connected.store).await?;
             if matches!(
                 query,
-                Query::Retry | Query::Pause { .. } | Query::Resume | Query::Undo(Some(_))
+                Query::Retry
+                    | Query::Pause { .. }
+                    | Query::PauseAndDrain { .. }
+                    | Query::Resume
+                    | Query::Undo(Some(_))
             ) {
                 connected.announce();
             }

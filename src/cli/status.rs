@@ -52,6 +52,9 @@ Main keys of a resource:
   state:         `pending`, `running`, `ok`, `would-change`, `failed` or
                  `blocked`
   error:         why the resource failed
+  health:        `healthy`, `unhealthy` or `unknown`; only for a probe with
+                 `every`, a service that should run, and a `cron`
+  warning:       why the last job of a `cron` failed; otherwise absent
   blocked_by:    the resources that block this one
   outcome:       what the last run changed, or would have changed
   note:          why a running resource waits; otherwise the key is absent
@@ -63,6 +66,7 @@ Exit codes:
   0  the host is healthy
   1  no agent is running, or a host of --on has not answered
   1  a resource has failed or is blocked
+  1  a probe is unhealthy, or a service is in a crash loop
   1  this host cannot apply a collected export, or cannot publish an export
   1  the graph file was rejected, or undos wait for `quorate undo`
   2  invalid command line
@@ -195,7 +199,7 @@ fn overview(answered: &[(HostName, Status)]) -> String {
         ]);
         let others = status.graph.error.iter().chain(&status.graph.stale).chain(&status.messages);
         let texts = pause_line(status).into_iter().chain(errors(status)).chain(others.cloned());
-        notes.extend(texts.map(|text| (host, text)));
+        notes.extend(texts.chain(warnings(status)).map(|text| (host, text)));
     }
     table(&rows) + &remote::lines(notes)
 }
@@ -206,6 +210,10 @@ pub(super) fn errors(status: &Status) -> impl Iterator<Item = String> {
         .resources
         .iter()
         .filter_map(|it| Some(format!("{} failed: {}", it.id, it.error.as_ref()?)))
+}
+
+fn warnings(status: &Status) -> impl Iterator<Item = String> {
+    status.resources.iter().filter_map(|it| Some(format!("{}: {}", it.id, it.warning.as_ref()?)))
 }
 
 fn pause_line(status: &Status) -> Option<String> {
@@ -280,6 +288,7 @@ fn render(status: &Status) -> String {
         let Some(error) = error else { continue };
         line("", format!("{id} {state}: {error}"));
     }
+    warnings(status).for_each(|text| line("", text));
     for ResourceStatus { id, changed_back, .. } in &status.resources {
         let Some(times) = changed_back else { continue };
         line(

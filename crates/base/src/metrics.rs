@@ -46,6 +46,7 @@ pub const TABLE: &[Metric] = &[
     gauge("quorate_exports", "Resources that this host has published for other hosts."),
     gauge("quorate_collected", "Resources that this host collects from exports."),
     gauge("quorate_rules_held", "Collect rules that hold back a change, as after a sudden drop."),
+    gauge("quorate_healthy", "1 while a probe, a service or the last job of a timer is healthy."),
     gauge("quorate_cluster_role", "Always 1; the label gives this host's role in the cluster."),
     gauge("quorate_cluster_members", "Cluster members, by role and reachability."),
     gauge("quorate_cluster_voters_wanted", "How many voters the cluster should have."),
@@ -122,6 +123,8 @@ pub struct Reading {
     pub collected: usize,
     /// Number of collect rules that hold back a change.
     pub held_rules: usize,
+    /// Whether each resource with a known health is healthy.
+    pub healthy: Vec<(String, bool)>,
     /// Values about the cluster; `None` for a standalone agent.
     pub cluster: Option<Cluster>,
 }
@@ -163,6 +166,9 @@ pub fn render(version: &str, counters: &Counters, now: &Reading) -> String {
     one("quorate_exports", &[], &now.exports);
     one("quorate_collected", &[], &now.collected);
     one("quorate_rules_held", &[], &now.held_rules);
+    for (resource, is_healthy) in &now.healthy {
+        one("quorate_healthy", &[("resource", resource)], &u8::from(*is_healthy));
+    }
     if let Some(cluster) = &now.cluster {
         one("quorate_cluster_role", &[("role", cluster.role)], &1);
         for ((role, up), n) in &cluster.members {
@@ -228,6 +234,7 @@ mod tests {
         let now = Reading {
             resources: [(("file".to_owned(), "ok"), 2)].into(),
             generation: 3,
+            healthy: vec![("probe[web]".to_owned(), true)],
             graph_since: Duration::from_millis(1_500),
             converged: true,
             cluster: Some(Cluster {

@@ -10,5 +10,7 @@
 pub mod deploy;
 pub mod desired;
 pub mod exchange;
+pub mod gate;
 pub mod jobs;
+pub mod locks;
 pub mod questions;

@@ -58,6 +58,11 @@ pub enum Query {
         /// `USER@MACHINE`.
         by: String,
     },
+    /// Like [`Query::Pause`], and withdraw the exports with `while`. An older agent would ignore a
+    /// new field there.
+    PauseAndDrain { seconds: u64, message: Option<String>, by: String },
+    /// Wait a moment for the end of a drain. Return its [`DrainState`], or nothing without one.
+    Drain(DrainQuery),
     /// End the pause.
     Resume,
     /// Return the undos that wait, as a list of [`WaitingUndo`], and carry out the decision.
@@ -115,6 +120,41 @@ pub enum Query {
     /// Check the files of the running graph, and return a list of [`Difference`] with their lines.
     /// Only the socket takes this.
     Lines,
+}
+
+/// Which drain of the whole host is meant. Only the socket takes those of a reboot.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DrainQuery {
+    Maintenance,
+    /// Take all locks and drain, for as long as this query is repeated.
+    BeforeReboot,
+    /// Stay drained until the host goes down.
+    Rebooting,
+    NoReboot,
+}
+
+/// How far a drain has got, with a text for people.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DrainState {
+    Locked(String),
+    Draining(String),
+    Drained(String),
+    /// A collector may still use an export.
+    GivenUp(String),
+}
+
+impl DrainState {
+    pub fn is_waiting(&self) -> bool {
+        matches!(self, DrainState::Locked(_) | DrainState::Draining(_))
+    }
+
+    pub fn text(&self) -> &str {
+        let (Self::Locked(text) | Self::Draining(text) | Self::Drained(text) | Self::GivenUp(text)) =
+            self;
+        text
+    }
 }
 
 /// What an operator decides about the undos that wait.

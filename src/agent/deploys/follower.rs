@@ -304,7 +304,7 @@ impl Follower {
         let answer = trial::answer(self.reader.store.clone(), id);
         state.trial = Some(Box::pin(answer.map(|()| true)));
         self.reader.save(move |disk| disk.abandon(deploy)).await;
-        self.send(state, previous).await;
+        self.send(state, Prepared { is_cut_off: true, ..previous }).await;
     }
 
     /// Provides a fallback for an agent that has no graph yet. Loads the deploy that is saved in
@@ -317,7 +317,8 @@ impl Follower {
             _ => None,
         };
         if let Some(prepared) = substitute {
-            self.send(state, prepared.into_substitute()).await;
+            let is_cut_off = state.selection.known.is_none();
+            self.send(state, Prepared { is_cut_off, ..prepared.into_substitute() }).await;
         }
     }
 }

@@ -42,6 +42,8 @@ pub(super) struct Prepared {
     pub(super) is_substitute: bool,
     /// True if the host ran this deploy before the agent started.
     pub(super) is_resumed: bool,
+    /// True if the host runs this deploy because it cannot reach the store.
+    is_cut_off: bool,
     /// The step that the deploy has reached, and the number of its steps.
     step: Option<(u32, u32)>,
 }
@@ -58,7 +60,15 @@ impl Prepared {
         inputs: BTreeSet<String>,
         loaded: Result<(ParsedFile, String), FileRefused>,
     ) -> Self {
-        Prepared { deploy, inputs, loaded, is_substitute: false, is_resumed: false, step: None }
+        Prepared {
+            deploy,
+            inputs,
+            loaded,
+            is_substitute: false,
+            is_resumed: false,
+            is_cut_off: false,
+            step: None,
+        }
     }
 
     /// Marks this deploy as a fallback. The agent runs it only because the newest deploy is
@@ -129,6 +139,8 @@ pub(super) struct DeployFollower {
     /// The ID of the newest rolled-back deploy. This field is set after the agent has handled the
     /// rollback.
     pub(super) rolled_back: Option<u64>,
+    /// Whether the host has chosen its deploy because it could not reach the store.
+    pub(super) is_cut_off: bool,
     /// The last deploy that the agent tried to apply.
     tried: Option<Tried>,
     pub(super) reader: Reader,
@@ -179,6 +191,7 @@ impl DeployFollower {
         Some(DeployFollower {
             events,
             rolled_back: None,
+            is_cut_off: false,
             in_force,
             activity,
             saved,
@@ -233,9 +246,12 @@ impl DeployFollower {
         &mut self,
         prepared: Prepared,
     ) -> Option<Result<(ParsedFile, String), FileRefused>> {
-        let Prepared { deploy, inputs, loaded, is_substitute, step, .. } = prepared;
+        let Prepared { deploy, inputs, loaded, is_substitute, is_cut_off, step, .. } = prepared;
         if is_substitute && *self.in_force.borrow() != InForce::Nothing {
             return None;
+        }
+        if loaded.is_ok() {
+            self.is_cut_off = is_cut_off;
         }
         self.tried = Some(Tried { deploy, inputs, is_substitute, step });
         Some(loaded)

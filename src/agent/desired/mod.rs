@@ -269,7 +269,9 @@ impl Desired {
         let will_not_come = |own: &OwnExport| {
             let state = engine.state_of(&own.resource);
             let has_failed = is_stuck || matches!(state, Some(State::Failed | State::Blocked));
-            self.publication.has_refused(own) || (self.publication.delays(own) && has_failed)
+            self.publication.has_refused(own)
+                || self.publication.withholds(own)
+                || (self.publication.delays(own) && has_failed)
         };
         if self.active.own_exports.excuse(will_not_come) {
             self.plan_again();

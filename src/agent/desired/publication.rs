@@ -2,15 +2,19 @@
 //!
 //! With `export: true`, an export waits for the same dependencies as its resource. So it is delayed
 //! until that resource starts to run.
+//! With `while`, it also needs an [`Offer`] of the gate.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Desired, Effect, Inputs, Message, Task};
 use crate::agent::exchange::PublishView;
 use quorate_base::ident::ResourceId;
 use quorate_exchange::desired::{self, own_exports::OwnExport};
+use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::publish::plan::WantedExport;
+use quorate_exchange::gate::{Offer, backends};
 use quorate_resources::engine::Engine;
+use quorate_resources::kind::WAITS;
 
 #[derive(Default)]
 pub(super) struct Publication {
@@ -21,6 +25,8 @@ pub(super) struct Publication {
     /// The index of the export that waits for each resource.
     delayed: HashMap<ResourceId, usize>,
     pub(super) published: PublishView,
+    /// What the gate has decided about the exports with `while`.
+    offers: BTreeMap<Address, Offer>,
 }
 
 impl Publication {
@@ -31,7 +37,12 @@ impl Publication {
     }
 
     pub(super) fn delays(&self, own: &OwnExport) -> bool {
-        own.awaits.as_ref().is_some_and(|id| self.delayed.contains_key(id))
+        self.offers.get(&own.export.address) == Some(&Offer::Keep)
+            || own.awaits.as_ref().is_some_and(|id| self.delayed.contains_key(id))
+    }
+
+    pub(super) fn withholds(&self, own: &OwnExport) -> bool {
+        self.offers.get(&own.export.address) == Some(&Offer::Withdraw)
     }
 
     pub(super) fn has_refused(&self, own: &OwnExport) -> bool {
@@ -43,7 +54,22 @@ impl Desired {
     pub(super) fn publish_after_run(&mut self) {
         // A run of the new graph must not release an old export, which may lack a new `seal`.
         self.publication.delayed.clear();
+        // The gate has not seen the new graph, which may restart the service first.
+        self.publication.offers.retain(|_, offer| *offer != Offer::Publish);
         self.tasks.insert(Task::Publish);
+    }
+
+    pub fn set_offers(&mut self, offers: &BTreeMap<Address, Offer>) {
+        if self.publication.offers != *offers {
+            self.publication.offers.clone_from(offers);
+            self.tasks.insert(Task::Publish);
+        }
+    }
+
+    /// Whether the store has this export, or has refused it for good.
+    pub fn is_published(&self, address: &Address) -> bool {
+        let mut ready = self.publication.wanted.iter().flatten().filter(|it| it.awaits.is_none());
+        ready.any(|export| export.address(&self.inputs.me.host) == *address) && self.has_published()
     }
 
     pub(super) fn publish(&mut self, engine: &Engine) {
@@ -63,6 +89,19 @@ impl Desired {
         }
 
         let publication = &mut self.publication;
+        let mut exporters = backends::exporters(&source.program, me).into_iter();
+        wanted.retain_mut(|export| {
+            if exporters.next().and_then(backends::health_terms).is_none() {
+                return true;
+            }
+            let offer = *publication.offers.entry(export.address(&me.host)).or_insert(Offer::Keep);
+            if offer == Offer::Keep {
+                // No resource has this ID, so the store keeps what it has.
+                let name = format!("{}/{}", export.slot(), export.name);
+                export.awaits = Some(ResourceId::new(WAITS, name));
+            }
+            offer != Offer::Withdraw
+        });
         let names = wanted.iter().map(|export| (&export.channel, &export.kind, &export.name));
         publication.count = names.collect::<BTreeSet<_>>().len();
         publication.delayed.clear();

@@ -77,7 +77,10 @@ impl Agent {
         failed.truncate(if self.settings.answers() { FAILED_MAX } else { 0 });
         let problems = &self.desired.report().problems;
         let held = problems.count.saturating_sub(problems.template_failures.len());
-        progress.ack = Some(Ack { request: id, done, failures, failed, held });
+        let rules = self.desired.program().full_rules().filter(|rule| request.concerns(rule));
+        let kept = rules.filter_map(|rule| self.desired.planner().kept_hosts().get(&rule.id));
+        let kept = kept.flatten().map(ToString::to_string).collect();
+        progress.ack = Some(Ack { request: id, done, failures, failed, held, kept });
     }
 
     fn have_run(&self, resources: &BTreeSet<ResourceId>) -> bool {

@@ -40,9 +40,14 @@ impl Agent {
                 self.executor.touch_all(is_check).await;
                 drop(reply.send(Ok(json!(format!("checking {count} again")))));
             }
-            Control::Pause(pause, reply) => {
+            Control::Pause(mut pause, reply) => {
+                // Extending a pause must not send traffic to a host under maintenance.
+                if let (Some(new), Some(old)) = (&mut pause, &*self.pause.current.borrow()) {
+                    new.drain |= old.drain;
+                }
                 drop(reply.send(self.set_pause(pause).await.map(|text| json!(text))));
             }
+            Control::Drain(query, reply) => drop(reply.send(self.follow_drain(query).await)),
             Control::Undos(reply) => drop(reply.send(self.waiting_undos())),
             Control::Decide(decision, entries, reply) => {
                 drop(reply.send(self.decide_undos(decision, &entries).await));

@@ -92,6 +92,8 @@ impl Agent {
     pub(super) async fn report_completeness(&mut self) {
         let complete = self.has_exchanged()
             && self.is_on_disk()
+            && self.awaited_check().is_none()
+            && !self.locks.is_releasing()
             && self.desired.awaited_answers().next().is_none()
             && self.is_deploy_saved()
             && self.deploys.as_ref().is_none_or(|deploys| deploys.trouble().is_none());
@@ -138,8 +140,14 @@ impl Agent {
         let running: HashSet<_> = self.executor.engine.running().map(|one| &one.resource).collect();
         // The running resources come first, because the others usually wait for them.
         let mut open: Vec<_> = open.collect();
-        open.order_by_key(|one| !running.contains(&one.id.resource));
+        open.order_by_key(|one| {
+            !running.contains(&one.id.resource) && self.gate.wait_of(&one.id.resource).is_none()
+        });
         for one in open {
+            if let Some(why) = self.gate.wait_of(&one.id.resource) {
+                all.push(format!("{} is {why}", one.id.resource));
+                continue;
+            }
             if one.state == State::Pending
                 && let Some(place) = self.executor.engine.awaited_rule(&one.id.resource)
             {
@@ -157,6 +165,7 @@ impl Agent {
             all.push(format!("{} {what}", one.id.resource));
         }
         all.extend(self.executor.brake.waiting().map(|id| format!("{id} is waiting for its turn")));
+        all.extend(self.awaited_check().map(|check| format!("{check} has no result yet")));
         if self.inputs.is_waiting() {
             all.push("new exports or live values are waiting for their turn".to_owned());
         }
@@ -179,6 +188,9 @@ impl Agent {
         }
         if all.is_empty() && !self.is_deploy_saved() {
             all.push("the store has not answered since the new deploy was applied".to_owned());
+        }
+        if self.locks.is_releasing() {
+            all.push("the restart locks are being released".to_owned());
         }
         if !self.is_on_disk() {
             all.push("changes are being written to the disks (--durable)".to_owned());
@@ -259,6 +271,7 @@ impl Agent {
             () if self.executor.engine.bad() > 0 || fallback::error().is_some() => {
                 Some(Problem::Resources)
             }
+            () if self.executor.unhealthy().next().is_some() => Some(Problem::Resources),
             () if self.undos.message().is_some() => Some(Problem::Undo),
             () => (self.export_problems() > 0).then_some(Problem::Exports),
         }
@@ -271,7 +284,8 @@ impl Agent {
         let unrendered = &self.desired.report().problems.template_failures;
         let is_final = follows && self.has_settled();
         let settings = fallback::error().map(|_| fallback::RESOURCE.to_owned());
-        let others: Vec<String> = settings.into_iter().chain(unrendered.iter().cloned()).collect();
+        let mut others = Vec::from_iter(settings.into_iter().chain(unrendered.iter().cloned()));
+        others.extend(self.executor.unhealthy().map(|id| shown(&id.to_string())));
         let failures = if is_final { self.bad() + others.len() } else { 0 };
         let failed = match failures {
             0 => Vec::new(),
@@ -314,7 +328,8 @@ impl Agent {
         if !quiet {
             return None;
         }
-        let (bad, unpublished) = (self.bad(), self.desired.unpublished());
+        let bad = self.bad() + self.executor.unhealthy().count();
+        let unpublished = self.desired.unpublished();
         let stale = self.desired.source().stale().next();
         let is_clean = bad + unpublished == 0 && stale.is_none();
         if is_clean {

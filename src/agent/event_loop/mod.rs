@@ -10,6 +10,8 @@ mod catalog;
 mod control;
 mod convergence;
 mod expansion;
+mod gate;
+mod locks;
 mod sealed_values;
 mod secret_content;
 pub(super) mod startup;
@@ -25,6 +27,7 @@ use tokio::time::Instant;
 
 use self::busy_inputs::{BusyInputs, Input};
 use self::convergence::Convergence;
+use self::locks::Locks;
 use super::deploys::{DeployEvent, DeployFollower};
 use super::desired::Desired;
 use super::exchange::{Exchange, ExchangeEvent};
@@ -81,8 +84,10 @@ struct Agent {
     inputs: BusyInputs,
     desired: Desired,
     undos: Undos,
+    locks: Locks,
     own_service: Arc<OwnService>,
     executor: Executor,
+    gate: gate::Gating,
     convergence: Convergence,
     shutdown: Shutdown,
     requests: Requests,
@@ -101,6 +106,8 @@ enum LoopEvent {
     Facts,
     Answers,
     Cluster,
+    Collectors,
+    Locks,
     Request(Request),
     Control(Control),
     Order(AgentOrder),
@@ -121,6 +128,7 @@ impl Agent {
         self.report_completeness().await;
         let mut rounds = 0;
         while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {
+            self.save_locks().await;
             let due = self.next_due();
             // All branches are cancel-safe: an event that is not selected stays for the next round.
             let event = tokio::select! {
@@ -133,16 +141,19 @@ impl Agent {
                     LoopEvent::Answers
                 }
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
+                () = self.locks.changed() => LoopEvent::Locks,
                 Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
                 Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
                 Some(order) = self.orders.recv() => LoopEvent::Order(order),
                 signal = self.signals.next() => LoopEvent::Signal(signal),
+                Ok(()) = self.gate.drain.answers.changed() => LoopEvent::Collectors,
                 () = until(due) => LoopEvent::Due,
             };
             let only_reads = matches!(event, LoopEvent::Request(_));
             self.handle(event).await;
             self.apply_desired().await;
             self.take_inputs().await;
+            self.review_gate().await;
             self.desired.review_own_exports(&self.executor.engine);
             self.apply_desired().await;
             self.review_undos().await;
@@ -172,6 +183,7 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
             // A site that has to wait for the labels keeps its cause.
             _ if self.executor.running.generation == 0 || self.desired.pending().is_some() => None,
+            LoopEvent::Locks => None,
             LoopEvent::FileRead(_) => Some(Cause::Edit),
             LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
             LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
@@ -220,7 +232,10 @@ impl Agent {
             // These events need no handler. They only affect whether the agent has converged, and
             // the loop checks for convergence after every event.
             LoopEvent::Cluster
+            | LoopEvent::Collectors
             | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
+            // The review of the gate follows each event.
+            LoopEvent::Locks => {}
             LoopEvent::Request(request) => {
                 if !request.answer.is_closed() {
                     status::answer(self, request);
@@ -253,9 +268,10 @@ impl Agent {
         let look =
             self.desired.next_due().and_then(|due| self.executor.clock.start.checked_add(due));
         let waits = self.convergence.waits_due;
+        let gate = self.gate.next_due(self.executor.clock.start);
         let (runs, turn) =
             (self.executor.next_due(), self.inputs.next_due(self.executor.clock.start));
-        [runs, turn, look, waits, self.shutdown.deadline(), self.pause.ends]
+        [runs, turn, look, waits, gate, self.shutdown.deadline(), self.pause.ends]
             .into_iter()
             .flatten()
             .min()

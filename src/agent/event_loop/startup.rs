@@ -10,8 +10,10 @@ use tokio::sync::{mpsc, watch};
 
 use super::Agent;
 use super::convergence::Convergence;
+use super::gate::Gating;
 use crate::agent::deploys::DeployFollower;
 use crate::agent::desired::{Desired, Inputs, Options};
+use crate::agent::drain::Drain;
 use crate::agent::exchange::convergence::Reports;
 use crate::agent::exchange::{self, Exchange, ExchangeTasks, site};
 use crate::agent::executor::threads::relay::Relay;
@@ -369,7 +371,9 @@ impl RunningAgent {
         let own_service = OwnService::start(own, membership.operator(), membership.status(), trial);
         executor.notes.set_own_restart(own_service.clone());
         let agent = Agent {
+            locks: super::locks::Locks::recall(&state_dir),
             own_service,
+            gate: Gating::new(Drain::start(store.clone(), host.clone())),
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),

@@ -17,7 +17,8 @@ use crate::agent::requests::socket::Request;
 use crate::agent::settings::Input;
 use crate::protocol::socket::{Accepted, Topic};
 use crate::protocol::status::{
-    self, GraphStatus, Health, Mode, ResourceStatus, Status, StoreState, StoreStatus,
+    self, GraphStatus, Health, Mode, ResourceHealth, ResourceStatus, Status, StoreState,
+    StoreStatus,
 };
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
@@ -113,6 +114,8 @@ impl Agent {
         let (converged, waits_for) = (self.has_settled(), self.waits_for());
         let deploy = self.cluster.is_some().then(|| self.deploy_status());
         let held = self.export_problems();
+        let withheld = self.gate_messages();
+        let locks = self.lock_message();
         let unpublished = Some(self.desired.unpublished()).filter(|count| *count > 0);
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
@@ -122,10 +125,12 @@ impl Agent {
         let messages: Vec<&String> = (self.desired.report().messages)
             .iter()
             .chain(&published.messages)
+            .chain(&withheld)
             .chain(lost)
             .chain(&exports.doubt)
             .chain(&undos)
             .chain(&delay)
+            .chain(&locks)
             .collect();
         let is_stale = self.desired.source().stale().next().is_some();
         let degraded = held > 0 || exports.doubt.is_some() || is_stale || undos.is_some();
@@ -187,6 +192,9 @@ impl Agent {
     /// Returns the status of one resource.
     fn resource(&self, view: &VertexView<'_>) -> ResourceStatus {
         let id = &view.id.resource;
+        let mut warning = self.executor.health_problem(id);
+        let failure = warning.take_if(|problem| problem.is_failure);
+        let since = failure.as_ref().map_or(view.since, |failure| failure.since);
         ResourceStatus {
             id: id.to_string(),
             border: id.kind() == quorate_resources::kind::puppet::PUPPET
@@ -197,13 +205,15 @@ impl Agent {
                     .vertices
                     .get(id)
                     .is_some_and(|it| it.resource.is_border()),
-            state: view.state.into(),
-            error: view.error.map(str::to_owned),
+            state: if failure.is_some() { status::State::Failed } else { view.state }.into(),
+            error: view.error.map(str::to_owned).or(failure.map(|failure| failure.text)),
+            health: self.executor.shown_health(id).map(Into::into),
+            warning: warning.map(|warning| warning.text),
             blocked_by: view.blocked_by.iter().map(ToString::to_string).collect(),
             from: self.exporters(id),
             outcome: view.outcome.and_then(Outcome::status_text),
-            note: self.executor.notes.of(id),
-            since_ms: Some(self.unix_ms(view.since)),
+            note: self.gate.wait_of(id).or_else(|| self.executor.notes.of(id)),
+            since_ms: Some(self.unix_ms(since)),
             next_retry_ms: view.retry.map(|next| self.unix_ms(next.at)),
             changed_back: self.executor.brake.fight_of(self.executor.now(), id),
             in_loop: self.executor.loop_of(view.id),
@@ -224,7 +234,7 @@ impl Agent {
             .executor
             .engine
             .vertices()
-            .map(|one| (&one.id.resource, one.state.as_str()))
+            .map(|one| (&one.id.resource, self.executor.shown_state(&one).as_str()))
             .collect_map();
         let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
         let picture = picture::of(self.desired.program(), &self.executor.running.graph, state);
@@ -254,7 +264,12 @@ impl Agent {
             ..Reading::default()
         };
         for one in self.executor.engine.vertices() {
-            let key = (one.id.resource.kind().to_owned(), one.state.as_str());
+            let id = &one.id.resource;
+            match self.executor.shown_health(id) {
+                Some(ResourceHealth::Unknown) | None => {}
+                Some(known) => now.healthy.push((id.to_string(), known == ResourceHealth::Healthy)),
+            }
+            let key = (id.kind().to_owned(), self.executor.shown_state(&one).as_str());
             *now.resources.entry(key).or_default() += 1;
         }
         now.cluster = self.cluster.as_ref().map(|status| {

@@ -91,6 +91,7 @@ impl Follower {
                 watches.entry(number).or_insert_with(|| self.watch(number, prefix, sender.clone()));
             }
             fetching.want(tracker.roster.missing());
+            clock.is_precise = tracker.used.has_short_lifetimes();
             clock.set_running(tracker.needs_store_clock());
 
             let retry = file.as_ref().and_then(ExportsFile::next_try);

@@ -637,8 +637,11 @@ impl Publisher {
             if export.awaits.is_some() || matches!(export.sealing, Sealing::Waits(_)) {
                 stored = own.own.records.get(&export.address(&self.host));
             }
-            if let Life::For(seconds) = stored.map_or(export.life, |record| record.life) {
-                durations.insert(seconds);
+            let life = stored.map_or(export.life, |record| record.life);
+            for life in [life, life.for_older_agents()] {
+                if let Life::For(seconds) = life {
+                    durations.insert(seconds);
+                }
             }
         }
         if self.noop || (durations.is_empty() && own.lifetimes.is_empty()) {

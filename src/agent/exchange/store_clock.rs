@@ -4,28 +4,38 @@
 //! A stalled store looks like a quiet one, and no event tells them apart. So the clock asks the
 //! store, but only while a host is overdue. Each answer counts as one step, however long the store
 //! or this process has stalled before it.
+//!
+//! A short lifetime ends during a stall that is too brief to break a watch. With such exports, the
+//! clock runs all the time, and reports a late answer as an outage.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::task::JoinSet;
+use tokio::time::Instant;
 
 use super::publisher::with_timeout;
 use quorate_base::store::{Store, StoreError};
 
 /// The pause between two requests, and the time that an answer counts for.
 const STEP: Duration = Duration::from_secs(2);
+/// The same for a precise clock.
+const PRECISE_STEP: Duration = Duration::from_millis(500);
+/// A precise step that takes longer shows a stall. The shortest lease survives a stall of 1.3 s.
+const PRECISE_STEP_MAX: Duration = Duration::from_millis(1300);
 
 pub(super) struct StoreClock {
     store: Arc<dyn Store>,
     /// The key to ask for. Its value does not matter.
     key: String,
+    /// Whether this host uses exports with a short lifetime.
+    pub(super) is_precise: bool,
     request: JoinSet<Result<Duration, StoreError>>,
 }
 
 impl StoreClock {
     pub(super) fn new(store: Arc<dyn Store>, key: String) -> Self {
-        StoreClock { store, key, request: JoinSet::new() }
+        StoreClock { store, key, is_precise: false, request: JoinSet::new() }
     }
 
     /// Starts the next step, or stops the clock.
@@ -36,9 +46,16 @@ impl StoreClock {
         } else if self.request.is_empty() {
             let store = Arc::clone(&self.store);
             let key = self.key.clone();
+            let is_precise = self.is_precise;
+            let step = if is_precise { PRECISE_STEP } else { STEP };
             self.request.spawn(async move {
-                tokio::time::sleep(STEP).await;
-                with_timeout(store.keys(&key)).await.map(|_| STEP)
+                let start = Instant::now();
+                tokio::time::sleep(step).await;
+                with_timeout(store.keys(&key)).await?;
+                if is_precise && start.elapsed() > PRECISE_STEP_MAX {
+                    return Err(StoreError::Unavailable("its answer was late".to_owned()));
+                }
+                Ok(step)
             });
         }
     }

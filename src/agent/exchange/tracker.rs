@@ -441,9 +441,11 @@ impl Tracker {
         self.incomplete.values().min().map(|since| *since + INCOMPLETE_SET_TIMEOUT)
     }
 
-    /// Whether a host has time to register again, which passes only while the store works.
+    /// Whether a host has time to register again, which passes only while the store works, or
+    /// this host must notice a short stall.
     pub fn needs_store_clock(&self) -> bool {
-        self.used.overdue_host().is_some() && self.started && self.store_works()
+        let is_needed = self.used.overdue_host().is_some() || self.used.has_short_lifetimes();
+        is_needed && self.started && self.store_works()
     }
 
     /// Notes how long the store has worked. `None` if it has not answered.

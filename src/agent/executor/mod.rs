@@ -4,11 +4,13 @@
 mod batch;
 mod braking;
 mod causes;
+mod deferral;
 pub(crate) mod disk_sync;
 mod failed_changes;
 #[cfg(test)]
 mod kept_tests;
 pub(crate) mod log_once;
+mod monitoring;
 pub(crate) mod outcome;
 mod pending_refreshes;
 mod prerequisites;
@@ -31,6 +33,7 @@ use self::causes::Causes;
 use self::disk_sync::{DiskSync, Synced};
 use self::failed_changes::FailedChanges;
 use self::log_once::LoggedResults;
+use self::monitoring::Monitors;
 use self::prerequisites::{Obstacle, Prerequisites};
 use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
@@ -73,6 +76,7 @@ pub(super) struct Executor {
     pub(super) surroundings: RunSurroundings,
     /// Why running resources wait.
     pub(super) notes: Notes,
+    monitors: Monitors,
     failed_changes: FailedChanges,
     prerequisites: Prerequisites,
     pub(super) causes: Causes,
@@ -82,6 +86,8 @@ pub(super) struct Executor {
     pub(super) opened_exports: BTreeMap<Address, Arc<Export>>,
     /// Whether runs only check, because of `quorate pause`.
     is_paused: bool,
+    /// Whether the agent exits once it has converged. It then makes no default retries.
+    is_single_run: bool,
     /// The resources that got a refresh during a pause. They get it again afterwards.
     held_refreshes: BTreeSet<ResourceId>,
     sources: EventSources,
@@ -215,6 +221,8 @@ pub(super) enum ExecutorEvent {
     Mounts,
     Keys(FollowEvent),
     Synced(Synced),
+    /// The health of a probe, a service or a job has changed.
+    Health,
 }
 
 impl Executor {
@@ -245,8 +253,10 @@ impl Executor {
             opened_exports: BTreeMap::new(),
             safeguards: Safeguards::new(ledger),
             is_paused: false,
+            is_single_run: settings.converged.is_some_and(|converged| converged.exit),
             held_refreshes: BTreeSet::new(),
             surroundings,
+            monitors: Monitors::new(notes.health()),
             notes,
             failed_changes: FailedChanges::default(),
             prerequisites: Prerequisites::default(),
@@ -266,6 +276,7 @@ impl Executor {
         let mounts =
             OptionFuture::from(self.prerequisites.mount_changes.as_ref().map(KernelFile::changed));
         tokio::select! {
+            Ok(()) = self.monitors.changes.changed() => ExecutorEvent::Health,
             Some(()) = mounts => ExecutorEvent::Mounts,
             ended = self.runs.next() => ExecutorEvent::RunsEnded(ended),
             touched = touched_paths(paths) => match touched {
@@ -288,7 +299,9 @@ impl Executor {
                 }
                 self.start_more().await;
                 self.release_events().await;
+                self.review_health().await;
             }
+            ExecutorEvent::Health => self.review_health().await,
             ExecutorEvent::Mounts => {
                 self.prerequisites.mount_changes = None;
                 self.try_refused_again().await;
@@ -377,6 +390,7 @@ impl Executor {
         }
         if matches!(event, Event::Revive) {
             self.brake.revive(self.now(), |_| true);
+            self.monitors.retry();
         }
         let mut first = Some(event);
         let mut events = VecDeque::new();
@@ -408,6 +422,7 @@ impl Executor {
             .with_copies(move || copying.copied_directories());
         self.prerequisites.mounts.expire();
         self.safeguards.take_graph(&graph);
+        self.monitors.take_graph(&graph);
         self.running.generation += 1;
         self.causes.graph(self.running.generation);
         self.running.since = since_1970();
@@ -629,6 +644,11 @@ impl Executor {
                 return Some(Event::Finished { vertex, run, result, sent: Fields::new() });
             }
         };
+        if !found.receives.is_empty() {
+            let none = Fields::new();
+            let received = kept.as_ref().unwrap_or(&none);
+            self.monitors.follow(&found.id, &found.fields, Some(received), &*resource);
+        }
         let recorder = self.safeguards.recorder(found);
         let guarded = self.safeguards.guarded(found, &resource);
         if is_ordered && let Some(Obstacle { why, may_pass }) = self.obstacle(&vertex, &*resource) {

@@ -12,6 +12,7 @@ use quorate_base::secrets;
 use quorate_base::spec::Fields;
 use quorate_resources::engine::{self, Event, State, VertexId};
 use quorate_resources::graph::Origin;
+use quorate_resources::kind::default_retry::Pace;
 use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::{
     self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
@@ -73,6 +74,10 @@ impl Executor {
     ) {
         let ResultChange { new, works_again } = self.logged.record(vertex, result, refreshed);
         let id = &vertex.resource;
+        let has_new_settings = refreshed && matches!(result, Ok(Outcome::Changed(_)));
+        if (works_again || has_new_settings) && id.kind() == "svc" {
+            self.notes.health().forget_crashes(id);
+        }
         if new || replaced.iter().any(|file| !file.content.is_empty()) {
             let expected = self.causes.take(id);
             if works_again || !matches!(result, Ok(Outcome::Unchanged)) {
@@ -134,6 +139,10 @@ impl Executor {
 
     /// Handles the result of a run.
     pub(super) async fn run_ended(&mut self, mut ended: RunEnd) {
+        if self.notes.permits().take_refusal(&ended.vertex.resource) {
+            return self.defer(ended).await;
+        }
+        self.notes.permits().end(&ended.vertex.resource);
         self.note_change(&ended);
         let is_prerequisite = self.note_prerequisites(&mut ended);
         if let Some(limit) = self.runs.late.remove(&ended.run) {
@@ -157,7 +166,9 @@ impl Executor {
                 self.log_result(&ended.vertex, &ended.result, ended.refreshed, &ended.replaced)
             });
         }
-        if let Some(disks) = &mut self.disk_sync {
+        // A sync after each failed default retry would keep the host from staying converged.
+        let stays_failed = ended.result.is_err() && self.engine.state_of(id) == Some(State::Failed);
+        if let Some(disks) = self.disk_sync.as_mut().filter(|_| !stays_failed) {
             let hints = ended.resource.hints();
             disks.note(&ended.result, &hints, &self.surroundings.state_dir);
             let is_powerful = kind::find(id.kind()).is_some_and(|it| it.power == Power::Powerful);
@@ -179,10 +190,10 @@ impl Executor {
             && !is_border
             && self.running.graph.vertices.get(id).is_some_and(|it| it.is_of_catalog());
         let unblocks = has_changed
-            && self.engine.count(State::Failed) > 0
             && (kind::find(id.kind()).is_some_and(|kind| kind.unblocks)
                 || id.kind() == UNDO
-                || has_changed_catalog);
+                || has_changed_catalog)
+            && self.engine.count(State::Failed) > 0;
         let unblocker = unblocks.then(|| id.clone());
         if has_changed_catalog {
             self.wake_followers(&ended.vertex).await;
@@ -191,6 +202,10 @@ impl Executor {
         self.note_withheld(&vertex.resource, &sent, withheld);
         self.note_removal(&vertex, &result);
         let refreshed = ended.refreshed.then(|| (vertex.resource.clone(), result.is_err()));
+        let is_repeatable = !self.notes.take_retry_ban(&vertex.resource);
+        if result.is_err() && is_repeatable {
+            self.allow_default_retry(&vertex);
+        }
         self.feed(Event::Finished { vertex, run, result, sent }).await;
         if let Some((id, has_failed)) = refreshed {
             self.end_refresh(&id, has_failed);
@@ -200,6 +215,18 @@ impl Executor {
         }
         if let Some(changed) = unblocker {
             self.try_failed_again(changed.kind()).await;
+        }
+    }
+
+    /// Lets the engine retry a failed run, if its kind is safe to repeat.
+    fn allow_default_retry(&mut self, vertex: &VertexId) {
+        // A resource runs again anyway after a pause, and when its prerequisite arrives.
+        if self.is_single_run || self.is_paused || self.prerequisites.refused.contains(vertex) {
+            return;
+        }
+        let found = self.engine.vertex(vertex).filter(|it| !it.is_of_catalog());
+        if let Some(pace) = found.and_then(|it| Pace::of(it.id.kind(), &it.fields)) {
+            self.engine.allow_default_retry(vertex, pace);
         }
     }
 

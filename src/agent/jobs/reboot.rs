@@ -7,11 +7,20 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tokio::process::Command;
+use tokio::time::{Instant, sleep};
 
 use super::JobFolder;
 use super::command::{capture, spawn};
 use crate::installation::run;
+use crate::protocol::socket;
+use quorate_base::task;
 use quorate_exchange::jobs::{End, Outcome};
+use quorate_exchange::questions::{DrainQuery, DrainState, Query};
+
+/// How long a reboot waits for a lock. Much later, it would surprise the operator.
+const LOCK_WAIT_LIMIT: Duration = Duration::from_secs(600);
+/// The pause before the next question to an agent that restarts.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
 pub(super) async fn reboot(folder: &JobFolder, if_needed: bool) -> io::Result<Outcome> {
     if if_needed && !is_needed().await? {
@@ -21,6 +30,43 @@ pub(super) async fn reboot(folder: &JobFolder, if_needed: bool) -> io::Result<Ou
         return Ok(End::Failed(inhibitor).into());
     }
 
+    let outcome = match drain(folder).await {
+        Ok(()) => shut_down(folder).await,
+        Err(why) => Ok(End::Failed(why).into()),
+    };
+    if !matches!(outcome, Ok(Outcome { end: End::Rebooted, .. })) {
+        ask_agent(folder, DrainQuery::NoReboot).await;
+    }
+    outcome
+}
+
+/// Waits until the agent holds its locks, and has drained its exports.
+async fn drain(folder: &JobFolder) -> Result<(), String> {
+    let deadline = Instant::now() + LOCK_WAIT_LIMIT;
+    let mut has_waited = false;
+    loop {
+        let is_late = Instant::now() >= deadline;
+        match ask_agent(folder, DrainQuery::BeforeReboot).await {
+            Some(DrainState::Locked(why)) if is_late => return Err(format!("gave up {why}")),
+            Some(state) if state.is_waiting() => has_waited = true,
+            None if is_late => return Err("the agent has stopped before the reboot".to_owned()),
+            None if has_waited => sleep(RETRY_INTERVAL).await,
+            // After an upgrade, the running agent may be older than this process.
+            Some(_) | None => break,
+        }
+    }
+    ask_agent(folder, DrainQuery::Rebooting).await;
+    if has_waited { inhibitor().await.map_or(Ok(()), Err) } else { Ok(()) }
+}
+
+async fn ask_agent(folder: &JobFolder, query: DrainQuery) -> Option<DrainState> {
+    let state_dir = folder.state_dir.clone();
+    let reply = task::spawn_blocking(move || socket::ask_query(&state_dir, Query::Drain(query)));
+    let Ok(Ok(Ok(state))) = reply.await else { return None };
+    serde_json::from_value(state).ok()
+}
+
+async fn shut_down(folder: &JobFolder) -> io::Result<Outcome> {
     // The shutdown may kill this process at any moment. The result counts once the mark is gone.
     File::create(folder.reboot_mark())?;
     let request = async {

@@ -61,6 +61,7 @@ fn of_site(request: &Site) -> Ruling {
         Site::Decommission { host, undo: false } => changes("decommission", host),
         Site::Decommission { host, undo: true } => changes("readmit", host),
         Site::Expel { host } => changes("expel", host),
+        Site::ReleaseLocks { host } => changes("release the locks of", host),
         Site::Purge { from, .. } => {
             changes("purge the exports of", from.as_deref().unwrap_or("gone hosts"))
         }
@@ -69,7 +70,9 @@ fn of_site(request: &Site) -> Ruling {
         Site::Auth(AuthVerb::Disable) => changes("disable", "authentication"),
         Site::Auth(AuthVerb::Revoke { name }) => changes("revoke the login", name),
         // A deployer reads these itself, and labels have an older question.
-        Site::Hosts | Site::Policy | Site::Exports { .. } | Site::Label { .. } => Ruling::Refused,
+        Site::Hosts | Site::Locks | Site::Policy | Site::Exports { .. } | Site::Label { .. } => {
+            Ruling::Refused
+        }
     }
 }
 

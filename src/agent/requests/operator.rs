@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::json;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::socket::{self, Request};
 use crate::agent::deploys::DryRun;
@@ -19,13 +19,15 @@ use quorate_base::ident::{shown, shown_up_to};
 use quorate_base::task;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::exchange::convergence::{Pause, WHY_MAX};
-use quorate_exchange::questions::{Decision, Query, Reply};
+use quorate_exchange::questions::{Decision, DrainQuery, DrainState, Query, Reply};
 use quorate_resources::kind::ledger::Entry;
 
 const STOPPING: &str = "the agent is stopping";
 
 /// How long `quorate undo` may take for its dry runs.
 const PREVIEW: Duration = Duration::from_secs(2);
+/// How long an answer waits for the end of a drain. The shortest `--wait` is a second.
+const DRAIN_WAIT: Duration = Duration::from_millis(700);
 
 /// Work for the agent's loop.
 pub(in crate::agent) enum Control {
@@ -34,6 +36,7 @@ pub(in crate::agent) enum Control {
     RetryAll(oneshot::Sender<Reply>),
     /// Begins a pause, or ends it with `None`.
     Pause(Option<Pause>, oneshot::Sender<Reply>),
+    Drain(DrainQuery, oneshot::Sender<watch::Receiver<Option<DrainState>>>),
     /// Asks for the inputs of a dry run.
     DryRun(oneshot::Sender<Box<DryRun>>),
     /// Asks for the undos that wait.
@@ -53,6 +56,7 @@ pub(in crate::agent) struct Answerer {
 impl Answerer {
     /// Answers a query. Only a dry run needs `directory`.
     pub(super) async fn answer(&self, query: Query, directory: Option<Directory>) -> Reply {
+        let drain = matches!(query, Query::PauseAndDrain { .. });
         match query {
             Query::Status => self.topic(Topic::Status).await,
             Query::Collect => self.topic(Topic::Collect).await,
@@ -65,11 +69,18 @@ impl Answerer {
             Query::Retry => self.control(Control::Retry).await?,
             Query::RetryAll => self.control(Control::RetryAll).await?,
             Query::Resume => self.control(|reply| Control::Pause(None, reply)).await?,
-            Query::Pause { seconds, message, by } => {
+            Query::Pause { seconds, message, by }
+            | Query::PauseAndDrain { seconds, message, by } => {
                 let until = since_1970().as_secs() + 1 + seconds.min(pause::LONGEST.as_secs());
                 let message = message.map(|text| shown_up_to(&text, WHY_MAX));
-                let pause = Pause { until, by: shown(&by), message };
+                let pause = Pause { until, by: shown(&by), message, drain };
                 self.control(|reply| Control::Pause(Some(pause), reply)).await?
+            }
+            Query::Drain(query) => {
+                let mut state = self.control(|reply| Control::Drain(query, reply)).await?;
+                let end = state.wait_for(|it| !it.as_ref().is_some_and(DrainState::is_waiting));
+                drop(tokio::time::timeout(DRAIN_WAIT, end).await);
+                Ok(json!(*state.borrow()))
             }
             Query::Undo(decision) => {
                 let preview = self.control(Control::Undos).await?;

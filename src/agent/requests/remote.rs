@@ -201,7 +201,12 @@ impl Remote {
         }
         let sha256 = match &query {
             Query::DryRun { sha256, .. } => sha256,
-            Query::Lines => return Err("it takes this question only on its own host".to_owned()),
+            Query::Drain(questions::DrainQuery::Maintenance) => {
+                return self.answerer.answer(query, None).await;
+            }
+            Query::Lines | Query::Drain(_) => {
+                return Err("it takes this question only on its own host".to_owned());
+            }
             Query::Status if question.reads_reports => return self.answerer.own_status().await,
             Query::StartJob(job) => {
                 return Ok(json!(self.jobs.start(id, job).await.map_err(|why| why.to_string())?));

@@ -32,6 +32,7 @@ use quorate_exchange::exchange::site::policy::{self, Policy};
 use quorate_exchange::exchange::site::rights;
 use quorate_exchange::exchange::{Address, Site};
 use quorate_exchange::jobs::removal;
+use quorate_exchange::locks::{self, Claim, Table};
 
 /// The maximum number of attempts to update a record in the store. An attempt fails if another
 /// agent writes the record at the same time.
@@ -110,6 +111,10 @@ impl SiteRequests {
             }
             Request::Label { host, set, unset } => self.label(&host, &set, &unset).await,
             Request::Decommission { host, undo } => self.decommission(&host, undo).await,
+            Request::Locks => {
+                Ok(Answer::Locks(Table::new(&self.store.range(&locks::prefix()).await?).rows()))
+            }
+            Request::ReleaseLocks { host } => self.release_locks(&name(&host)?).await,
             Request::Policy => self.policy().await.map(Answer::Policy),
             Request::SetPolicy { policy } => self.set_policy(policy).await,
             Request::Exports { from, channel, kind, name: export, in_full } => {
@@ -198,7 +203,7 @@ impl SiteRequests {
             let then = vec![Op::Delete { key: removal::Progress::key(&host) }];
             self.store.txn(Txn { when: Vec::new(), then }).await?;
         } else {
-            self.forget(&host).await;
+            self.forget(&host).await?;
         }
         if let (true, Some(cluster)) = (undo, &self.cluster) {
             cluster.auth_readmit(host.as_str()).await.map_err(Refusal::Refused)?;
@@ -210,6 +215,21 @@ impl SiteRequests {
                  `quorate exports purge --from {host}`"
             ),
         }))
+    }
+
+    async fn release_locks(&self, host: &HostName) -> Result<Answer, Refusal> {
+        let key = locks::held_key(host);
+        let Some(entry) = self.store.get(&key).await? else {
+            let why = format!("no host named {host} holds a lock; see `quorate lock list`");
+            return Err(Refusal::Refused(why));
+        };
+        let is_deleted = self.swap(&key, Some(entry.revision), Op::Delete { key: key.clone() });
+        if !is_deleted.await? && self.store.get(&key).await?.is_some() {
+            return Err(conflict(&format!("the locks of {host}")));
+        }
+        let released = locks::mention(&Claim::decode(&entry).locks);
+        tracing::warn!(%host, "released {released} on request");
+        Ok(Answer::Said(format!("released {released} of {host}")))
     }
 
     /// The names of all decommissioned hosts.
@@ -238,7 +258,7 @@ impl SiteRequests {
         // Decommission the host first, so that it cannot get a new certificate after the
         // revocation.
         self.change(&name, change).await?;
-        self.forget(&name).await;
+        self.forget(&name).await?;
         let revoked = cluster.revoke(host).await.map_err(Refusal::Refused)?;
         let said = expelled(host, revoked);
         Ok(Answer::Said(match cluster.end_tokens(host).await.map_err(Refusal::Refused)? {
@@ -247,16 +267,16 @@ impl SiteRequests {
         }))
     }
 
-    /// Removes the convergence record and the facts of a decommissioned host.
-    async fn forget(&self, host: &HostName) {
-        let then = [keys::convergence(host), facts::key(host)].map(|key| Op::Delete { key }).into();
-        if let Err(error) = self.store.txn(Txn { when: Vec::new(), then }).await {
-            tracing::debug!(
-                %host,
-                %error,
-                "cannot remove the host's convergence status and facts from the store"
-            );
-        }
+    /// Removes the convergence record, the facts and the locks of a decommissioned host.
+    async fn forget(&self, host: &HostName) -> Result<(), StoreError> {
+        let records = [
+            keys::convergence(host),
+            facts::key(host),
+            locks::held_key(host),
+            locks::waiting_key(host),
+        ];
+        let then = records.map(|key| Op::Delete { key }).into();
+        self.store.txn(Txn { when: Vec::new(), then }).await.map(drop)
     }
 
     /// Whether the store contains any data about this host. A label is enough, even if the host has

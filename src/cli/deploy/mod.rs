@@ -5,6 +5,7 @@
 mod collectors;
 mod consent;
 mod get;
+mod healthy;
 mod live;
 mod rollback;
 mod show;
@@ -46,6 +47,8 @@ Examples:
   quorate deploy --on group:web site/     deploy to a group of the site
   quorate deploy --age-identity key site/ deploy a site with secrets
   quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
+  quorate deploy --steps 1,all --healthy-for 1m site/
+                                          each step must stay healthy that long
   quorate deploy status                   show which host runs which deploy
   quorate deploy rollback                 undo the newest deploy
   quorate deploy ./status                 deploy a directory named `status`
@@ -146,6 +149,13 @@ struct Submit {
     /// Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
+    /// Demand that the hosts stay healthy for this time after each step, such as 30s or 5m
+    ///
+    /// The step fails as soon as a probe with `every` becomes unhealthy, a service is in a crash
+    /// loop, a resource fails, or a host goes offline. Without --steps, the command reports the
+    /// failure, but does not roll back. The time does not count towards --wait.
+    #[arg(long, value_name = "DURATION", value_parser = healthy::parse_time)]
+    healthy_for: Option<Duration>,
     /// Fail, and deploy nothing, if one of the selected hosts is offline
     #[arg(long)]
     require_online: bool,

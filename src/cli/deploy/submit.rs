@@ -10,7 +10,7 @@ use super::collectors::{Collected, Collectors, FinishedStep};
 use super::wait::wait;
 use super::writer::{self, Upload, Writer};
 use super::{
-    EXIT_HOSTS, Output, Submit, accept, chosen, consent, read_source, rollback, show,
+    EXIT_HOSTS, Output, Submit, accept, chosen, consent, healthy, read_source, rollback, show,
     some_host_follows, with_new,
 };
 use crate::cli::outcome::{CommandResult, Completed};
@@ -48,6 +48,10 @@ pub(super) async fn run(
     connected: &Connected,
 ) -> CommandResult {
     output.must_wait_if(!submit.steps.is_empty())?;
+    if submit.healthy_for.is_some() && output.limit().is_zero() {
+        let sentence = "--healthy-for cannot be used with --wait 0".to_owned();
+        return Err(CommandError { code: crate::cli::EXIT_USAGE, sentence });
+    }
     connected.announce();
     let folder = path.to_owned();
     let git = task::spawn_blocking(move || source::checkout(&folder));
@@ -83,7 +87,7 @@ pub(super) async fn run(
     }
     new.check_online(&known)?;
     if let Submission::Nothing(_) = new.submission(&known)? {
-        return Ok(new.apply(&mut known).await?.answer(output));
+        return new.apply_at_once(&mut known).await;
     }
     let is_same = |(_, it): &(u64, &DeployRecord)| it.sha256 == new.source.directory.sha256();
     let unfinished = known.deploys.unfinished_rollback(&known.hosts);
@@ -111,7 +115,7 @@ pub(super) async fn run(
     new.commands = checked.commands;
     secrets.remember_keys(&known, &*connected.store).await?;
     if steps.is_empty() {
-        return Ok(new.apply(&mut known).await?.answer(output));
+        return new.apply_at_once(&mut known).await;
     }
     let begun = begun.map(|(_, record)| record);
     if let Some(host) = begun.and_then(|begun| rollout::lost_host(begun, &known.hosts)) {
@@ -358,6 +362,39 @@ impl NewDeploy<'_> {
         })
     }
 
+    async fn apply_at_once(&self, known: &mut Known) -> CommandResult {
+        let mut applied = self.apply(known).await?;
+        self.observe_health(&mut applied).await?;
+        Ok(applied.answer(self.output))
+    }
+
+    /// With `--healthy-for`, watches the hosts of a deploy that has succeeded so far.
+    async fn observe_health(&self, applied: &mut Applied) -> Result<(), CommandError> {
+        let Some(time) = self.submit.healthy_for else { return Ok(()) };
+        if applied.has_failed() {
+            return Ok(());
+        }
+        let seconds = time.as_secs();
+        self.output.progress(format_args!("watching  the hosts' health for {seconds} s\n"));
+
+        let store = &self.connected.store;
+        let hosts = applied.states.keys().cloned().collect();
+        let limit = self.output.limit();
+        let states = healthy::observe(store, &hosts, &mut applied.expected, time, limit).await;
+        applied.states = states.map_err(|error| unfinished(applied.id, &error))?;
+        if !applied.has_failed() {
+            return Ok(());
+        }
+
+        let failed = applied.states.iter().filter(|(_, it)| matches!(it, HostState::Failed { .. }));
+        let errors = self.errors(failed.map(|(host, _)| host).collect()).await;
+        applied.errors = errors.unwrap_or_default();
+        if let Ok(deploys) = read_deploys(&**store).await {
+            writer::note_failures(&**store, &deploys, &applied.states).await;
+        }
+        Ok(())
+    }
+
     /// Asks the failed hosts for their errors, while they still have them.
     async fn errors(&self, failed: Vec<&HostName>) -> Option<Vec<(HostName, String)>> {
         failed.first()?;
@@ -497,6 +534,7 @@ impl NewDeploy<'_> {
         let failed = outcomes.filter(|(_, it)| matches!(it, Outcome::Failed(_)));
         let errors = self.errors(failed.map(|(host, _)| host).collect()).await;
         applied.errors.extend(errors.unwrap_or_default());
+        self.observe_health(&mut applied).await?;
         Ok(applied)
     }
 

@@ -19,6 +19,7 @@ pub use quorate_cluster::{ClusterView, MemberView, Role};
 use quorate_exchange::exchange::convergence::{self, ConvergenceRecord};
 pub use quorate_exchange::exchange::convergence::{DeployStatus, Missing, Obstacle, Pause};
 pub use quorate_resources::engine::State;
+pub use quorate_resources::kind::health::Health as ResourceHealth;
 
 /// Whether this host has up-to-date exports from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -183,6 +184,12 @@ pub struct ResourceStatus {
     pub state: Lenient<State>,
     /// Why the resource failed.
     pub error: Option<String>,
+    /// Set for a probe with `every`, a service that should run, and a `cron`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub health: Option<Lenient<ResourceHealth>>,
+    /// Why the last job of a `cron` failed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// The resources that block this one.
     pub blocked_by: Vec<String>,
     /// The hosts that export the resource. Empty if it comes from this host's graph file.

@@ -32,11 +32,13 @@ pub enum Ability {
     Tasks,
     /// Letting the resources after a rule wait for its `min`.
     Block,
+    /// Health checks, exports that follow them, restart locks and short lifetimes.
+    Health,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 10] = [
+    pub const OWN: [Ability; 11] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -47,6 +49,7 @@ impl Ability {
         Ability::Consent,
         Ability::Tasks,
         Ability::Block,
+        Ability::Health,
     ];
 
     fn features(self) -> &'static str {
@@ -54,6 +57,10 @@ impl Ability {
             Ability::Block => "`expect.block`",
             Ability::Consent => "the key `undocmd` of a site, so it cannot hold such an undo",
             Ability::Defaults => "the way in which this site uses defaults, lists of files or `*`",
+            Ability::Health => {
+                "`every` and `certificate` of a probe, `export.while`, `lock`, or a `lifetime` \
+                 below 10s"
+            }
             Ability::Jobs => "jobs",
             Ability::Mcl => "mcl",
             Ability::Puppet => "`puppet`",

@@ -37,9 +37,10 @@ pub fn duration(text: &str) -> Option<Duration> {
 }
 
 impl Lifetime {
-    /// The shortest allowed lifetime, in seconds. This minimum leaves the agent enough time to
-    /// renew the export's lease.
-    pub const SECONDS_MIN: u64 = 10;
+    /// The shortest allowed lifetime, in seconds. etcd grants no shorter lease.
+    pub const SECONDS_MIN: u64 = 2;
+    /// The shortest lifetime that older agents can read.
+    const OLDER_SECONDS_MIN: u64 = 10;
     /// The longest lifetime in seconds. It equals thirty days.
     pub const SECONDS_MAX: u64 = 30 * 86_400;
 
@@ -54,6 +55,19 @@ impl Lifetime {
             }
         };
         Some(found)
+    }
+
+    /// Whether the lifetime is shorter than ten seconds.
+    #[doc(hidden)]
+    pub fn is_short(self) -> bool {
+        matches!(self, Lifetime::For(seconds) if seconds < Lifetime::OLDER_SECONDS_MIN)
+    }
+
+    /// The nearest lifetime that older agents can read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_older_agents(self) -> Self {
+        if self.is_short() { Lifetime::For(Lifetime::OLDER_SECONDS_MIN) } else { self }
     }
 }
 

@@ -18,7 +18,7 @@ pub struct Meta {
     pub retry: Retry,
     /// Whether a successful run resets the count of used retries to zero.
     pub retryreset: bool,
-    /// The delay before each retry.
+    /// The delay before each retry. It is `Duration::MAX` if the file says `retry: 0`.
     pub delay: Duration,
     /// Runs the resource at this interval instead of watching it.
     pub poll: Option<Duration>,
@@ -54,7 +54,29 @@ impl Default for Meta {
     }
 }
 
+/// The [`Meta::delay`] of a resource with `retry: 0`. No file can ask for such a delay.
+const NEVER: Duration = Duration::MAX;
+
 impl Meta {
+    /// Turns off all retries, including those that an agent makes by default.
+    #[doc(hidden)]
+    pub fn forbid_retries(&mut self) {
+        self.retry = Retry::Times(0);
+        self.delay = NEVER;
+    }
+
+    /// Whether `retry` is unset, so that the agent decides which failures it retries.
+    #[doc(hidden)]
+    pub fn has_default_retries(&self) -> bool {
+        self.retry == Retry::Times(0) && self.delay != NEVER
+    }
+
+    /// Whether these parameters are `other` with `retry: 0` added.
+    #[doc(hidden)]
+    pub fn only_forbids_retries_of(&self, other: &Meta) -> bool {
+        other.has_default_retries() && *self == Meta { delay: NEVER, ..other.clone() }
+    }
+
     /// Adds a lock, unless it is already in the list.
     pub fn hold(&mut self, lock: Semaphore) {
         if let Err(at) = self.sema.binary_search(&lock) {
@@ -76,7 +98,7 @@ impl fmt::Debug for Meta {
         };
         show("retry", self.retry != usual.retry, &self.retry);
         show("retryreset", self.retryreset != usual.retryreset, &self.retryreset);
-        show("delay", self.delay != usual.delay, &self.delay);
+        show("delay", self.delay != usual.delay && self.delay != NEVER, &self.delay);
         show("poll", self.poll != usual.poll, &self.poll);
         show("limit", self.limit != usual.limit, &self.limit);
         show("sema", self.sema != usual.sema, &self.sema);

@@ -10,12 +10,14 @@ use crate::diag::Span;
 use crate::ident::ResourceId;
 
 mod fields;
+mod health_terms;
 mod lifetime;
 mod meta;
 pub mod rule;
 mod undo_policy;
 
 pub use fields::Fields;
+pub use health_terms::HealthTerms;
 pub use meta::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 pub use rule::{FullRule, HostSelector, Terms};
 pub use undo_policy::{UndoPolicy, UndoTerms, UndoWhen};

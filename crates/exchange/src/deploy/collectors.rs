@@ -147,7 +147,7 @@ mod tests {
     /// Each letter is a failed resource, and `?` one without a name.
     fn ack(letters: &str, held: usize) -> Ack {
         let failed = letters.chars().filter(|it| *it != '?').map(String::from).collect();
-        Ack { request: 7, done: true, failures: letters.len(), failed, held }
+        Ack { request: 7, done: true, failures: letters.len(), failed, held, ..Ack::default() }
     }
 
     #[test]

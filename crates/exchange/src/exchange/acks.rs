@@ -18,8 +18,8 @@ use super::records::keys;
 use crate::deploy::progress::KnownHost;
 use crate::questions::{self, QUESTION_BYTES_MAX};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::CollectRule;
 use quorate_base::spec::rule::Reference;
+use quorate_base::spec::{CollectRule, FullRule};
 use quorate_base::store::{Change, Entry};
 use quorate_resources::graph::{Collected, Graph};
 
@@ -63,6 +63,14 @@ impl Request {
         serde_json::to_vec(self).expect("a request has only text keys, so encoding cannot fail")
     }
 
+    fn has_topic(&self, channel: &str, kind: &str) -> bool {
+        self.topics.contains(&ExportTopic::new(channel, kind).to_string())
+    }
+
+    pub fn concerns(&self, rule: &FullRule) -> bool {
+        rule.channels.iter().any(|on| rule.kinds.iter().any(|kind| self.has_topic(on, kind)))
+    }
+
     /// The resources that the rules for these topics make, and all that follow them.
     pub fn resources(
         &self,
@@ -70,14 +78,11 @@ impl Request {
         collected: &[Collected],
         graph: &Graph,
     ) -> BTreeSet<ResourceId> {
-        let is_meant = |channel: &str, kind: &str| {
-            self.topics.contains(&ExportTopic::new(channel, kind).to_string())
-        };
         let mut names = BTreeSet::new();
         let mut start = Vec::new();
         for rule in rules {
             let CollectRule::Full(rule) = rule else { continue };
-            if !rule.channels.iter().any(|on| rule.kinds.iter().any(|kind| is_meant(on, kind))) {
+            if !self.concerns(rule) {
                 continue;
             }
             names.insert(&*rule.id);
@@ -93,7 +98,7 @@ impl Request {
         for one in collected {
             let counts = match &one.rule {
                 Some(rule) => names.contains(&**rule),
-                None => is_meant(super::DEFAULT_CHANNEL, one.id.kind()),
+                None => self.has_topic(super::DEFAULT_CHANNEL, one.id.kind()),
             };
             if counts {
                 start.push(&one.id);
@@ -176,6 +181,9 @@ pub struct Ack {
     pub failed: Vec<String>,
     /// How many exports and rules the host does not apply, for example because of a guard.
     pub held: usize,
+    /// The hosts whose exports a guard keeps in a rule for the request's topics.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub kept: BTreeSet<String>,
 }
 
 /// Why nobody waits for the acknowledgement of a host.

@@ -62,6 +62,9 @@ pub struct Pause {
     pub by: String,
     /// The reason.
     pub message: Option<String>,
+    /// Whether the exports with `while` are withdrawn.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drain: bool,
 }
 
 impl std::fmt::Display for Pause {

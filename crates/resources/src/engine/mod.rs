@@ -12,6 +12,7 @@
 
 pub mod brake;
 mod convergence;
+mod deferral;
 mod event;
 mod graph_amend;
 mod graph_change;

@@ -1,9 +1,15 @@
 //! Counts and schedules the retries of failed runs. A watch event or a similar trigger can also
 //! start a run. Such a trigger normally resets the retry count of the vertex.
+//!
+//! Without `meta.retry`, the agent says after each failure whether it is safe to repeat. Such a
+//! default retry is a routine check: the vertex counts as failed until it succeeds, its successors
+//! stay blocked, and nobody waits for it. Only a success resets its pauses, because a service that
+//! keeps crashing causes events all the time.
 
 use std::time::Duration;
 
-use super::Timestamp;
+use super::{Engine, Timestamp, VertexId};
+use crate::kind::default_retry::Pace;
 use quorate_base::spec::{Meta, Retry};
 
 /// The shortest delay before a retry with exponential backoff. The engine uses backoff if `delay`
@@ -18,12 +24,30 @@ const MAX_DELAY: Duration = Duration::from_secs(60);
 pub(super) struct Retries {
     pub(super) used: u32,
     pub(super) next: Option<Timestamp>,
+    /// Set if the failure of the current run may get a default retry.
+    pub(super) allowed: Option<Pace>,
+    /// The number of default retries since the last success.
+    pub(super) defaults_used: u8,
+    /// Whether a default retry is the only reason for the next, current or last run.
+    pub(super) is_default_run: bool,
+}
+
+impl Engine {
+    /// Says that the failure that the next event reports for this vertex is safe to repeat.
+    pub fn allow_default_retry(&mut self, vertex: &VertexId, pace: Pace) {
+        if let Some(at) = self.find(vertex) {
+            self.slots[at].retries.allowed = Some(pace);
+        }
+    }
 }
 
 impl Retries {
     /// Schedules a retry after a failed run, unless the retries are used up.
     pub(super) fn schedule_next(&mut self, meta: &Meta, now: Timestamp) {
-        if self.left(meta) != Some(0) {
+        if meta.has_default_retries() {
+            let pause = self.allowed.map(|pace| pace.pause(self.defaults_used).max(meta.delay));
+            self.next = pause.map(|pause| now.after(pause));
+        } else if self.left(meta) != Some(0) {
             self.used = self.used.saturating_add(1);
             self.next = Some(now.after(delay_before(meta, self.used)));
         }
@@ -32,6 +56,7 @@ impl Retries {
     /// Number of retries that are left; `None` if they are unlimited.
     pub(super) fn left(&self, meta: &Meta) -> Option<u32> {
         match meta.retry {
+            _ if meta.has_default_retries() => None,
             Retry::Times(times) => Some(u32::from(times).saturating_sub(self.used)),
             Retry::Forever => None,
         }

@@ -52,9 +52,12 @@ impl Engine {
         let was_check = std::mem::take(&mut slot.routine_check);
         let as_expected = match &end.result {
             Ok(outcome) => !matches!(outcome, Outcome::Changed(_)),
+            // An error may contain a time, and then differs after each retry.
+            Err(_) if slot.retries.is_default_run => true,
             Err(why) => matches!(&slot.last, Some(Err(before)) if before == why),
         };
-        self.check_found_work |= was_check && (ended.timed_out || !as_expected);
+        let is_late = ended.timed_out && !slot.retries.is_default_run;
+        self.check_found_work |= was_check && (is_late || !as_expected);
         let nothing_done = matches!(end.result, Ok(Outcome::Unchanged));
         if let (true, Some(bucket)) = (ended.from_echo && !nothing_done, &mut slot.bucket) {
             // The engine assumed that this run was triggered by an echo: a watch event that the
@@ -68,6 +71,7 @@ impl Engine {
             Ok(outcome) => self.succeeded(now, at, &ended, outcome, end.sent),
             Err(why) => self.failed(now, at, &ended, why),
         }
+        self.slots[at].retries.allowed = None;
         self.mark(at);
     }
 
@@ -91,6 +95,8 @@ impl Engine {
             matches!(outcome, Outcome::Changed(_)) && slot.poll.is_none() && !ended.from_echo;
         slot.last = Some(Ok(outcome));
         slot.equal_failures = 0;
+        slot.retries.defaults_used = 0;
+        slot.retries.is_default_run = false;
         if slot.vertex.meta.retryreset {
             slot.retries.used = 0;
         }
@@ -107,7 +113,9 @@ impl Engine {
         slot.pending_change |= ended.pending_change;
         slot.expects_echo = false;
         let same = matches!(&slot.last, Some(Err(before)) if *before == why);
-        slot.equal_failures = if same { slot.equal_failures.saturating_add(1) } else { 1 };
+        if !slot.retries.is_default_run {
+            slot.equal_failures = if same { slot.equal_failures.saturating_add(1) } else { 1 };
+        }
         slot.last = Some(Err(why));
         if ended.predecessor_changed {
             // Run again. A predecessor changed or recovered during this run, so the cause of the
@@ -209,6 +217,8 @@ impl Engine {
             if let Some(from) = from {
                 slot.add_reason();
                 slot.refreshes.insert(from, slot.reasons);
+            } else if slot.is_in_default_retry() {
+                slot.add_reason();
             } else if let Phase::Running(run) = &mut slot.phase {
                 run.predecessor_changed = true;
             } else if matches!(slot.last, Some(Err(_))) {

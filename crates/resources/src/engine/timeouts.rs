@@ -38,6 +38,11 @@ impl Engine {
             let used = slot.retries.used;
             slot.add_reason();
             slot.retries.used = used;
+            if slot.meta().has_default_retries() {
+                slot.retries.defaults_used = slot.retries.defaults_used.saturating_add(1);
+                slot.retries.is_default_run = true;
+                slot.routine_check = true;
+            }
         }
         if let (Some(due), Some(every)) = (slot.poll, slot.vertex.meta.poll)
             && come(due)
@@ -52,7 +57,7 @@ impl Engine {
     /// Runs all failed vertices again.
     pub(super) fn revive(&mut self) {
         for at in 0..self.slots.len() {
-            if self.slots[at].state == State::Failed {
+            if self.slots[at].shown_state() == State::Failed {
                 self.slots[at].add_reason();
                 self.mark(at);
             }

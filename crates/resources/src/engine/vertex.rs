@@ -13,7 +13,7 @@ use super::{RunId, Timestamp, VertexId};
 use crate::graph::Vertex;
 use crate::kind::Outcome;
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::{Fields, Meta, Retry};
+use quorate_base::spec::{Fields, Meta};
 
 /// After this many consecutive failures with the same error, the engine treats the failure as
 /// expected. Further failures with that error do not delay convergence.
@@ -65,6 +65,8 @@ pub(super) struct VertexState {
     /// its start. The count is updated when the run ends. The vertex needs a run if
     /// `covered_reasons` is less than `reasons`, the number of triggers received.
     pub(super) covered_reasons: u64,
+    /// The triggers of a run that was deferred, or 0. They start no further run.
+    pub(super) deferred_reasons: u64,
     /// The pending refreshes. The key is the resource that sent the refresh. The value is the
     /// sequence number of the trigger that the refresh belongs to: the counter `reasons`, just
     /// after it has counted that trigger. A successful run removes only the refreshes that arrived
@@ -148,6 +150,7 @@ impl VertexState {
             awaits_rule: false,
             reasons: 1,
             covered_reasons: 0,
+            deferred_reasons: 0,
             refreshes: BTreeMap::new(),
             pending_change: false,
             bucket: vertex.meta.limit.map(|limit| Box::new(TokenBucket::new(limit))),
@@ -213,7 +216,7 @@ impl VertexState {
 
     /// Adds a refresh from the resource `from`, which sent it before a restart or has left since.
     pub(super) fn refresh(&mut self, from: ResourceId) {
-        if self.reasons <= self.reasons_at_latest_run() {
+        if self.reasons <= self.reasons_at_latest_run() || self.retries.is_default_run {
             self.add_reason();
         }
         self.refreshes.insert(from, self.reasons);
@@ -242,6 +245,7 @@ impl VertexState {
         self.reasons += 1;
         (self.awaits_token, self.routine_check) = (false, false);
         self.retries.next = None;
+        self.retries.is_default_run = false;
         if matches!(self.last, Some(Err(_))) {
             self.retries.used = 0;
         }
@@ -261,7 +265,7 @@ impl VertexState {
     /// change nothing.
     pub(super) fn start_routine_check(&mut self, now: Timestamp) {
         let rests = matches!(self.state, State::Ok | State::WouldChange) && !self.wants_to_run();
-        let rests = rests || self.keeps_failing();
+        let rests = rests || self.keeps_failing() || self.is_in_default_retry();
         self.record_event(now);
         self.routine_check = rests;
     }
@@ -345,7 +349,17 @@ impl VertexState {
 
     /// Whether a retry is scheduled and the number of retries is limited.
     pub(super) fn has_limited_retry(&self) -> bool {
-        self.retries.next.is_some() && self.meta().retry != Retry::Forever
+        self.retries.next.is_some() && self.retries.left(self.meta()).is_some()
+    }
+
+    /// Whether a default retry is about to run, or is running.
+    pub(super) fn is_in_default_retry(&self) -> bool {
+        self.retries.is_default_run && self.is_routine_check()
+    }
+
+    /// The state for everybody but the scheduler.
+    pub(super) fn shown_state(&self) -> State {
+        if self.is_in_default_retry() { State::Failed } else { self.state }
     }
 
     /// Computes the state from the other fields.
@@ -381,6 +395,7 @@ impl VertexState {
     fn is_due(&self) -> bool {
         matches!(self.phase, Phase::Idle)
             && self.is_dirty()
+            && self.reasons > self.deferred_reasons
             && !self.awaits_old_run
             && !self.awaits_turn
             && !self.awaits_rule
@@ -392,7 +407,9 @@ impl VertexState {
     /// the state with [`Self::derive`].
     pub(super) fn enter(&mut self, state: State, now: Timestamp) {
         self.state = state;
-        self.since = now;
+        if !self.retries.is_default_run {
+            self.since = now;
+        }
         self.was_troubled |= state.successor_gate() == SuccessorGate::Blocked;
     }
 
@@ -429,7 +446,7 @@ impl VertexState {
     /// refresh `b`. So `b` makes `c` wait, even if `b` itself has nothing to do. Otherwise `c`
     /// could run before `b` is refreshed.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
-        match self.state.successor_gate() {
+        match self.shown_state().successor_gate() {
             // In a catalog, an order leads through the borders of classes, which are seldom dirty.
             SuccessorGate::Open if self.place.is_some() && self.failed_predecessors > 0 => {
                 SuccessorGate::Blocked

@@ -187,7 +187,7 @@ impl Engine {
 
     /// The state of a resource, if the graph has it.
     pub fn state_of(&self, id: &ResourceId) -> Option<State> {
-        self.position(id).map(|at| self.slots[at].state)
+        self.position(id).map(|at| self.slots[at].shown_state())
     }
 
     fn view(&self, at: usize) -> VertexView<'_> {
@@ -197,8 +197,8 @@ impl Engine {
         let bad = bad.filter(|from| blocked && from.gate == SuccessorGate::Blocked);
         VertexView {
             id: &slot.id,
-            state: slot.state,
-            error: slot.error().filter(|_| slot.state == State::Failed),
+            state: slot.shown_state(),
+            error: slot.error().filter(|_| slot.shown_state() == State::Failed),
             outcome: slot.last.as_ref().and_then(|last| last.as_ref().ok()),
             since: slot.since,
             blocked_by: bad.map(|from| &from.id.resource).collect(),
@@ -294,12 +294,16 @@ impl Engine {
 
     /// Whether more than this many runs are under way, or a resource is about to get its watch.
     pub fn has_more_work_than(&self, runs: usize) -> bool {
-        self.count(State::Running) + self.removed_runs.len() > runs
+        self.tally.of(State::Running) + self.removed_runs.len() > runs
             || self.slots.iter().any(|slot| matches!(slot.watch, Watch::Arming))
     }
 
     /// Number of vertices in this state.
     pub fn count(&self, state: State) -> usize {
+        let is_affected = matches!(state, State::Pending | State::Running | State::Failed);
+        if is_affected && self.routine_checks > 0 {
+            return self.slots.iter().filter(|slot| slot.shown_state() == state).count();
+        }
         self.tally.of(state)
     }
 
@@ -316,8 +320,8 @@ impl Engine {
     /// Counts the vertices by state and lists those that failed or are blocked.
     pub fn summary(&self) -> Summary {
         let mut summary = Summary {
-            pending: self.tally.of(State::Pending),
-            running: self.tally.of(State::Running) + self.removed_runs.len(),
+            pending: self.count(State::Pending),
+            running: self.count(State::Running) + self.removed_runs.len(),
             ok: self.tally.of(State::Ok),
             would_change: self.tally.of(State::WouldChange),
             ..Summary::default()

@@ -27,6 +27,7 @@ mod authorized_key;
 mod braces;
 mod confine;
 mod cron;
+pub mod default_retry;
 mod directory;
 mod directory_turn;
 mod edit;
@@ -34,6 +35,8 @@ mod exec;
 mod fields;
 pub mod file;
 mod gzip;
+pub mod health;
+pub mod health_ability;
 mod hostname;
 mod kernel_file;
 mod kv;
@@ -49,6 +52,7 @@ mod obstacle;
 mod output;
 mod own_moves;
 mod password;
+mod permits;
 mod pkg;
 mod preview;
 mod print;
@@ -58,6 +62,7 @@ pub mod puppet;
 mod refreshes;
 mod relations;
 mod replaced;
+pub mod restart_lock;
 mod selinux;
 mod setting;
 mod source;
@@ -98,6 +103,7 @@ pub use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub(crate) use self::noop::idle;
 pub use self::obstacle::OTHER_WRITER;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
+pub use self::permits::Permits;
 pub use self::preview::{Preview, Previews};
 pub(crate) use self::probe::PROBE;
 pub use self::refreshes::Refreshes;
@@ -738,6 +744,10 @@ pub trait Resource: Send + Sync + Debug {
     /// After a failed run, the agent drops the resource's events while the digest stays the same.
     /// Runs on the agent's loop, so it must be quick.
     fn observe(&self) -> Option<u64> {
+        None
+    }
+    /// Follows the health of the resource. Its kind must be in [`health::MONITORED_KINDS`].
+    fn monitor(&self) -> Option<Box<dyn health::Monitor>> {
         None
     }
     /// Whether a run acts whatever it finds, as a command without a guard does.

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Refreshes;
 use super::authorized_key::KeyEntry;
+use super::health::HealthBoard;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -117,7 +118,11 @@ struct SharedNotes {
     warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
     /// The files that an edit creates for their owner alone, because they get a secret.
     private_files: Mutex<BTreeSet<PathBuf>>,
+    /// The resources whose current run is not safe to repeat.
+    unrepeatable: Mutex<BTreeSet<ResourceId>>,
     stopping: CancellationToken,
+    health: HealthBoard,
+    permits: super::Permits,
     own_restart: OnceLock<Arc<dyn OwnRestart>>,
     refreshes: OnceLock<Arc<Refreshes>>,
 }
@@ -126,8 +131,16 @@ struct SharedNotes {
 const WARNINGS_KEPT: usize = 8;
 
 impl Notes {
+    pub fn health(&self) -> &HealthBoard {
+        &self.0.health
+    }
+
     pub fn set_own_restart(&self, own: Arc<dyn OwnRestart>) {
         self.0.own_restart.get_or_init(|| own);
+    }
+
+    pub fn permits(&self) -> &super::Permits {
+        &self.0.permits
     }
 
     pub fn set_refreshes(&self, refreshes: Arc<Refreshes>) {
@@ -161,6 +174,11 @@ impl Notes {
     /// Forgets the warnings of a resource that has left the graph.
     pub fn forget(&self, id: &ResourceId) {
         self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
+    }
+
+    /// Whether the run that has just ended has called [`InGraph::forbid_retry`].
+    pub fn take_retry_ban(&self, id: &ResourceId) -> bool {
+        self.0.unrepeatable.lock().unwrap_or_else(PoisonError::into_inner).remove(id)
     }
 
     /// Tells the runs that the agent waits for them in order to stop.
@@ -242,6 +260,12 @@ impl InGraph {
     /// Ends when the agent begins to stop.
     pub async fn agent_stops(&self) {
         self.notes.0.stopping.cancelled().await;
+    }
+
+    /// Says that the agent must not repeat this run if it fails, unless `meta.retry` asks for that.
+    pub fn forbid_retry(&self) {
+        let all = &self.notes.0.unrepeatable;
+        all.lock().unwrap_or_else(PoisonError::into_inner).insert(self.id.clone());
     }
 
     /// Says that the run no longer waits.

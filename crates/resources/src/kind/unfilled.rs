@@ -68,6 +68,7 @@ impl Resource for Unfilled {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        cx.in_graph.forbid_retry();
         match &self.planned {
             // Some resources send their value only in a real run. So in a dry run, a missing value
             // is not an error.

@@ -194,8 +194,11 @@ fn difference<'s>(first: &'s ResourceSpec, second: &'s ResourceSpec) -> Option<&
     let receives =
         |spec: &'s ResourceSpec| spec.receives.iter().map(|(key, it)| (key, &it.receive));
     let mut fields = first.fields.keys().chain(second.fields.keys());
+    let is_meta_compatible = first.meta == second.meta
+        || first.meta.only_forbids_retries_of(&second.meta)
+        || second.meta.only_forbids_retries_of(&first.meta);
     let others = [
-        ("meta", first.meta == second.meta),
+        ("meta", is_meta_compatible),
         ("export", first.export == second.export),
         ("recv", receives(first).eq(receives(second))),
     ];
@@ -270,6 +273,7 @@ impl<'w> Assembler<'w> {
                 found.related.dedup_by_key(|(span, _)| *span);
                 self.sink.add(found.with_help(help));
             }
+            None if first.meta.has_default_retries() => first.meta = spec.meta,
             _ => {}
         }
         Some(member)

@@ -20,8 +20,9 @@ use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar as yaml_scalar};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::UndoWhen;
+use quorate_base::spec::rule::Lifetime;
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{self, Kind, tasks_ability};
+use quorate_resources::kind::{self, Kind, health_ability, tasks_ability};
 use quorate_template::{Origin, Read, Scope, Value};
 
 /// The keys of the use of a role, besides those of every declaration.
@@ -112,6 +113,21 @@ impl Open {
 pub(super) fn field_of<'f>(map: &'f Form, key: &str) -> Option<&'f Form> {
     let Shape::Map(fields) = &map.shape else { return None };
     fields.iter().find(|field| field.key == key).map(|field| &field.form)
+}
+
+/// Whether a resource has a key that only an agent with the ability `health` knows.
+fn has_health_key(kind: &Kind, entries: &[Entry]) -> bool {
+    let is_new_term = |term: &Entry| match (&*term.key.text, &term.value.data) {
+        ("while", _) => true,
+        ("lifetime", Data::Scalar { text, .. }) => {
+            Lifetime::parse(text).is_some_and(Lifetime::is_short)
+        }
+        _ => false,
+    };
+    entries.iter().any(|entry| match (&*entry.key.text, &entry.value.data) {
+        ("export", Data::Map(terms)) => terms.iter().any(is_new_term),
+        (key, _) => health_ability::fields(kind.name()).contains(&key),
+    })
 }
 
 fn is_common(entry: &Entry) -> bool {
@@ -226,6 +242,7 @@ impl Reader<'_> {
     fn note_task_fields(&mut self, kind: &Kind, entries: &[Entry]) {
         let is_new = |entry: &Entry| tasks_ability::covers_field(kind.name(), &entry.key.text);
         self.needs_tasks |= tasks_ability::covers_kind(kind.name()) || entries.iter().any(is_new);
+        self.needs_health |= has_health_key(kind, entries);
 
         let is_input =
             |entry: &&Entry| INPUTS.contains(&&*entry.key.text) && &*entry.key.text != "template";

@@ -125,6 +125,8 @@ pub struct Source {
     needs_defaults: bool,
     /// The same for [`Ability::Tasks`].
     needs_tasks: bool,
+    /// The same for [`Ability::Health`].
+    needs_health: bool,
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
@@ -258,6 +260,7 @@ impl Source {
                 .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))
                 .chain(self.needs_tasks.then_some(Ability::Tasks))
                 .chain(self.has_blocking_rule().then_some(Ability::Block))
+                .chain(self.needs_health.then_some(Ability::Health))
                 .collect(),
         }
     }

@@ -91,6 +91,7 @@ pub(super) struct Reader<'a> {
     pub(super) needs_defaults: bool,
     /// The same for the ability `tasks`.
     pub(super) needs_tasks: bool,
+    pub(super) needs_health: bool,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
     pub(super) roles: Vec<Role>,
@@ -131,6 +132,7 @@ impl<'a> Reader<'a> {
             host_terms: Default::default(),
             needs_defaults: false,
             needs_tasks: false,
+            needs_health: false,
             undo: SiteUndo::default(),
             puppet: Default::default(),
             roles: vec![Role::default()],
@@ -148,7 +150,13 @@ impl<'a> Reader<'a> {
         files: Arc<dyn Files>,
     ) -> Reading {
         let Reader {
-            uses_labels, host_terms, needs_defaults, needs_tasks, export_mistakes, ..
+            uses_labels,
+            host_terms,
+            needs_defaults,
+            needs_tasks,
+            needs_health,
+            export_mistakes,
+            ..
         } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
@@ -170,6 +178,7 @@ impl<'a> Reader<'a> {
                 host_terms,
                 needs_defaults,
                 needs_tasks,
+                needs_health,
                 undo,
                 puppet,
                 roles,

@@ -217,6 +217,19 @@ async fn export_with_a_short_lifetime_leaves_in_time() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn shortest_lifetime_drops_a_dead_host_in_five_seconds() {
+    let site = Site::new();
+    let one = site.start("h1", &[lasting(2)]);
+    let two = site.start("h2", &[]);
+    shows(&two, &["h1 a 1"]).await;
+    keeps_showing(&two, &["h1 a 1"], 100).await;
+    drop(one);
+    keeps_showing(&two, &["h1 a 1"], 3).await;
+    sleep(Duration::from_secs(2)).await;
+    assert_eq!(names(&two.exports.borrow()), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_host_waits_for_the_others_after_an_outage() {
     let site = Site::new();
     let one = site.start("h1", &[published("a", "1")]);

@@ -19,7 +19,7 @@ use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_resources::kind::file::template;
 use quorate_resources::kind::value::{SECRET, VALUE};
-use quorate_resources::kind::{UNDO_FIELDS, tasks_ability};
+use quorate_resources::kind::{UNDO_FIELDS, health_ability, tasks_ability};
 use quorate_site::expand::mcl::Mode;
 use quorate_site::expand::{Expansion, Files, Memo, Roles, Source, is_site};
 use quorate_site::yaml;
@@ -149,10 +149,22 @@ fn needs_of(program: &Program) -> Needs {
     let tasks = needs_tasks(program).then_some(Ability::Tasks);
     let has_block = program.full_rules().any(|rule| rule.set.contains_key(FullRule::BLOCK));
     let block = has_block.then_some(Ability::Block);
+    let health = needs_health(program).then_some(Ability::Health);
     Needs {
-        abilities: undo.into_iter().chain(secret_values).chain(tasks).chain(block).collect(),
+        abilities: [undo, secret_values, tasks, block, health].into_iter().flatten().collect(),
         ..Needs::default()
     }
+}
+
+fn needs_health(program: &Program) -> bool {
+    let sets_new = |kind: &str, fields: &BTreeMap<String, Value>| {
+        health_ability::fields(kind).iter().any(|field| fields.contains_key(*field))
+    };
+    let has_new_rule = program.full_rules().any(|rule| {
+        rule.kinds.iter().any(|kind| sets_new(kind, &rule.set))
+            || rule.gather.as_ref().is_some_and(|it| sets_new(it.id.kind(), &it.fields))
+    });
+    has_new_rule || program.resources.iter().any(health_ability::covers)
 }
 
 fn needs_tasks(program: &Program) -> bool {

@@ -31,7 +31,7 @@ const ARCHIVES_KEPT: usize = 3;
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The entries that a state directory may contain: the agent's own files, and `lost+found`.
-const KNOWN: [&str; 33] = [
+const KNOWN: [&str; 34] = [
     "agent.sock",
     "archive",
     "collected.json",
@@ -50,6 +50,7 @@ const KNOWN: [&str; 33] = [
     "jobs",
     "kinds",
     "lock",
+    "locks.json",
     "lost+found",
     "members.json",
     "pause.json",

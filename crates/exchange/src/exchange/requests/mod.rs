@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
 use self::listing::Row;
+use crate::locks::LockRow;
 
 /// A request to the agent. The agent answers it once, and may take up to [`PATIENCE`] (one minute).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +36,13 @@ pub enum Request {
         host: String,
         /// Whether to undo the decommissioning instead.
         undo: bool,
+    },
+    /// Lists the restart locks.
+    Locks,
+    /// Releases the restart locks of a host.
+    ReleaseLocks {
+        /// The name of the host.
+        host: String,
     },
     /// Shows the export policy.
     Policy,
@@ -82,6 +90,8 @@ pub const PATIENCE: Duration = Duration::from_secs(60);
 pub enum Answer {
     /// All hosts, sorted by name.
     Hosts(Vec<HostRow>),
+    /// The restart locks, sorted by name.
+    Locks(Vec<LockRow>),
     /// The policy.
     Policy(PolicyView),
     /// The requested export records, sorted by host, kind and name.

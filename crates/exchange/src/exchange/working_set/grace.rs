@@ -13,6 +13,8 @@ use crate::exchange::records::record::Life;
 
 /// The time for a host that is connected to the store. It sees the end of its lease at once.
 const USUAL_GRACE: Duration = Duration::from_secs(10);
+/// The same for a short lifetime. The clock is running already, so its first step counts in full.
+const SHORT_GRACE: Duration = Duration::from_millis(2500);
 /// The shortest time after an outage. It covers a call that times out, and the pause after it.
 const OUTAGE_GRACE_MIN_SECONDS: u64 = 20;
 
@@ -78,6 +80,7 @@ impl Grace {
 
 fn usual(life: Life) -> Duration {
     match life {
+        _ if life.is_short() => SHORT_GRACE,
         // Older agents replace the lease of a lifetime only when its next renewal is due.
         Life::For(seconds) if seconds < SESSION_SECONDS => Duration::from_secs(seconds / 3 + 2),
         _ => USUAL_GRACE,

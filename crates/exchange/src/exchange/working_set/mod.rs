@@ -83,6 +83,8 @@ pub struct WorkingSet {
     followed: Option<BTreeSet<ExportTopic>>,
     awaited: BTreeMap<Address, AwaitedExport>,
     grace: Grace,
+    /// The exports with a short lifetime.
+    short_lived: BTreeSet<Address>,
     /// The addresses about which the roster cannot tell yet.
     undecided: BTreeSet<Address>,
     /// The addresses that have changed since [`WorkingSet::take_changes`].
@@ -174,6 +176,12 @@ impl WorkingSet {
             return;
         }
 
+        if published.life.is_short() {
+            self.short_lived.insert(address.clone());
+        } else {
+            self.short_lived.remove(address);
+        }
+
         let export = Arc::clone(published.export);
         let before = self.exports.get(address).map(|used| used.usability);
         let usability = match (obstacle(&export, published.has_body, reader.me), before) {
@@ -210,6 +218,7 @@ impl WorkingSet {
 
     fn remove(&mut self, address: &Address) {
         self.grace.end(address);
+        self.short_lived.remove(address);
         self.awaited.remove(address);
         if self.exports.remove(address).is_some() {
             self.changed.insert(address.clone());
@@ -226,6 +235,11 @@ impl WorkingSet {
         for address in self.grace.count(worked) {
             self.remove(&address);
         }
+    }
+
+    /// Whether a stall of a few seconds would end the lease of an export.
+    pub fn has_short_lifetimes(&self) -> bool {
+        !self.short_lived.is_empty()
     }
 
     /// A host that has lost its lease, and still has time to register again.

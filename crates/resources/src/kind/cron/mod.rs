@@ -20,10 +20,11 @@ use self::fields::{CALENDAR, FIELDS, timer_name};
 use self::unit_text::{MARK, Timer};
 use super::atomic_write::{blocking, open, reason, replace};
 use super::fields::text;
+use super::health::Monitor;
 use super::process::{run_tool, tool};
 use super::svc::{Control, Startup, State, Wanted};
 use super::systemd::{
-    Error, Load, SHUTS_DOWN, Scope, Status, Tracker, Unit, UnitName, is_shutting_down,
+    Error, Load, SHUTS_DOWN, Scope, Status, Tracker, Unit, UnitMonitor, UnitName, is_shutting_down,
 };
 use super::{Aspect, Context, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch};
 use quorate_base::ident::ResourceId;
@@ -250,6 +251,10 @@ impl Resource for Cron {
         }
         let after = [unit.possible_files(), self.tracker.name.possible_files()].concat();
         Some(Relations { needs, after, absent: !self.exists, ..Relations::default() })
+    }
+
+    fn monitor(&self) -> Option<Box<dyn Monitor>> {
+        if self.exists { Some(Box::new(UnitMonitor::Job(self.timer.unit.clone()))) } else { None }
     }
 
     fn observe(&self) -> Option<u64> {

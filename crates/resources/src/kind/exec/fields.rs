@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 
 use super::super::fields::Reader;
 use super::super::process::{Limits, Line, OUTPUT_MAX};
-use super::super::{FieldDef, FieldError, FieldType};
+use super::super::{FieldDef, FieldError, FieldType, restart_lock};
 use super::guard::Equals;
 use super::{Fallback, Settings};
 use quorate_base::ident::ResourceId;
@@ -105,6 +105,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     text("send_output", "the value to send as `output` until the command has run once"),
     text("send_stdout", "the value to send as `stdout` until the command has run once"),
     text("send_stderr", "the value to send as `stderr` until the command has run once"),
+    restart_lock::FIELD,
 ];
 
 /// The values that an `exec` can send to other resources.
@@ -163,6 +164,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
         stderr: reader.raw("send_stderr"),
     };
     let refresh_only = reader.flag("refreshonly");
+    restart_lock::check(&mut reader);
     reader.done(Settings {
         id: id.clone(),
         command: Line {

@@ -266,6 +266,9 @@ impl Resource for Exec {
             self.send_fallback(cx);
             return Ok(settings.would_run());
         }
+        if !cx.may_interrupt(cx.in_graph.id()) {
+            return Err(super::permits::NO_PERMIT.to_owned());
+        }
         let ended = settings.perform(cx, times).await?;
         self.send(&ended, cx);
         Ok(Outcome::Changed(format!("`{}` executed", settings.command)))

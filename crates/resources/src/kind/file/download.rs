@@ -224,21 +224,34 @@ pub(in crate::kind) fn request(
 pub(in crate::kind) fn client() -> Agent {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
-    let provider = Arc::new(tokio_rustls::rustls::crypto::ring::default_provider());
+    client_config(&roots).new_agent()
+}
+
+#[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
+pub(in crate::kind) fn crypto_provider() -> Arc<tokio_rustls::rustls::crypto::CryptoProvider> {
+    Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
+}
+
+/// The variable that names the proxy for this URL, if there is one.
+pub(in crate::kind) fn proxy_variable(url: &Uri) -> Option<String> {
+    route::proxy(url, |name| std::env::var(name).ok()).map(|(variable, _)| variable)
+}
+
+pub(in crate::kind) fn client_config(roots: &[Certificate<'static>]) -> ureq::config::Config {
     let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .unversioned_rustls_crypto_provider(provider);
+        .root_certs(RootCerts::new_with_certs(roots))
+        .unversioned_rustls_crypto_provider(crypto_provider());
     Agent::config_builder()
         .tls_config(tls.build())
         .max_redirects(0)
+        // Over an old connection, a probe would not notice that the port has closed.
+        .max_idle_connections(0)
         .http_status_as_error(false)
         .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
         .timeout_connect(PATIENCE)
         .timeout_per_read(PATIENCE)
         .timeout_per_write(PATIENCE)
         .build()
-        .new_agent()
 }
 
 /// The cause and the next step. The library's own texts may quote the URL.

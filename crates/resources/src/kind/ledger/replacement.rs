@@ -275,6 +275,7 @@ impl Resource for Replacement {
             return run_apart(self.resource.clone(), cx.clone()).await;
         };
         let turn = &any.ledger.asides.turn;
+        cx.in_graph.forbid_retry();
 
         let shared = turn.read().await;
         let old = self.in_the_way(false, cx).await;

@@ -270,7 +270,13 @@ impl Pkg {
         if apply {
             cx.prepare_change().await?;
         }
-        let outcome = queue::submit(manager, &self.goal, apply, cx).await?;
+        let failed_changes = transaction::failed_changes();
+        let outcome = queue::submit(manager, &self.goal, apply, cx).await;
+        // The transaction of a cancelled run goes on, so its scripts may still fail.
+        if transaction::failed_changes() != failed_changes || cx.cancel.is_cancelled() {
+            cx.in_graph.forbid_retry();
+        }
+        let outcome = outcome?;
         if outcome == Outcome::Unchanged {
             *self.newest_at.lock().unwrap_or_else(PoisonError::into_inner) = digest;
             return Ok(outcome);

@@ -20,6 +20,13 @@ type Results = Result<Vec<Result<Outcome, String>>, String>;
 /// The digest of the database after the last transaction.
 static LEFT_AT: AtomicU64 = AtomicU64::new(0);
 
+static FAILED_CHANGES: AtomicU64 = AtomicU64::new(0);
+
+/// How often the package manager has failed after it may have run the scripts of a package.
+pub(super) fn failed_changes() -> u64 {
+    FAILED_CHANGES.load(Ordering::Relaxed)
+}
+
 /// Whether some work on packages is unfinished, and no transaction has tried to finish it yet.
 pub(super) fn needs_repair(database: &Database) -> bool {
     !database.is_whole() && LEFT_AT.load(Ordering::Relaxed) != database.digest
@@ -79,7 +86,11 @@ pub(super) fn apply(manager: &dyn Manager, goals: &[&Goal], session: &Session) -
     let is_idle = open_goals(goals, &before).iter().all(|goal| goal.is_met(&before));
     if before.interrupted || needs_files || (is_idle && needs_repair(&before)) {
         tracing::info!("finishing an interrupted run of dpkg");
-        match manager.repair(session) {
+        let repaired = manager.repair(session);
+        if repaired.is_err() {
+            FAILED_CHANGES.fetch_add(1, Ordering::Relaxed);
+        }
+        match repaired {
             // Packages that are right must not block their services.
             Err(why) if is_idle => tracing::warn!("{why}"),
             result => result?,
@@ -192,7 +203,11 @@ impl<'a> Transaction<'a> {
                 ..goal.clone()
             })
             .collect();
-        self.manager.apply(&goals.iter().collect::<Vec<_>>(), self.session)
+        let result = self.manager.apply(&goals.iter().collect::<Vec<_>>(), self.session);
+        if matches!(result, Err(Failure { began: true, .. })) {
+            FAILED_CHANGES.fetch_add(1, Ordering::Relaxed);
+        }
+        result
     }
 
     fn reject(&mut self, review: &Review<'a>) {

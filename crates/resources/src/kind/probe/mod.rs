@@ -1,8 +1,11 @@
 //! The kind `probe`: waits until a port, a URL or a path is there, and changes nothing.
 //!
-//! No event says that a server has become ready, so a probe tries again until it succeeds.
+//! No event says that a server has become ready, so a probe tries again until it succeeds. With
+//! `every`, it goes on checking afterwards.
 
+mod checks;
 mod target;
+mod trust;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,8 +14,10 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
+use self::checks::{Checks, Schedule};
 use self::target::{HttpClient, Target, Unready};
 use super::fields::Reader;
+use super::health::Monitor;
 use super::{
     Context, FieldDef, FieldError, Kind, Outcome, Power, Reporter, Resource, Source, Watch,
 };
@@ -39,6 +44,11 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("path", "a file or socket that must exist"),
     FieldDef::text("state", "`absent` waits for the opposite; default: `exists`"),
     FieldDef::int("timeout", "seconds until the probe fails; default: 60"),
+    FieldDef::text("certificate", "a PEM file with the server's certificate or its authority"),
+    FieldDef::text("every", "keep checking at this interval, such as `2s`"),
+    FieldDef::int("fall", "so many failed checks in a row make it unhealthy; default: 3"),
+    FieldDef::int("rise", "so many passed checks in a row make it healthy again; default: 1"),
+    FieldDef::text("check_timeout", "the time for one check; default: `every`, within 2s to 10s"),
 ];
 
 /// The kind `probe`.
@@ -56,10 +66,11 @@ fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Field
     let present = reader.present();
     let seconds =
         reader.number("timeout", 1..=86_400, " seconds").unwrap_or(DEFAULT_TIMEOUT_SECONDS);
+    let timeout = Duration::from_secs(seconds.unsigned_abs());
+    let schedule = Schedule::read(&mut reader, timeout);
 
     let target = reader.done(target)?.ok_or_else(Vec::new)?;
-    let timeout = Duration::from_secs(seconds.unsigned_abs());
-    Ok(Arc::new(Probe { target, present, timeout, has_failed: watch::Sender::default() }))
+    Ok(Arc::new(Probe { target, present, timeout, schedule, has_failed: watch::Sender::default() }))
 }
 
 #[derive(Clone, Debug)]
@@ -67,6 +78,7 @@ struct Probe {
     target: Target,
     present: bool,
     timeout: Duration,
+    schedule: Option<Schedule>,
     /// Whether the last run has failed. Clones share it.
     has_failed: watch::Sender<bool>,
 }
@@ -90,6 +102,11 @@ impl Probe {
     }
 
     async fn wait(&self, cx: &Context) -> Result<Outcome, String> {
+        let is_monitored = cx.in_graph.notes.health().verdict(cx.in_graph.id()).is_some();
+        if cx.apply && is_monitored {
+            return self.await_health(cx).await;
+        }
+
         let Probe { target, timeout, .. } = self;
         let client = HttpClient::new();
         let start = Instant::now();
@@ -131,7 +148,14 @@ impl Source for Probe {
 #[async_trait]
 impl Resource for Probe {
     fn watches(&self) -> Vec<Watch> {
-        vec![Watch::Source(Arc::new(self.clone()))]
+        match self.schedule {
+            Some(_) => Vec::new(),
+            None => vec![Watch::Source(Arc::new(self.clone()))],
+        }
+    }
+
+    fn monitor(&self) -> Option<Box<dyn Monitor>> {
+        Some(Box::new(Checks { schedule: self.schedule?, probe: self.clone() }))
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
@@ -188,6 +212,7 @@ mod tests {
             target: Target::Path("/".into()),
             present: true,
             timeout: Duration::from_secs(60),
+            schedule: None,
             has_failed: watch::Sender::default(),
         };
         let limits =

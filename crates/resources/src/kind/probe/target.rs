@@ -11,15 +11,23 @@ use tokio::net::TcpStream;
 use ureq::Agent;
 use ureq::http::Uri;
 
+use super::trust;
 use crate::kind::atomic_write::reason;
 use crate::kind::fields::Reader;
-use crate::kind::file::download::{client, parse_url, request, server_of};
-use quorate_base::task;
+use crate::kind::file::download::{client, parse_url, proxy_variable, request, server_of};
+use quorate_base::ident::shown_up_to;
+use quorate_base::{secrets, task};
 
 /// How much of an answer is searched for `contains`.
 const BODY_BYTES_MAX: u64 = 1 << 20;
+/// How many characters of an answer an error shows.
+const EXCERPT_MAX: usize = 200;
+/// How much is read for that. A secret must be whole to be recognised.
+const START_BYTES_MAX: usize = 8192;
+/// A shorter value in a query is no secret, and to hide it would garble the answer.
+const TOKEN_BYTES_MIN: usize = 6;
 
-/// Why an attempt has failed. No message quotes a URL or an answer, which may be secret.
+/// Why an attempt has failed. No message quotes a URL, which may be secret.
 #[derive(Debug, Error)]
 pub(super) enum Unready {
     #[error("it does not answer")]
@@ -28,8 +36,10 @@ pub(super) enum Unready {
     Unreachable(#[from] std::io::Error),
     #[error("{0}")]
     Request(String),
-    #[error("its answer lacks the text in `contains`")]
-    OtherText,
+    #[error("its answer lacks the text in `contains`{excerpt}")]
+    OtherText { excerpt: String },
+    #[error("{server} answered with status {status}{excerpt}")]
+    OtherStatus { server: String, status: u16, excerpt: String },
     #[error("it is still there")]
     StillThere,
 }
@@ -56,6 +66,7 @@ pub(super) struct Page {
     /// Empty for any status of success.
     statuses: Vec<u16>,
     contains: Option<String>,
+    certificate: Option<PathBuf>,
 }
 
 impl fmt::Display for Target {
@@ -78,7 +89,7 @@ impl Target {
     /// `None` after a mistake.
     pub(super) fn read(reader: &mut Reader<'_>) -> Option<Target> {
         reader.need(&["host"], "port");
-        reader.need(&["status", "contains"], "url");
+        reader.need(&["status", "contains", "certificate"], "url");
         match (reader.has("port"), reader.text("url"), reader.absolute("path")) {
             (true, None, None) => read_port(reader),
             (false, Some(url), None) => Page::read(url, reader).map(Target::Page),
@@ -141,27 +152,65 @@ impl Page {
             let message = "`url` is not an HTTP or HTTPS URL".to_owned();
             reader.refuse("url", message, "write `http://HOST:PORT/PATH`");
         }
-        Some(Page { url: url?, statuses: statuses?, contains: reader.owned("contains") })
+        let certificate = reader.absolute("certificate");
+        let contains = reader.owned("contains");
+        Some(Page { url: url?, statuses: statuses?, contains, certificate })
     }
 
-    fn fetch(&self, client: &Agent, limit: Duration) -> Result<(), Unready> {
+    fn fetch(&self, usual: &LazyLock<Agent>, limit: Duration) -> Result<(), Unready> {
+        let client = match &self.certificate {
+            // The file is read each time, because it may have been renewed.
+            Some(path) => trust::client(path).map_err(Unready::Request)?,
+            None => Agent::clone(usual),
+        };
         let is_wanted =
             |status| self.statuses.contains(&status) || (self.statuses.is_empty() && status < 300);
+        let is_final = |status| is_wanted(status) || !(300..400).contains(&status);
         let response =
-            request(client, &self.url, Some(limit), is_wanted).map_err(Unready::Request)?;
-        let Some(text) = &self.contains else { return Ok(()) };
-
+            request(&client, &self.url, Some(limit), is_final).map_err(Unready::Request)?;
+        let status = response.status().as_u16();
         // An answer may be a stream that never ends.
         let mut reader = response.into_body().into_reader().take(BODY_BYTES_MAX);
+        let mut start = Vec::new();
+
+        if !is_wanted(status) {
+            // The status is the failure, even if the rest of the answer breaks off.
+            drop(reader.take(START_BYTES_MAX as u64).read_to_end(&mut start));
+            let server = match proxy_variable(&self.url) {
+                Some(variable) => format!("the server or the proxy in `{variable}`"),
+                None => "the server".to_owned(),
+            };
+            return Err(Unready::OtherStatus { server, status, excerpt: self.excerpt(&start) });
+        }
+        let Some(text) = &self.contains else { return Ok(()) };
+
         let mut window = Vec::new();
         let mut piece = [0; 8192];
         while memchr::memmem::find(&window, text.as_bytes()).is_none() {
             window.drain(..window.len().saturating_sub(text.len()));
-            match reader.read(&mut piece)? {
-                0 => return Err(Unready::OtherText),
-                count => window.extend_from_slice(&piece[..count]),
+            let count = reader.read(&mut piece)?;
+            if count == 0 {
+                return Err(Unready::OtherText { excerpt: self.excerpt(&start) });
+            }
+            window.extend_from_slice(&piece[..count]);
+            if start.len() < START_BYTES_MAX {
+                start.extend_from_slice(&piece[..count]);
             }
         }
         Ok(())
+    }
+
+    /// The start of an answer on one line, after a colon. Error pages often repeat the URL.
+    fn excerpt(&self, answer: &[u8]) -> String {
+        let mut text = secrets::hide(&String::from_utf8_lossy(answer)).into_owned();
+        let pairs = self.url.query().unwrap_or_default().split('&');
+        let values = pairs.map(|pair| pair.split_once('=').map_or(pair, |(_, value)| value));
+        for part in values.chain([self.url.path()]).filter(|it| it.len() >= TOKEN_BYTES_MIN) {
+            let decoded = percent_encoding::percent_decode_str(part).decode_utf8_lossy();
+            text = text.replace(part, "…").replace(&*decoded, "…");
+        }
+
+        let line = Vec::from_iter(text.split_whitespace()).join(" ");
+        if line.is_empty() { line } else { format!(": {}", shown_up_to(&line, EXCERPT_MAX)) }
     }
 }

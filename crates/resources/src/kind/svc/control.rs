@@ -9,7 +9,8 @@ use tokio::time::{sleep, timeout};
 
 use super::plan::{Action, Found, Refresh, Startup, State, Wanted, plan};
 use super::related::Related;
-use super::{changes, init_script, jobs};
+use super::{changes, init_script, jobs, retry};
+use crate::kind::permits::NO_PERMIT;
 use crate::kind::systemd::{
     Ending, Error, FileState, Job, Load, Phase, SHUTS_DOWN, Scope, Service, Status, Tracker, Unit,
     ending, unit_with_alias,
@@ -87,7 +88,8 @@ impl<'a> Control<'a> {
 
     async fn converge_with_note(&mut self, wanted: Wanted) -> Result<(), String> {
         let cx = self.cx;
-        let name = &self.tracker.name;
+        let tracker = self.tracker;
+        let name = &tracker.name;
         let mut work = pin!(cx.cancel.run_until_cancelled(async {
             for _ in 1..ATTEMPTS {
                 match self.attempt(wanted).await {
@@ -107,6 +109,9 @@ impl<'a> Control<'a> {
                 work.await
             }
         };
+        if !matches!(result, Some(Ok(()))) {
+            retry::judge_run(tracker, wanted, cx).await;
+        }
         let cancelled = || format!("the run was cancelled; see {}", name.systemctl("status"));
         result.ok_or_else(cancelled)?.map_err(|error| error.to_string())
     }
@@ -128,6 +133,13 @@ impl<'a> Control<'a> {
             };
             if self.awaits_packages(&unit, &actions, &found.status).await {
                 continue;
+            }
+            let interrupts = found.status.phase == Phase::Up
+                && !found.is_dead
+                && actions.iter().any(|it| matches!(it, Action::Run(Job::Restart | Job::Stop)));
+            if interrupts && !self.cx.may_interrupt(self.cx.in_graph.id()) {
+                self.missing = Some(NO_PERMIT.to_owned());
+                return Ok(());
             }
             for socket in &sockets {
                 let startup = wanted.startup.filter(|startup| *startup == Startup::Disabled);
@@ -201,7 +213,11 @@ impl<'a> Control<'a> {
             }
             let step = action.step().map(|step| format!("{subject}{step}"));
             if step.map_or(Ok(self.cx.apply), |step| self.begin(&step))? {
-                act(unit, *action, wanted, status, self.cx).await?;
+                let result = act(unit, *action, wanted, status, self.cx).await;
+                if result.is_err() {
+                    retry::judge_job(unit, self.cx).await;
+                }
+                result?;
             }
         }
         Ok(())

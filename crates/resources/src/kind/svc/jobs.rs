@@ -2,11 +2,10 @@
 
 use std::time::Duration;
 
-use nix::sys::signal::Signal;
 use tokio::time::{Instant, timeout_at};
 
 use crate::kind::systemd::{
-    Error, Exit, Job, JobResult, PROBATION, Phase, Service, Status, Unit, UnitName,
+    Error, Job, JobResult, PROBATION, Phase, Service, Status, Unit, UnitName,
 };
 
 /// A run waits for a restart by systemd only if `RestartSec` is at most this long. Otherwise it
@@ -120,23 +119,6 @@ pub(super) async fn part_stays_up(part: &Unit) -> Result<(), Error> {
 
 /// The error for a unit that should run, but has ended.
 async fn ended(name: &UnitName, service: &Service) -> String {
-    let seconds = service.lifetime.unwrap_or_default().as_secs_f64();
-    let how = match service.exit {
-        Exit::Code(code) => format!("exited with {code} after {seconds:.1} s"),
-        Exit::Signal(number) => {
-            let signal =
-                i32::try_from(number).ok().and_then(|number| Signal::try_from(number).ok());
-            format!(
-                "was killed by {} after {seconds:.1} s",
-                signal.map_or("a signal", Signal::as_str)
-            )
-        }
-        Exit::Timeout => "did not start in time".to_owned(),
-        Exit::Unknown => "failed to start or ended at once".to_owned(),
-    };
-    let log = name.journalctl();
-    match name.last_line().await {
-        Some(line) => format!("{name} {how}; see {log}, where its last line is: {line}"),
-        None => format!("{name} {how}; see {log}"),
-    }
+    let how = service.exit.describe(service.lifetime);
+    format!("{name} {how}; {}", name.log_advice(None).await)
 }

@@ -9,6 +9,7 @@ mod init_script;
 mod jobs;
 mod plan;
 mod related;
+mod retry;
 mod undo;
 
 use std::path::PathBuf;
@@ -22,7 +23,8 @@ pub(super) use self::control::Control;
 pub(super) use self::plan::{Refresh, Startup, State, Wanted};
 use super::atomic_write::{blocking, state_file, write_state};
 use super::fields::{Reader, flag, text};
-use super::systemd::{Error, Scope, Tracker, UnitName};
+use super::health::Monitor;
+use super::systemd::{Error, Scope, Tracker, UnitMonitor, UnitName};
 use super::{
     Aspect, Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
     configuration_of,
@@ -46,6 +48,7 @@ const FIELDS: &[FieldDef] = &[
         "more files and directories of the service; a resource that changes one refreshes it",
     ),
     FieldDef::flag("session", "manage a unit of the agent's own user, as `systemctl --user` does"),
+    super::restart_lock::FIELD,
 ];
 
 /// The kind `svc`.
@@ -82,6 +85,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         refresh: reader.choice("refresh", &refreshes, Some(Refresh::Reload)),
     };
     let mut configuration = reader.absolutes("config");
+    super::restart_lock::check(&mut reader);
     let name = match (unit_name(id, fields), reader.done(())) {
         (Ok(name), Ok(())) => name,
         (name, others) => {
@@ -172,6 +176,10 @@ impl Resource for Svc {
             None => relations.after.clone_from(&self.configuration),
         }
         Some(relations)
+    }
+
+    fn monitor(&self) -> Option<Box<dyn Monitor>> {
+        Some(Box::new(UnitMonitor::Service(self.tracker.name.clone())))
     }
 
     fn observe(&self) -> Option<u64> {

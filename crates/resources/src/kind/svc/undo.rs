@@ -129,6 +129,9 @@ impl Undo for Units {
         if is_on && !was_on && is_last_server && job.locks_out(Loss::Server)? {
             return Ok(Effect::Held);
         }
+        if is_state(entry) && is_on && !was_on && !job.cx.may_interrupt(&entry.owner.id()) {
+            return Err(crate::kind::permits::NO_PERMIT.to_owned());
+        }
         // A bad configuration may have used up the starts that systemd allows.
         if is_state(entry) && was_on && !is_on && job.cx.apply {
             let unit = Unit::load(&name).await.map_err(|error| error.to_string())?;

@@ -6,18 +6,21 @@
 mod ending;
 mod install;
 mod manager;
+mod monitors;
 mod name;
 mod private_socket;
 mod signals;
 mod status;
 mod tracker;
 mod unit;
+mod vitals;
 
 use std::path::{Path, PathBuf};
 
 pub use self::ending::end_waits_for_the_agent;
 pub(super) use self::ending::{Ending, SHUTS_DOWN, ending, is_shutting_down};
 pub(super) use self::install::unit_with_alias;
+pub(super) use self::monitors::UnitMonitor;
 pub(super) use self::name::UnitName;
 pub(super) use self::status::{Exit, FileState, Load, Phase, Service, Status};
 pub(super) use self::tracker::{PROBATION, Tracker};

@@ -11,6 +11,7 @@ use zbus::message::{Sequence, Type};
 use zbus::{Message, MessageStream, ObjectPath, Variant};
 
 use super::status::Properties;
+use super::vitals::Vitals;
 use quorate_base::task;
 
 /// How many ends of jobs may wait for a run to read them. A boot has a few hundred jobs.
@@ -30,6 +31,7 @@ pub(super) struct Activity {
     pub(super) was_skipped: bool,
     /// Counts the changes between up and down, and the ends of probations.
     pub(super) changes: u64,
+    pub(super) vitals: Vitals,
 }
 
 impl Activity {
@@ -39,6 +41,7 @@ impl Activity {
             return;
         }
         self.position = position;
+        self.vitals.update(properties);
         if let Some(has_exited) = properties.has_exited() {
             let had_process = self.has_exited.replace(has_exited) == Some(false);
             self.changes += u64::from(had_process && has_exited && self.up == Some(true));

@@ -4,13 +4,14 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
+use nix::sys::signal::Signal;
 use zbus::Variant;
 
 /// The properties in a reply or a signal. A missing property counts as empty or zero.
 pub(super) struct Properties<'a>(pub(super) HashMap<&'a str, Variant<'a>>);
 
 impl Properties<'_> {
-    fn text(&self, name: &str) -> &str {
+    pub(super) fn text(&self, name: &str) -> &str {
         match self.0.get(name) {
             Some(Variant::Str(text)) => text.as_str(),
             _ => "",
@@ -52,7 +53,17 @@ impl Properties<'_> {
         time(self.number(name)?)
     }
 
-    fn has_job(&self) -> bool {
+    /// The ID of the last start.
+    pub(super) fn invocation(&self) -> Option<u128> {
+        let Variant::Array(bytes) = self.0.get("InvocationID")? else { return None };
+        let id = bytes.iter().try_fold(0, |id: u128, byte| match byte {
+            Variant::U8(byte) => Some((id << 8) | u128::from(*byte)),
+            _ => None,
+        });
+        id.filter(|id| *id != 0)
+    }
+
+    pub(super) fn has_job(&self) -> bool {
         let Some(Variant::Structure(job)) = self.0.get("Job") else { return false };
         !matches!(job.fields().first(), Some(Variant::U32(0)))
     }
@@ -173,6 +184,26 @@ pub(in crate::kind) enum Exit {
     /// Another command of the service has failed, or systemd has forgotten the exit.
     #[default]
     Unknown,
+}
+
+impl Exit {
+    /// Completes a sentence that starts with the name of the unit.
+    pub(in crate::kind) fn describe(self, lifetime: Option<Duration>) -> String {
+        let seconds = lifetime.unwrap_or_default().as_secs_f64();
+        match self {
+            Exit::Code(code) => format!("exited with {code} after {seconds:.1} s"),
+            Exit::Signal(number) => {
+                let signal =
+                    i32::try_from(number).ok().and_then(|number| Signal::try_from(number).ok());
+                format!(
+                    "was killed by {} after {seconds:.1} s",
+                    signal.map_or("a signal", Signal::as_str)
+                )
+            }
+            Exit::Timeout => "did not start in time".to_owned(),
+            Exit::Unknown => "failed to start or ended at once".to_owned(),
+        }
+    }
 }
 
 /// The properties that only services have. Other units have the default.

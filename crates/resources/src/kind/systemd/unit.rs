@@ -74,9 +74,9 @@ impl Unit {
         let body = answer.body();
         let properties = Properties(body.deserialize()?);
         self.activity.send_if_modified(|activity| {
-            let changes = activity.changes;
+            let before = *activity;
             activity.update(answer.recv_position(), &properties);
-            activity.changes != changes
+            activity.changes != before.changes || activity.vitals != before.vitals
         });
         Ok(parse(&properties))
     }

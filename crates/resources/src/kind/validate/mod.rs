@@ -30,7 +30,7 @@ use super::confine::ConfinedPath;
 use super::directory::OpenDirectory;
 use super::fields::{mistake, text};
 use super::process::{self, Limits, Line};
-use super::{Context, FieldDef, FieldError, Hints, Outcome, Resource, VALIDATE, Watch};
+use super::{Context, FieldDef, FieldError, Hints, InGraph, Outcome, Resource, VALIDATE, Watch};
 use quorate_base::disk::TEMPORARY;
 use quorate_base::spec::Fields;
 
@@ -97,6 +97,7 @@ pub struct Validation {
     /// See [`Sets::is_rollback`].
     is_rollback: bool,
     state_dir: Arc<Path>,
+    in_graph: InGraph,
     cancel: CancellationToken,
     runtime: tokio::runtime::Handle,
     callbacks: Mutex<Vec<Callback>>,
@@ -109,6 +110,7 @@ impl Validation {
             is_secret,
             is_rollback,
             state_dir: cx.state_dir.clone(),
+            in_graph: cx.in_graph.clone(),
             cancel: cx.cancel.clone(),
             runtime: tokio::runtime::Handle::current(),
             callbacks: Mutex::default(),
@@ -163,6 +165,7 @@ impl Validation {
             return Ok(());
         }
         verdict.map_err(|why| {
+            self.in_graph.forbid_retry();
             let own = target.file_name().unwrap_or_default().to_string_lossy();
             let why = why.replace(&*name.to_string_lossy(), &own);
             io::Error::other(format!("`validate` rejects the new content: {why}"))

@@ -198,6 +198,9 @@ impl Resource for Judge {
                 count => Outcome::Changed(format!("{} accepted", counted(count, "change"))),
             });
         };
+        if changes.is_ok() {
+            cx.in_graph.forbid_retry();
+        }
         why += &match on_disk(pending::put_back).await {
             Ok(PutBack { files, foreign }) => {
                 waiting

@@ -6,8 +6,8 @@ use std::collections::{BTreeSet, HashMap};
 use std::iter::zip;
 use std::sync::Arc;
 
-use super::owners;
 use super::resource::ReadSoFar;
+use super::{export_health, owners};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::ResourceId;
@@ -59,6 +59,7 @@ impl Passed {
         let Some(kind) = kinds.iter().find(|kind| kind.name() == id.kind()) else { return false };
         let object = kind.managed_object(id, fields);
         object == kind.managed_object(id, &old.fields)
+            && export_health::checks_once(old) == export_health::checks_once(new)
             && object.is_none_or(|object| !self.shared.contains(&object))
     }
 }
@@ -81,6 +82,7 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) -
     let published =
         unique(published, 0, sink, |spec| format!("XE04: {} is exported twice", spec.id));
     let names = Names { here, published, rules: &program.collect };
+    export_health::check(program, |id| names.meant(id), sink);
     for edge in &program.edges {
         names.check_end(&edge.from, edge.from_span, sink);
         names.check_end(&edge.to, edge.to_span, sink);

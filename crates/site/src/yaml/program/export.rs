@@ -13,8 +13,10 @@ use quorate_base::spec::{HostSelector, Terms};
 use quorate_resources::kind::Kind;
 use quorate_template::matching::{Scope, Template};
 
-pub(crate) const KEYS: [&str; 9] =
-    ["to", "channel", "as", "labels", "set", "only", "seal", "lifetime", "when"];
+pub(crate) const KEYS: [&str; 13] = [
+    "to", "channel", "as", "labels", "set", "only", "seal", "lifetime", "when", "while", "service",
+    "drain", "linger",
+];
 
 /// How many labels an export may have.
 const LABELS_MAX: usize = 32;
@@ -72,10 +74,14 @@ pub(crate) fn read(kind: &Kind, entries: &[Entry], sink: &mut Findings) -> Terms
             }
             "seal" => terms.seal = sealed(kind, value, sink),
             "lifetime" | "when" => time(name, value, &mut terms, sink),
+            "while" | "service" | "drain" | "linger" => {}
             _ => {
                 sink.unknown_key("", key, " in `export`", KEYS);
             }
         }
+    }
+    if let Some(health) = super::export_health::read(entries, sink) {
+        terms.set_health(&health);
     }
     if !terms.seal.is_empty() {
         check_seal(&terms, entries, sink);
@@ -98,7 +104,7 @@ fn time(name: &str, value: &Node, terms: &mut Terms, sink: &mut Findings) {
         ("lifetime", Some(lifetime), _) => return terms.lifetime = lifetime,
         ("lifetime", None, _) => (
             "`session`, `permanent` or a duration",
-            "write a duration from 10s to 30d, for example `10m`",
+            "write a duration from 2s to 30d, for example `10m`",
         ),
         (_, _, "ready" | "declared") => return terms.when_ready = text == "ready",
         _ => (

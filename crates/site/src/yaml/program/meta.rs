@@ -57,6 +57,7 @@ struct Draft {
     burst: Option<(u32, Span)>,
     /// Whether `burst` had an invalid value, which was already reported.
     burst_refused: bool,
+    forbids_retries: bool,
 }
 
 impl Draft {
@@ -76,6 +77,7 @@ impl Draft {
                 let found = number(name, value, range, help, sink);
                 let times = |times| u16::try_from(times).map_or(Retry::Forever, Retry::Times);
                 meta.retry = found.map_or(meta.retry, times);
+                self.forbids_retries = found == Some(0);
             }
             "delay" => {
                 let help = "write milliseconds, for instance `delay: 5000`";
@@ -104,6 +106,9 @@ impl Draft {
     }
 
     fn finish(mut self, sink: &mut Findings) -> Meta {
+        if self.forbids_retries {
+            self.meta.forbid_retries();
+        }
         let Some((rate, span)) = self.rate else { return self.meta };
         let burst = self.burst.filter(|(burst, _)| *burst > 0);
         self.meta.limit = Limit::per_second(rate, burst.map_or(1, |(burst, _)| burst));

@@ -3,6 +3,7 @@
 pub(crate) mod checks;
 pub(crate) mod edges;
 pub(crate) mod export;
+mod export_health;
 pub(crate) mod meta;
 mod owners;
 mod received;

@@ -90,6 +90,16 @@ pub(super) fn term(key: &str) -> Value {
             "pattern": "^(session|permanent|[0-9]+[smhd])$",
             "description": "how long the export stays after its host has gone offline: \
                 `session` (one minute, the default), `permanent`, or a duration such as `10m`"}),
+        "while" => {
+            reference("text", "publish only while this `probe[NAME]` or `svc[NAME]` is healthy")
+        }
+        "service" => json!({"type": ["string", "array", "null"], "items": {"type": "string"},
+            "description": "with `while`: each `svc` or `exec` that drains the export before it \
+                restarts the service; default: the nearest `svc` before the check"}),
+        "drain" => reference("text", "how long a restart waits for the collectors; default: `30s`"),
+        "linger" => {
+            reference("text", "how long a drained restart waits for open requests; default: `1s`")
+        }
         "when" => json!({"enum": ["ready", "declared", null],
             "description": "when to publish: `ready` (the default: after the resources that it \
                  depends on have succeeded) or `declared` (immediately)"}),

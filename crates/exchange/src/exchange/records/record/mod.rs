@@ -180,6 +180,11 @@ fn written(kind: &str, record: &Record, body: Option<&Body>) -> Vec<u8> {
     let about = About { labels: &record.labels, to: &record.to, seal: record.seal.as_ref() };
     let plain = record.labels.is_empty() && record.to.is_everybody() && record.seal.is_none();
     let more = body.is_some() || matches!(record.life, Life::For(_));
+    // Older agents reject a short lifetime and any unknown key, but accept any text as the session.
+    let mut session = record.session.clone();
+    if record.life.is_short() {
+        session = format!("{}/{session}", record.life);
+    }
     json(&Written {
         v: match plain {
             _ if record.seal.is_some() => VERSION_WITH_SEAL,
@@ -191,8 +196,8 @@ fn written(kind: &str, record: &Record, body: Option<&Body>) -> Vec<u8> {
         labels: (!plain).then_some(&record.labels),
         to: (!plain).then(|| to_wire(&record.to)),
         schema: format!("{kind}@{SCHEMA}"),
-        life: record.life.to_string(),
-        session: &record.session,
+        life: record.life.for_older_agents().to_string(),
+        session: &session,
         generation: record.generation,
         fields: body.is_none().then(|| wire_fields(&record.fields)),
         body: body.map(|body| body.digest.clone()),
@@ -208,6 +213,11 @@ fn written(kind: &str, record: &Record, body: Option<&Body>) -> Vec<u8> {
 /// from the clock of the exporting host.
 fn written_at(session: &str) -> Option<u64> {
     session.rsplit_once('@')?.1.parse().ok()
+}
+
+/// Extracts the lifetime from the text `LIFETIME/SESSION@TIME`.
+fn short_life(session: &str) -> Option<Life> {
+    Life::parse(session.split_once('/')?.0)
 }
 
 /// Decodes an export record. The parameter `kind` is the export's resource kind. If the record is
@@ -258,7 +268,9 @@ fn read(kind: &str, bytes: &[u8]) -> Result<Decoded, Content> {
     };
     let schema = text(&mut map, "schema")?;
     let life = life(form, &text(&mut map, "life")?)?;
-    let at = written_at(&text(&mut map, "session")?);
+    let session = text(&mut map, "session")?;
+    let life = short_life(&session).filter(|it| it.for_older_agents() == life).unwrap_or(life);
+    let at = written_at(&session);
     let generation = generation(&mut map)?;
     let declared = text(&mut map, "digest")?;
     let with_terms = map.contains_key("labels") || map.contains_key("to");

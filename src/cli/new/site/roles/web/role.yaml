@@ -11,3 +11,11 @@ resources:
     content: |
       listen {{ item.value }}
     before: "file[{{ root }}/server.conf]"
+
+  # A health check: `quorate status` reports it when it fails. For a real server, replace `path`
+  # with `url: http://127.0.0.1:8001/`, and put the probe after the `svc`.
+  probe:
+  - name: health
+    path: "{{ root }}/server.conf"
+    every: 10s
+    after: "file[{{ root }}/server.conf]"

@@ -1,0 +1,80 @@
+//! Finds the exports with `while`, and the services behind them.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::exchange::publish::plan;
+use crate::exchange::{Address, Policy};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::HealthTerms;
+use quorate_resources::graph::{Graph, Program, ResourceSpec};
+use quorate_resources::kind::puppet::PUPPET;
+use quorate_template::matching::{ThisHost, is_among};
+
+/// An export with `while`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Backend {
+    pub terms: HealthTerms,
+    /// The resources that must not restart or stop while collectors use the export.
+    pub services: BTreeSet<ResourceId>,
+}
+
+pub type Backends = BTreeMap<Address, Backend>;
+
+/// The resources that a host exports, in the order of [`plan::wanted`].
+pub fn exporters<'p>(program: &'p Program, me: &ThisHost) -> Vec<&'p ResourceSpec> {
+    let is_here = |spec: &ResourceSpec| {
+        spec.hosts.as_ref().is_none_or(|hosts| is_among(hosts, &me.host, &me.labels))
+    };
+    program.resources.iter().filter(|spec| spec.export.is_some() && is_here(spec)).collect()
+}
+
+pub fn health_terms(spec: &ResourceSpec) -> Option<HealthTerms> {
+    spec.export.as_ref()?.terms.health()
+}
+
+/// Returns the backends of a host, and the addresses of its other exports.
+pub fn declared(program: &Program, me: &ThisHost, graph: &Graph) -> (Backends, BTreeSet<Address>) {
+    let mut before: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
+    for (from, to) in graph.dependencies() {
+        before.entry(to).or_default().push(from);
+    }
+
+    let mut backends = Backends::new();
+    let mut others = BTreeSet::new();
+    let wanted = plan::wanted(program, me, &Policy::Absent);
+    for (spec, export) in exporters(program, me).into_iter().zip(wanted) {
+        let Some(terms) = health_terms(spec) else {
+            others.insert(export.address(&me.host));
+            continue;
+        };
+        let services = match &terms.services {
+            Some(named) => named.iter().cloned().collect(),
+            None => nearest_services(vec![&terms.check, &spec.id], &before),
+        };
+        backends.entry(export.address(&me.host)).or_insert(Backend { terms, services });
+    }
+    (backends, others)
+}
+
+fn is_border(id: &ResourceId) -> bool {
+    matches!(id.kind(), "noop" | PUPPET)
+}
+
+/// Follows the edges back to the first `svc` on each path. It stops at the border of a role or a
+/// class, or else a restart of sshd would drain every later role.
+fn nearest_services<'g>(
+    mut open: Vec<&'g ResourceId>,
+    before: &BTreeMap<&'g ResourceId, Vec<&'g ResourceId>>,
+) -> BTreeSet<ResourceId> {
+    let mut seen = BTreeSet::new();
+    let mut services = BTreeSet::new();
+    while let Some(id) = open.pop() {
+        if id.kind() == "svc" {
+            services.insert(id.clone());
+        } else if seen.insert(id) {
+            let earlier = before.get(id).into_iter().flatten();
+            open.extend(earlier.filter(|id| !is_border(id)));
+        }
+    }
+    services
+}

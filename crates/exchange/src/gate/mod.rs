@@ -1,0 +1,361 @@
+//! Decides which exports with `while` a host publishes, and when it may interrupt their services.
+//!
+//! Each interruption passes these phases: it waits for its locks, withdraws its exports until the
+//! collectors have dropped them, lingers for open requests, goes ahead, and recovers. The agent
+//! calls [`Gate::step`] after every event, and carries out what the gate then shows.
+//!
+//! These things always hold:
+//! - Nothing is withdrawn for an interruption that still waits for a lock.
+//! - A withdrawn export returns only after a check that began after the interruption.
+//! - Only the wait for a lock has no time limit. An unhealthy service is not drained.
+//! - Without a result of its check, an export stays as the store has it. So nothing is saved, and
+//!   a restart of the agent neither withdraws nor revives an export.
+
+pub mod backends;
+pub mod collectors;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::time::Duration;
+
+use self::backends::{Backend, Backends};
+use self::collectors::{Collectors, Standing};
+use crate::exchange::Address;
+use crate::questions::DrainState;
+use quorate_base::ident::{ResourceId, listed};
+
+/// What wants to interrupt a service.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Subject {
+    Resource(ResourceId),
+    Reboot,
+    /// `quorate pause --drain`.
+    Maintenance,
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Subject::Resource(id) => write!(f, "{id}"),
+            Subject::Reboot => f.write_str("a reboot"),
+            Subject::Maintenance => f.write_str("maintenance"),
+        }
+    }
+}
+
+/// What the gate must know about its host.
+pub trait Surroundings {
+    /// Whether a check has passed that began after the last interruption.
+    fn is_healthy(&self, check: &ResourceId) -> bool;
+    fn is_unhealthy(&self, check: &ResourceId) -> bool;
+    fn may_change_soon(&self, service: &ResourceId) -> bool;
+    /// False if the service is meant to stay stopped.
+    fn should_run(&self, service: &ResourceId) -> bool;
+    fn is_published(&self, export: &Address) -> bool;
+    /// Why the subject must still wait for a lock.
+    fn lock_wait(&self, subject: &Subject) -> Option<String>;
+    /// Whether the host undoes a deploy that has cut it off from the store.
+    fn is_cut_off(&self) -> bool;
+}
+
+/// What to do with an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Offer {
+    Publish,
+    /// Leave it as the store has it.
+    Keep,
+    Withdraw,
+}
+
+/// One question to the collectors. Its exports stay withdrawn for as long as it lasts.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Round {
+    pub number: u64,
+    pub exports: BTreeSet<Address>,
+}
+
+/// How a drain has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DrainReport {
+    pub subject: Subject,
+    pub is_complete: bool,
+    pub text: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Phase {
+    Locking(String),
+    Draining { since: Duration },
+    Lingering { until: Duration },
+    Open,
+    Recovering,
+}
+
+#[derive(Clone, Debug)]
+struct Passage {
+    /// `None` stands for all services of the host.
+    service: Option<ResourceId>,
+    phase: Phase,
+    report: Option<DrainReport>,
+}
+
+impl Passage {
+    fn affects(&self, backend: &Backend) -> bool {
+        self.service.as_ref().is_none_or(|service| backend.services.contains(service))
+    }
+
+    fn withdraws(&self, backend: &Backend) -> bool {
+        self.affects(backend) && !matches!(self.phase, Phase::Locking(_) | Phase::Recovering)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct Gate {
+    backends: Backends,
+    /// The backends of earlier graphs. The change that removes one may also stop its service.
+    retired: Backends,
+    passages: BTreeMap<Subject, Passage>,
+    offers: BTreeMap<Address, Offer>,
+    round: Round,
+    /// The answers in this round. `None` until the store has confirmed the withdrawal.
+    collectors: Option<Collectors>,
+    next_due: Option<Duration>,
+}
+
+impl Gate {
+    /// Switches to another graph. `others` has its exports without `while`.
+    pub fn declare(&mut self, backends: Backends, others: &BTreeSet<Address>) {
+        self.retired.append(&mut self.backends);
+        self.retired.retain(|export, _| !backends.contains_key(export) && !others.contains(export));
+        self.backends = backends;
+    }
+
+    /// Notes that the host has finished its change of the graph.
+    pub fn forget_retired(&mut self) {
+        self.retired.clear();
+    }
+
+    /// Begins an interruption, unless it is under way.
+    pub fn ask(&mut self, subject: Subject, service: Option<ResourceId>) {
+        if self.passages.get(&subject).is_none_or(|it| it.phase == Phase::Recovering) {
+            let phase = Phase::Locking(String::new());
+            self.passages.insert(subject, Passage { service, phase, report: None });
+        }
+    }
+
+    /// Ends an interruption, or gives it up. Returns the checks whose results are now too old.
+    pub fn end(&mut self, subject: &Subject) -> BTreeSet<ResourceId> {
+        match self.passages.get_mut(subject) {
+            Some(passage) if passage.phase == Phase::Open => {
+                passage.phase = Phase::Recovering;
+                let affected = self.backends.values().filter(|it| passage.affects(it));
+                return affected.map(|it| it.terms.check.clone()).collect();
+            }
+            Some(Passage { phase: Phase::Locking(_), .. }) => drop(self.passages.remove(subject)),
+            Some(passage) => passage.phase = Phase::Recovering,
+            None => {}
+        }
+        BTreeSet::new()
+    }
+
+    /// Takes the answers of the collectors. Those of an earlier round do not count.
+    pub fn hear(&mut self, round: u64, collectors: Collectors) {
+        if round == self.round.number {
+            self.collectors = Some(collectors);
+        }
+    }
+
+    /// Advances all interruptions, and returns the drains that have ended.
+    pub fn step(&mut self, now: Duration, host: &dyn Surroundings) -> Vec<DrainReport> {
+        let mut reports = Vec::new();
+        let mut draining = BTreeSet::new();
+        let mut timers = Vec::new();
+        for (subject, mut passage) in std::mem::take(&mut self.passages) {
+            reports.extend(self.advance(&subject, &mut passage, now, host));
+            match passage.phase {
+                Phase::Draining { since } => {
+                    let in_use = self.in_use(&passage, host);
+                    timers.push(since + longest(&in_use, |it| it.terms.drain_limit));
+                    draining.extend(in_use.into_keys().cloned());
+                }
+                Phase::Lingering { until } => timers.push(until),
+                Phase::Recovering if passage.service.iter().all(|it| self.is_back(it, host)) => {
+                    continue;
+                }
+                _ => {}
+            }
+            self.passages.insert(subject, passage);
+        }
+
+        self.next_due = timers.into_iter().min();
+        if draining != self.round.exports {
+            self.round = Round { number: self.round.number + 1, exports: draining };
+            self.collectors = None;
+        }
+        let offers = self.backends.iter().map(|(at, it)| (at.clone(), self.offer(at, it, host)));
+        self.offers = offers.collect();
+        reports
+    }
+
+    fn advance(
+        &self,
+        subject: &Subject,
+        passage: &mut Passage,
+        now: Duration,
+        host: &dyn Surroundings,
+    ) -> Option<DrainReport> {
+        if matches!(passage.phase, Phase::Open | Phase::Recovering) {
+            return None;
+        }
+        // An operator may take the lock away during the drain.
+        if let Some(why) = host.lock_wait(subject) {
+            passage.phase = Phase::Locking(why);
+            return None;
+        }
+        let in_use = self.in_use(passage, host);
+        let since = match passage.phase {
+            Phase::Lingering { until } if now < until => return None,
+            Phase::Locking(_) if !in_use.is_empty() => now,
+            Phase::Draining { since } if !in_use.is_empty() => since,
+            _ => {
+                passage.phase = Phase::Open;
+                return None;
+            }
+        };
+
+        let is_asked = in_use.keys().all(|export| self.round.exports.contains(export));
+        let collectors = self.collectors.as_ref().filter(|_| is_asked);
+        let is_late = now >= since + longest(&in_use, |it| it.terms.drain_limit);
+        if !is_late && !collectors.is_some_and(Collectors::have_answered) {
+            passage.phase = Phase::Draining { since };
+            return None;
+        }
+
+        let linger = longest(&in_use, |it| it.terms.linger);
+        passage.phase =
+            if linger.is_zero() { Phase::Open } else { Phase::Lingering { until: now + linger } };
+        let is_complete = collectors.is_some_and(Collectors::have_dropped);
+        let names = listed(in_use.keys().map(|export| export.id()));
+        let silent = || "no answer from the store within the time limit".to_owned();
+        let details = collectors.map_or_else(silent, Collectors::text);
+        let verb = if is_complete { "drained" } else { "could not drain" };
+        let text = format!("{verb} {names} for {subject}: {details}");
+        passage.report = Some(DrainReport { subject: subject.clone(), is_complete, text });
+        passage.report.clone()
+    }
+
+    /// The backends that would lose requests through an interruption, as far as a drain can help.
+    fn in_use(&self, passage: &Passage, host: &dyn Surroundings) -> BTreeMap<&Address, &Backend> {
+        if passage.service.as_ref().is_some_and(|it| host.is_cut_off() || host.is_unhealthy(it)) {
+            return BTreeMap::new();
+        }
+        let all = self.backends.iter().chain(&self.retired);
+        all.filter(|(_, it)| passage.affects(it) && !host.is_unhealthy(&it.terms.check)).collect()
+    }
+
+    fn offer(&self, export: &Address, backend: &Backend, host: &dyn Surroundings) -> Offer {
+        let check = &backend.terms.check;
+        if host.is_unhealthy(check) || self.passages.values().any(|it| it.withdraws(backend)) {
+            return Offer::Withdraw;
+        }
+        // A new version of the export may have a port that the service opens only after its restart.
+        if host.is_healthy(check) && !backend.services.iter().any(|it| host.may_change_soon(it)) {
+            return Offer::Publish;
+        }
+        match self.offers.get(export) {
+            Some(Offer::Withdraw) => Offer::Withdraw,
+            _ => Offer::Keep,
+        }
+    }
+
+    /// Whether the exports of a service are in the store again, unless it is to stay stopped.
+    pub fn is_back(&self, service: &ResourceId, host: &dyn Surroundings) -> bool {
+        let is_published = |(export, backend): (&Address, &Backend)| {
+            !backend.services.contains(service)
+                || (self.offers.get(export) == Some(&Offer::Publish) && host.is_published(export))
+        };
+        !host.should_run(service) || self.backends.iter().all(is_published)
+    }
+
+    /// Whether a step has nothing to decide.
+    pub fn is_unused(&self) -> bool {
+        self.backends.is_empty()
+            && self.retired.is_empty()
+            && self.passages.is_empty()
+            && self.offers.is_empty()
+    }
+
+    pub fn backends(&self) -> &Backends {
+        &self.backends
+    }
+
+    /// The services that must ask before they restart.
+    pub fn services(&self) -> impl Iterator<Item = &ResourceId> {
+        let backends = self.backends.values().chain(self.retired.values());
+        backends.flat_map(|it| &it.services)
+    }
+
+    pub fn offers(&self) -> &BTreeMap<Address, Offer> {
+        &self.offers
+    }
+
+    /// Without exports, nobody needs to be asked.
+    pub fn round(&self) -> &Round {
+        &self.round
+    }
+
+    pub fn next_due(&self) -> Option<Duration> {
+        self.next_due
+    }
+
+    /// The interruptions under way. With `true`, one wants its locks. Otherwise it only keeps them.
+    pub fn lock_demand(&self) -> impl Iterator<Item = (&Subject, bool)> {
+        let wants = |passage: &Passage| !matches!(passage.phase, Phase::Open | Phase::Recovering);
+        self.passages.iter().map(move |(subject, passage)| (subject, wants(passage)))
+    }
+
+    /// `None` unless the subject has asked, and has not ended.
+    pub fn state(&self, subject: &Subject) -> Option<DrainState> {
+        let passage = self.passages.get(subject)?;
+        let names = listed(self.round.exports.iter().map(Address::id));
+        let why = match (&passage.phase, &self.collectors) {
+            (Phase::Locking(why), _) => return Some(DrainState::Locked(why.clone())),
+            (Phase::Draining { .. }, None) => format!("waiting for the store to withdraw {names}"),
+            (Phase::Draining { .. }, Some(collectors)) => {
+                format!("waiting for {} to drop {names}", listed(collectors.with(Standing::Busy)))
+            }
+            (Phase::Lingering { .. }, _) => "waiting for open requests to end".to_owned(),
+            (Phase::Open, _) => {
+                return Some(match &passage.report {
+                    Some(report) if report.is_complete => DrainState::Drained(report.text.clone()),
+                    Some(report) => DrainState::GivenUp(report.text.clone()),
+                    None => DrainState::Drained("no healthy export has `while`".to_owned()),
+                });
+            }
+            (Phase::Recovering, _) => return None,
+        };
+        Some(DrainState::Draining(why))
+    }
+
+    /// Says for the status why exports are not published.
+    pub fn messages(&self, host: &dyn Surroundings) -> Vec<String> {
+        let mut all = Vec::new();
+        for (export, backend) in &self.backends {
+            let check = &backend.terms.check;
+            let cause = self.passages.iter().find(|(_, passage)| passage.withdraws(backend));
+            let text = match (self.offers.get(export), cause) {
+                (_, Some((subject, _))) => format!("is withdrawn for {subject}"),
+                _ if host.is_unhealthy(check) => format!("is withdrawn: {check} is unhealthy"),
+                _ if !host.is_healthy(check) => format!("waits for a result of {check}"),
+                (Some(Offer::Withdraw), _) => format!("waits for {}", listed(&backend.services)),
+                _ => continue,
+            };
+            all.push(format!("{} {text}", export.id()));
+        }
+        all
+    }
+}
+
+fn longest(backends: &BTreeMap<&Address, &Backend>, time: fn(&Backend) -> Duration) -> Duration {
+    backends.values().map(|backend| time(backend)).max().unwrap_or_default()
+}

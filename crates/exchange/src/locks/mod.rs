@@ -1,0 +1,23 @@
+//! Restart locks, which let hosts restart a service one at a time.
+//!
+//! A lock has no key of its own, because any host could overwrite such a key. Each host has two
+//! keys that only it may write, and each of them lists names of locks:
+//!
+//! - `s/HOST/lock-wait` is its place in the queue, which is ordered by revision. The key has a
+//!   lease, so a host that dies while it waits blocks nobody.
+//! - `s/HOST/lock` has the locks that it holds. The key has no lease, so the others go on waiting
+//!   if a restart takes the host down.
+//!
+//! A host exchanges the first key for the second in one transaction, once it sees its own place,
+//! no earlier place, and no holder. Of two hosts, the one with the later place therefore sees one
+//! key of the other until that one has finished, however old its view is. No clock is involved.
+//!
+//! [`Table`] is the content of these keys, and [`Locker`] decides what one host writes.
+
+mod locker;
+mod services;
+mod table;
+
+pub use self::locker::{Demand, Locker, Request};
+pub use self::services::{NewProbes, Service, services};
+pub use self::table::{Claim, LockRow, Names, Table, Wait, held_key, mention, prefix, waiting_key};

@@ -1,0 +1,200 @@
+//! The records of the restart locks in the store, and who must wait for whom.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+use crate::exchange::records::keys::{self, Key};
+use quorate_base::ident::{HostName, listed, shown};
+use quorate_base::store::{Change, Entry, LeaseId, Snapshot};
+
+/// The format version of a record. Later versions must keep the meaning of `locks`.
+const VERSION: u32 = 1;
+const HELD_SUFFIX: &str = "/lock";
+const WAITING_SUFFIX: &str = "/lock-wait";
+/// Stands for the locks of an unreadable record, which could be any.
+const ANY: &str = "*";
+
+/// Names of locks.
+pub type Names = BTreeSet<String>;
+
+/// Names some locks in a sentence.
+pub fn mention(locks: &Names) -> String {
+    let noun = if locks.len() == 1 { "lock" } else { "locks" };
+    format!("the {noun} {}", listed(locks.iter().map(|lock| format!("`{}`", shown(lock)))))
+}
+
+/// The prefix of all records. Other keys share it.
+pub fn prefix() -> String {
+    keys::presence_prefix()
+}
+
+pub fn held_key(host: &HostName) -> String {
+    keys::presence(host) + HELD_SUFFIX
+}
+
+pub fn waiting_key(host: &HostName) -> String {
+    keys::presence(host) + WAITING_SUFFIX
+}
+
+fn host_of(key: &str, suffix: &str) -> Option<HostName> {
+    match keys::parse(key.strip_suffix(suffix)?)? {
+        Key::Presence(host) => Some(host),
+        _ => None,
+    }
+}
+
+#[derive(Serialize, Deserialize)]
+struct Record {
+    v: u32,
+    locks: Names,
+}
+
+pub(super) fn encode(locks: &Names) -> Vec<u8> {
+    let record = Record { v: VERSION, locks: locks.clone() };
+    serde_json::to_vec(&record).expect("a record has only text keys, so encoding cannot fail")
+}
+
+/// The locks that a host holds, or those that it waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub locks: Names,
+    pub revision: i64,
+    pub lease: Option<LeaseId>,
+}
+
+impl Claim {
+    pub fn decode(entry: &Entry) -> Claim {
+        let locks = match serde_json::from_slice::<Record>(&entry.value) {
+            Ok(record) => record.locks,
+            Err(_) => Names::from([ANY.to_owned()]),
+        };
+        Claim { locks, revision: entry.revision, lease: entry.lease }
+    }
+
+    /// The first of these locks that the claim covers.
+    fn shared<'n>(&self, locks: &'n Names) -> Option<&'n String> {
+        locks.iter().find(|lock| self.locks.contains(*lock) || self.locks.contains(ANY))
+    }
+}
+
+/// Why a host does not have its locks yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Wait {
+    /// Another host holds a lock that this one needs, or that a host ahead of it needs.
+    Held { lock: String, holder: HostName },
+    /// Another host has asked earlier, and is about to take the lock.
+    Behind { lock: String, host: HostName },
+    /// The store has failed with this error.
+    Store(String),
+    /// The store has not answered yet.
+    Asking,
+}
+
+/// Continues a sentence such as "svc\[app\] is".
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Wait::Held { lock, holder } => write!(
+                f,
+                "waiting for the lock `{}`, which {holder} holds; if {holder} does not \
+                 recover, run `quorate lock release {holder}`",
+                shown(lock)
+            ),
+            Wait::Behind { lock, host } => {
+                write!(f, "waiting for the lock `{}`, which {host} gets first", shown(lock))
+            }
+            Wait::Store(error) => write!(f, "waiting for its lock, because {error}"),
+            Wait::Asking => f.write_str("waiting for the store to grant its lock"),
+        }
+    }
+}
+
+/// One line of `quorate lock list`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LockRow {
+    pub lock: String,
+    pub holder: Option<String>,
+    /// The next host comes first.
+    pub waiting: Vec<String>,
+}
+
+/// The records of all hosts at one revision.
+#[derive(Clone, Debug, Default)]
+pub struct Table {
+    pub held: BTreeMap<HostName, Claim>,
+    pub waiting: BTreeMap<HostName, Claim>,
+    pub revision: i64,
+}
+
+impl Table {
+    pub fn new(snapshot: &Snapshot) -> Table {
+        let mut table = Table { revision: snapshot.revision, ..Table::default() };
+        for entry in &snapshot.entries {
+            table.set(&entry.key, Some(entry));
+        }
+        table
+    }
+
+    pub(super) fn change(&mut self, change: &Change) {
+        match change {
+            Change::Put(entry) => self.set(&entry.key, Some(entry)),
+            Change::Delete { key } => self.set(key, None),
+        }
+    }
+
+    fn set(&mut self, key: &str, entry: Option<&Entry>) {
+        for (suffix, claims) in [(HELD_SUFFIX, &mut self.held), (WAITING_SUFFIX, &mut self.waiting)]
+        {
+            let Some(host) = host_of(key, suffix) else { continue };
+            match entry {
+                Some(entry) => claims.insert(host, Claim::decode(entry)),
+                None => claims.remove(&host),
+            };
+        }
+    }
+
+    /// What keeps a host in the queue from taking its locks.
+    pub(super) fn obstacle(&self, host: &HostName) -> Option<Wait> {
+        let place = self.waiting.get(host)?;
+        for (holder, claim) in self.held.iter().filter(|(holder, _)| *holder != host) {
+            if let Some(lock) = claim.shared(&place.locks) {
+                return Some(Wait::Held { lock: lock.clone(), holder: holder.clone() });
+            }
+        }
+
+        // A deploy can give a holder one more lock. It must not queue behind those who wait for it.
+        let own = self.held.get(host);
+        let (ahead, _, lock) = (self.waiting.iter())
+            .filter(|(_, other)| other.revision < place.revision)
+            .filter(|(_, other)| own.is_none_or(|own| own.shared(&other.locks).is_none()))
+            .filter_map(|(name, other)| Some((name, other.revision, other.shared(&place.locks)?)))
+            .min_by_key(|(_, revision, _)| *revision)?;
+        // The operator needs the host at the head of the queue. Each step leads to an earlier place.
+        let behind = || Wait::Behind { lock: lock.clone(), host: ahead.clone() };
+        Some(self.obstacle(ahead).unwrap_or_else(behind))
+    }
+
+    /// The locks that are held or awaited, sorted by name.
+    pub fn rows(&self) -> Vec<LockRow> {
+        let mut queue = BTreeMap::new();
+        for (host, claim) in &self.waiting {
+            queue.insert((claim.revision, host), claim);
+        }
+        let claims = self.held.values().chain(self.waiting.values());
+        let locks: BTreeSet<&String> = claims.flat_map(|claim| &claim.locks).collect();
+
+        let mut rows = Vec::new();
+        for lock in locks {
+            let holder = self.held.iter().find(|(_, claim)| claim.locks.contains(lock));
+            let waiting = queue.iter().filter(|(_, claim)| claim.locks.contains(lock));
+            rows.push(LockRow {
+                lock: lock.clone(),
+                holder: holder.map(|(host, _)| host.to_string()),
+                waiting: waiting.map(|((_, host), _)| host.to_string()).collect(),
+            });
+        }
+        rows
+    }
+}

@@ -1,0 +1,50 @@
+//! Takes back a run that may not make its change yet. The vertex stays pending, with its refreshes.
+//! A new trigger lets it try again, because the change may no longer be needed.
+
+use super::phase::Phase;
+use super::view::SuccessorGate;
+use super::{Engine, RunId, State, VertexId};
+use quorate_base::ident::ResourceId;
+
+impl Engine {
+    /// Replaces `Event::Finished`, and takes effect with the next step. Returns false if the vertex
+    /// has left the graph; that event is then still needed.
+    pub fn defer(&mut self, vertex: &VertexId, run: RunId) -> bool {
+        let Some(at) = self.find(vertex) else { return false };
+        let slot = &mut self.slots[at];
+        let ended = match &slot.phase {
+            Phase::Running(current) if current.id == run => **current,
+            _ => return false,
+        };
+
+        self.locks.release(&slot.vertex.meta.sema);
+        slot.phase = Phase::Idle;
+        slot.pending_change |= ended.pending_change;
+        slot.routine_check = false;
+        slot.retries.is_default_run = false;
+        slot.deferred_reasons = ended.covered_reasons;
+        self.mark(at);
+        true
+    }
+
+    /// Lets a deferred resource run with the next step. Returns whether it was deferred.
+    pub fn admit(&mut self, id: &ResourceId) -> bool {
+        let Some(at) = self.position(id) else { return false };
+        let was_deferred = std::mem::take(&mut self.slots[at].deferred_reasons) > 0;
+        if was_deferred {
+            self.mark(at);
+        }
+        was_deferred
+    }
+
+    /// Whether any version of the resource runs, or is going to.
+    pub fn has_run_ahead(&self, id: &ResourceId) -> bool {
+        let state = self.position(id).map(|at| self.slots[at].derive());
+        matches!(state, Some(State::Pending | State::Running)) || self.removed_runs.contains_key(id)
+    }
+
+    /// Whether the resource is busy, or may get a refresh from one that is.
+    pub fn may_change_soon(&self, id: &ResourceId) -> bool {
+        self.position(id).is_some_and(|at| self.slots[at].gate == SuccessorGate::Waiting)
+    }
+}

@@ -1,0 +1,216 @@
+//! Keeps a monitor running for each probe, service and job, and reports what they find.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+
+use super::Executor;
+use quorate_base::events::{self, Action, Kind, journal};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
+use quorate_base::{secrets, task};
+use quorate_resources::engine::{Event, State, Timestamp, VertexView};
+use quorate_resources::graph::Graph;
+use quorate_resources::kind::health::{Alarm, Health, HealthBoard, MONITORED_KINDS, Verdict};
+use quorate_resources::kind::{Resource, str_field};
+
+/// The running monitors.
+pub(super) struct Monitors {
+    board: HealthBoard,
+    pub(super) changes: watch::Receiver<()>,
+    running: BTreeMap<ResourceId, Running>,
+    /// The alarms that the events have reported, and since when they last.
+    reported: BTreeMap<ResourceId, (Alarm, Timestamp)>,
+}
+
+struct Running {
+    fields: Fields,
+    /// The values from `recv`, if the resource has that.
+    received: Option<Fields>,
+    task: JoinHandle<()>,
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// A problem of a resource whose last run has succeeded.
+pub(in crate::agent) struct HealthProblem {
+    pub(in crate::agent) text: String,
+    pub(in crate::agent) since: Timestamp,
+    /// Whether the resource counts as failed. A job does not.
+    pub(in crate::agent) is_failure: bool,
+}
+
+impl Monitors {
+    pub(super) fn new(board: &HealthBoard) -> Self {
+        Monitors {
+            board: board.clone(),
+            changes: board.subscribe(),
+            running: BTreeMap::new(),
+            reported: BTreeMap::new(),
+        }
+    }
+
+    /// A resource keeps its monitor and its health unless its fields have changed.
+    pub(super) fn take_graph(&mut self, graph: &Graph) {
+        self.running.retain(|id, running| {
+            let stays = graph.vertices.get(id).is_some_and(|new| {
+                new.fields == running.fields
+                    && new.receives.is_empty() == running.received.is_none()
+            });
+            if !stays {
+                self.board.remove(id);
+                self.reported.remove(id);
+            }
+            stays
+        });
+
+        for kind in MONITORED_KINDS {
+            let from_kind = graph.vertices.range(ResourceId::new(kind, "")..);
+            for (id, vertex) in from_kind.take_while(|(id, _)| id.kind() == kind) {
+                if vertex.receives.is_empty() {
+                    self.follow(id, &vertex.fields, None, &*vertex.resource);
+                }
+            }
+        }
+    }
+
+    /// Starts the monitor of a resource, unless it already runs with these received values.
+    pub(super) fn follow(
+        &mut self,
+        id: &ResourceId,
+        fields: &Fields,
+        received: Option<&Fields>,
+        resource: &dyn Resource,
+    ) {
+        if self.running.get(id).is_some_and(|running| running.received.as_ref() == received) {
+            return;
+        }
+        let Some(monitor) = resource.monitor() else { return };
+
+        let mut link = self.board.add(id);
+        let task = task::spawn(async move { monitor.monitor(&mut link).await });
+        let running = Running { fields: fields.clone(), received: received.cloned(), task };
+        self.running.insert(id.clone(), running);
+        self.reported.remove(id);
+    }
+
+    /// Checks all resources with a problem again, for `quorate retry`.
+    pub(super) fn retry(&self) {
+        self.reported.keys().for_each(|id| self.board.forget_crashes(id));
+    }
+}
+
+fn describe(alarm: Alarm, verdict: &Verdict) -> String {
+    let reason = verdict.reason.as_deref().unwrap_or_default();
+    let text = match alarm {
+        Alarm::FailedChecks => format!("unhealthy: {reason}"),
+        Alarm::CrashLoop => reason.to_owned(),
+        Alarm::FailedJob { .. } => format!("the last job failed: {reason}"),
+    };
+    secrets::hide(&text).into_owned()
+}
+
+impl Executor {
+    /// Records the changes of health, and runs the failed probes whose target has recovered.
+    pub(super) async fn review_health(&mut self) {
+        if self.engine_says.is_ending {
+            return;
+        }
+        let mut recovered = Vec::new();
+        for id in self.monitors.running.keys() {
+            let Some(verdict) = self.monitors.board.verdict(id) else { continue };
+            let has_failed = self.engine.state_of(id) == Some(State::Failed);
+            if has_failed && id.kind() == "probe" && self.monitors.board.is_confirmed(id) {
+                recovered.push(id.clone());
+            }
+
+            let reported = self.monitors.reported.get(id).map(|(alarm, _)| *alarm);
+            let (action, text) = match verdict.alarm {
+                alarm if alarm == reported => continue,
+                Some(alarm) if self.run_will_report(id, alarm) => continue,
+                Some(alarm) => {
+                    let now = self.now();
+                    self.monitors.reported.insert(id.clone(), (alarm, now));
+                    let text = format!("{id}: {}", describe(alarm, &verdict));
+                    tracing::warn!("{text}");
+                    (Action::Failed, text)
+                }
+                None => {
+                    self.monitors.reported.remove(id);
+                    if has_failed {
+                        continue;
+                    }
+                    let text = match reported {
+                        Some(Alarm::CrashLoop) => format!("{id}: no longer in a crash loop"),
+                        _ => format!("{id}: works again"),
+                    };
+                    tracing::info!("{text}");
+                    (Action::Recovered, text)
+                }
+            };
+            journal::record(events::Event::new(Kind::Resource, action, id, text));
+        }
+
+        for id in recovered {
+            let vertex = self.engine.vertices().find(|view| view.id.resource == id);
+            if let Some(vertex) = vertex.map(|view| view.id.clone()) {
+                self.feed(Event::Touched(vertex)).await;
+            }
+        }
+    }
+
+    /// Whether a run reports this problem if it lasts. Checks are expected to fail until a service
+    /// has started, and while the agent restarts it.
+    fn run_will_report(&self, id: &ResourceId, alarm: Alarm) -> bool {
+        let state = self.engine.state_of(id);
+        match alarm {
+            Alarm::FailedJob { .. } => false,
+            Alarm::CrashLoop => state == Some(State::Failed),
+            Alarm::FailedChecks => {
+                let edges = &self.running.graph.edges;
+                let is_service_busy = self.engine.running().any(|other| {
+                    other.resource.kind() == "svc"
+                        && edges.contains_key(&(other.resource.clone(), id.clone()))
+                });
+                is_service_busy || !matches!(state, Some(State::Ok | State::WouldChange))
+            }
+        }
+    }
+
+    /// The reported problem of a resource, unless it has failed or is blocked anyway.
+    pub(in crate::agent) fn health_problem(&self, id: &ResourceId) -> Option<HealthProblem> {
+        let (alarm, since) = *self.monitors.reported.get(id)?;
+        if matches!(self.engine.state_of(id)?, State::Failed | State::Blocked) {
+            return None;
+        }
+        let verdict = self.monitors.board.verdict(id).filter(|it| it.alarm.is_some())?;
+        let is_failure = !matches!(alarm, Alarm::FailedJob { .. });
+        Some(HealthProblem { text: describe(alarm, &verdict), since, is_failure })
+    }
+
+    /// The resources that count as failed only because of their health.
+    pub(in crate::agent) fn unhealthy(&self) -> impl Iterator<Item = &ResourceId> {
+        let reported = self.monitors.reported.keys();
+        reported.filter(|id| self.health_problem(id).is_some_and(|problem| problem.is_failure))
+    }
+
+    /// The state of a resource as users see it.
+    pub(in crate::agent) fn shown_state(&self, view: &VertexView<'_>) -> State {
+        match self.health_problem(&view.id.resource) {
+            Some(problem) if problem.is_failure => State::Failed,
+            _ => view.state,
+        }
+    }
+
+    /// The health of a resource as users see it. A service that need not run has none.
+    pub(in crate::agent) fn shown_health(&self, id: &ResourceId) -> Option<Health> {
+        let fields = &self.monitors.running.get(id)?.fields;
+        let should_work = id.kind() != "svc" || str_field(fields, "state") == Some("running");
+        should_work.then(|| self.monitors.board.of(id))
+    }
+}

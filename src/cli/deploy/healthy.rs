@@ -1,0 +1,60 @@
+//! Watches whether the hosts of a deploy stay healthy, for `--healthy-for`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep_until};
+
+use super::wait::{update_hosts, wait};
+use crate::cli::request::CommandError;
+use crate::fleet::known::Known;
+use quorate_base::ident::HostName;
+use quorate_base::spec::rule::seconds;
+use quorate_base::store::Store;
+use quorate_base::store::follow::follow;
+use quorate_cluster::records::keys::PerHost;
+use quorate_exchange::deploy::progress::{HostState, states_since};
+use quorate_exchange::deploy::rollout::Expectation;
+use quorate_exchange::exchange::records::keys;
+
+const SECONDS_MAX: u64 = 86_400;
+
+/// Reads the value of the flag. A bare number means seconds, as in `--wait`.
+pub(super) fn parse_time(text: &str) -> Result<Duration, &'static str> {
+    let found = seconds(text).or_else(|| text.parse().ok());
+    let found = found.filter(|seconds| (1..=SECONDS_MAX).contains(seconds));
+    found.map(Duration::from_secs).ok_or("write a duration between 1s and 24h, such as 30s or 5m")
+}
+
+/// Returns the states of these hosts at their first failure, or else after `time`. A host that is
+/// busy at the end gets `limit` to finish, because it may be repairing a service.
+pub(super) async fn observe(
+    store: &Arc<dyn Store>,
+    observed: &BTreeSet<HostName>,
+    expected: &mut Expectation,
+    time: Duration,
+    limit: Duration,
+) -> Result<BTreeMap<HostName, HostState>, CommandError> {
+    let before = Known::read(&**store).await?;
+    let mut reports = follow(store.clone(), &keys::convergence_prefix());
+    let mut claims = follow(store.clone(), &PerHost::Host.all());
+    let mut hosts = before.hosts.clone();
+    let end = Instant::now() + time;
+    loop {
+        hosts.retain(|host, _| observed.contains(host));
+        let states = states_since(&before.hosts, &hosts, &before.deploys, None);
+        if states.iter().any(|(host, state)| state.has_failed() && !expected.excuses(host, state)) {
+            return Ok(states);
+        }
+        tokio::select! {
+            Some(event) = reports.recv() => update_hosts(&mut hosts, event, |it| it.record = None),
+            Some(event) = claims.recv() => update_hosts(&mut hosts, event, |it| it.online = false),
+            () = sleep_until(end) => break,
+        }
+    }
+
+    // Silence is good news only if the store still answers.
+    let now = Known::read(&**store).await?;
+    Ok(wait(store, (&now, now.deploys.clone()), observed, expected, limit).await)
+}
