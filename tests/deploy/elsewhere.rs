@@ -409,3 +409,39 @@ fn host_with_a_token_never_stays_alone_without_a_word() {
     agent.refused(3, "seed * is in cluster *, but this host belongs to cluster *");
     assert_eq!(authority(), own);
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn host_cannot_use_a_lock_in_the_name_of_another() {
+    let (cluster, _voter) = Secure::start();
+    let (second, client) = cluster.client(&[]);
+    cluster.on_host(&["cluster", "auth", "enable"]).exits(0);
+    let site = cluster.folder.path().join("site");
+    fs::create_dir_all(&site).unwrap();
+    let deploy = |command: &str, host: &str, wait: &str| {
+        let graph = format!("graph: g\nresources: {{exec: [{{name: '{command}', lock: web}}]}}\n");
+        fs::write(site.join("site.yaml"), graph).unwrap();
+        cluster.on_host(&["deploy", text(&site), "--on", host, "--wait", wait]).exits(6);
+    };
+    deploy("false", "h1", "60");
+    deploy("true", "h2", "0");
+    client.until(|status| status.waits_for.iter().any(|why| why.contains("which h1 holds")));
+
+    let release = cluster.run(&["lock", "release", "h1", "--prefix", text(&second.state())]);
+    release.exits(3).says("only a voter");
+    for key in ["s/h1/lock", "s/h1/lock-wait", "s/h20/lock"] {
+        let put = Op::Put { key: format!("/quorate/1/{key}"), value: Vec::new(), lease: None };
+        let write = async {
+            let store = cluster.store(&second.state().join("tls"), "host");
+            store.txn(Txn { when: Vec::new(), then: vec![put] }).await
+        };
+        assert!(block_on(write).unwrap_err().to_string().contains("permission denied"), "{key}");
+    }
+
+    let deployer = cluster.issue(&["ci"]);
+    cluster.with_login(&deployer, "lock list").exits(0).says("web   h1      h2");
+    cluster.with_login(&deployer, "lock release h1").exits(0);
+    client.until(|status| status.converged && status.messages.is_empty());
+    assert!(client.log().contains("holds the lock `web`"));
+    cluster.on_host(&["lock", "list"]).says("no host holds a lock");
+}

@@ -1,0 +1,303 @@
+//! Tests restart locks. A host's service is healthy while its file `up` exists. A restart deletes
+//! that file, so the tests decide when a host recovers.
+
+use std::fs;
+
+use quorate::facts::{Ability, FactsRecord};
+use quorate::locks;
+use quorate::store::Change;
+use serde_json::json;
+use support::{Said, Site, StatusExt as _, wait_with};
+
+use crate::deploy::cluster::{Cluster, put};
+use crate::deploy::sites::{site, store_facts};
+
+const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
+const SITE: &str = "\
+vars: {tier: web}
+resources:
+  file:
+  - {name: 'HOME/conf', content: '1', notify: 'exec[restart]'}
+  - {name: 'HOME/motd', content: hello}
+  exec:
+  - {name: restart, lock: '{{ vars.tier }}', refreshonly: true, shell: /bin/sh,
+     cmd: 'rm -f HOME/up; cat HOME/conf >> HOME/restarts'}
+  probe:
+  - {name: up, path: 'HOME/up', every: 200ms, fall: 1, timeout: 1, after: 'exec[restart]'}
+";
+
+/// Three healthy hosts that have never restarted.
+fn farm() -> Cluster {
+    let cluster = Cluster::new();
+    site(&cluster, SITE);
+    for host in HOSTS {
+        for (name, text) in [("conf", "1"), ("up", ""), ("restarts", "")] {
+            fs::write(cluster.path(host, name), text).unwrap();
+        }
+    }
+    cluster.deploy(&[]).exits(0);
+    cluster
+}
+
+/// h2 has restarted and stays broken. h3 waits for it.
+fn stuck_farm() -> Cluster {
+    let cluster = farm();
+    drift(&cluster, "h2");
+    cluster.gets("h2", "restarts", "1");
+    drift(&cluster, "h3");
+    shows(&cluster, "h3", "the lock `web`, which h2 holds");
+    cluster
+}
+
+fn drift(cluster: &Cluster, host: &str) {
+    fs::remove_file(cluster.path(host, "conf")).unwrap();
+}
+
+fn recover(cluster: &Cluster, host: &str) {
+    fs::write(cluster.path(host, "up"), "").unwrap();
+}
+
+fn run(cluster: &Cluster, host: &str, words: &str) -> Said {
+    let mut command = support::PROGRAM.command();
+    Said::run(command.args(words.split(' ')).arg("--prefix").arg(cluster.host(host).state()))
+}
+
+fn prints(cluster: &Cluster, host: &str, words: &str, text: &str) {
+    let output = || run(cluster, host, words).all();
+    let what = || format!("{text:?} on {host}:\n{}\n{}", output(), cluster.agent(host).log());
+    wait_with(what, || output().contains(text).then_some(()));
+}
+
+fn shows(cluster: &Cluster, host: &str, text: &str) {
+    prints(cluster, host, "status", text);
+}
+
+fn all_locks_are_released(cluster: &Cluster) {
+    prints(cluster, "h1", "lock list", "no host holds a lock");
+}
+
+/// Lets one host after the other recover, and checks that the rest waits for it.
+fn take_turns(cluster: &Cluster, restarts: &str) {
+    let has_restarted = |host: &&str| cluster.file(host, "restarts").unwrap() == restarts;
+    let mut left = HOSTS.to_vec();
+    while !left.is_empty() {
+        let what = || format!("a restart: {:?}", run(cluster, "h1", "status --on all --wide"));
+        let holder = left.remove(wait_with(what, || left.iter().position(has_restarted)));
+        for host in &left {
+            shows(cluster, host, &format!("`quorate lock release {holder}`"));
+            assert!(!has_restarted(host));
+        }
+        recover(cluster, holder);
+    }
+    all_locks_are_released(cluster);
+    cluster.all_have("restarts", restarts);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn deploy_and_rollback_restart_one_host_at_a_time() {
+    let cluster = farm();
+    let is_lock = |it: &Change| matches!(it, Change::Put(entry) if entry.key.contains("/lock"));
+    assert!(!cluster.changes(&locks::prefix(), 0).iter().any(is_lock), "no restart, no write");
+
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&["--wait", "0"]);
+    take_turns(&cluster, "2");
+    cluster.ask(&["rollback", "--wait", "0"]);
+    take_turns(&cluster, "21");
+    prints(&cluster, "h2", "events", "released the lock `web`");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn broken_holder_blocks_no_repair_and_can_be_released() {
+    let cluster = stuck_farm();
+    shows(&cluster, "h2", "holds the lock `web` until exec[restart] is healthy");
+    prints(&cluster, "h1", "deploy status", "which h2 holds");
+    prints(&cluster, "h1", "status --on all", "holds the lock `web`");
+    let listed = run(&cluster, "h1", "lock list --json").exits(0).json();
+    assert_eq!(listed["locks"], json!([{"lock": "web", "holder": "h2", "waiting": ["h3"]}]));
+
+    fs::remove_file(cluster.path("h3", "motd")).unwrap();
+    cluster.gets("h3", "motd", "hello");
+    drift(&cluster, "h3");
+    cluster.gets("h3", "conf", "1");
+    drift(&cluster, "h2");
+    cluster.gets("h2", "restarts", "11");
+    cluster.gets("h3", "restarts", "");
+
+    run(&cluster, "h1", "lock release h3").exits(3).says("quorate lock list");
+    run(&cluster, "h1", "lock release h2").exits(0).says("released the lock `web` of h2");
+    cluster.gets("h3", "restarts", "1");
+    recover(&cluster, "h3");
+    all_locks_are_released(&cluster);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn probe_for_the_next_version_does_not_bypass_the_lock() {
+    let cluster = stuck_farm();
+    site(&cluster, &SITE.replace("path: 'HOME/up'", "path: 'HOME/next'"));
+    cluster.deploy(&["--on", "h3", "--wait", "0"]);
+    prints(&cluster, "h3", "status --json", r#""health":"unhealthy""#);
+    shows(&cluster, "h3", "which h2 holds");
+    cluster.gets("h3", "restarts", "");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn lock_and_waiting_restart_survive_killed_agents() {
+    let mut cluster = stuck_farm();
+    cluster.kill("h2");
+    cluster.kill("h3");
+    cluster.start(&["h2", "h3"]);
+    shows(&cluster, "h2", "holds the lock `web` until exec[restart] is healthy");
+    shows(&cluster, "h3", "which h2 holds");
+    cluster.gets("h3", "restarts", "");
+    recover(&cluster, "h2");
+    cluster.gets("h3", "restarts", "1");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn removal_of_a_dead_holder_frees_its_lock() {
+    let mut cluster = stuck_farm();
+    cluster.stop("h2");
+    run(&cluster, "h1", "lock list").exits(0).says("web   h2      h3");
+    run(&cluster, "h1", "host remove h2 --yes").exits(0);
+    cluster.gets("h3", "restarts", "1");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs etcd"]
+fn dead_host_loses_its_place_and_a_live_one_keeps_it() {
+    let mut cluster = stuck_farm();
+    let before = cluster.revision();
+    drift(&cluster, "h1");
+    prints(&cluster, "h1", "lock list", "h3 h1");
+    cluster.kill("h2");
+    cluster.kill("h3");
+    prints(&cluster, "h1", "lock list", "web   h2      h1\n");
+    assert_eq!(cluster.changes("/quorate/1/s/h1/lock", before).len(), 1);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn only_an_unhealthy_service_restarts_without_the_store() {
+    let mut cluster = farm();
+    cluster.kill("h1");
+    drift(&cluster, "h2");
+    shows(&cluster, "h2", "is waiting for its lock, because the store is unavailable");
+    cluster.gets("h2", "restarts", "");
+    fs::remove_file(cluster.path("h2", "up")).unwrap();
+    cluster.gets("h2", "restarts", "1");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn cut_off_host_rolls_back_without_the_lock() {
+    let mut cluster = stuck_farm();
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&["--on", "h3", "--return-after", "2", "--wait", "0"]);
+    cluster.gets("h3", "conf", "2");
+    cluster.kill("h1");
+    cluster.gets("h3", "restarts", "1");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs etcd"]
+fn host_that_starts_cut_off_rolls_back_without_the_lock() {
+    let mut cluster = stuck_farm();
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&["--on", "h3", "--wait", "0"]);
+    cluster.gets("h3", "conf", "2");
+    shows(&cluster, "h3", "which h2 holds");
+    cluster.kill("h3");
+    cluster.kill("h1");
+    cluster.start(&["h3"]);
+    cluster.gets("h3", "restarts", "1");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn renamed_or_removed_lock_is_released() {
+    let cluster = stuck_farm();
+    site(&cluster, &SITE.replace("tier: web", "tier: front"));
+    cluster.deploy(&["--wait", "0"]);
+    cluster.gets("h3", "restarts", "1");
+    shows(&cluster, "h3", "holds the lock `front`");
+
+    site(&cluster, &SITE.replace("lock: '{{ vars.tier }}', ", ""));
+    cluster.deploy(&["--wait", "0"]);
+    all_locks_are_released(&cluster);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn stored_lock_is_released_by_a_graph_without_locks() {
+    let mut cluster = Cluster::before_second_deploy();
+    cluster.stop("h2");
+    let saved = cluster.host("h2").state().join("locks.json");
+    assert!(!saved.exists());
+    fs::write(&saved, include_str!("../compat/locks-1.json")).unwrap();
+    let record = include_bytes!("../compat/lock-record-1.json").to_vec();
+    let entry = ("/quorate/1/s/h2/lock".to_owned(), record);
+    cluster.with_store(|store| async move { put(&store, vec![entry]).await });
+    run(&cluster, "h1", "lock list").exits(0).says("db    h2      -");
+
+    cluster.start(&["h2"]);
+    all_locks_are_released(&cluster);
+    support::wait_for("the state file to go", || (!saved.exists()).then_some(()));
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn single_run_takes_all_locks_and_leaves_none() {
+    let mut cluster = Cluster::of(&["h1", "h2"]);
+    let commands = "[{name: a, cmd: 'true', lock: a}, {name: b, refreshonly: true, lock: b}]";
+    cluster.write("own.yaml", &format!("graph: g\nresources: {{exec: {commands}}}\n"));
+    let file = cluster.directory().join("own.yaml");
+    cluster.start(&["h1"]);
+    cluster.start_with("h2", &["--converged-timeout", "0", "yaml", file.to_str().unwrap()]);
+    let mut agent = cluster.agents.remove("h2").unwrap();
+    assert_eq!(agent.exit_code(), 0);
+    assert!(agent.log().contains("holds the locks `a` and `b`"), "{}", agent.log());
+    run(&cluster, "h1", "lock list").says("no host holds a lock");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn lock_is_not_stored_for_an_older_agent() {
+    let mut cluster = Cluster::new();
+    cluster.kill("h3");
+    let abilities = Ability::OWN.into_iter().filter(|it| *it != Ability::Health).collect();
+    store_facts(&cluster, "h3", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
+    let resources = "resources: {exec: [{name: 'true', lock: web}]}\n";
+    for head in ["language: 2\ngraph: g\n", "graph: g\n"] {
+        cluster.write("site.yaml", &format!("{head}{resources}"));
+        cluster.deploy(&[]).exits(1).says("the agent on h3 does not know");
+    }
+    assert!(cluster.stored()[0].is_empty());
+}
+
+#[test]
+fn standalone_agent_gets_its_lock() {
+    let site = Site::new();
+    let graph = "graph: g\nresources: {exec: [{name: a, cmd: touch DIR/ran, lock: web}]}\n";
+    let file = site.write("site.yaml", graph);
+    let agent = site.agent(&["yaml", file.to_str().unwrap()]);
+    agent.until(|status| status.converged && status.resource("exec[a]").is_some());
+    assert!(site.read("ran").is_some());
+}
+
+#[test]
+fn invalid_name_of_a_lock_is_rejected() {
+    let site = Site::new();
+    for (name, message) in [("true", "needs a name"), ("'web:2'", "no count"), ("'*'", "valid")] {
+        let graph = format!("graph: g\nresources: {{svc: [{{name: a, lock: {name}}}]}}\n");
+        let file = site.write("site.yaml", &graph);
+        Said::run(support::PROGRAM.command().arg("check").arg(file)).exits(1).says(message);
+    }
+}
