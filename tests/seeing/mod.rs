@@ -2,6 +2,7 @@
 
 mod completed;
 mod events;
+mod health;
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;

@@ -16,6 +16,7 @@ pub mod in_process;
 pub mod process;
 mod program;
 mod site;
+pub mod web_server;
 pub mod writer;
 
 pub use harness::{

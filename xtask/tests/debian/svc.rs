@@ -134,6 +134,12 @@ fn engine_svc_reports_errors_and_cron_runs_jobs() {
     no_root_and_no_systemd_give_one_sentence(&node);
 }
 
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_crash_loop_and_failed_job_are_reported() {
+    Nodes::one().sh(include_str!("crashes.sh"));
+}
+
 fn unusable_services_fail_with_the_reason(node: &Nodes) {
     add_service(node, "exits", "ExecStart=/bin/sh -c 'echo >>/run/starts; exit 3'");
     add_service(node, "loops", "ExecStart=/bin/false\nRestart=always");
