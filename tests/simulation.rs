@@ -7,7 +7,9 @@
 
 mod deploys;
 mod faults;
+mod gate;
 mod host;
+mod locks;
 mod promise;
 mod runs;
 mod services;

@@ -1,0 +1,257 @@
+//! Tests `export.while` and the drain before a restart. h1 collects from h2 and h3, and its reload
+//! copies the list to `loaded`. A backend is healthy while it has the file `ok`. Its restart appends
+//! the loaded list to its file `restarts`.
+
+use std::fs;
+
+use quorate::protocol::socket;
+use quorate::questions::{DrainQuery, Query};
+use support::{Said, quorate, wait_for};
+
+use crate::deploy::cluster::Cluster;
+
+const SITE: &str = "\
+language: 3
+graph: g
+resources:
+  file: [{name: 'OUT/{{ me.host }}/conf', hosts: [h2, h3], content: one, notify: 'exec[restart]'}]
+  exec:
+  - {name: restart, hosts: [h2, h3], refreshonly: true, shell: /bin/sh, meta: {sema: [one]},
+     cmd: 'cd OUT/{{ me.host }} && echo $(cat ../h1/loaded) >>restarts && sh hook'}
+  - {name: reload, hosts: [h1], refreshonly: true, shell: /bin/sh,
+     cmd: 'cd OUT/h1 && sh hook && cp list new && mv new loaded'}
+  probe:
+  - {name: health, hosts: [h2, h3], path: 'OUT/{{ me.host }}/ok', every: 200ms, fall: 1,
+     after: 'exec[restart]'}
+  value:
+  - {name: backend, hosts: [h2, h3], any: '',
+     export: {while: 'probe[health]', service: 'exec[restart]', drain: 10m, linger: 0s}}
+collect:
+- {rule: pool, hosts: [h1], kind: value, where: {name: backend}, notify: 'exec[reload]',
+   gather: {kind: file, name: list, path: OUT/h1/list,
+            content: '{% for e in exports %}{{ e.host }}{{ e.fields.any }};{% endfor %}'}}
+";
+const HANG: &str = "while test -s hook; do sleep 0.1; done";
+
+fn farm(site: &str) -> Cluster {
+    let cluster = Cluster::new();
+    for host in ["h1", "h2", "h3"] {
+        fs::create_dir_all(cluster.path(host, "")).expect("a folder");
+        for (name, text) in [("hook", ""), ("ok", ""), ("conf", "one"), ("restarts", "")] {
+            put(&cluster, host, name, text);
+        }
+    }
+    cluster.write("site.yaml", site);
+    cluster.deploy(&[]).exits(0);
+    loads(&cluster, "h2;h3;");
+    cluster
+}
+
+fn put(cluster: &Cluster, host: &str, name: &str, text: &str) {
+    // One rename is one drift. The agent could repair a file between truncation and write.
+    fs::write(cluster.path(host, "draft"), text).expect("a file");
+    fs::rename(cluster.path(host, "draft"), cluster.path(host, name)).expect("a file");
+}
+
+fn break_service(cluster: &Cluster, host: &str) {
+    fs::remove_file(cluster.path(host, "ok")).expect("it was healthy");
+}
+
+fn loads(cluster: &Cluster, list: &str) {
+    cluster.gets("h1", "loaded", list);
+}
+
+fn on(cluster: &Cluster, host: &str, words: &[&str]) -> Said {
+    quorate(&[words, &["--prefix", cluster.host(host).state().to_str().expect("text")]].concat())
+}
+
+fn h2_shows(cluster: &Cluster, command: &str, text: &str) {
+    let output = || on(cluster, "h2", &[command]).all();
+    support::wait_with(
+        || format!("{text:?} in {}", output()),
+        || output().contains(text).then_some(()),
+    );
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn export_follows_its_probe_across_restarts_of_the_agent() {
+    let mut cluster = farm(SITE);
+    put(&cluster, "h1", "hook", "echo $(cat list) >>history");
+    cluster.kill("h2");
+    cluster.start(&["h2"]);
+    cluster.agent("h2").until(|status| status.converged && status.exports == 1);
+
+    break_service(&cluster, "h2");
+    loads(&cluster, "h3;");
+    h2_shows(&cluster, "status", "value[backend] is withdrawn: probe[health] is unhealthy");
+    cluster.kill("h2");
+    cluster.start(&["h2"]);
+    h2_shows(&cluster, "status", "probe[health]");
+    assert_eq!(cluster.agent("h2").status().exports, 0);
+    put(&cluster, "h2", "ok", "");
+    loads(&cluster, "h2;h3;");
+    assert_eq!(cluster.file("h1", "history").unwrap(), "h3;\nh2;h3;\n");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn unhealthy_host_gathers_without_its_own_export() {
+    let own = "- {rule: own, hosts: [h2], kind: value, where: {name: backend}, gather: {kind: file, \
+               name: own, path: OUT/h2/list, \
+               content: '{% for e in exports %}{{ e.host }};{% endfor %}'}}\n";
+    let cluster = farm(&format!("{SITE}{own}"));
+    cluster.gets("h2", "list", "h2;h3;");
+    put(&cluster, "h2", "hook", "cp list seen");
+    put(&cluster, "h2", "conf", "drift");
+    cluster.gets("h2", "seen", "h3;");
+    cluster.gets("h2", "list", "h2;h3;");
+    cluster.all_converge();
+
+    break_service(&cluster, "h2");
+    cluster.gets("h2", "list", "h3;");
+    break_service(&cluster, "h3");
+    cluster.gets("h2", "list", "");
+    cluster.agent("h2").until(|status| status.converged);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn restart_waits_for_the_reload_even_across_a_kill() {
+    let other = "file: [{name: OUT/h2/other, hosts: [h2], content: x, meta: {sema: [one]}}, ";
+    let mut cluster = farm(&SITE.replace("file: [", other));
+    put(&cluster, "h1", "hook", HANG);
+    put(&cluster, "h2", "hook", "rm ok");
+    put(&cluster, "h2", "conf", "drift");
+    let waiting = "exec[restart] is waiting for h1 to drop value[backend]";
+    h2_shows(&cluster, "status", waiting);
+    put(&cluster, "h2", "other", "drift");
+    cluster.gets("h2", "other", "x");
+    cluster.kill("h2");
+    cluster.start(&["h2"]);
+    h2_shows(&cluster, "status", waiting);
+
+    put(&cluster, "h1", "hook", "");
+    cluster.gets("h2", "restarts", "h3;\n");
+    h2_shows(&cluster, "events", "drained value[backend] for exec[restart]: dropped by h1");
+    h2_shows(&cluster, "status", "probe[health] is running");
+    assert_eq!(cluster.agent("h2").status().exports, 0);
+    put(&cluster, "h2", "ok", "");
+    loads(&cluster, "h2;h3;");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn restart_goes_ahead_at_the_time_limit() {
+    let cluster = farm(&SITE.replace("10m", "2s"));
+    put(&cluster, "h1", "hook", HANG);
+    put(&cluster, "h2", "conf", "drift");
+    cluster.gets("h2", "restarts", "h2;h3;\n");
+    put(&cluster, "h1", "hook", "");
+    h2_shows(&cluster, "events", "could not drain value[backend] for exec[restart]: no answer");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn guard_keeps_the_list_and_a_drain_says_so() {
+    let cluster = farm(&SITE.replace("rule: pool,", "rule: pool, expect: {min: 2},"));
+    on(&cluster, "h2", &["pause", "1h", "--drain"]).exits(1).says("kept by `expect` on h1");
+    break_service(&cluster, "h3");
+    cluster.agent("h1").until(|status| status.messages.concat().contains("h2 and h3"));
+    loads(&cluster, "h2;h3;");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn paused_collector_is_named_and_not_awaited() {
+    let cluster = farm(SITE);
+    on(&cluster, "h1", &["pause", "1h"]).exits(0);
+    put(&cluster, "h2", "conf", "drift");
+    cluster.gets("h2", "restarts", "h2;h3;\n");
+    h2_shows(&cluster, "events", "did not wait for h1 (paused)");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn unhealthy_service_restarts_without_the_store() {
+    let mut cluster = farm(SITE);
+    cluster.kill("h1");
+    put(&cluster, "h2", "conf", "drift");
+    h2_shows(&cluster, "status", "waiting for the store to withdraw value[backend]");
+    break_service(&cluster, "h2");
+    cluster.gets("h2", "restarts", "h2;h3;\n");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn maintenance_lasts_until_the_pause_ends() {
+    let mut cluster = farm(SITE);
+    let said = on(&cluster, "h1", &["pause", "1h", "--drain", "--on", "h2"]).exits(0);
+    said.says("drained value[backend] for maintenance: dropped by h1");
+    assert_eq!(cluster.file("h1", "loaded").unwrap(), "h3;");
+    on(&cluster, "h2", &["pause", "2h"]).exits(0);
+    cluster.kill("h2");
+    cluster.start(&["h2"]);
+    h2_shows(&cluster, "status", "value[backend] is withdrawn for maintenance");
+    on(&cluster, "h2", &["resume"]).exits(0);
+    loads(&cluster, "h2;h3;");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn export_returns_if_a_reboot_fails_after_its_drain() {
+    let cluster = farm(SITE);
+    let ask = |query| socket::ask_query(&cluster.host("h2").state(), Query::Drain(query));
+    wait_for("the drain", || ask(DrainQuery::BeforeReboot).ok()?.ok()?.get("drained").map(drop));
+    assert_eq!(cluster.file("h1", "loaded").unwrap(), "h3;");
+    ask(DrainQuery::NoReboot).unwrap().unwrap();
+    loads(&cluster, "h2;h3;");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn new_port_is_published_only_after_the_restart() {
+    let site = SITE.replace("name: restart,", "name: restart, lock: web,");
+    let cluster = farm(&site);
+    for host in ["h2", "h3"] {
+        put(&cluster, host, "hook", "sleep 1 && mv ok ok81");
+    }
+    let moved = site.replace("content: one", "content: two").replace("/ok'", "/ok81'");
+    cluster.write("site.yaml", &moved.replace("any: ''", "any: ':81'"));
+    cluster.deploy(&[]).exits(0);
+    loads(&cluster, "h2:81;h3:81;");
+    let seen = ["h2", "h3"].map(|host| cluster.file(host, "restarts").unwrap());
+    assert!(seen == ["h3;\n", "h2:81;\n"] || seen == ["h3:81;\n", "h2;\n"], "{seen:?}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn removed_export_is_drained_before_its_service_stops() {
+    let cluster = farm(SITE);
+    put(&cluster, "h1", "hook", "sleep 1");
+    let site = SITE.replace("name: backend, hosts: [h2, h3]", "name: backend, hosts: [h3]");
+    cluster.write("site.yaml", &site.replace("content: one", "content: two"));
+    cluster.deploy(&[]).exits(0);
+    let seen = cluster.file("h2", "restarts").unwrap();
+    assert!(seen.ends_with('\n') && !seen.contains("h2"), "{seen}");
+    cluster.ask(&["rollback"]).exits(0);
+    loads(&cluster, "h2;h3;");
+}
+
+#[test]
+fn mistakes_around_while_are_named() {
+    for (export, message) in [
+        ("while: health", "`while` must be `probe[NAME]` or `svc[NAME]`, not `health`"),
+        ("while: 'svc[ap]'", "names svc[ap], which is not declared"),
+        ("while: 'probe[once]'", "names probe[once], which checks only once"),
+        ("while: 'svc[app]', service: ['exec[x]']", "names exec[x], which is not declared"),
+        ("while: 'svc[app]', drain: 2d", "`drain` must be a duration of at most 1h"),
+        ("linger: 1s", "`linger` needs `while`"),
+    ] {
+        let (_, found) = quorate::yaml::parse(&format!(
+            "graph: g\nresources:\n  svc: [{{name: app, state: running}}]\n  \
+             probe: [{{name: once, port: 1}}]\n  value: [{{name: b, any: x, export: {{{export}}}}}]\n"
+        ));
+        assert!(found.iter().any(|it| it.message.contains(message)), "{export}: {found:?}");
+    }
+}
