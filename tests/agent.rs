@@ -1,6 +1,7 @@
 //! One agent on one host.
 
 mod cost;
+mod retries;
 
 use nix::sys::signal::Signal;
 use support::{Site, State, StatusExt, wait_for};

@@ -34,6 +34,7 @@ mod coming;
 mod own;
 mod presence;
 mod sealed;
+mod short_lifetime;
 
 use support::etcd::{etcd, ports};
 use support::{Agent, DEADLINE, PROGRAM, Said, wait_with};

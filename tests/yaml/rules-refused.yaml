@@ -11,7 +11,7 @@ resources:
       labels: {Role: web}
       set: {colour: red}
       only: [size]
-      lifetime: 5s
+      lifetime: 1s
       when: soon
       seal: [content]
       too: []
