@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 67] = [
+const GOALS: [(&str, usize, Goal); 69] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -79,6 +79,8 @@ const GOALS: [(&str, usize, Goal); 67] = [
     ("one-change reads", ANY, goal("G3", 0.0, None)),
     ("one-change judged", ANY, goal("G3", 1.0, None)),
     ("one-change idle", ANY, goal("G3", 0.0, None)),
+    ("discovery failed check", ANY, goal("health", 50.0, None)),
+    ("calm-probes", ANY, goal("health", 0.0, None)),
     ("server first", ANY, goal("server", 5760.0, Some(1.2))),
     ("server no-op", ANY, goal("server", 50.0, Some(1.0))),
     ("server no-op peak", ANY, goal("server", 30.0, None)),

@@ -65,7 +65,10 @@ pub(super) struct Options {
     ///   many-exports     one host has many exports
     ///   one-change       a single change among ten thousand exports
     ///   large-graph      the cost of a changed export among 5,000 resources
+    ///   discovery        lists follow a backend that changes, fails and dies, beside Consul
+    ///   calm-probes      the writes of many hosts whose health checks pass
     ///   containers       an export reaches another container (optional)
+    ///   service-crash    lists drop a crashed service, on Debian nodes (optional)
     ///
     /// Rows of `bench site`:
     ///   files            many files, written out and from a loop

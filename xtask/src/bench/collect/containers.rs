@@ -23,7 +23,7 @@ use lab::{Agent, Lab, LabSpec, Lease, NodeFile};
 /// The number of nodes. All of them are voters.
 const NODES: u8 = 3;
 /// The path of a node's graph file, relative to the node's root directory.
-const GRAPH: &str = "etc/quorate/site.yaml";
+pub(super) const GRAPH: &str = "etc/quorate/site.yaml";
 /// The folder for collected files.
 const INTO: &str = "/srv/in";
 /// The port on which a node's store serves clients.
@@ -34,7 +34,7 @@ const COMMAND: Duration = Duration::from_secs(10);
 const GAP: Duration = Duration::from_millis(20);
 
 /// The root directory of a node, as a path on this machine.
-fn root(lab: &Lab, node: &str) -> anyhow::Result<PathBuf> {
+pub(super) fn root(lab: &Lab, node: &str) -> anyhow::Result<PathBuf> {
     let root = PathBuf::from(format!("/proc/{}/root", lab.process(node)?));
     let there = root.join("etc/quorate").is_dir();
     ensure!(there, "cannot read the files of {node}; run this as root on the container host");

@@ -109,6 +109,12 @@ impl Client {
         self.0.ask("/v3/kv/txn", &json!({"success": puts}), PATIENCE).map(drop)
     }
 
+    /// The revision of the store, which counts its writes.
+    pub(super) fn revision(&self) -> anyhow::Result<u64> {
+        let answer = self.0.ask("/v3/kv/range", &json!({"key": encode("any")}), PATIENCE)?;
+        Ok(answer["header"]["revision"].as_str().unwrap_or_default().parse()?)
+    }
+
     /// Watches a prefix, and sends the time of each change to the returned channel. If `output` is
     /// given, each change is first written there.
     pub(super) fn watch(

@@ -7,7 +7,10 @@
 //! if a host makes unnecessary reads from etcd.
 
 mod baseline;
+mod consul;
 mod containers;
+mod discovery;
+mod health;
 mod large_graph;
 mod many_exports;
 mod members;
@@ -32,7 +35,7 @@ pub(super) struct Options {
     /// For `bench collect`: the numbers of collecting hosts to test, such as `1,10`
     ///
     /// The row `export` runs once for each number in the list. It measures how fast an export
-    /// reaches that many hosts. The row `one-change` uses only the largest number.
+    /// reaches that many hosts. `one-change` and `calm-probes` use only the largest number.
     #[arg(long, value_delimiter = ',', default_values_t = [1, 3, 10, 30, 100])]
     #[arg(value_name = "NUMBERS", value_parser = clap::value_parser!(u16).range(1..=200))]
     collectors: Vec<u16>,
@@ -48,12 +51,15 @@ type Measure = fn(&mut Bench) -> anyhow::Result<()>;
 
 /// For each row of the result table: its name, whether it is measured by default, and the function
 /// that measures it. Rows that need a container engine must be selected with `--rows`.
-const ROWS: [(&str, bool, Measure); 5] = [
+const ROWS: [(&str, bool, Measure); 8] = [
     ("export", true, to_other_hosts::to_other_hosts),
     ("many-exports", true, many_exports::of_one_host),
     ("one-change", true, one_change::among_many),
     ("large-graph", true, large_graph::cost_of_a_change),
+    ("discovery", true, discovery::beside_consul),
+    ("calm-probes", true, health::writes_of_calm_probes),
     ("containers", false, containers::from_one_to_another),
+    ("service-crash", false, health::crash_of_a_service),
 ];
 
 struct Bench {
@@ -93,7 +99,9 @@ pub(super) fn run(
             break;
         }
     }
-    table::lines(&bench.rows, &[]).iter().for_each(|line| println!("{line}"));
+    let has_peer = bench.rows.iter().any(|row| !row.peers.is_empty());
+    let tools: &[&str] = if has_peer { &[consul::PROGRAM] } else { &[] };
+    table::lines(&bench.rows, tools).iter().for_each(|line| println!("{line}"));
     if let Some(path) = json {
         table::append_json(&bench.rows, path)?;
     }
