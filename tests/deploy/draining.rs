@@ -250,7 +250,8 @@ fn mistakes_around_while_are_named() {
     ] {
         let (_, found) = quorate::yaml::parse(&format!(
             "graph: g\nresources:\n  svc: [{{name: app, state: running}}]\n  \
-             probe: [{{name: once, port: 1}}]\n  value: [{{name: b, any: x, export: {{{export}}}}}]\n"
+             probe: [{{name: once, port: 1}}]\n  \
+             value: [{{name: b, any: x, export: {{{export}}}}}]\n"
         ));
         assert!(found.iter().any(|it| it.message.contains(message)), "{export}: {found:?}");
     }
