@@ -1,5 +1,5 @@
 //! Tests `export.while` and the drain before a restart. h1 collects from h2 and h3, and its reload
-//! copies the list to `loaded`. A backend is healthy while it has the file `ok`. Its restart appends
+//! copies the list to `loaded`. A backend is healthy while it has the file `ok`. Its restart adds
 //! the loaded list to its file `restarts`.
 
 use std::fs;
@@ -97,8 +97,8 @@ fn export_follows_its_probe_across_restarts_of_the_agent() {
 #[test]
 #[ignore = "needs etcd"]
 fn unhealthy_host_gathers_without_its_own_export() {
-    let own = "- {rule: own, hosts: [h2], kind: value, where: {name: backend}, gather: {kind: file, \
-               name: own, path: OUT/h2/list, \
+    let own = "- {rule: own, hosts: [h2], kind: value, where: {name: backend}, \
+               gather: {kind: file, name: own, path: OUT/h2/list, \
                content: '{% for e in exports %}{{ e.host }};{% endfor %}'}}\n";
     let cluster = farm(&format!("{SITE}{own}"));
     cluster.gets("h2", "list", "h2;h3;");

@@ -151,9 +151,8 @@ impl DrainState {
     }
 
     pub fn text(&self) -> &str {
-        let (Self::Locked(text) | Self::Draining(text) | Self::Drained(text) | Self::GivenUp(text)) =
-            self;
-        text
+        let (Self::Locked(it) | Self::Draining(it) | Self::Drained(it) | Self::GivenUp(it)) = self;
+        it
     }
 }
 

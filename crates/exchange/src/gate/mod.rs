@@ -258,7 +258,7 @@ impl Gate {
         if host.is_unhealthy(check) || self.passages.values().any(|it| it.withdraws(backend)) {
             return Offer::Withdraw;
         }
-        // A new version of the export may have a port that the service opens only after its restart.
+        // A changed export may have a port that the service opens only after its restart.
         if host.is_healthy(check) && !backend.services.iter().any(|it| host.may_change_soon(it)) {
             return Offer::Publish;
         }
