@@ -5,6 +5,7 @@
 
 mod account;
 mod dialects;
+mod draining;
 mod histories;
 mod idle;
 mod long;
@@ -13,7 +14,9 @@ mod own_service;
 mod past;
 mod pkg;
 mod puppet;
+mod restarts;
 mod restore;
+mod retries;
 mod servers;
 mod ssh;
 mod support;
