@@ -46,6 +46,8 @@ struct Hold {
     guard: Guard,
     /// The directories with `purge` that have contained a file of the rule.
     purged: BTreeSet<PathBuf>,
+    /// See [`SavedGuard::former_names`].
+    former_names: BTreeSet<String>,
     gathered: Gathered,
     /// The exports that a rule with `wait` is currently using. If the exports in the store change,
     /// the rule keeps using these old exports until the wait is over.
@@ -108,6 +110,10 @@ impl Holds {
         &mut self.of(rule).purged
     }
 
+    pub(super) fn was_called(&self, rule: &str, former_name: &str) -> bool {
+        self.rules.get(rule).is_some_and(|hold| hold.former_names.contains(former_name))
+    }
+
     fn of(&mut self, rule: &Arc<FullRule>) -> &mut Hold {
         let new = || Hold::resume(rule, SavedGuard::default());
         self.rules.entry(Arc::clone(&rule.id)).or_insert_with(new)
@@ -135,6 +141,10 @@ impl Holds {
             if !hold.rule.takes_as(rule) {
                 hold.gathered = Gathered::default();
             }
+            if rule.gone == Gone::Remove {
+                hold.former_names.insert(name.to_string());
+            }
+            hold.former_names.retain(|former| rules.iter().all(|other| *other.id != **former));
             hold.rule = Arc::clone(rule);
             self.rules.insert(Arc::clone(&rule.id), hold);
         }
@@ -277,6 +287,7 @@ impl Hold {
             rule: Arc::clone(rule),
             guard: Guard::resume(&saved),
             purged: saved.purged,
+            former_names: saved.former_names,
             gathered: Gathered { hides_faults: saved.gathered.is_some(), exports: saved.gathered },
             settled: None,
         }
@@ -286,6 +297,7 @@ impl Hold {
         let mut saved = SavedGuard {
             gathered: self.gathered.kept().cloned(),
             purged: self.purged.clone(),
+            former_names: self.former_names.clone(),
             ..self.guard.to_save()
         };
         if saved != SavedGuard::default() || self.rule.gone == Gone::Remove {

@@ -60,7 +60,6 @@ use self::export::Candidate;
 pub use self::first_results::FirstResults;
 use self::first_results::RuleResult;
 use self::hold::Holds;
-use self::identity::EarlierNames;
 use self::judgements::{Judgements, Sorted};
 use self::legacy_rule::MergedRule;
 use self::messages::Message;
@@ -195,11 +194,10 @@ impl Collector {
         self.pending_removals.retain(|one| !input.removed.contains(&one.id));
         input.accepted.iter().for_each(|rule| self.holds.accept(rule));
         self.holds.expire(now);
-        let earlier_names = self.compile(now, &input);
         let mut applied = Cow::Borrowed(input.applied);
-        if earlier_names.iter().any(|(name, earlier)| name != earlier) {
-            removal::follow_renames(&self.rules, &earlier_names, applied.to_mut());
-            removal::follow_renames(&self.rules, &earlier_names, &mut self.pending_removals);
+        if self.compile(now, &input) {
+            removal::follow_renames(&self.rules, &self.holds, applied.to_mut());
+            removal::follow_renames(&self.rules, &self.holds, &mut self.pending_removals);
         }
         let input = Input { applied: &applied, ..input };
 
@@ -223,12 +221,7 @@ impl Collector {
             next_look: self.holds.next_look(now),
             is_waiting: collection.is_waiting || self.holds.is_waiting(now),
             guards: self.holds.to_save(),
-            pending_removals: removal::pending(
-                rules,
-                &collection.resources,
-                pending,
-                &input.me.host,
-            ),
+            pending_removals: removal::pending(rules, &collection.resources, pending),
             ..collection
         }
     }
@@ -252,8 +245,8 @@ impl Collector {
     }
 
     /// Compiles the rules that have changed. If the graph file or the site settings have changed,
-    /// also discards the cached results that depend on them.
-    fn compile(&mut self, now: Duration, input: &Input<'_>) -> EarlierNames {
+    /// also discards the cached results that depend on them. Returns whether anything has changed.
+    fn compile(&mut self, now: Duration, input: &Input<'_>) -> bool {
         let Input { program, me, site, .. } = *input;
         let same_program = self.version.replace(input.version) == Some(input.version);
         let before = self.place.replace((me.clone(), Arc::clone(site)));
@@ -266,7 +259,7 @@ impl Collector {
         let same_site =
             same(|before, now| before.hosts == now.hosts && before.proved == now.proved);
         if same_program && same_host && same_site && same_policy {
-            return EarlierNames::new();
+            return false;
         }
         if !(same_program && same_host) {
             self.program_here = match program.on_host(me) {
@@ -283,15 +276,14 @@ impl Collector {
         if !(same_host && same_site && same_policy && rules.ask_as(&self.rules)) {
             self.judgements = Judgements::default();
         }
-        let mut earlier_names = EarlierNames::new();
         if !(same_program && same_host) {
             let declared: Vec<_> = rules.full().map(|rule| &rule.declared).collect();
-            earlier_names = self.holds.follow(&declared, now);
+            let earlier_names = self.holds.follow(&declared, now);
             self.first_results.follow(&declared, &earlier_names);
         }
         self.rules = Arc::new(rules);
         self.holds.rules_changed();
-        earlier_names
+        true
     }
 }
 

@@ -11,22 +11,23 @@
 //! - The rule was edited and no longer covers the resource, for example because `within` has
 //!   changed. A rule may remove only resources that it could also create.
 
+use std::cell::LazyCell;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::hold::permits;
-use super::identity::EarlierNames;
+use super::hold::{Holds, permits};
 use super::occupied::Subject;
 use super::rule::CompiledRule;
 use super::{Context, Rules};
+use crate::exchange::publish::plan::{self, WantedExport};
 use crate::exchange::records::record::{json_fields, values};
 use crate::exchange::{HeldExport, ReasonCode};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::rule::{Consent, Gone};
 use quorate_base::spec::{CollectRule, Fields, FullRule};
-use quorate_resources::graph::{Built, Collected};
+use quorate_resources::graph::{Built, Collected, ResourceSpec};
 use quorate_resources::kind::{self, Kind};
 
 /// Schedules the removal of resources whose exports have disappeared, for rules with
@@ -74,14 +75,10 @@ pub(super) fn remove(
 
 /// Lets each renamed rule remove what it has collected under its earlier name. Without a directory
 /// of its own, the rule may be an unrelated one.
-pub(super) fn follow_renames(
-    rules: &Rules,
-    earlier_names: &EarlierNames,
-    resources: &mut [Collected],
-) {
+pub(super) fn follow_renames(rules: &Rules, holds: &Holds, resources: &mut [Collected]) {
     for rule in removing(rules).filter(|rule| rule.fence.is_some()) {
-        let Some(earlier) = earlier_names.get(&rule.declared.id) else { continue };
-        for one in resources.iter_mut().filter(|one| one.rule.as_ref() == Some(earlier)) {
+        let is_former = |name: &str| holds.was_called(&rule.declared.id, name);
+        for one in resources.iter_mut().filter(|one| one.rule.as_deref().is_some_and(is_former)) {
             one.rule = Some(Arc::clone(&rule.declared.id));
         }
     }
@@ -130,6 +127,7 @@ fn of_earlier_runs(
         return Vec::new();
     }
     let applied: BTreeSet<&ResourceId> = context.applied.iter().map(|one| &one.id).collect();
+    let own = LazyCell::new(|| plan::wanted(context.program, context.me, &context.site.policy));
     let mut going = Vec::new();
     pending.retain(|one| {
         let stays = !context.known.now;
@@ -141,6 +139,9 @@ fn of_earlier_runs(
         };
         // Skip a resource that is in the current graph. `of_this_run` handles it.
         if applied.contains(&one.id) || guarded.contains(&rule.declared.id) {
+            return true;
+        }
+        if one.from.contains(&context.me.host) && lacks_own_export(context, &rule.declared, &own) {
             return true;
         }
         let made = Collected { gone: false, ..one.clone() };
@@ -155,6 +156,16 @@ fn of_earlier_runs(
         true
     });
     going
+}
+
+/// After a restart, this host's own exports can look withdrawn until it has published them again.
+fn lacks_own_export(context: &Context<'_>, rule: &FullRule, own: &[WantedExport]) -> bool {
+    let is_missing = |export: &WantedExport| {
+        rule.kinds.contains(&export.kind)
+            && rule.channels.contains(&export.channel)
+            && context.export_at(&export.address(&context.me.host)).is_none()
+    };
+    own.iter().any(is_missing) || context.program.resources.iter().any(ResourceSpec::is_stand_in)
 }
 
 /// Builds a resource that removes the collected resource `one`. The parameter `fields` completely
@@ -221,17 +232,14 @@ fn removal(
 /// resource. For a file, the removal has the same path and `state: absent`.
 ///
 /// The list has an entry for each resource that was collected by a rule with `gone: remove`. A
-/// resource is left out in these cases:
-/// - This host exported the resource. After a restart, this host's own exports can look withdrawn
-///   until the agent publishes them again.
-/// - Undoing the resource requires a field that may hold a secret. Secrets must not reach the disk.
+/// resource is left out if its undo needs a field that may hold a secret, because secrets must not
+/// reach the disk.
 ///
 /// The parameter `before` is the previous list. Its unfinished removals stay in the result.
 pub(super) fn pending(
     rules: &[CollectRule],
     collected: &[Collected],
     before: &[Collected],
-    me: &HostName,
 ) -> Vec<Collected> {
     let removing = rules.iter().filter_map(|rule| match rule {
         CollectRule::Full(rule) => removes(rule).then_some(&rule.id),
@@ -241,9 +249,7 @@ pub(super) fn pending(
     if removing.is_empty() {
         return Vec::new();
     }
-    let ours = |one: &&Collected| {
-        one.rule.as_ref().is_some_and(|rule| removing.contains(&rule)) && !one.from.contains(me)
-    };
+    let ours = |one: &&Collected| one.rule.as_ref().is_some_and(|rule| removing.contains(&rule));
     let undoing = |one: &Collected| {
         let kind = kind::find(one.id.kind())?;
         let fields = if one.gone { one.fields.clone() } else { kind.inverse(&one.fields)? };

@@ -36,6 +36,8 @@ pub(super) struct SavedGuard {
     pub(super) purged: BTreeSet<PathBuf>,
     /// See [`super::identity::targets`].
     pub(super) targets: Vec<String>,
+    /// The earlier names of a rule with `gone: remove`. After a crash, its removals may have one.
+    pub(super) former_names: BTreeSet<String>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -62,6 +64,8 @@ struct GuardEntry {
     purged: BTreeSet<PathBuf>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     targets: Vec<String>,
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    former_names: BTreeSet<String>,
 }
 
 impl SavedGuards {
@@ -81,6 +85,7 @@ impl SavedGuards {
                 lowered_min: guard.lowered_min,
                 purged: guard.purged.clone(),
                 targets: guard.targets.clone(),
+                former_names: guard.former_names.clone(),
             };
             rules.insert(rule.to_string(), entry);
         }
@@ -115,9 +120,17 @@ impl SavedGuards {
                 Some(all) => Some(all.into_iter().map(SavedAddress::read).collect::<Option<_>>()?),
                 None => None,
             };
-            let GuardEntry { lowered_min, purged, targets, .. } = entry;
-            let guard =
-                SavedGuard { drop, kept, gathered, addresses, lowered_min, purged, targets };
+            let GuardEntry { lowered_min, purged, targets, former_names, .. } = entry;
+            let guard = SavedGuard {
+                drop,
+                kept,
+                gathered,
+                addresses,
+                lowered_min,
+                purged,
+                targets,
+                former_names,
+            };
             rules.insert(rule.into(), guard);
         }
         Some(SavedGuards { rules, going_on: file.going_on.into_iter().map(Arc::from).collect() })

@@ -134,6 +134,34 @@ fn renamed_rule_removes_only_what_it_would_have_removed() {
 }
 
 #[test]
+fn rename_survives_a_crash_between_its_two_saves() {
+    let rule = |name: &str| {
+        let text = format!("collect: [{{rule: {name}, kind: file, within: /srv/, {REMOVES}}}]");
+        Arc::new(program(&text))
+    };
+    let mut db = Host::new("rule: r");
+    db.site.edit(rule("r"));
+    let old_removals = db.sees(0, &["a", "b"]).pending_removals.clone();
+    db.site.edit(rule("s"));
+    db.sees(1, &["a", "b"]);
+    db.last.pending_removals = old_removals;
+    db.restart(2);
+    assert_eq!(removed(db.sees(0, &["a"])), ["b"]);
+}
+
+#[test]
+fn own_export_is_removed_after_a_restart_unless_declared() {
+    for (declared, wanted) in [("", &["lb1"][..]), ("{name: '@@lb1', path: /srv/lb1}", &[])] {
+        let mut lb = Host::new(&format!("rule: r, {REMOVES}"));
+        lb.sees(0, &["lb1"]);
+        lb.restart(1);
+        let rule = format!("collect: [{{rule: r, kind: file, within: /, {REMOVES}}}]");
+        lb.site.edit(Arc::new(program(&format!("resources: {{file: [{declared}]}}\n{rule}"))));
+        assert_eq!(removed(lb.sees(0, &[])), wanted);
+    }
+}
+
+#[test]
 fn failed_host_is_kept_beside_a_deselected_one() {
     let mut lb = blue_pool(REMOVES);
     set_pool(&mut lb, &["a"], "retired");
