@@ -1,5 +1,5 @@
-//! Connects a [`Locker`] to the store. The locker lives in the agent's loop, so no restart can begin
-//! between the decision to release a lock and the request.
+//! Connects a [`Locker`] to the store. The locker lives in the agent's loop, so no restart can
+//! begin between the decision to release a lock and the request.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -29,8 +29,8 @@ Examples:
   quorate lock release web2
 
 The next host restarts at once, even if the holder is still down. If a deploy has broken the \
-holder, run `quorate deploy rollback` instead. After `quorate cluster auth enable`, only a voter, a \
-deployer and the holder itself can release the locks.";
+holder, run `quorate deploy rollback` instead. After `quorate cluster auth enable`, only a voter, \
+a deployer and the holder itself can release the locks.";
 
 /// Arguments of `lock`.
 #[derive(clap::Args)]

@@ -1,5 +1,5 @@
-//! Simulates hosts that restart under locks. Each runs the agent's own `Locker`. Hosts crash and are
-//! cut off, the store stalls, views lag, and a request can arrive long after its sender gave up.
+//! Simulates hosts that restart under locks. Each runs the agent's own `Locker`. Hosts crash and
+//! are cut off, the store stalls, views lag, and a request can arrive after its sender gave up.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

@@ -171,7 +171,7 @@ impl Table {
             .filter(|(_, other)| own.is_none_or(|own| own.shared(&other.locks).is_none()))
             .filter_map(|(name, other)| Some((name, other.revision, other.shared(&place.locks)?)))
             .min_by_key(|(_, revision, _)| *revision)?;
-        // The operator needs the host at the head of the queue. Each step leads to an earlier place.
+        // The operator needs the first host in the queue. Each step leads to an earlier place.
         let behind = || Wait::Behind { lock: lock.clone(), host: ahead.clone() };
         Some(self.obstacle(ahead).unwrap_or_else(behind))
     }

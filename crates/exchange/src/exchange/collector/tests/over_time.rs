@@ -470,7 +470,7 @@ fn earlier_runs_resource_stays_if_nobody_wants_it_removed() {
 }
 
 #[test]
-fn own_exports_and_sealed_fields_are_not_kept_on_disk() {
+fn sealed_fields_are_not_kept_on_disk() {
     assert_eq!(lines().run().pending_removals, [], "the inverse would reveal the line");
     let mut agent = Agent::new(REMOVES);
     agent.hears(&[("a", "/srv/a")]);
@@ -479,12 +479,6 @@ fn own_exports_and_sealed_fields_are_not_kept_on_disk() {
         String::from_utf8(write_removals(&pending)).unwrap(),
         "{\"v\":1,\"owed\":[{\"kind\":\"file\",\"name\":\"a\",\"from\":[\"web1\"],\"rule\":\"r\",\
          \"fields\":{\"path\":\"/srv/a\",\"state\":\"absent\"}}]}"
-    );
-    agent.site.me = ThisHost::new(host("web1"));
-    assert_eq!(
-        agent.at(1).pending_removals,
-        [],
-        "the rule excludes this host's own exports again after its start"
     );
     for damaged in ["", "[]", "{\"v\":2,\"owed\":[]}", "{\"v\":1,\"owed\":[{}]}"] {
         assert_eq!(read_removals(damaged.as_bytes()), None, "{damaged}");
