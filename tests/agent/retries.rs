@@ -18,13 +18,13 @@ fn unwatched(more_meta: &str) -> String {
 
 fn start(site: &Site, graph: &str, flags: &[&str]) -> Agent {
     let file = site.write("site.yaml", graph);
-    site.agent(&[flags, &["yaml", file.to_str().unwrap()]].concat())
+    site.agent(&[flags, &["yaml", file.to_str().expect("a path in UTF-8")]].concat())
 }
 
 fn await_failure(agent: &Agent, id: &str, has_retry: bool) {
     agent.until(|status| {
         status.is(id, State::Failed)
-            && status.resource(id).unwrap().next_retry_ms.is_some() == has_retry
+            && status.resource(id).expect("a resource").next_retry_ms.is_some() == has_retry
     });
 }
 

@@ -32,7 +32,7 @@ fn farm() -> Cluster {
     site(&cluster, SITE);
     for host in HOSTS {
         for (name, text) in [("conf", "1"), ("up", ""), ("restarts", "")] {
-            fs::write(cluster.path(host, name), text).unwrap();
+            fs::write(cluster.path(host, name), text).expect("a file");
         }
     }
     cluster.deploy(&[]).exits(0);
@@ -50,11 +50,11 @@ fn stuck_farm() -> Cluster {
 }
 
 fn drift(cluster: &Cluster, host: &str) {
-    fs::remove_file(cluster.path(host, "conf")).unwrap();
+    fs::remove_file(cluster.path(host, "conf")).expect("a file");
 }
 
 fn recover(cluster: &Cluster, host: &str) {
-    fs::write(cluster.path(host, "up"), "").unwrap();
+    fs::write(cluster.path(host, "up"), "").expect("a file");
 }
 
 fn run(cluster: &Cluster, host: &str, words: &str) -> Said {
@@ -78,7 +78,7 @@ fn all_locks_are_released(cluster: &Cluster) {
 
 /// Lets one host after the other recover, and checks that the rest waits for it.
 fn take_turns(cluster: &Cluster, restarts: &str) {
-    let has_restarted = |host: &&str| cluster.file(host, "restarts").unwrap() == restarts;
+    let has_restarted = |host: &&str| cluster.file(host, "restarts").expect("a file") == restarts;
     let mut left = HOSTS.to_vec();
     while !left.is_empty() {
         let what = || format!("a restart: {:?}", run(cluster, "h1", "status --on all --wide"));

@@ -26,7 +26,10 @@ collect:
 const STALL: Duration = Duration::from_secs(5);
 
 fn client(host: &Host, voter: &Host, graph: &str) -> Agent {
-    host.client(&[voter], &["yaml", host.write("site.yaml", graph).to_str().unwrap()])
+    host.client(
+        &[voter],
+        &["yaml", host.write("site.yaml", graph).to_str().expect("a path in UTF-8")],
+    )
 }
 
 #[test]

@@ -58,7 +58,7 @@ impl World {
     fn new(seed: u64, locks: &[&[&str]]) -> World {
         let mut world = World { seed, ..World::default() };
         for (number, locks) in locks.iter().enumerate() {
-            let name = HostName::parse(&format!("h{number}")).unwrap();
+            let name = HostName::parse(&format!("h{number}")).expect("a host name");
             world.hosts.push(Host {
                 locker: Some(Locker::new(name.clone())),
                 name,
@@ -163,7 +163,7 @@ impl World {
             return true;
         }
         let Some(answer) = host.answer.take() else { return false };
-        host.locker.as_mut().unwrap().answered(Ok(answer));
+        host.locker.as_mut().expect("the agent runs").answered(Ok(answer));
         true
     }
 
@@ -178,7 +178,7 @@ impl World {
             return true;
         };
         let Some(event) = watch.pop_front() else { return false };
-        host.locker.as_mut().unwrap().observe(&event);
+        host.locker.as_mut().expect("the agent runs").observe(&event);
         true
     }
 
@@ -238,7 +238,9 @@ impl World {
             173..175 => self.is_stalled = true,
             // A lease can end at any time, even that of a host that works.
             175..178 => self.delete(waiting_key(&self.hosts[at].name)),
-            178..182 => self.hosts[at].locks = names(dice.pick(&LOCK_SETS).unwrap()),
+            178..182 => {
+                self.hosts[at].locks = names(dice.pick(&LOCK_SETS).expect("there are sets"))
+            }
             182 => self.remove(at),
             _ => {
                 self.is_stalled = false;
@@ -281,7 +283,8 @@ impl World {
             let is_true = match &wait {
                 Wait::Store(_) => !self.is_connected(at),
                 Wait::Held { lock, holder } => {
-                    let other = self.hosts.iter().position(|it| it.name == *holder).unwrap();
+                    let other =
+                        self.hosts.iter().position(|it| it.name == *holder).expect("a host");
                     blamed.push(other);
                     let has_cause =
                         !self.is_connected(other) || !self.hosts[other].down_under.is_empty();
