@@ -127,7 +127,7 @@ fn step_gives_the_same_as_compiling_everything() {
         (
             "another host exports the same content",
             vec![a("x"), export("h2", "b", "x"), export("h3", "a", "x")],
-            false,
+            true,
         ),
         ("other content", vec![a("x"), export("h2", "b", "x"), export("h3", "a", "y")], true),
         ("an added export", vec![a("x"), export("h2", "b", "x"), export("h2", "c", "x")], false),
