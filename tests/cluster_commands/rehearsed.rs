@@ -96,6 +96,7 @@ fn snapshot_of_a_full_store_is_restored() {
     assert!(has(&host, "other/9"));
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn restore_drops_the_history_that_fills_the_quota() {
@@ -109,6 +110,7 @@ fn restore_drops_the_history_that_fills_the_quota() {
     assert!(has(&new, "other/same") && put(&new, "other/new"));
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn voter_and_learner_recover_a_full_store() {
@@ -185,6 +187,7 @@ fn failed_rehearsal_stops_nothing_and_a_flag_skips_it() {
     assert_ne!(host.etcds(), before);
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn snapshot_with_authentication_is_verified_anywhere() {

@@ -71,6 +71,7 @@ fn each_step_is_loaded_even_if_the_rule_waits_long() {
     assert!(!h3_was_spared(&cluster));
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn each_step_of_a_rollback_is_loaded() {
@@ -92,6 +93,7 @@ fn failed_reload_on_a_collector_stops_the_rollout() {
     assert_eq!(loaded(&cluster), "h2:p80 h3:p80\n");
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn hanging_reload_stops_the_rollout() {

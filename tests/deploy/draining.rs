@@ -208,6 +208,7 @@ fn export_returns_if_a_reboot_fails_after_its_drain() {
     loads(&cluster, "h2;h3;");
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn new_port_is_published_only_after_the_restart() {
@@ -224,6 +225,7 @@ fn new_port_is_published_only_after_the_restart() {
     assert!(seen == ["h3;\n", "h2:81;\n"] || seen == ["h3:81;\n", "h2;\n"], "{seen:?}");
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn removed_export_is_drained_before_its_service_stops() {

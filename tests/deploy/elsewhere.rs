@@ -410,6 +410,7 @@ fn host_with_a_token_never_stays_alone_without_a_word() {
     assert_eq!(authority(), own);
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn deployer_gets_acknowledgements_with_auth() {

@@ -112,6 +112,7 @@ fn status_names_the_command_that_finishes_a_rollback() {
     cluster.ask(&["rollback", "--from", "2"]).exits(0).says("nothing to do");
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn repeated_command_takes_no_further_deploy_back() {
@@ -120,6 +121,7 @@ fn repeated_command_takes_no_further_deploy_back() {
     cluster.all_have("release", "1");
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd"]
 fn deploy_replaces_an_unfinished_rollback_for_good() {

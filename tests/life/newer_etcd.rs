@@ -28,6 +28,7 @@ fn start_as(host: &Host, version: &str) -> Agent {
     host.spawn(command)
 }
 
+// tier: long
 #[test]
 #[ignore = "needs etcd of bookworm"]
 fn etcd_3_7_starts_only_after_3_6_has_renewed_the_log() {

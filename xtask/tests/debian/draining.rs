@@ -23,6 +23,7 @@ fn site(service: &str, configuration: &str) -> String {
     )
 }
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_restart_stop_and_undo_drain_but_no_reload() {

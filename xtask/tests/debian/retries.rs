@@ -2,6 +2,7 @@
 
 use super::support::Nodes;
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_only_safe_failures_are_retried() {
