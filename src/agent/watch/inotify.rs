@@ -29,7 +29,7 @@ use super::queue::{Event, InotifyQueue, Moved};
 use super::unclosed::Unclosed;
 use quorate_base::deadline::until;
 use quorate_base::task;
-use quorate_resources::kind::{MoveAnnouncer, OwnMoves};
+use quorate_resources::kind::{MoveAnnouncer, OwnMoves, PathFilter};
 
 /// The capacity of the event channel: large enough to deliver events in batches. Further events
 /// wait in [`Pending`].
@@ -79,6 +79,8 @@ pub struct WatchRequest {
     /// How much to watch. There are three choices: the path alone, the path with its direct
     /// entries, or the whole tree.
     pub scope: Scope,
+    /// Set if only some paths of a tree matter.
+    pub filter: Option<PathFilter>,
 }
 
 enum Command {
@@ -104,7 +106,7 @@ impl FileWatcherHandle {
     /// the cause and how to fix it. The other directories are still watched. Once the problem is
     /// gone, a [`WatchEvent`] without an error follows.
     pub async fn add(&self, id: u64, path: Arc<Path>, scope: Scope) -> Result<(), WatchError> {
-        let errors = self.add_all(vec![WatchRequest { id, path, scope }]).await;
+        let errors = self.add_all(vec![WatchRequest { id, path, scope, filter: None }]).await;
         errors.into_iter().flatten().next().map_or(Ok(()), Err)
     }
 
@@ -261,11 +263,14 @@ impl FileWatcher {
 
     fn add(&mut self, wanted: Vec<WatchRequest>, done: oneshot::Sender<Vec<Option<WatchError>>>) {
         let mut ids = Vec::with_capacity(wanted.len());
-        for WatchRequest { id, path, scope } in wanted {
+        for WatchRequest { id, path, scope, filter } in wanted {
             ids.push(id);
             let mounted = scope == Scope::Entry && self.mounted.is_one(&path);
             let file = mounted.then(|| path.clone());
             let retried = self.registry.add(id, path, scope);
+            if let Some(filter) = filter {
+                self.registry.restrict(id, filter);
+            }
             self.pending.extend(retried);
             if let Some(file) = file {
                 self.watch_mount_point(id, &file);

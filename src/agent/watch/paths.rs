@@ -13,6 +13,7 @@ use super::error::{Refusal, WatchError};
 use super::id_map::IdMap;
 use super::id_set::IdSet;
 use quorate_base::disk::TEMPORARY;
+use quorate_resources::kind::PathFilter;
 
 /// The kernel's number for a watch. The kernel does not reuse it.
 pub(super) type Wd = i32;
@@ -159,6 +160,8 @@ impl Want {
 #[derive(Debug, Default)]
 pub(super) struct PathRegistry {
     wants: IdMap<Want>,
+    /// The trees of which only some paths matter.
+    filters: BTreeMap<u64, PathFilter>,
     /// Sorted, so that a directory comes before its entries. The paths are normalized, so they can
     /// be compared as text. A comparison of their components takes ten times as long.
     dirs: BTreeMap<OsString, Dir>,
@@ -222,6 +225,11 @@ impl PathRegistry {
         }
         self.wants.insert(id, want);
         retried
+    }
+
+    /// Reports the tree of `id` only for the paths that the filter admits.
+    pub(super) fn restrict(&mut self, id: u64, filter: PathFilter) {
+        self.filters.insert(id, filter);
     }
 
     /// Increments the reference count of this directory. If the count was zero, the parent's count
@@ -289,6 +297,7 @@ impl PathRegistry {
     /// for a free watch.
     pub(super) fn remove(&mut self, id: u64) -> BTreeSet<u64> {
         let Some(want) = self.wants.remove(&id) else { return BTreeSet::new() };
+        self.filters.remove(&id);
         let mut freed = false;
         if let (Some(parent), Some(name)) = (want.path.parent(), want.path.file_name())
             && let Some(dir) = self.dirs.get_mut(parent.as_os_str())
@@ -517,6 +526,27 @@ impl PathRegistry {
             self.rearm(Path::new("/"));
             return self.wants.keys().copied().collect();
         }
+        if self.filters.is_empty() || name.is_some_and(is_ours) {
+            return self.unfiltered_event(wd, happened, name);
+        }
+
+        // The event may end the watch, and with it the knowledge of its paths.
+        let dirs = self.paths.get(&wd).into_iter().flatten();
+        let places = Vec::from_iter(dirs.map(|dir| dir.join(name.unwrap_or_default())));
+        let mut ids = self.unfiltered_event(wd, happened, name);
+        ids.retain(|id| match self.filters.get(id).zip(self.wants.get(id)) {
+            Some((filter, want)) => places.iter().any(|place| filter.admits(&want.path, place)),
+            None => true,
+        });
+        ids
+    }
+
+    fn unfiltered_event(
+        &mut self,
+        wd: Wd,
+        happened: Happened,
+        name: Option<&OsStr>,
+    ) -> BTreeSet<u64> {
         if let Some(name) = name
             && let Some(ids) = self.entry_event_only(wd, happened, name)
         {

@@ -15,7 +15,7 @@ use super::id_map::IdMap;
 use super::{Commands, FileWatcherHandle, POLL, Scope, WatchError, WatchEvent, WatchRequest};
 use quorate_base::task;
 use quorate_resources::engine::VertexId;
-use quorate_resources::kind::{MoveAnnouncer, Watch, led_to};
+use quorate_resources::kind::{MoveAnnouncer, PathFilter, Watch, led_to};
 
 /// How many watch IDs are reserved for each source file (the graph file and the `--collect` file).
 /// One ID is for the file itself. If the file is reached through symbolic links, the other IDs are
@@ -258,7 +258,7 @@ impl Watches {
                         Watch::Source(source) => self.commands.add_source(id, source),
                         _ => {}
                     }
-                } else if let Some((path, scope)) =
+                } else if let Some((path, scope, filter)) =
                     self.add_other(&vertex, watch, &mut vertex_watches, now)
                 {
                     let id = self.new_id(&vertex);
@@ -266,7 +266,7 @@ impl Watches {
                     // The file watcher may fail to watch the path, but this ID stays valid. If
                     // possible, the path's parent directories are still watched. When the problem
                     // is gone, the watcher sends an event with this ID.
-                    wanted.push((answers.len(), WatchRequest { id, path, scope }));
+                    wanted.push((answers.len(), WatchRequest { id, path, scope, filter }));
                 }
             }
             let is_known = !vertex_watches.is_starting();
@@ -340,11 +340,12 @@ impl Watches {
         watch: Watch,
         vertex_watches: &mut VertexWatches,
         now: Instant,
-    ) -> Option<(Arc<Path>, Scope)> {
+    ) -> Option<(Arc<Path>, Scope, Option<PathFilter>)> {
         match watch {
-            Watch::Path { path, children: false } => return Some((path, Scope::Entry)),
-            Watch::Path { path, children: true } => return Some((path, Scope::Children)),
-            Watch::Tree(path) => return Some((path, Scope::Tree)),
+            Watch::Path { path, children: false } => return Some((path, Scope::Entry, None)),
+            Watch::Path { path, children: true } => return Some((path, Scope::Children, None)),
+            Watch::Tree(path) => return Some((path, Scope::Tree, None)),
+            Watch::PartOfTree(path, filter) => return Some((path, Scope::Tree, Some(filter))),
             Watch::Key(key) => {
                 self.keys.entry(key.clone()).or_default().insert(vertex.clone());
                 vertex_watches.more().keys.push(key);

@@ -52,6 +52,7 @@ mod obstacle;
 mod output;
 mod own_moves;
 mod password;
+mod path_filter;
 mod permits;
 mod pkg;
 mod preview;
@@ -103,10 +104,12 @@ pub use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
 pub(crate) use self::noop::idle;
 pub use self::obstacle::OTHER_WRITER;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
+pub use self::path_filter::PathFilter;
 pub use self::permits::Permits;
 pub use self::preview::{Preview, Previews};
 pub(crate) use self::probe::PROBE;
 pub use self::refreshes::Refreshes;
+pub(crate) use self::relations::OtherPackageFile;
 pub use self::relations::OwnRestart;
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
@@ -413,6 +416,8 @@ pub enum Watch {
     /// Any change to a directory or to anything below it. The directory itself is watched as with
     /// [`Watch::Path`]. Links are not followed.
     Tree(Arc<Path>),
+    /// Like [`Watch::Tree`], but only for the paths that the last run has put into the filter.
+    PartOfTree(Arc<Path>, PathFilter),
     /// A key of the store. A key that ends in a slash includes everything below it.
     Key(String),
     /// A tick at this interval. The first tick comes after one interval.
@@ -527,6 +532,8 @@ pub struct Context {
     pub recorder: Option<Arc<Recorder>>,
     /// Set if a command judges the changes of the run.
     pub validation: Option<Arc<Validation>>,
+    /// Set if the edit of the run takes the place of old lines or settings.
+    pub replaces: Option<Arc<ledger::OldEdits>>,
     /// If this token is cancelled, the resource kills its child processes and returns soon.
     pub cancel: CancellationToken,
 }
@@ -553,6 +560,7 @@ impl Context {
             within: None,
             recorder: None,
             validation: None,
+            replaces: None,
             in_graph,
             cancel: CancellationToken::new(),
         }

@@ -447,3 +447,27 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn filtered_tree_reports_only_its_own_paths() {
+    let mut world = World::new(&["/", "/a", "/a/lib", "/a/cache"]);
+    let filter = PathFilter::default();
+    filter.set(["lib", "lib/code"].into_iter().map(Path::new));
+    world.registry.add(1, Path::new("/a").into(), Scope::Tree);
+    world.registry.restrict(1, filter);
+
+    for (dir, happened, name, is_reported) in [
+        ("/a/lib", Happened::Content, Some("code"), true),
+        ("/a/lib", Happened::Content, Some("log"), false),
+        ("/a", Happened::Directory, Some("cache"), false),
+        ("/a/cache", Happened::Gone, None, false),
+        ("/a/lib", Happened::Gone, None, true),
+        ("/", Happened::Directory, Some("a"), true),
+        ("/a/cache", Happened::Overflow, None, true),
+    ] {
+        world.settle();
+        let wd = world.arm(Path::new(dir)).unwrap();
+        let ids = world.registry.event(wd, happened, name.map(OsStr::new));
+        assert_eq!(ids.contains(&1), is_reported, "{dir} {name:?}");
+    }
+}

@@ -76,7 +76,9 @@ fn sees(watch: &Watch, written: &Path) -> bool {
         Watch::Path { path, children } => {
             path.starts_with(written) || (*children && written.parent() == Some(path))
         }
-        Watch::Tree(path) => path.starts_with(written) || written.starts_with(path),
+        Watch::Tree(path) | Watch::PartOfTree(path, _) => {
+            path.starts_with(written) || written.starts_with(path)
+        }
         Watch::Key(_) | Watch::Every(_) | Watch::Command(_) | Watch::Source(_) => false,
     }
 }
