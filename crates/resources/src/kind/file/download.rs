@@ -52,12 +52,7 @@ impl fmt::Debug for Download {
 impl Download {
     /// Reads both fields, and records their mistakes.
     pub(super) fn read(fields: &Fields, errors: &mut Vec<FieldError>) -> Option<Self> {
-        let url = text(fields, "url").and_then(parse_url);
-        if url.is_none() {
-            let message = "`url` is missing or is not an HTTP or HTTPS URL".to_owned();
-            let help = "write `https://HOST/PATH`, and encode special characters, as in `%20`";
-            errors.push(mistake("url", message, help));
-        }
+        let url = read_url(fields, errors);
         let sha256 = text(fields, "sha256").and_then(parse_digest);
         if sha256.is_none() {
             let message = "a download needs a `sha256` of 64 hexadecimal digits".to_owned();
@@ -95,6 +90,17 @@ impl Download {
         }
         Ok(())
     }
+}
+
+/// Reads the field `url`, and records its mistake.
+pub(super) fn read_url(fields: &Fields, errors: &mut Vec<FieldError>) -> Option<Uri> {
+    let url = text(fields, "url").and_then(parse_url);
+    if url.is_none() {
+        let message = "`url` is missing or is not an HTTP or HTTPS URL".to_owned();
+        let help = "write `https://HOST/PATH`, and encode special characters, as in `%20`";
+        errors.push(mistake("url", message, help));
+    }
+    url
 }
 
 /// The host and the port of a URL.
@@ -166,15 +172,21 @@ pub(in crate::kind) fn parse_url(text: &str) -> Option<Uri> {
 
 /// Accepts upper case, the prefix `sha256:`, and a whole line of `sha256sum`.
 pub(in crate::kind) fn parse_digest(text: &str) -> Option<String> {
+    parse_digest_of("sha256", 64, text)
+}
+
+/// Like [`parse_digest`], for an algorithm whose digests have this many digits.
+pub(super) fn parse_digest_of(algorithm: &str, length: usize, text: &str) -> Option<String> {
     let word = text.split_whitespace().next()?.to_ascii_lowercase();
-    let digits = word.strip_prefix("sha256:").unwrap_or(&word);
-    (digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+    let digits = word.strip_prefix(&format!("{algorithm}:")).unwrap_or(&word);
+    (digits.len() == length && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
         .then(|| digits.to_owned())
 }
 
 /// Passes the body to `take` in chunks, until `take` returns false.
 fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
-    let mut body = request(&client(), url, None, |status| status < 300)?.into_body().into_reader();
+    let response = request(&client(), url, None, |status| status < 300);
+    let mut body = response.map_err(|error| error.text)?.into_body().into_reader();
     loop {
         let mut chunk = vec![0; CHUNK];
         let length = body.read(&mut chunk).map_err(|error| explain(&error.into()))?;
@@ -185,6 +197,25 @@ fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
     }
 }
 
+/// Why a request has failed.
+#[derive(Debug, thiserror::Error)]
+#[error("{text}")]
+pub(in crate::kind) struct RequestError {
+    text: String,
+    /// A server has answered, but TLS has failed.
+    pub(in crate::kind) is_tls: bool,
+}
+
+fn is_tls(error: &Error) -> bool {
+    match error {
+        Error::Rustls(_) => true,
+        Error::Io(error) => {
+            error.get_ref().is_some_and(|inner| inner.is::<tokio_rustls::rustls::Error>())
+        }
+        _ => false,
+    }
+}
+
 /// Follows the redirects until a status `is_wanted`. Each URL has its own choice of a proxy, and
 /// may take as long as `limit`.
 pub(in crate::kind) fn request(
@@ -192,7 +223,7 @@ pub(in crate::kind) fn request(
     first: &Uri,
     limit: Option<Duration>,
     is_wanted: impl Fn(u16) -> bool,
-) -> Result<Response<Body>, String> {
+) -> Result<Response<Body>, RequestError> {
     let mut url = first.clone();
     for _ in 0..=REDIRECTS_MAX {
         let (variable, proxy) = route::proxy(&url, |name| std::env::var(name).ok()).unzip();
@@ -202,11 +233,12 @@ pub(in crate::kind) fn request(
             let is_usable = is_wanted(status.as_u16()) || status.is_redirection();
             if is_usable { Ok(response) } else { Err(Error::StatusCode(status.as_u16())) }
         });
-        let response = response.map_err(|error| match variable {
-            Some(name) => {
-                format!("through the proxy in `{name}`, {}, or `no_proxy`", explain(&error))
+        let response = response.map_err(|error| {
+            let mut text = explain(&error);
+            if let Some(name) = variable {
+                text = format!("through the proxy in `{name}`, {text}, or `no_proxy`");
             }
-            None => explain(&error),
+            RequestError { text, is_tls: is_tls(&error) }
         })?;
         if is_wanted(response.status().as_u16()) {
             return Ok(response);
@@ -217,7 +249,7 @@ pub(in crate::kind) fn request(
             None => break,
         }
     }
-    Err(explain(&Error::RedirectFailed))
+    Err(RequestError { text: explain(&Error::RedirectFailed), is_tls: false })
 }
 
 /// A client that trusts the machine's certificate authorities.
@@ -260,15 +292,14 @@ fn explain(error: &Error) -> String {
         format!("{error}; check the server's certificate and the package ca-certificates")
     };
     match error {
+        Error::StatusCode(code @ 500..) => {
+            format!("the server answered with status {code}; see its log, or try again")
+        }
         Error::StatusCode(code) => format!("the server answered with status {code}; check `url`"),
         Error::HostNotFound => "the name of the server is unknown; check `url`".to_owned(),
         Error::Timeout(_) => "the server does not answer; try again".to_owned(),
         Error::Rustls(error) => certificate(error),
-        Error::Io(error)
-            if error.get_ref().is_some_and(|inner| inner.is::<tokio_rustls::rustls::Error>()) =>
-        {
-            certificate(error)
-        }
+        Error::Io(cause) if is_tls(error) => certificate(cause),
         Error::Io(error) => format!("{}; check `url` and the network", os_reason(error)),
         Error::ConnectionFailed => "cannot connect; check `url` and the network".to_owned(),
         Error::TooManyRedirects | Error::RedirectFailed | Error::BadUri(_) => {

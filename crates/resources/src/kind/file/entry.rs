@@ -8,12 +8,15 @@ use std::fs::{self, File, Permissions};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
 use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use nix::dir::Dir;
 use nix::errno::Errno;
 use nix::fcntl::{AtFlags, OFlag, openat, readlinkat};
-use nix::sys::stat::{Mode, SFlag, fstatat, mkdirat};
+use nix::sys::stat::{
+    FileStat, Mode, SFlag, UtimensatFlags, fstat, fstatat, futimens, mkdirat, utimensat,
+};
+use nix::sys::time::TimeSpec;
 use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, unlinkat};
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
@@ -46,6 +49,8 @@ const USUAL_MASK: u32 = 0o022;
 /// agent is killed while copying, no partial file remains.
 const LONG: u64 = 1 << 20;
 
+const NANOSECONDS_PER_SECOND: i64 = 1_000_000_000;
+
 /// The file type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::kind) enum EntryKind {
@@ -65,6 +70,52 @@ pub(in crate::kind) struct EntryInfo {
     pub(in crate::kind) identity: (u64, u64),
     /// Whether there are other hard links to it.
     pub(in crate::kind) has_other_names: bool,
+    /// When the content was last changed, in nanoseconds since 1970.
+    pub(super) modified: i64,
+    /// The same for the inode.
+    pub(super) changed: i64,
+}
+
+impl EntryInfo {
+    pub(super) fn of_file(file: &File) -> io::Result<EntryInfo> {
+        Ok(EntryInfo::of(&fstat(file)?))
+    }
+
+    fn of(found: &FileStat) -> EntryInfo {
+        let sort = match SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT {
+            SFlag::S_IFREG => EntryKind::File,
+            SFlag::S_IFDIR => EntryKind::Directory,
+            SFlag::S_IFLNK => EntryKind::Link,
+            _ => EntryKind::Special,
+        };
+        let attributes =
+            Attributes { uid: found.st_uid, gid: found.st_gid, mode: found.st_mode & MODE_MASK };
+        let bytes = found.st_size.try_into().unwrap_or_default();
+        let identity = (found.st_dev, found.st_ino);
+        EntryInfo {
+            sort,
+            attributes,
+            bytes,
+            identity,
+            has_other_names: found.st_nlink > 1,
+            modified: nanoseconds(found.st_mtime, found.st_mtime_nsec),
+            changed: nanoseconds(found.st_ctime, found.st_ctime_nsec),
+        }
+    }
+}
+
+/// A time as one number, which reaches until the year 2262.
+pub(super) fn nanoseconds(seconds: i64, fraction: i64) -> i64 {
+    seconds.saturating_mul(NANOSECONDS_PER_SECOND).saturating_add(fraction)
+}
+
+fn time_spec(time: i64) -> TimeSpec {
+    TimeSpec::new(time.div_euclid(NANOSECONDS_PER_SECOND), time.rem_euclid(NANOSECONDS_PER_SECOND))
+}
+
+/// Sets [`EntryInfo::modified`] of an open file.
+pub(super) fn set_file_time(file: &File, modified: i64) -> io::Result<()> {
+    Ok(futimens(file, &TimeSpec::UTIME_OMIT, &time_spec(modified))?)
 }
 
 /// The new content of a file.
@@ -118,28 +169,11 @@ impl<'a> DirEntry<'a> {
 
     /// The metadata of this entry. `None` if the entry or its directory is missing.
     pub(in crate::kind) fn look(&self) -> io::Result<Option<EntryInfo>> {
-        let found = match fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW) {
-            Ok(found) => found,
-            Err(Errno::ENOENT | Errno::ENOTDIR) => return Ok(None),
-            Err(error) => return Err(error.into()),
-        };
-        let sort = match SFlag::from_bits_truncate(found.st_mode) & SFlag::S_IFMT {
-            SFlag::S_IFREG => EntryKind::File,
-            SFlag::S_IFDIR => EntryKind::Directory,
-            SFlag::S_IFLNK => EntryKind::Link,
-            _ => EntryKind::Special,
-        };
-        let attributes =
-            Attributes { uid: found.st_uid, gid: found.st_gid, mode: found.st_mode & MODE_MASK };
-        let bytes = found.st_size.try_into().unwrap_or_default();
-        let identity = (found.st_dev, found.st_ino);
-        Ok(Some(EntryInfo {
-            sort,
-            attributes,
-            bytes,
-            identity,
-            has_other_names: found.st_nlink > 1,
-        }))
+        match fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+            Ok(found) => Ok(Some(EntryInfo::of(&found))),
+            Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(None),
+            Err(error) => Err(error.into()),
+        }
     }
 
     /// Opens this entry for reading. Does not block even if another program has just replaced the
@@ -287,6 +321,17 @@ impl<'a> DirEntry<'a> {
         }
         finish(&file, rights, first)?;
         Ok((temporary.map_or_else(|| Temporary::of(self.dir, &file), Ok)?, file))
+    }
+
+    /// Replaces this entry with a temporary file in its directory, whose content is on the disk.
+    pub(super) fn put_synced(&self, temporary: PathBuf) -> io::Result<()> {
+        Temporary::of_batch(self.dir, temporary).put(self.name)
+    }
+
+    /// Sets [`EntryInfo::modified`]. For a link, this affects the link itself.
+    pub(super) fn set_time(&self, modified: i64) -> io::Result<()> {
+        let flags = UtimensatFlags::NoFollowSymlink;
+        Ok(utimensat(self.dir, self.name, &TimeSpec::UTIME_OMIT, &time_spec(modified), flags)?)
     }
 
     /// Replaces this entry with a symbolic link. The entry must not be a directory.

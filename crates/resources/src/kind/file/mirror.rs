@@ -15,6 +15,7 @@ use super::super::MoveAnnouncer;
 use super::super::Preview;
 use super::super::directory::missing;
 use super::super::replaced::{OldFile, read_content};
+use super::archive::Neighbour;
 use super::entry::{DirEntry, EntryInfo, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
 use super::plan::{Ids, Rights};
@@ -75,11 +76,12 @@ impl Mirror<'_> {
     pub(super) fn run(mut self, job: &Job<'_>) -> Result<String, Trouble> {
         let nothing = BTreeMap::new();
         self.refuse()?;
-        let others = if self.purge || self.force {
+        let mut others = if self.purge || self.force {
             managed_below(self.path, job.managed.paths())
         } else {
             lexically_below(self.path, job.managed.paths())
         };
+        others.extend(self.paths_of_archives(job));
         // A file here may belong to an export that has not arrived yet. So skip the purge while
         // exports are missing. Once all exports have arrived, the agent runs this resource again.
         let purge = self.purge && job.managed.is_whole();
@@ -155,6 +157,30 @@ impl Mirror<'_> {
         }
         put_batch(self.path, batch, job)?;
         Ok(tree::describe(&steps))
+    }
+
+    /// The relative paths that belong to archives, by the rule in [`super::overrides`].
+    fn paths_of_archives(&self, job: &Job<'_>) -> Vec<PathBuf> {
+        let copies =
+            |path: &Path| self.source.as_ref().is_some_and(|it| it.wants.contains_key(path));
+        let counts = |directory: &Path| match directory.strip_prefix(self.path) {
+            _ if directory == self.path => self.purge,
+            Ok(below) => copies(below),
+            Err(_) => self.path.starts_with(directory) && self.purge && self.source.is_none(),
+        };
+
+        let mut paths = Vec::new();
+        for archive in Neighbour::load(job.in_graph, job.state_dir, &|_, path| counts(path)) {
+            let is_closer = !self.path.starts_with(archive.directory());
+            for path in archive.paths() {
+                if let Ok(below) = path.strip_prefix(self.path)
+                    && (is_closer || !copies(below))
+                {
+                    paths.push(below.to_owned());
+                }
+            }
+        }
+        paths
     }
 
     /// Fails if the source and the managed directory overlap, which means that one is inside the

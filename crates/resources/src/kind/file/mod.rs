@@ -94,8 +94,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "template",
         ty: FieldType::Str,
-        doc: "a file whose text becomes the content, with `{{ me.host }}` and `{{ me.labels.NAME \
-              }}` filled in",
+        doc: "a template whose result becomes the content; in a site, it is Jinja",
     },
     FieldDef {
         name: "fragments",

@@ -1,14 +1,24 @@
 //! Says what other resources declare inside a tree, so that the tree leaves that to them.
+//!
+//! For each file, the resource whose own path is closest to it decides what that resource declares.
+//! A `file` wins against an archive in the same directory.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use super::archive::Neighbour;
 use super::fields::sets_tree_rights;
 use super::plan::Rights;
 use crate::kind::InGraph;
-use crate::kind::fields::text;
+use crate::kind::fields::{flag, text};
 use crate::kind::ledger::removes;
+use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
+
+/// Whether one of two directories is the other, or lies in it.
+pub(super) fn overlap(one: &Path, other: &Path) -> bool {
+    one.starts_with(other) || other.starts_with(one)
+}
 
 /// What the other resources decide about one path.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +33,17 @@ pub(super) struct Decided {
 }
 
 impl Decided {
+    /// What the fields `owner`, `group` and `mode` decide.
+    pub(super) fn of_rights(fields: &Fields) -> Self {
+        let has = |name| text(fields, name).is_some();
+        Decided {
+            owner: has("owner"),
+            group: has("group"),
+            mode: has("mode"),
+            ..Decided::default()
+        }
+    }
+
     fn of_file(fields: &Fields) -> Self {
         let has = |name| text(fields, name).is_some();
         let has_content = ["content", "source", "template", "fragments", "url"]
@@ -46,6 +67,12 @@ impl Decided {
         self.edited |= other.edited;
     }
 
+    fn yield_to(&mut self, closer: Decided) {
+        self.owner &= !closer.owner;
+        self.group &= !closer.group;
+        self.mode &= !closer.mode;
+    }
+
     /// The rights that are left to the tree.
     pub(super) fn rest_of(self, mut rights: Rights) -> Rights {
         rights.ids.uid.take_if(|_| self.owner);
@@ -55,49 +82,112 @@ impl Decided {
     }
 }
 
-/// The decisions of other resources, by their absolute paths.
+/// A directory that another resource copies. It decides only the paths that its source has.
+#[derive(Debug)]
+struct CopiedDirectory {
+    path: PathBuf,
+    source: PathBuf,
+    decided: Decided,
+}
+
+impl CopiedDirectory {
+    fn of(path: &Path, id: &ResourceId, fields: &Fields) -> Option<Self> {
+        let source = text(fields, "source").filter(|source| source.ends_with('/'))?;
+        let is_copy = id.kind() == "file" && !flag(fields, "symlink") && !removes(fields);
+        is_copy.then(|| CopiedDirectory {
+            path: path.to_owned(),
+            source: source.into(),
+            decided: Decided::of_file(fields),
+        })
+    }
+
+    fn at(&self, path: &Path) -> Option<Decided> {
+        let original = self.source.join(path.strip_prefix(&self.path).ok()?);
+        Some(Decided { content: !original.symlink_metadata().ok()?.is_dir(), ..self.decided })
+    }
+}
+
+/// The decisions of other resources, by their absolute paths. Finding them takes a time that grows
+/// with the graph.
 #[derive(Debug, Default)]
 pub(super) struct Overrides {
     paths: BTreeMap<PathBuf, Decided>,
     /// The decisions that also hold for everything below their path.
     trees: BTreeMap<PathBuf, Decided>,
+    copies: Vec<CopiedDirectory>,
+    archives: Vec<Neighbour>,
 }
 
 impl Overrides {
-    /// Looks at the resources whose path `counts`. The work grows with the graph.
-    pub(super) fn of(in_graph: &InGraph, counts: impl Fn(&Path) -> bool) -> Self {
-        let mut all = Overrides::default();
+    /// Looks at the resources below a tree that only sets owners and modes.
+    pub(super) fn below(in_graph: &InGraph, directory: &Path, state_dir: &Path) -> Self {
+        let is_below = |path: &Path| path.starts_with(directory) && path != directory;
+        let archives = Neighbour::load(in_graph, state_dir, &|_, path| is_below(path));
+        let mut all = Overrides { archives, ..Overrides::default() };
         in_graph.graph.each_path(&mut |path, id, fields| {
-            if id == in_graph.id() || !counts(path) {
-                return;
-            }
-            let decided = match id.kind() {
-                "file" => Decided::of_file(fields),
-                "line" | "setting" => Decided { edited: true, ..Decided::default() },
-                _ => return,
-            };
-
-            all.paths.entry(path.to_owned()).or_default().add(decided);
-            if decided.content || (!decided.edited && sets_tree_rights(fields)) {
-                all.trees.entry(path.to_owned()).or_default().add(decided);
+            if is_below(path) {
+                all.add(path, id, fields);
             }
         });
         all
     }
 
-    /// Looks at the resources above, at and below a directory. A link or a copy that leads to the
-    /// directory decides nothing in it.
-    pub(super) fn around(in_graph: &InGraph, directory: &Path) -> Self {
-        let mut all =
-            Overrides::of(in_graph, |it| it.starts_with(directory) || directory.starts_with(it));
+    /// Looks at the resources above, at and below the directory of an archive that `declares` these
+    /// rights. A link or a copy that leads to the directory decides nothing in it.
+    pub(super) fn around(in_graph: &InGraph, directory: &Path, declares: Decided) -> Self {
+        let mut all = Overrides::default();
+        in_graph.graph.each_path(&mut |path, id, fields| {
+            if !overlap(path, directory) {
+                return;
+            }
+            // With `purge`, a copy takes the place of a whole directory of the archive.
+            let merges =
+                path == directory || (path.starts_with(directory) && !flag(fields, "purge"));
+            match CopiedDirectory::of(path, id, fields) {
+                Some(copy) if merges => all.copies.push(copy),
+                _ => all.add(path, id, fields),
+            }
+        });
+
         all.trees.retain(|path, decided| !(decided.content && directory.starts_with(path)));
+        for (_, outer) in all.trees.iter_mut().filter(|(path, _)| !path.starts_with(directory)) {
+            outer.yield_to(declares);
+        }
         all
     }
 
+    fn add(&mut self, path: &Path, id: &ResourceId, fields: &Fields) {
+        let decided = match id.kind() {
+            "file" => Decided::of_file(fields),
+            "line" | "setting" => Decided { edited: true, ..Decided::default() },
+            _ => return,
+        };
+
+        self.paths.entry(path.to_owned()).or_default().add(decided);
+        if decided.content || (!decided.edited && sets_tree_rights(fields)) {
+            self.trees.entry(path.to_owned()).or_default().add(decided);
+        }
+    }
+
+    /// What the trees at and above a path decide.
+    pub(super) fn of_trees(&self, path: &Path) -> Decided {
+        let mut decided = Decided::default();
+        if !self.trees.is_empty() {
+            for tree in path.ancestors().filter_map(|above| self.trees.get(above)) {
+                decided.add(*tree);
+            }
+        }
+        decided
+    }
+
     pub(super) fn at(&self, path: &Path) -> Decided {
-        let mut decided = self.paths.get(path).copied().unwrap_or_default();
-        for tree in path.ancestors().filter_map(|above| self.trees.get(above)) {
-            decided.add(*tree);
+        let mut decided = self.of_trees(path);
+        decided.add(self.paths.get(path).copied().unwrap_or_default());
+        for by_copy in self.copies.iter().filter_map(|copy| copy.at(path)) {
+            decided.add(by_copy);
+        }
+        for archive in self.archives.iter().filter(|archive| archive.manages(path)) {
+            decided.add(archive.declares);
         }
         decided
     }

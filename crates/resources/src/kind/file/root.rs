@@ -156,6 +156,15 @@ impl Root {
     }
 
     fn descend(&self, path: &Path) -> io::Result<OwnedFd> {
+        // One call usually does it. If it fails, the walk finds the cause.
+        let resolve = ResolveFlag::RESOLVE_BENEATH | ResolveFlag::RESOLVE_NO_SYMLINKS;
+        let how = OpenHow::new().flags(passage()).resolve(resolve);
+        if !self.stay
+            && let Ok(handle) = openat2(&self.top, path, how)
+        {
+            return Ok(handle);
+        }
+
         let mut here: Option<OwnedFd> = None;
         let mut rest = path;
         if let Some((last, handle)) = &self.last

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use async_trait::async_trait;
 
+use super::archive::ALL_PATHS;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
 use super::snapshot::{DIRECTORY, MISSING, Snapshot};
@@ -17,10 +18,12 @@ use crate::kind::atomic_write::{explain, reason};
 use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::fields::{flag, text};
 use crate::kind::ledger::{
-    self, Claim, DELETE, Effect, Entry, Fate, Job, Ledger, Notes, PUT_BACK, Part, Patience,
-    Profile, Room, Undo, digest,
+    self, Claim, DELETE, Effect, Entry, Fate, Job, Ledger, Newcomer, Notes, PUT_BACK, Part,
+    Patience, Profile, Room, Undo, digest,
 };
-use crate::kind::{Recorder, VALIDATE, edit};
+use crate::kind::pkg::keys::is_source_list;
+use crate::kind::pkg::repository;
+use crate::kind::{ARCHIVE, Recorder, VALIDATE, edit};
 use quorate_base::disk::RECORDS;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -38,6 +41,15 @@ const JOBS: [&str; 7] = [
     "/etc/crontab",
     "/var/spool/cron",
 ];
+
+fn is_job(path: &Path) -> bool {
+    JOBS.iter().any(|jobs| path.starts_with(jobs))
+}
+
+/// Whether the undo of this path may end an access or a job, and so does not wait for the site.
+pub(super) fn is_urgent(path: &Path) -> bool {
+    access::depends_on(path) || is_job(path)
+}
 
 /// What a run is about to do with a path.
 pub(super) struct Intent<'a> {
@@ -200,34 +212,52 @@ impl Undo for Files {
         }
         let mut profile = if access::depends_on(path) {
             Profile::ending_access()
-        } else if JOBS.iter().any(|jobs| path.starts_with(jobs)) {
+        } else if is_job(path) {
             Profile::waiting_for(Patience::Successor)
         } else {
             Profile::waiting_for(Patience::Site)
         };
         // A new mount would hide the file.
-        profile.occupies = path.ancestors().skip(1).map(|it| Room::Below(it.to_owned())).collect();
+        profile.occupies.extend(path.parent().map(|it| Room::Below(it.to_owned())));
+        if is_source_list(path) {
+            profile.occupies.push(Room::Sources);
+        }
         profile
     }
 
-    async fn undo(&self, job: &Job) -> Result<Effect, String> {
-        job.blocking(|job| {
-            let path = Path::new(&job.entry.claim.object);
-            let undo = match &job.entry.claim.aspect {
-                Part::Existence => undo_creation,
-                Part::Content => undo_content,
-                Part::Field(_) => tree::put_back,
-                _ => undo_attribute,
-            };
-            edit::alone(path, || undo(path, job)).or_else(|error| match error.kind() {
-                _ if missing(&error) => Ok(Effect::kept("its directory is gone")),
-                io::ErrorKind::DirectoryNotEmpty => Ok(Effect::kept("not empty")),
-                io::ErrorKind::ResourceBusy => Ok(Effect::kept("it is a mount point")),
-                _ => Err(explain(path, &error)),
-            })
-        })
-        .await
+    fn wants(&self, id: &ResourceId, fields: &Fields) -> Vec<Room> {
+        let path = super::path::declared_path(id.name(), fields);
+        let is_source = is_source_list(Path::new(&*path)) && !ledger::removes(fields);
+        if is_source { vec![Room::Sources] } else { Vec::new() }
     }
+
+    async fn is_in_the_way(&self, job: &Job, new: &Newcomer, has_failed: bool) -> bool {
+        repository::is_in_the_way(job, new, has_failed).await
+    }
+
+    async fn undo(&self, job: &Job) -> Result<Effect, String> {
+        job.blocking(undo_part).await
+    }
+
+    fn blocking(&self) -> Option<ledger::BlockingUndo> {
+        Some(undo_part)
+    }
+}
+
+fn undo_part(job: &Job) -> Result<Effect, String> {
+    let path = Path::new(&job.entry.claim.object);
+    let undo = match &job.entry.claim.aspect {
+        Part::Existence => undo_creation,
+        Part::Content => undo_content,
+        Part::Field(_) => tree::put_back,
+        _ => undo_attribute,
+    };
+    edit::alone(path, || undo(path, job)).or_else(|error| match error.kind() {
+        _ if missing(&error) => Ok(Effect::kept("its directory is gone")),
+        io::ErrorKind::DirectoryNotEmpty => Ok(Effect::kept("not empty")),
+        io::ErrorKind::ResourceBusy => Ok(Effect::kept("it is a mount point")),
+        _ => Err(explain(path, &error)),
+    })
 }
 
 fn stage(path: &Path, new: Option<&str>, job: &Job) -> io::Result<()> {
@@ -246,13 +276,18 @@ fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
     let (now, _) = Snapshot::of(path.into())?;
     // In a dry run, the earlier undos have not emptied the directory or the file.
     let is_leaving = |it: std::fs::DirEntry| job.needs.is_leaving(&it.path().to_string_lossy());
+    let loses_archive = |it: &Path| job.needs.is_leaving(&it.join(ALL_PATHS).to_string_lossy());
+    let is_unpacked = job.entry.owner.id().kind() == ARCHIVE;
     match &now {
         Snapshot::Missing => return Ok(Effect::Nothing),
         Snapshot::Directory { empty: true, .. } if written.is_empty() => {}
         Snapshot::Directory { .. }
             if !job.cx.apply && path.read_dir()?.flatten().all(is_leaving) => {}
+        Snapshot::Directory { .. } if !job.cx.apply && path.ancestors().any(loses_archive) => {
+            return Ok(Effect::Undone(["delete the directory if it is empty", ""]));
+        }
         Snapshot::Directory { empty: false, .. } => return Ok(Effect::kept("not empty")),
-        Snapshot::File { sha256, .. } if *sha256 == digest("") => {}
+        Snapshot::File { sha256, .. } if *sha256 == digest("") && !is_unpacked => {}
         _ if written.contains(&now.token()) => {}
         _ if !written.is_empty() => return Ok(Effect::changed_by_others()),
         _ if !job.cx.apply && job.entry.owner.id().kind() != KIND => {

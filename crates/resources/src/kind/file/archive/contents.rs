@@ -1,90 +1,25 @@
 //! Lists what an archive would put into its directory, and refuses all that could leave it.
 
-use std::collections::{BTreeMap, HashMap};
-use std::fmt::Display;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, BufRead};
+use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
+use super::error::{ArchiveError, Flaw};
 use super::formats::{ArchiveReader, ENTRIES_MAX, RawEntry, RawForm};
-use crate::kind::atomic_write::reason;
-use crate::kind::file::snapshot::{DIRECTORY, digest_of, link_token};
+use super::item::{Item, Token};
+use super::patterns::Patterns;
+use super::spool::Spool;
 use quorate_base::disk::TEMPORARY;
-use quorate_base::ident::shown;
-use quorate_template::matching::Globs;
 
 /// The longest path in an archive, and the longest part of one, in bytes.
 const PATH_BYTES_MAX: usize = 1024;
 const NAME_BYTES_MAX: usize = 255;
-
-/// Why an archive cannot be unpacked.
-#[derive(Debug, Error)]
-pub(super) enum ArchiveError {
-    #[error("it is not a tar or zip archive; check `source` or `url`")]
-    UnknownFormat,
-    #[error("it is compressed with {0}; use a release in gzip, xz or zip")]
-    Compression(String),
-    #[error("it is encrypted; use an archive without a password")]
-    Encrypted,
-    #[error("it is damaged: {0}")]
-    Damaged(String),
-    #[error("it has more than {ENTRIES_MAX} entries; split it")]
-    TooMany,
-    #[error("its content is larger than `max_mb`; raise that limit if you trust the archive")]
-    TooLarge,
-    #[error("no entry is left; check `strip_components`, `include` and `exclude`")]
-    NothingSelected,
-    #[error("its entry {} {flaw}", shown(name))]
-    Entry { name: String, flaw: Flaw },
-    #[error("it has the digest {0}; check `source` and `sha256`")]
-    Digest(String),
-    #[error("it has changed while the agent was reading it")]
-    Changed,
-    #[error(
-        "{} is in the way, and it or something in it does not come from the archive; move it",
-        shown(&.0.to_string_lossy())
-    )]
-    InTheWay(PathBuf),
-    /// Another resource may still bring what is missing.
-    #[error("{0}")]
-    Lacking(String),
-    #[error("{}: {}", shown(&path.to_string_lossy()), reason(error))]
-    Access { path: PathBuf, error: io::Error },
-    #[error("{}", reason(.0))]
-    Io(#[from] io::Error),
-}
-
-impl ArchiveError {
-    /// The message of a library can quote the archive.
-    pub(super) fn damaged(cause: impl Display) -> Self {
-        ArchiveError::Damaged(shown(&cause.to_string()))
-    }
-
-    pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> Self {
-        move |error| ArchiveError::Access { path: path.to_owned(), error }
-    }
-}
-
-/// What is wrong with an entry.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub(super) enum Flaw {
-    #[error("would be outside the directory")]
-    Outside,
-    #[error("is a link that may lead outside the directory; `exclude` it")]
-    LinkOutside,
-    #[error("has a name that is too long, reserved, or not UTF-8")]
-    Name,
-    #[error("is a device or a pipe; `exclude` it")]
-    Special,
-    #[error("is a hard link to a file that the archive lacks")]
-    LoneHardLink,
-    #[error("is below a file or a link")]
-    BelowFile,
-}
 
 /// Which entries of an archive are unpacked.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -94,128 +29,156 @@ pub(super) struct Selection {
     pub(super) exclude: Vec<String>,
 }
 
-/// What belongs at one path.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Item {
-    /// `entry` is the number of the entry with the content. A hard link becomes a copy.
-    File {
-        sha256: String,
-        bytes: u64,
-        mode: u32,
-        entry: usize,
-    },
-    Directory {
-        mode: u32,
-    },
-    Link {
-        target: PathBuf,
-    },
-}
-
-impl Item {
-    /// Identifies the type and the content, as the ledger does.
-    pub(super) fn token(&self) -> String {
-        match self {
-            Item::File { sha256, .. } => sha256.clone(),
-            Item::Directory { .. } => DIRECTORY.to_owned(),
-            Item::Link { target } => link_token(target.as_os_str()),
-        }
-    }
-
-    pub(super) fn is_directory(&self) -> bool {
-        matches!(self, Item::Directory { .. })
-    }
+#[derive(Clone)]
+pub(super) struct Listed {
+    pub(super) item: Item,
+    /// In nanoseconds since 1970.
+    pub(super) modified: Option<i64>,
 }
 
 /// The items by their relative paths. A directory comes before its content.
-pub(super) type Items = BTreeMap<PathBuf, Item>;
+pub(super) type Listing = BTreeMap<PathBuf, Listed>;
+
+pub(super) struct Contents {
+    pub(super) listing: Listing,
+    /// `None` if the disk had no room for it.
+    pub(super) spool: Option<Spool>,
+    pub(super) warnings: Vec<String>,
+}
 
 /// Reads a whole archive. Of two entries with one name, the later one counts, as with tar.
-pub(super) fn list(
-    file: &File,
-    selection: &Selection,
-    bytes_max: u64,
-    cancel: &CancellationToken,
-) -> Result<Items, ArchiveError> {
-    let include = Globs::new(&selection.include).map_err(io::Error::other)?;
-    let exclude = Globs::new(&selection.exclude).map_err(io::Error::other)?;
-    let is_selected = |path: &Path| {
-        let matches =
-            |globs: &Globs| path.ancestors().any(|it| globs.matches(&it.to_string_lossy()));
-        path.file_name().is_some()
-            && (selection.include.is_empty() || matches(&include))
-            && !matches(&exclude)
-    };
+pub(super) struct Lister<'a> {
+    selection: &'a Selection,
+    include: Patterns<'a>,
+    exclude: Patterns<'a>,
+    /// Whether links must stay in the directory too. Other resources trust the agent's links.
+    confines_links: bool,
+    spool: Option<Spool>,
+    listing: Listing,
+    /// The files that are left out, by their names in the archive. A hard link may need them.
+    unselected: HashMap<PathBuf, Item>,
+}
 
-    let mut items = Items::new();
-    let mut files = HashMap::new();
-    ArchiveReader::new(bytes_max, cancel).each_entry(file, &mut |entry, content| {
+impl<'a> Lister<'a> {
+    pub(super) fn new(
+        selection: &'a Selection,
+        confines_links: bool,
+        spool: Option<Spool>,
+    ) -> io::Result<Self> {
+        Ok(Lister {
+            selection,
+            include: Patterns::new("include", &selection.include)?,
+            exclude: Patterns::new("exclude", &selection.exclude)?,
+            confines_links,
+            spool,
+            listing: Listing::new(),
+            unselected: HashMap::new(),
+        })
+    }
+
+    pub(super) fn list(
+        mut self,
+        file: &File,
+        bytes_max: u64,
+        cancel: &CancellationToken,
+    ) -> Result<Contents, ArchiveError> {
+        let reader = ArchiveReader::new(bytes_max, cancel);
+        reader.each_entry(file, &mut |entry, content| self.add(&entry, content))?;
+        add_directories(&mut self.listing)?;
+
+        let size = |it: &Listed| if let Item::File { bytes, .. } = it.item { bytes } else { 0 };
+        if self.listing.values().map(size).fold(0, u64::saturating_add) > bytes_max {
+            return Err(ArchiveError::TooLarge);
+        }
+        if self.listing.is_empty() {
+            return Err(ArchiveError::NothingSelected);
+        }
+
+        let warnings = self.include.warning().into_iter().chain(self.exclude.warning()).collect();
+        Ok(Contents { listing: self.listing, spool: self.spool, warnings })
+    }
+
+    fn add(&mut self, entry: &RawEntry, content: &mut dyn BufRead) -> Result<(), ArchiveError> {
         let flawed =
             |flaw| ArchiveError::Entry { name: String::from_utf8_lossy(&entry.name).into(), flaw };
-        let name = inner_path(&entry.name).map_err(flawed)?;
-        if let RawForm::File = entry.form {
-            files.insert(name.clone(), file_item(&entry, content).map_err(ArchiveError::damaged)?);
+        let path = inner_path(&entry.name, self.selection.strip).map_err(flawed)?;
+        if !self.selects(&path) {
+            if let RawForm::File = entry.form {
+                let name = inner_path(&entry.name, 0).map_err(flawed)?;
+                self.unselected.insert(name, file_item(entry, content, &mut None)?);
+            }
+            return Ok(());
         }
 
-        // For tar, a leading `./` is a component too.
-        let dots = entry.name.split(|byte| *byte == b'/').take_while(|part| *part == b".").count();
-        let path = PathBuf::from_iter(name.iter().skip(selection.strip.saturating_sub(dots)));
-        if is_selected(&path) {
-            let item = item_of(&entry, &path, &files).map_err(flawed)?;
-            items.insert(path, item);
-        }
+        let item = match &entry.form {
+            RawForm::File => file_item(entry, content, &mut self.spool)?,
+            RawForm::HardLink(name) => self.linked_item(name).map_err(flawed)?,
+            RawForm::Directory => Item::Directory { mode: (entry.mode & 0o1777) | 0o700 },
+            RawForm::Link(target) => {
+                let target = as_path(target).map_err(flawed)?;
+                if self.confines_links && !stays_inside(&path, target) {
+                    return Err(flawed(Flaw::LinkOutside));
+                }
+                Item::Link { target: target.to_owned() }
+            }
+            RawForm::Special => return Err(flawed(Flaw::Special)),
+        };
+        self.listing.insert(path, Listed { item, modified: entry.modified });
         Ok(())
-    })?;
+    }
 
-    add_directories(&mut items)?;
-    let size = |item: &Item| if let Item::File { bytes, .. } = item { *bytes } else { 0 };
-    if items.values().map(size).fold(0, u64::saturating_add) > bytes_max {
-        return Err(ArchiveError::TooLarge);
+    fn selects(&mut self, path: &Path) -> bool {
+        if path.as_os_str().is_empty() {
+            return false;
+        }
+        let is_included = self.selection.include.is_empty() || self.include.cover(path);
+        !self.exclude.cover(path) && is_included
     }
-    if items.is_empty() {
-        return Err(ArchiveError::NothingSelected);
+
+    /// The earlier file that a hard link names.
+    fn linked_item(&self, name: &[u8]) -> Result<Item, Flaw> {
+        let selected = self.listing.get(&inner_path(name, self.selection.strip)?);
+        let item = self.unselected.get(&inner_path(name, 0)?).or(selected.map(|it| &it.item));
+        item.filter(|item| matches!(item, Item::File { .. })).cloned().ok_or(Flaw::LoneHardLink)
     }
-    Ok(items)
 }
 
-/// The set-ID bits of an archive are dropped.
-fn file_item(entry: &RawEntry, content: &mut dyn Read) -> io::Result<Item> {
-    let mut counted = content.take(u64::MAX);
-    let sha256 = digest_of(&mut counted)?;
-    let bytes = u64::MAX - counted.limit();
-    Ok(Item::File { sha256, bytes, mode: entry.mode & 0o777, entry: entry.number })
-}
-
-/// `files` has all files so far, by their names in the archive.
-fn item_of(entry: &RawEntry, path: &Path, files: &HashMap<PathBuf, Item>) -> Result<Item, Flaw> {
-    let file = |name| files.get(&inner_path(name)?).cloned().ok_or(Flaw::LoneHardLink);
-    match &entry.form {
-        RawForm::File => file(&entry.name),
-        RawForm::HardLink(name) => file(name),
-        RawForm::Directory => Ok(Item::Directory { mode: (entry.mode & 0o1777) | 0o700 }),
-        RawForm::Link(target) => Ok(Item::Link { target: inner_target(path, target)? }),
-        RawForm::Special => Err(Flaw::Special),
-    }
+/// The set-ID bits of an archive are dropped, and so is a spool that fails.
+fn file_item(
+    entry: &RawEntry,
+    content: &mut dyn BufRead,
+    spool: &mut Option<Spool>,
+) -> Result<Item, ArchiveError> {
+    let mut bytes = 0;
+    let token = Token::of_content(content, &mut |chunk| {
+        bytes += chunk.len() as u64;
+        spool.take_if(|spool| spool.append(entry.number, chunk).is_err());
+    });
+    let token = token.map_err(ArchiveError::damaged)?;
+    Ok(Item::File { token, bytes, mode: entry.mode & 0o777, entry: entry.number })
 }
 
 fn as_path(bytes: &[u8]) -> Result<&Path, Flaw> {
-    let text = str::from_utf8(bytes).map_err(|_| Flaw::Name)?;
-    let is_bad = |name: &str| name.len() > NAME_BYTES_MAX || name.starts_with(TEMPORARY);
-    if text.is_empty()
-        || text.len() > PATH_BYTES_MAX
-        || text.contains('\0')
-        || text.split('/').any(is_bad)
+    let is_bad =
+        |name: &[u8]| name.len() > NAME_BYTES_MAX || name.starts_with(TEMPORARY.as_bytes());
+    if bytes.is_empty()
+        || bytes.len() > PATH_BYTES_MAX
+        || bytes.contains(&0)
+        || bytes.split(|byte| *byte == b'/').any(is_bad)
     {
         return Err(Flaw::Name);
     }
-    Ok(Path::new(text))
+    Ok(Path::new(OsStr::from_bytes(bytes)))
 }
 
-fn inner_path(name: &[u8]) -> Result<PathBuf, Flaw> {
-    let mut path = PathBuf::new();
+/// The path of an entry without its first components. For tar, a leading `./` is one too.
+fn inner_path(name: &[u8], strip: usize) -> Result<PathBuf, Flaw> {
+    let dots = name.split(|byte| *byte == b'/').take_while(|part| *part == b".").count();
+    let mut to_strip = strip.saturating_sub(dots);
+    let mut path = PathBuf::with_capacity(name.len());
     for part in as_path(name)?.components() {
         match part {
+            Component::Normal(_) if to_strip > 0 => to_strip -= 1,
             Component::Normal(name) => path.push(name),
             Component::CurDir => {}
             _ => return Err(Flaw::Outside),
@@ -224,37 +187,47 @@ fn inner_path(name: &[u8]) -> Result<PathBuf, Flaw> {
     Ok(path)
 }
 
-/// Checks the target of a link. A `..` after a name is refused, because that may be a link too.
-fn inner_target(link: &Path, target: &[u8]) -> Result<PathBuf, Flaw> {
-    let target = as_path(target)?;
+/// Checks the target of a link. A `..` after a name fails, because that name may be a link too.
+fn stays_inside(link: &Path, target: &Path) -> bool {
     let mut levels_above = link.iter().count() - 1;
     for part in target.components() {
         match part {
             Component::CurDir => {}
             Component::Normal(_) => levels_above = 0,
             Component::ParentDir if levels_above > 0 => levels_above -= 1,
-            _ => return Err(Flaw::LinkOutside),
+            _ => return false,
         }
     }
-    Ok(target.to_owned())
+    true
 }
 
 /// Adds the directories for which the archive has no entries.
-fn add_directories(items: &mut Items) -> Result<(), ArchiveError> {
-    for path in Vec::from_iter(items.keys().cloned()) {
-        for above in path.ancestors().skip(1).filter(|above| above.file_name().is_some()) {
-            match items.get(above) {
-                None => items.insert(above.to_owned(), Item::Directory { mode: 0o755 }),
-                Some(Item::Directory { .. }) => break,
-                Some(_) => {
-                    let name = path.display().to_string();
-                    return Err(ArchiveError::Entry { name, flaw: Flaw::BelowFile });
-                }
-            };
+pub(super) fn add_directories(listing: &mut Listing) -> Result<(), ArchiveError> {
+    let mut implied = BTreeSet::new();
+    let mut last_parent = None;
+    for path in listing.keys() {
+        if std::mem::replace(&mut last_parent, path.parent()) == path.parent() {
+            continue;
         }
-        if items.len() > ENTRIES_MAX {
+        for above in path.ancestors().skip(1).filter(|above| above.file_name().is_some()) {
+            if let Some(listed) = listing.get(above) {
+                if listed.item.is_directory() {
+                    break;
+                }
+                let name = path.display().to_string();
+                return Err(ArchiveError::Entry { name, flaw: Flaw::BelowFile });
+            }
+            if !implied.insert(above.to_owned()) {
+                break;
+            }
+        }
+        if listing.len() + implied.len() > ENTRIES_MAX {
             return Err(ArchiveError::TooMany);
         }
+    }
+
+    for path in implied {
+        listing.insert(path, Listed { item: Item::IMPLIED_DIRECTORY, modified: None });
     }
     Ok(())
 }

@@ -4,13 +4,18 @@ use std::cell::Cell;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read, Seek};
 
-use flate2::read::{DeflateDecoder, MultiGzDecoder};
+use bzip2::bufread::MultiBzDecoder;
+use flate2::bufread::{DeflateDecoder, MultiGzDecoder};
 use lzma_rust2::XzReader;
+use rawzip::time::{UtcDateTime, ZipDateTimeKind};
 use rawzip::{CompressionMethod, RECOMMENDED_BUFFER_SIZE, ZipArchive};
 use tar::EntryType;
 use tokio_util::sync::CancellationToken;
 
-use super::contents::ArchiveError;
+use super::error::ArchiveError;
+use super::item::BUFFER_BYTES;
+use super::zstd::ZstdReader;
+use crate::kind::file::entry::nanoseconds;
 use crate::kind::file::root::go_on;
 
 /// Each entry takes memory in every run, and each directory takes a watch.
@@ -29,6 +34,8 @@ pub(super) struct RawEntry {
     pub(super) name: Vec<u8>,
     pub(super) form: RawForm,
     pub(super) mode: u32,
+    /// In nanoseconds since 1970.
+    pub(super) modified: Option<i64>,
 }
 
 pub(super) enum RawForm {
@@ -40,7 +47,7 @@ pub(super) enum RawForm {
 }
 
 /// Gets each entry with its content.
-type Visitor<'v> = &'v mut dyn FnMut(RawEntry, &mut dyn Read) -> Result<(), ArchiveError>;
+type Visitor<'v> = &'v mut dyn FnMut(RawEntry, &mut dyn BufRead) -> Result<(), ArchiveError>;
 
 /// Reads an archive once, within its limits.
 pub(super) struct ArchiveReader<'a> {
@@ -79,20 +86,27 @@ impl<'a> ArchiveReader<'a> {
         visit: Visitor<'_>,
     ) -> Result<(), ArchiveError> {
         file.rewind()?;
-        let mut buffered = BufReader::new(file);
+        let mut buffered = BufReader::with_capacity(BUFFER_BYTES, file);
         let stream: Box<dyn Read> = match buffered.fill_buf()? {
             [b'P', b'K', 3, 4, ..] | [b'P', b'K', 5, 6, ..] => return self.read_zip(file, visit),
             [0x1f, 0x8b, ..] => Box::new(MultiGzDecoder::new(buffered)),
             [0xfd, b'7', b'z', b'X', b'Z', ..] => {
                 Box::new(XzReader::new_mem_limit(buffered, true, XZ_MEMORY_KIB_MAX))
             }
-            [b'B', b'Z', b'h', ..] => return Err(ArchiveError::Compression("bzip2".to_owned())),
-            [0x28, 0xb5, 0x2f, 0xfd, ..] => {
-                return Err(ArchiveError::Compression("zstd".to_owned()));
+            [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => Box::new(MultiBzDecoder::new(buffered)),
+            // The output of pzstd starts with a frame that readers skip.
+            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
+                Box::new(ZstdReader::new(buffered))
             }
             _ => Box::new(buffered),
         };
-        self.read_tar(Limited { from: stream, limits: self }, visit)
+
+        let from = Box::new(BufReader::with_capacity(BUFFER_BYTES, stream));
+        match self.read_tar(Limited { from, limits: self }, visit) {
+            // A zip archive may follow a script or a program that starts it.
+            Err(ArchiveError::UnknownFormat) if ends_as_zip(file)? => self.read_zip(file, visit),
+            result => result,
+        }
     }
 
     /// Counts an entry by the size that it claims, and holds it to that size.
@@ -133,7 +147,10 @@ impl<'a> ArchiveReader<'a> {
             };
             if let Some(form) = form {
                 let mode = entry.header().mode().map_err(ArchiveError::damaged)?;
-                visit(RawEntry { number, name, form, mode }, &mut entry)?;
+                let modified = tar_time(&mut entry);
+                let size = entry.size();
+                let raw = RawEntry { number, name, form, mode, modified };
+                visit(raw, &mut buffer_for(size, &mut entry))?;
             }
 
             io::copy(&mut entry, &mut io::sink()).map_err(ArchiveError::damaged)?;
@@ -161,9 +178,12 @@ impl<'a> ArchiveReader<'a> {
             }
 
             let entry = archive.get_entry(record.wayfinder()).map_err(ArchiveError::damaged)?;
+            let packed = buffer_for(record.compressed_size_hint(), entry.reader());
             let unpacked: Box<dyn Read> = match record.compression_method() {
-                CompressionMethod::STORE => Box::new(entry.reader()),
-                CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(entry.reader())),
+                CompressionMethod::STORE => Box::new(packed),
+                CompressionMethod::DEFLATE => Box::new(DeflateDecoder::new(packed)),
+                CompressionMethod::BZIP2 => Box::new(MultiBzDecoder::new(packed)),
+                CompressionMethod::ZSTD => Box::new(ZstdReader::new(packed)),
                 other => return Err(ArchiveError::Compression(other.to_string())),
             };
             let mut content =
@@ -182,10 +202,51 @@ impl<'a> ArchiveReader<'a> {
                 RawForm::File
             };
             let mode = zip_mode(record.mode().permissions(), &form);
-            visit(RawEntry { number, name, form, mode }, &mut content)?;
+            let modified = zip_time(&record.last_modified());
+            let raw = RawEntry { number, name, form, mode, modified };
+            visit(raw, &mut buffer_for(record.uncompressed_size_hint(), content))?;
         }
         Ok(())
     }
+}
+
+/// Most entries are small, and a large buffer would be cleared for each of them.
+fn buffer_for<R: Read>(size: u64, content: R) -> BufReader<R> {
+    BufReader::with_capacity(size.clamp(1, BUFFER_BYTES as u64) as usize, content)
+}
+
+fn ends_as_zip(file: &File) -> io::Result<bool> {
+    let mut buffer = vec![0; RECOMMENDED_BUFFER_SIZE];
+    Ok(ZipArchive::from_file(file.try_clone()?, &mut buffer).is_ok())
+}
+
+/// The header has whole seconds, and an extension may have the exact time.
+fn tar_time(entry: &mut tar::Entry<'_, Limited<'_>>) -> Option<i64> {
+    let seconds = entry.header().mtime().ok();
+    let mut extensions = entry.pax_extensions().ok().flatten().into_iter().flatten().flatten();
+    let exact = extensions.find(|extension| extension.key_bytes() == b"mtime");
+    let exact = exact.and_then(|extension| parse_seconds(extension.value().ok()?));
+    exact.or(seconds.map(|seconds| nanoseconds(seconds.cast_signed(), 0)))
+}
+
+/// Reads a number such as `1577836800.25`.
+fn parse_seconds(text: &str) -> Option<i64> {
+    let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
+    format!("{whole}{fraction:0<9.9}").parse().ok()
+}
+
+/// A time without a zone counts as UTC, so that it is the same on all hosts.
+fn zip_time(time: &ZipDateTimeKind) -> Option<i64> {
+    let utc = UtcDateTime::from_components(
+        time.year(),
+        time.month(),
+        time.day(),
+        time.hour(),
+        time.minute(),
+        time.second(),
+        0,
+    )?;
+    Some(nanoseconds(utc.to_unix(), time.nanosecond().into()))
 }
 
 /// Many programs store no mode in a zip archive, or one that lets all users write.

@@ -1,37 +1,59 @@
 //! The kind `archive`: keeps the content of a tar or zip archive in a directory.
 //!
-//! `formats` reads an archive, and `contents` checks all of its entries before anything changes.
-//! The `manifest` remembers them, so a run needs the archive only if it has to write a file. `plan`
-//! compares them with the directory, and `unpack` makes the changes.
+//! A run, in `unpack`, has these stages:
+//!
+//! 1. If the release is new, `origin` opens it, `formats` reads it, and `contents` checks all of
+//!    its entries. The `manifest` remembers them, so later runs need the archive only for a repair.
+//! 2. `survey` looks at each path, and `plan` decides. A path may belong to one of the
+//!    `neighbours`, to another resource, or to the application.
+//! 3. `recording` tells the ledger, and the manifest is saved. Only then does `write` change files.
+//!
+//! So at any moment, the stored manifest knows every content that the resource may have written.
+//! Anything else comes from others, and neither a new release nor the `undo` deletes it.
 
 mod contents;
+mod downloads;
+mod error;
 mod formats;
+mod item;
+mod links;
 mod manifest;
+mod neighbours;
+mod origin;
+mod patterns;
 mod plan;
+mod recording;
+mod spool;
+mod stored;
 mod survey;
 #[cfg(test)]
 mod tests;
+mod turn;
 mod undo;
 mod unpack;
+mod write;
+mod zstd;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 
 use async_trait::async_trait;
 
 use self::contents::Selection;
-use self::survey::Digests;
-use super::download::{Download, parse_digest};
+pub(super) use self::neighbours::Neighbour;
+use self::origin::Origin;
+pub(super) use self::recording::ALL_PATHS;
 use super::fields::check_mode;
 use super::mode::Mode;
+use super::overrides::Decided;
 use crate::kind::atomic_write::blocking;
-use crate::kind::fields::{Reader, mistake};
+use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource, Watch,
+    Context, FieldDef, FieldError, Hints, Kind, Outcome, PathFilter, Power, Relations, Resource,
+    Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
-use quorate_template::matching::Globs;
 
 /// The name of the kind.
 pub(crate) const ARCHIVE: &str = "archive";
@@ -41,11 +63,13 @@ const DEFAULT_MAX_MB: i64 = 4096;
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("path", "the directory; default: the resource's name"),
     FieldDef::text("source", "a local archive"),
-    FieldDef::text("url", "an archive to download; needs `sha256`"),
+    FieldDef::text("url", "an archive to download; needs `sha256` or `sha512`"),
     FieldDef::text("sha256", "the digest of the archive"),
+    FieldDef::text("sha512", "the digest of the archive, instead of `sha256`"),
     FieldDef::int("strip_components", "how many leading directories to drop"),
     FieldDef::list("include", "unpack only these stripped paths or patterns"),
     FieldDef::list("exclude", "stripped paths or patterns to leave out"),
+    FieldDef::list("once", "stripped paths or patterns to unpack once, and then leave alone"),
     FieldDef::text("owner", "user name or numeric id"),
     FieldDef::text("group", "group name or numeric id"),
     FieldDef::text("mode", "the mode of the files; default: the archive's"),
@@ -57,17 +81,11 @@ pub(in crate::kind) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["source"],
     sealable: &["url"],
-    flapping_cause: |_| Some("another program may be changing an unpacked file; `exclude` it"),
+    flapping_cause: |_| Some("another program may be changing an unpacked file; list it in `once`"),
+    warnings: patterns::warnings,
     undo: Some(&undo::Archives),
     ..Kind::new(ARCHIVE, Power::Powerful, FIELDS, build)
 };
-
-/// Where an archive comes from.
-#[derive(Debug)]
-enum Origin {
-    File { path: PathBuf, sha256: Option<String> },
-    Download(Download),
-}
 
 /// The declaration of an `archive` resource.
 #[derive(Debug)]
@@ -75,9 +93,12 @@ struct Declaration {
     path: PathBuf,
     origin: Origin,
     selection: Selection,
+    once: Vec<String>,
     owner: Option<String>,
     group: Option<String>,
     mode: Option<Mode>,
+    /// Which of the last three are set.
+    rights: Decided,
     bytes_max: u64,
 }
 
@@ -92,67 +113,37 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
 
     let selection = Selection {
         strip: reader.number("strip_components", 0..=100, "").unwrap_or(0) as usize,
-        include: read_patterns(&mut reader, "include"),
-        exclude: read_patterns(&mut reader, "exclude"),
+        include: patterns::read(&mut reader, "include"),
+        exclude: patterns::read(&mut reader, "exclude"),
     };
+    let once = patterns::read(&mut reader, "once");
     let max_mb = reader.number("max_mb", 1..=1 << 30, "").unwrap_or(DEFAULT_MAX_MB);
     let owner = reader.owned("owner");
     let group = reader.owned("group");
-    reader.at_most_one(&["source", "url"]);
-    let source = reader.absolute("source");
 
     let mut errors = reader.done(()).err().unwrap_or_default();
     let mode = check_mode(fields, "mode", &mut errors);
-    let origin = read_origin(fields, source, &mut errors);
+    let origin = Origin::read(fields, &mut errors);
     let Some(origin) = origin.filter(|_| errors.is_empty()) else { return Err(errors) };
 
     let bytes_max = max_mb.unsigned_abs() << 20;
-    let declared = Declaration { path, origin, selection, owner, group, mode, bytes_max };
-    Ok(Arc::new(Archive { declared: Arc::new(declared), digests: Arc::default() }))
-}
-
-fn read_origin(
-    fields: &Fields,
-    source: Option<PathBuf>,
-    errors: &mut Vec<FieldError>,
-) -> Option<Origin> {
-    let reader = Reader::new(fields);
-    let Some(path) = source else {
-        if reader.has("url") {
-            return Download::read(fields, errors).map(Origin::Download);
-        }
-        let message = "an `archive` resource needs `source` or `url`".to_owned();
-        errors.push(mistake("url", message, "name the archive to unpack"));
-        return None;
-    };
-
-    let sha256 = reader.text("sha256").map(parse_digest);
-    if sha256 == Some(None) {
-        let message = "`sha256` must have 64 hexadecimal digits".to_owned();
-        errors.push(mistake("sha256", message, "use the output of `sha256sum FILE`"));
-    }
-    Some(Origin::File { path, sha256: sha256.flatten() })
-}
-
-fn read_patterns(reader: &mut Reader<'_>, field: &'static str) -> Vec<String> {
-    let patterns = Vec::from_iter(reader.list(field).iter().flatten().map(|it| super::clean(it)));
-    if let Err(why) = Globs::new(&patterns) {
-        reader.refuse(field, format!("`{field}`: {why}"), "write a pattern such as `bin/*`");
-    }
-    patterns
+    let rights = Decided::of_rights(fields);
+    let declared =
+        Declaration { path, origin, selection, once, owner, group, mode, rights, bytes_max };
+    Ok(Arc::new(Archive { declared: Arc::new(declared), watched: PathFilter::default() }))
 }
 
 #[derive(Debug)]
 struct Archive {
     declared: Arc<Declaration>,
-    digests: Arc<Mutex<Digests>>,
+    watched: PathFilter,
 }
 
 impl Archive {
     fn source(&self) -> Option<&Path> {
         match &self.declared.origin {
             Origin::File { path, .. } => Some(path),
-            Origin::Download(_) => None,
+            Origin::Download { .. } => None,
         }
     }
 }
@@ -161,12 +152,18 @@ impl Archive {
 impl Resource for Archive {
     fn watches(&self) -> Vec<Watch> {
         let path = &self.declared.path;
-        let mut watches = vec![Watch::Tree(path.as_path().into())];
+        let watch = |path: PathBuf| Watch::PartOfTree(path.into(), self.watched.clone());
+        let mut watches = vec![watch(path.clone())];
         if path.is_symlink() {
-            watches.extend(crate::kind::led_to(path).pop().map(|real| Watch::Tree(real.into())));
+            watches.extend(crate::kind::led_to(path).pop().map(watch));
         }
         watches.extend(self.source().into_iter().flat_map(crate::kind::edit::watches));
         watches
+    }
+
+    /// The directory may become a link, and a rebuilt resource has another filter.
+    fn watches_vary(&self) -> bool {
+        true
     }
 
     fn hints(&self) -> Hints {
@@ -174,7 +171,7 @@ impl Resource for Archive {
     }
 
     fn writes_at(&self) -> Option<PathBuf> {
-        Some(self.declared.path.join("*"))
+        Some(self.declared.path.join(ALL_PATHS))
     }
 
     fn relations(&self) -> Option<Relations> {
@@ -192,12 +189,8 @@ impl Resource for Archive {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let declared = self.declared.clone();
-        let digests = self.digests.clone();
+        let watched = self.watched.clone();
         let cx = cx.clone();
-        blocking(move || {
-            let mut digests = digests.lock().unwrap_or_else(PoisonError::into_inner);
-            unpack::run(&declared, &mut digests, &cx)
-        })
-        .await
+        blocking(move || unpack::run(&declared, &watched, &cx)).await
     }
 }

@@ -1,101 +1,139 @@
 //! Looks at the paths of an archive in its directory. Only a file that has changed is read again.
 
-use std::collections::{BTreeMap, HashMap};
-use std::fs::File;
-use std::io;
-use std::os::unix::fs::MetadataExt;
-use std::path::{Path, PathBuf};
+use std::io::{self, BufReader};
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use tokio_util::sync::CancellationToken;
 
-use super::contents::{ArchiveError, Item};
-use super::manifest::Manifest;
-use crate::kind::file::entry::{EntryInfo, EntryKind};
+use super::error::ArchiveError;
+use super::item::{BUFFER_BYTES, Item, Token};
+use super::manifest::{Manifest, Record};
+use crate::kind::file::entry::{DirEntry, EntryInfo, EntryKind};
+use crate::kind::file::plan::Attributes;
 use crate::kind::file::root::{Root, go_on};
-use crate::kind::file::snapshot::{DIRECTORY, digest_of, link_token};
 use crate::kind::file::tree_rights::unless_gone;
 
 /// A younger file could change again without getting another time.
 const TIME_RESOLUTION: Duration = Duration::from_secs(2);
 
 /// What is at a path.
+#[derive(Clone, Copy)]
 pub(super) struct Found {
-    pub(super) info: EntryInfo,
-    /// See [`Item::token`]. Empty if no archive can have written it.
-    pub(super) token: String,
-    /// The number of entries, for a directory of an earlier archive.
+    pub(super) sort: EntryKind,
+    pub(super) attributes: Attributes,
+    pub(super) has_other_names: bool,
+    /// `None` unless a release has written this.
+    pub(super) token: Option<Token>,
+    /// The number of entries, for a directory that the release no longer has.
     pub(super) entries: usize,
 }
 
-pub(super) type Survey = BTreeMap<PathBuf, Found>;
+/// One element for each record of the manifest.
+pub(super) type Survey = Vec<Option<Found>>;
 
-/// The digests of the files that earlier runs have read.
-#[derive(Debug, Default)]
-pub(super) struct Digests(HashMap<PathBuf, KnownDigest>);
-
-#[derive(Debug)]
-struct KnownDigest {
-    inode: u64,
-    changed: SystemTime,
-    sha256: String,
+/// A number that changes with each write to the file. Unlike the time of the content, the time of
+/// the inode cannot be set back.
+pub(super) fn fingerprint(info: &EntryInfo) -> u64 {
+    let parts =
+        [info.identity.1, info.bytes, info.modified.cast_unsigned(), info.changed.cast_unsigned()];
+    // The number is stored, and the hashers of the standard library may change between versions.
+    let mix =
+        |sum: u64, part: u64| (sum.rotate_left(29) ^ part).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    parts.into_iter().fold(0, mix)
 }
 
-impl Digests {
-    /// The digest of a file that has just been opened.
-    pub(super) fn of(&mut self, path: &Path, file: &File) -> io::Result<String> {
-        let found = file.metadata()?;
-        let inode = found.ino();
-        let changed = SystemTime::UNIX_EPOCH
-            + Duration::new(found.ctime().unsigned_abs(), found.ctime_nsec() as u32);
-        if let Some(known) =
-            self.0.get(path).filter(|it| it.inode == inode && it.changed == changed)
-        {
-            return Ok(known.sha256.clone());
-        }
+/// Whether the next write is certain to give the file another fingerprint.
+pub(super) fn is_settled(info: &EntryInfo) -> bool {
+    let oldest = Duration::from_nanos(info.modified.min(info.changed).max(0).cast_unsigned());
+    (SystemTime::UNIX_EPOCH + oldest).elapsed().is_ok_and(|age| age > TIME_RESOLUTION)
+}
 
-        let is_settled = changed.elapsed().is_ok_and(|age| age > TIME_RESOLUTION);
-        let sha256 = digest_of(file)?;
-        if is_settled {
-            self.0.insert(path.to_owned(), KnownDigest { inode, changed, sha256: sha256.clone() });
-        }
-        Ok(sha256)
+/// Stands for the fact that the file with this fingerprint has this content.
+pub(super) fn stamp(info: &EntryInfo, token: Token) -> Option<u64> {
+    let Token::File(digest) = token else { return None };
+    Some(fingerprint(info) ^ u64::from_le_bytes(*digest.first_chunk()?))
+}
+
+/// The content of a file, if its record has the matching stamp.
+pub(super) fn stamped_token(record: &Record, info: &EntryInfo) -> Option<Token> {
+    let known = record.stamp?;
+    record.tokens().find(|token| stamp(info, *token) == Some(known))
+}
+
+/// Looks at each path, and renews the stamps. Only an undo `reads_once` files.
+pub(super) fn survey(
+    root: &mut Root,
+    manifest: &mut Manifest,
+    reads_once: bool,
+    cancel: &CancellationToken,
+) -> Result<Survey, ArchiveError> {
+    let mut survey = Survey::with_capacity(manifest.records.len());
+    for record in &mut manifest.records {
+        go_on(cancel)?;
+        let mut stamp = record.stamp;
+        let found = look(root, record, reads_once, &mut stamp);
+        survey.push(unless_gone(found).map_err(ArchiveError::at(&record.path))?);
+
+        manifest.is_unsaved |= stamp != record.stamp;
+        record.stamp = stamp;
+    }
+    Ok(survey)
+}
+
+fn look(
+    root: &mut Root,
+    record: &Record,
+    reads_once: bool,
+    stamp: &mut Option<u64>,
+) -> io::Result<Found> {
+    let place = root.at(&record.path)?;
+    let info = place.look()?.ok_or(io::ErrorKind::NotFound)?;
+    let token = match info.sort {
+        EntryKind::Directory => Some(Token::Directory),
+        EntryKind::Link => Some(Token::of_link(Path::new(&place.target()?))),
+        EntryKind::File if reads_once || !record.once => read_token(place, record, &info, stamp)?,
+        EntryKind::File | EntryKind::Special => None,
+    };
+    let token = token.filter(|token| record.tokens().any(|known| known == *token));
+
+    let mut entries = 0;
+    if token == Some(Token::Directory) && record.pending && !record.is_directory() {
+        entries = root.managed_names(&record.path)?.len();
+    }
+    let EntryInfo { sort, attributes, has_other_names, .. } = info;
+    Ok(Found { sort, attributes, has_other_names, token, entries })
+}
+
+fn read_token(
+    place: DirEntry<'_>,
+    record: &Record,
+    info: &EntryInfo,
+    new_stamp: &mut Option<u64>,
+) -> io::Result<Option<Token>> {
+    if let Some(token) = stamped_token(record, info) {
+        return Ok(Some(token));
+    }
+    let has_size = matches!(record.item, Some(Item::File { bytes, .. }) if bytes == info.bytes);
+    if !has_size && record.earlier.is_empty() {
+        return Ok(None);
     }
 
-    pub(super) fn survey(
-        &mut self,
-        root: &mut Root,
-        manifest: &Manifest,
-        cancel: &CancellationToken,
-    ) -> Result<Survey, ArchiveError> {
-        let dropped = manifest.outdated.keys().filter(|path| !manifest.items.contains_key(*path));
-        let mut survey = Survey::new();
-        for path in manifest.items.keys().chain(dropped) {
-            go_on(cancel)?;
-            let found =
-                unless_gone(self.look(root, path, manifest)).map_err(ArchiveError::at(path))?;
-            survey.extend(found.map(|found| (path.clone(), found)));
-        }
-        Ok(survey)
+    let was_settled = is_settled(info);
+    let mut content = BufReader::with_capacity(BUFFER_BYTES, place.open()?);
+    let token = Token::of_content(&mut content, &mut |_| ())?;
+    if was_settled {
+        *new_stamp = stamp(info, token);
     }
+    Ok(Some(token))
+}
 
-    fn look(&mut self, root: &mut Root, path: &Path, manifest: &Manifest) -> io::Result<Found> {
-        let place = root.at(path)?;
-        let info = place.look()?.ok_or(io::ErrorKind::NotFound)?;
-        let is_outdated = manifest.outdated.contains_key(path);
-        let item = manifest.items.get(path);
-        let has_size = matches!(item, Some(Item::File { bytes, .. }) if *bytes == info.bytes);
-        let token = match info.sort {
-            EntryKind::Directory => DIRECTORY.to_owned(),
-            EntryKind::Link => link_token(&place.target()?),
-            EntryKind::File if has_size || is_outdated => self.of(path, &place.open()?)?,
-            EntryKind::File | EntryKind::Special => String::new(),
-        };
-
-        let mut entries = 0;
-        if is_outdated && info.sort == EntryKind::Directory {
-            entries = root.managed_names(path)?.len();
-        }
-        Ok(Found { info, token, entries })
-    }
+/// Whether a file has the content that a release has written.
+pub(super) fn is_unchanged(
+    place: DirEntry<'_>,
+    record: &Record,
+    info: &EntryInfo,
+) -> io::Result<bool> {
+    let token = read_token(place, record, info, &mut None)?;
+    Ok(record.tokens().any(|known| Some(known) == token))
 }

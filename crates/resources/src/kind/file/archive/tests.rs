@@ -1,24 +1,33 @@
 //! Unpacks archives in a temporary folder.
 
+use std::ffi::OsStr;
 use std::fs;
-use std::io::Write;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{MetadataExt, symlink};
 
 use dice::Dice;
+use sha2::{Digest, Sha512};
 use tar::EntryType::{self, Fifo, Link, Regular, Symlink};
 
 use super::*;
-use crate::kind::test_run::{build_values, changed, context, would_change};
+use crate::kind::test_run::{build_values, changed, context, mistakes, would_change};
 use quorate_base::spec::Value;
 
 /// Each entry has a name, a type, and its content or target.
 fn tar_of(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
+    tar_at(1000, entries)
+}
+
+fn tar_at(seconds: u64, entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
     let mut builder = tar::Builder::new(Vec::new());
     for (name, form, text) in entries {
         let mut header = tar::Header::new_gnu();
         header.as_old_mut().name[..name.len()].copy_from_slice(name.as_bytes());
         header.set_entry_type(*form);
         header.set_mode(0o4750);
+        header.set_mtime(seconds);
         let mut content = text.as_bytes();
         if *form != Regular {
             header.set_link_name_literal(std::mem::take(&mut content)).unwrap();
@@ -31,12 +40,21 @@ fn tar_of(entries: &[(&str, EntryType, &str)]) -> Vec<u8> {
 }
 
 /// The same release in each format: `app/bin/run` with the text `1`, and the link `app/run`.
-fn releases() -> [Vec<u8>; 4] {
+fn releases() -> [Vec<u8>; 7] {
     let plain = tar_of(&[("./bin/run", Regular, "1"), ("app/run", Symlink, "bin/run")]);
     let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
     gzip.write_all(&plain).unwrap();
     let xz = include_bytes!("samples/app.tar.xz").to_vec();
-    [plain, gzip.finish().unwrap(), xz, include_bytes!("samples/app.zip").to_vec()]
+    let bzip2 = include_bytes!("samples/app.tar.bz2").to_vec();
+    // It has two frames, after one that readers skip.
+    let zstd = include_bytes!("samples/app.tar.zst").to_vec();
+    let zip = include_bytes!("samples/app.zip").to_vec();
+    let script = [b"#!/bin/sh\nexec java -jar $0\n", &zip[..]].concat();
+    [plain, gzip.finish().unwrap(), xz, bzip2, zstd, zip, script]
+}
+
+fn text(value: &str) -> Value {
+    Value::Str(value.to_owned())
 }
 
 struct Folder(tempfile::TempDir);
@@ -54,17 +72,29 @@ impl Folder {
         fs::read_to_string(self.path(name)).ok()
     }
 
-    /// Unpacks into `out`, without the first component and without `doc`.
+    fn context(&self) -> Context {
+        Context { state_dir: self.0.path().into(), ..context() }
+    }
+
     async fn run(&self, archive: &[u8], apply: bool) -> Result<Outcome, String> {
+        self.run_in(archive, &Context { apply, ..self.context() }).await
+    }
+
+    /// Unpacks into `out`, without the first component and without `doc`, and `data` only once.
+    async fn run_in(&self, archive: &[u8], cx: &Context) -> Result<Outcome, String> {
         fs::write(self.path("archive"), archive).unwrap();
         let fields = [
             ("source", Value::Str(self.path("archive").display().to_string())),
             ("strip_components", Value::Int(1)),
-            ("exclude", Value::List(vec![Value::Str("doc/".to_owned())])),
+            ("exclude", Value::List(vec![text("doc/")])),
+            ("once", Value::List(vec![text("data")])),
             ("max_mb", Value::Int(1)),
         ];
-        let resource = build_values(ARCHIVE, self.path("out").to_str().unwrap(), &fields).unwrap();
-        resource.run(&Context { apply, state_dir: self.0.path().into(), ..context() }).await
+        self.resource(&fields).run(cx).await
+    }
+
+    fn resource(&self, fields: &[(&str, Value)]) -> Arc<dyn Resource> {
+        build_values(ARCHIVE, self.path("out").to_str().unwrap(), fields).unwrap()
     }
 }
 
@@ -107,9 +137,6 @@ async fn hostile_archive_is_refused_before_any_change() {
     for (archive, cause) in [
         (with(("a/../../x", Regular, "")), "would be outside"),
         (with(("/a/x", Regular, "")), "would be outside"),
-        (with(("a/x", Symlink, "../x")), "may lead outside"),
-        (with(("a/x", Symlink, "/x")), "may lead outside"),
-        (with(("a/x", Symlink, "here/..")), "may lead outside"),
         (with(("a/here/x", Regular, "")), "below a file or a link"),
         (with(("a/x", Link, "archive")), "that the archive lacks"),
         (with(("a/x", Fifo, "")), "a device or a pipe"),
@@ -127,7 +154,7 @@ async fn hostile_archive_is_refused_before_any_change() {
 }
 
 #[tokio::test]
-async fn link_in_the_directory_is_not_followed() {
+async fn link_out_of_the_directory_is_not_followed() {
     let folder = Folder::new();
     fs::create_dir(folder.path("out")).unwrap();
     symlink("..", folder.path("out/bin")).unwrap();
@@ -150,9 +177,161 @@ fn mutated_archives_give_an_error_or_inner_paths() {
 
         let mut file = tempfile::tempfile().unwrap();
         file.write_all(&bytes).unwrap();
-        let items = contents::list(&file, &Selection::default(), 1 << 20, &Default::default());
-        for path in items.unwrap_or_default().keys() {
+        let selection = Selection::default();
+        let lister = contents::Lister::new(&selection, false, None).unwrap();
+        let Ok(contents) = lister.list(&file, 1 << 20, &Default::default()) else { continue };
+        for path in contents.listing.keys() {
             assert!(path.is_relative() && path.iter().all(|name| name != ".."), "seed {seed}");
         }
     }
+}
+
+#[tokio::test]
+async fn link_within_the_directory_is_followed() {
+    let folder = Folder::new();
+    fs::create_dir_all(folder.path("out/share/man")).unwrap();
+    symlink("share/man", folder.path("out/man")).unwrap();
+
+    changed(folder.run(&tar_of(&[("a/man/man1/old", Regular, "1")]), true).await);
+    let new = tar_of(&[("a/man/man1/new", Regular, "2")]);
+    assert_eq!(changed(folder.run(&new, true).await), "1 path unpacked, 1 path removed");
+    assert_eq!(folder.run(&new, true).await, Ok(Outcome::Unchanged));
+    assert_eq!(folder.read("out/share/man/man1/new").unwrap(), "2");
+    assert!(folder.path("out/man").is_symlink());
+}
+
+#[tokio::test]
+async fn link_to_the_outside_is_created_but_never_entered() {
+    let folder = Folder::new();
+    changed(folder.run(&tar_of(&[("a/up", Symlink, "..")]), true).await);
+    assert_eq!(folder.path("out/up").read_link().unwrap(), Path::new(".."));
+
+    changed(folder.run(&tar_of(&[("a/up/x", Regular, "1")]), true).await);
+    assert_eq!(folder.read("out/up/x").unwrap(), "1");
+    assert_eq!(folder.read("x"), None);
+}
+
+#[tokio::test]
+async fn collected_archive_has_no_link_to_the_outside() {
+    for target in ["../x", "/x", "here/.."] {
+        let folder = Folder::new();
+        let cx = Context { within: Some(folder.0.path().into()), ..folder.context() };
+        let error = folder.run_in(&tar_of(&[("a/x", Symlink, target)]), &cx).await.unwrap_err();
+        assert!(error.contains("may lead outside"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn times_follow_the_release_and_survive_a_repair() {
+    let folder = Folder::new();
+    let entries =
+        [("a/d", EntryType::Directory, ""), ("a/d/f", Regular, "1"), ("a/l", Symlink, "d")];
+    let time = |name| folder.path(name).symlink_metadata().unwrap().mtime();
+    changed(folder.run(&tar_at(1000, &entries), true).await);
+    assert_eq!(["out/d", "out/d/f", "out/l"].map(time), [1000; 3]);
+
+    assert_eq!(folder.run(&tar_at(2000, &entries), true).await, Ok(Outcome::Unchanged));
+    assert_eq!(["out/d", "out/d/f", "out/l"].map(time), [2000; 3]);
+
+    fs::write(folder.path("out/d/f"), "2").unwrap();
+    changed(folder.run(&tar_at(2000, &entries), true).await);
+    assert_eq!(time("out/d/f"), 2000);
+}
+
+#[tokio::test]
+async fn name_in_latin_1_and_exact_time_are_kept() {
+    let name = OsStr::from_bytes(b"caf\xe9");
+    let mut builder = tar::Builder::new(Vec::new());
+    builder.append_pax_extensions([("mtime", &b"7.25"[..])]).unwrap();
+    let mut header = tar::Header::new_ustar();
+    header.set_mode(0o644);
+    header.set_size(0);
+    builder.append_data(&mut header, Path::new("a").join(name), &b""[..]).unwrap();
+    let archive = builder.into_inner().unwrap();
+
+    let folder = Folder::new();
+    changed(folder.run(&archive, true).await);
+    assert_eq!(folder.run(&archive, true).await, Ok(Outcome::Unchanged));
+    let found = folder.path("out").join(name).metadata().unwrap();
+    assert_eq!((found.mtime(), found.mtime_nsec()), (7, 250_000_000));
+}
+
+#[tokio::test]
+async fn paths_in_once_belong_to_the_application() {
+    let folder = Folder::new();
+    let release = |text, last| {
+        let names = ["a/code", "a/data/edited", "a/data/deleted", "a/data/same", last];
+        tar_of(&names.map(|name| (name, Regular, text)))
+    };
+    let data = || {
+        let names = ["edited", "deleted", "same", "old", "new"];
+        names.map(|name| folder.read(&format!("out/data/{name}")).unwrap_or_default())
+    };
+    changed(folder.run(&release("1", "a/data/old"), true).await);
+    fs::write(folder.path("out/data/edited"), "mine").unwrap();
+    fs::remove_file(folder.path("out/data/deleted")).unwrap();
+    assert_eq!(folder.run(&release("1", "a/data/old"), true).await, Ok(Outcome::Unchanged));
+
+    changed(folder.run(&release("2", "a/data/new"), true).await);
+    assert_eq!(data(), ["mine", "", "1", "1", "2"]);
+
+    fs::remove_dir_all(folder.path("out")).unwrap();
+    changed(folder.run(&release("2", "a/data/new"), true).await);
+    assert_eq!(data(), ["2", "2", "2", "", "2"]);
+}
+
+#[tokio::test]
+async fn pattern_without_a_match_causes_a_warning() {
+    for (name, warning) in [("a/data/x", "doc in `exclude`"), ("a/doc/x", "data in `once`")] {
+        let folder = Folder::new();
+        let cx = folder.context();
+        changed(folder.run_in(&tar_of(&[("a/x", Regular, ""), (name, Regular, "")]), &cx).await);
+        assert!(cx.in_graph.warning().contains(warning), "{}", cx.in_graph.warning());
+    }
+
+    let fields = Fields::from([("exclude", Value::List(vec![text("/data")]))]);
+    assert_eq!(KIND.warnings(&ResourceId::new(ARCHIVE, "/a"), &fields).len(), 1);
+}
+
+#[test]
+fn download_needs_exactly_one_valid_digest() {
+    let url = || ("url", text("http://127.0.0.1/a"));
+    let digest = |field, digits| (field, text(&"0".repeat(digits)));
+    assert_eq!(mistakes(ARCHIVE, "/a", &[url()]), ["sha256"]);
+    assert_eq!(mistakes(ARCHIVE, "/a", &[url(), digest("sha512", 64)]), ["sha512"]);
+    let both = [url(), digest("sha256", 64), digest("sha512", 128)];
+    assert_eq!(mistakes(ARCHIVE, "/a", &both), ["sha512"]);
+}
+
+/// Starts a server that answers each request with the next archive, and returns its URL.
+fn serve(archives: Vec<Vec<u8>>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/newest", listener.local_addr().unwrap());
+    std::thread::spawn(move || {
+        for (archive, stream) in archives.iter().zip(listener.incoming()) {
+            let mut stream = stream.unwrap();
+            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
+            write!(stream, "HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", archive.len()).unwrap();
+            stream.write_all(archive).unwrap();
+        }
+    });
+    url
+}
+
+#[tokio::test]
+async fn last_three_releases_need_no_new_download() {
+    let folder = Folder::new();
+    let release = |version| tar_of(&[("version", Regular, version)]);
+    let url = serve(["1", "2", "3", "4", "5"].map(release).into());
+    let resource = |version| {
+        let digest = hex::encode(Sha512::digest(release(version)));
+        folder.resource(&[("url", text(&url)), ("sha512", text(&digest))])
+    };
+    for version in ["1", "2", "3", "4", "3", "2"] {
+        changed(resource(version).run(&folder.context()).await);
+        assert_eq!(folder.read("out/version").unwrap(), version);
+    }
+
+    let error = resource("1").run(&folder.context()).await.unwrap_err();
+    assert!(error.contains("check `url` and `sha512`"), "{error}");
 }

@@ -1,23 +1,37 @@
-//! Records the paths of an archive in the ledger. The kind `file` undoes each of them.
+//! Deletes what an archive has created, unless others have changed it or still need it.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
 
 use async_trait::async_trait;
 
-use super::ARCHIVE;
-use super::plan::Plan;
+use super::error::{ArchiveError, shown_path};
+use super::item::Token;
+use super::manifest::{Manifest, Record, UndoMark};
+use super::neighbours::Neighbour;
+use super::plan::removable;
+use super::recording::{mark_of, paths_of_others};
+use super::survey::{Survey, survey};
+use super::turn::Turn;
+use super::{stored, write};
+use crate::kind::atomic_write::await_changes;
 use crate::kind::fields::text;
 use crate::kind::file::clean;
-use crate::kind::file::plan::Rights;
-use crate::kind::file::root::{Root, go_on};
-use crate::kind::file::snapshot::MISSING;
+use crate::kind::file::overrides::{Decided, Overrides};
+use crate::kind::file::root::Root;
 use crate::kind::file::tree_rights::unless_gone;
-use crate::kind::file::undo::{Files, Intent};
-use crate::kind::ledger::{Claim, Effect, Entry, Fate, Job, Part, Revision, Undo};
-use crate::kind::{Context, Recorder};
-use quorate_base::ident::ResourceId;
+use crate::kind::ledger::{
+    Claim, DELETE, Effect, Entry, Job, Owner, Part, Patience, Profile, Room, Undo,
+};
+use crate::kind::pkg;
+use quorate_base::disk::CHANGES;
+use quorate_base::ident::{ResourceId, counted};
 use quorate_base::spec::Fields;
+use quorate_base::state_file;
+
+/// How many kept paths get an event of their own.
+const KEPT_NAMED: usize = 10;
 
 #[derive(Debug)]
 pub(super) struct Archives;
@@ -32,79 +46,158 @@ impl Undo for Archives {
         Claim::all(&clean(text(fields, "path").unwrap_or(id.name())), parts)
     }
 
+    fn profile(&self, entry: &Entry) -> Profile {
+        // A new mount would hide the files.
+        let directory = entry.claim.path().and_then(Path::parent);
+        let occupies = Vec::from_iter(directory.map(|path| Room::Below(path.to_owned())));
+        Profile { occupies, ..Profile::waiting_for(Patience::Site) }
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
-        Files.undo(job).await
+        job.blocking(|job| {
+            let claim = &job.entry.claim;
+            let (Part::Field(resource), Some(directory), Some(mark)) =
+                (&claim.aspect, claim.path().and_then(Path::parent), mark_of(&job.entry))
+            else {
+                return Ok(Effect::kept("its entry in the ledger is damaged"));
+            };
+
+            let _turn = Turn::wait_for(directory);
+            let removal =
+                Removal { job, id: Owner::parse(resource), directory, mark, kept: Vec::new() };
+            let failed =
+                |error| format!("cannot delete the files in {}/: {error}", directory.display());
+            removal.run().map_err(failed)
+        })
+        .await
     }
 }
 
-/// Writes the entries for all paths of a plan.
-pub(super) fn record(
-    base: &Path,
-    root: &mut Root,
-    plan: &Plan<'_>,
-    cx: &Context,
-) -> io::Result<()> {
-    let Some(recorder) = &cx.recorder else { return Ok(()) };
-    take_over(base, plan, recorder)?;
+struct Removal<'a> {
+    job: &'a Job,
+    id: ResourceId,
+    directory: &'a Path,
+    mark: UndoMark,
+    /// The paths that stay, each with the reason.
+    kept: Vec<String>,
+}
 
-    let mut record = |path: &Path, rights, has_content, new| {
-        go_on(&cx.cancel)?;
-        let place = unless_gone(root.at(path))?;
-        let intent = Intent { path: &base.join(path), place, rights, has_content, new };
-        intent.record(recorder, &cx.state_dir).map_err(io::Error::other)
-    };
-    for path in &plan.removals {
-        if !recorder.has_created(&base.join(path).to_string_lossy()) {
-            record(path, Rights::default(), true, Some(MISSING.to_owned()))?;
+impl Removal<'_> {
+    fn run(mut self) -> Result<Effect, ArchiveError> {
+        let cx = &self.job.cx;
+        let file = stored::file(&cx.state_dir, &self.id, self.directory);
+        let mut manifest = Manifest::load(&file, self.directory);
+        // The resource may have had an earlier life, which a rollback can still undo.
+        let is_last = manifest.records.iter().all(|it| it.undo.is_none_or(|it| it == self.mark));
+        manifest.records.retain(|record| record.undo == Some(self.mark));
+        for record in &mut manifest.records {
+            record.replace_item(None);
+            record.pending = true;
+        }
+
+        let mut removals = Vec::new();
+        if let Some(mut root) = unless_gone(Root::source(self.directory))? {
+            let survey = survey(&mut root, &mut manifest, true, &cx.cancel)?;
+            removals = self.choose(&manifest.records, &survey);
+            self.spare_used_data(&manifest.records, &survey, &mut removals);
+            if cx.apply {
+                root.managed_names(Path::new(""))?;
+                write::remove_all(&mut root, &manifest.records, &removals, cx)?;
+                CHANGES.places().add_tree(self.directory);
+            }
+        }
+
+        if cx.apply && is_last {
+            await_changes().map_err(io::Error::other)?;
+            state_file::remove(&file)?;
+        }
+        Ok(self.effect(!removals.is_empty()))
+    }
+
+    fn keep(&mut self, path: &Path, why: &str) {
+        self.kept.push(format!("{}: {why}", shown_path(path)));
+    }
+
+    /// The positions of the paths that are unchanged, and that nothing else needs.
+    fn choose(&mut self, records: &[Record], survey: &Survey) -> Vec<usize> {
+        let Removal { job, directory, .. } = *self;
+        let neighbours = Neighbour::around(&self.id, directory, &job.cx);
+        let overrides = Overrides::around(&job.cx.in_graph, directory, Decided::default());
+        let of_others = paths_of_others(directory, &job.cx.in_graph);
+        let is_managed = |record: &Record, path: &Path| {
+            of_others.contains(&record.path) || overrides.at(path).content
+        };
+
+        for (record, found) in records.iter().zip(survey) {
+            if found.is_some_and(|found| found.token.is_none()) {
+                let path = directory.join(&record.path);
+                let is_shipped = neighbours.iter().any(|other| other.token_at(&path).is_some());
+                if !is_shipped && !is_managed(record, &path) {
+                    self.keep(&path, "changed by others");
+                }
+            }
+        }
+
+        let packages = self.packages(records);
+        removable(records, survey, &mut |record, token| {
+            let path = directory.join(&record.path);
+            let is_shipped = neighbours.iter().any(|other| other.needs(&path, token));
+            if is_shipped || is_managed(record, &path) {
+                return false;
+            }
+
+            let object = path.to_string_lossy();
+            if let Some(package) = packages.get(&*object) {
+                self.keep(&path, &format!("it belongs to the package {package}"));
+                return false;
+            }
+            // In a rollback, the unit may still be that of the bad deploy.
+            if !job.is_rollback()
+                && let Some(service) = job.needs.user_of_file(&object)
+            {
+                self.keep(&path, &format!("needed by {service}"));
+                return false;
+            }
+            true
+        })
+    }
+
+    /// The packages that have come to own some of the paths.
+    fn packages(&self, records: &[Record]) -> BTreeMap<String, String> {
+        let paths = Vec::from_iter(records.iter().map(|record| self.directory.join(&record.path)));
+        pkg::owners(paths.iter().filter_map(|path| path.to_str()))
+    }
+
+    /// A directory of `once` stays whole if anything in it stays. The data of the application may
+    /// be useless or unprotected without the files that it has not changed.
+    fn spare_used_data(&mut self, records: &[Record], survey: &Survey, removals: &mut Vec<usize>) {
+        let mut used: Vec<&Path> = Vec::new();
+        for (index, record) in records.iter().enumerate().filter(|(_, record)| record.once) {
+            let is_directory = survey[index].is_some_and(|it| it.token == Some(Token::Directory));
+            let is_inner = used.last().is_some_and(|above| record.path.starts_with(above));
+            if is_directory && !is_inner && removals.binary_search(&index).is_err() {
+                used.push(&record.path);
+                self.keep(&self.directory.join(&record.path), "it belongs to the application");
+            }
+        }
+
+        let is_used =
+            |path: &Path| path.ancestors().any(|above| used.binary_search(&above).is_ok());
+        removals.retain(|index| !records[*index].once || !is_used(&records[*index].path));
+    }
+
+    fn effect(mut self, has_deleted: bool) -> Effect {
+        if self.kept.len() > KEPT_NAMED {
+            let more = counted(self.kept.len() - KEPT_NAMED, "more path");
+            self.kept.truncate(KEPT_NAMED);
+            self.keep(self.directory, &more);
+        }
+
+        match (has_deleted, self.kept.is_empty()) {
+            (true, true) => Effect::Undone(DELETE),
+            (true, false) => Effect::Partly(DELETE, self.kept),
+            (false, true) => Effect::Nothing,
+            (false, false) => Effect::Kept(self.kept.join("; ")),
         }
     }
-    for step in &plan.steps {
-        // What the agent has created is deleted, whatever its owner and mode.
-        let is_created = step.action == super::plan::Action::Create
-            || recorder.has_created(&base.join(step.path).to_string_lossy());
-        let rights = if is_created { Rights::default() } else { step.rights };
-        record(
-            step.path,
-            rights,
-            !step.item.is_directory(),
-            step.writes().then(|| step.item.token()),
-        )?;
-    }
-    Ok(())
-}
-
-/// Claims the paths that a leaving archive shares with this one, as after a change of its name.
-fn take_over(base: &Path, plan: &Plan<'_>, recorder: &Recorder) -> io::Result<()> {
-    let is_taken = |entry: &&Entry| {
-        let is_planned = |path| plan.steps.binary_search_by(|step| step.path.cmp(path)).is_ok();
-        matches!(entry.fate, Fate::Due(_) | Fate::Held(_))
-            && entry.owner.id().kind() == ARCHIVE
-            && Path::new(&entry.claim.object).strip_prefix(base).is_ok_and(is_planned)
-    };
-    let taken = |entry: &Entry| Entry {
-        fate: Fate::Managed,
-        owner: (recorder.owner)(&entry.claim.aspect),
-        ..entry.clone()
-    };
-
-    let revised = recorder.ledger.revise(|all| Revision {
-        changed: all.values().filter(is_taken).map(taken).collect(),
-        ..Revision::default()
-    });
-    revised.map_err(io::Error::other)
-}
-
-/// Ends the entries of the paths that the agent has created and now removed, so that the ledger
-/// does not grow with every release.
-pub(super) fn forget_removed(base: &Path, plan: &Plan<'_>, cx: &Context) -> io::Result<()> {
-    let Some(recorder) = &cx.recorder else { return Ok(()) };
-    let mut ended = Vec::new();
-    for path in plan.removals.iter().map(|path| base.join(path)) {
-        let entry = recorder.entry(&Claim::new(path.to_string_lossy(), Part::Existence));
-        if let Some(entry) = entry.filter(|it| it.is_creation() && path.symlink_metadata().is_err())
-        {
-            ended.push(entry.n);
-        }
-    }
-    recorder.ledger.revise(|_| Revision { ended, ..Revision::default() }).map_err(io::Error::other)
 }

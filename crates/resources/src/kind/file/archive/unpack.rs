@@ -1,48 +1,59 @@
-//! Runs an `archive` resource. Each file is replaced as a whole, and no link in the directory is
-//! followed.
+//! Runs an `archive` resource: brings its manifest up to date, plans, records, and writes.
 
-use std::collections::HashMap;
 use std::fs::File;
-use std::io::{self, Seek};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use super::contents::{self, ArchiveError, Item};
-use super::formats::ArchiveReader;
-use super::manifest::Manifest;
-use super::plan::{Action, Plan, Situation, Step};
-use super::survey::{Digests, Survey};
-use super::{ARCHIVE, Declaration, Origin, undo};
-use crate::kind::atomic_write::state_file;
+use super::contents::Lister;
+use super::error::ArchiveError;
+use super::item::Item;
+use super::manifest::{Manifest, UndoMark};
+use super::neighbours::{Neighbour, Relation, inherit, predecessors};
+use super::origin::{Origin, digest_of};
+use super::patterns::Patterns;
+use super::plan::{Plan, Situation};
+use super::recording::Recording;
+use super::spool::Spool;
+use super::survey::{self, Survey};
+use super::turn::Turn;
+use super::write::Writer;
+use super::{Declaration, downloads, links, stored};
 use crate::kind::confine::ConfinedPath;
-use crate::kind::file::download::Capped;
+use crate::kind::directory::LINKS_MAX;
 use crate::kind::file::effects::{group_id, user_id};
-use crate::kind::file::entry::{EntryKind, Filling, open_source};
+use crate::kind::file::entry::EntryInfo;
 use crate::kind::file::overrides::Overrides;
-use crate::kind::file::plan::{Ids, Rights, SET_ID_BITS};
+use crate::kind::file::plan::{Ids, Rights};
 use crate::kind::file::root::Root;
 use crate::kind::file::run_for;
-use crate::kind::file::snapshot::digest_of;
-use crate::kind::file::staged::{self, Staged};
 use crate::kind::file::tree_rights::unless_gone;
-use crate::kind::replaced::OldFile;
-use crate::kind::{Context, MoveAnnouncer, Outcome};
-use quorate_base::disk::CHANGES;
-use quorate_base::ident::ResourceId;
+use crate::kind::ledger::digest;
+use crate::kind::{Context, Outcome, PathFilter};
 use quorate_base::spec::{Fields, Value};
 
 /// Checks the directory, and corrects it unless this is a dry run. This blocks.
 pub(super) fn run(
     declared: &Declaration,
-    digests: &mut Digests,
+    watched: &PathFilter,
     cx: &Context,
 ) -> Result<Outcome, String> {
-    // A resource that moves to another directory starts afresh there.
-    let key = format!("{}\0{}", cx.in_graph.id().name(), declared.path.display());
-    let manifest_file = state_file(&cx.state_dir, &ResourceId::new(ARCHIVE, key));
+    let _turn = Turn::wait_for(&declared.path);
+    let manifest_file = stored::file(&cx.state_dir, cx.in_graph.id(), &declared.path);
+    let mut unpacker = Unpacker {
+        declared,
+        cx,
+        watched,
+        overrides: Overrides::around(&cx.in_graph, &declared.path, declared.rights),
+        neighbours: Neighbour::around(cx.in_graph.id(), &declared.path, cx),
+        manifest: Manifest::load(&manifest_file, &declared.path),
+        manifest_file,
+        archive: None,
+        spool: None,
+    };
 
-    let mut unpacker = Unpacker { declared, cx, manifest_file, archive: None };
-    match unpacker.converge(digests) {
+    match unpacker.converge() {
         Ok(steps) => Ok(Outcome::of_steps(&steps, cx.apply)),
+        Err(ArchiveError::NotDownloaded) => Ok(Outcome::WouldChange("downloaded, unpacked".into())),
         Err(ArchiveError::Lacking(what)) if !cx.apply => Ok(Outcome::NotYet(what)),
         Err(error) => {
             Err(format!("cannot unpack the archive into {}/: {error}", declared.path.display()))
@@ -53,150 +64,250 @@ pub(super) fn run(
 struct Unpacker<'a> {
     declared: &'a Declaration,
     cx: &'a Context,
+    watched: &'a PathFilter,
+    overrides: Overrides,
+    neighbours: Vec<Neighbour>,
+    manifest: Manifest,
     manifest_file: PathBuf,
     /// Open from the moment at which the run needs it.
     archive: Option<File>,
+    spool: Option<Spool>,
 }
 
 impl Unpacker<'_> {
-    fn converge(&mut self, digests: &mut Digests) -> Result<Vec<String>, ArchiveError> {
+    fn converge(&mut self) -> Result<Vec<String>, ArchiveError> {
         let Unpacker { declared, cx, .. } = *self;
-        let ids = Ids {
-            uid: declared
-                .owner
-                .as_deref()
-                .map(user_id)
-                .transpose()
-                .map_err(ArchiveError::Lacking)?,
-            gid: declared
-                .group
-                .as_deref()
-                .map(group_id)
-                .transpose()
-                .map_err(ArchiveError::Lacking)?,
-        };
-        let Some(manifest) = self.current_manifest(digests)? else {
-            return Ok(vec!["downloaded".to_owned(), "unpacked".to_owned()]);
-        };
+        let ids = resolve_ids(declared).map_err(ArchiveError::Lacking)?;
+        let is_first_run = self.manifest.header.digest.is_empty();
+        self.list_if_changed()?;
+
+        let mut recording = Recording::begin(&declared.path, &mut self.manifest, cx);
+        let open_marks = recording.as_ref().map(Recording::open_marks).unwrap_or_default();
+        let mut earlier = Vec::new();
+        if is_first_run || recording.as_ref().is_some_and(|it| it.is_first) {
+            earlier = predecessors(&self.manifest, &open_marks, cx);
+        }
 
         let root = unless_gone(self.open_root())?;
         let is_new = root.is_none();
-        let survey = match root {
-            Some(mut root) => digests.survey(&mut root, &manifest, &cx.cancel)?,
-            None => Survey::new(),
-        };
-        let overrides = Overrides::around(&cx.in_graph, &declared.path);
-        let plan = Situation {
-            declared,
-            ids,
-            manifest: &manifest,
-            survey: &survey,
-            overrides: &overrides,
-        }
-        .plan()?;
-
-        let changes = plan.describe();
-        let has_work = cx.apply && !(changes.is_empty() && manifest.outdated.is_empty());
-        let next = if has_work { Some(self.prepare(&manifest, &plan, is_new)?) } else { None };
-
-        let mut own = Rights::default();
-        if is_new || manifest.created.contains(Path::new("")) {
-            own = overrides.at(&declared.path).rest_of(Rights { ids, mode: None });
-        }
-        let steps = Vec::from_iter(self.converge_directory(own.ids)?.into_iter().chain(changes));
+        let survey = self.survey(root, &earlier, &open_marks)?;
+        let predecessor = earlier.into_iter().find_map(|manifest| manifest.header.undo);
+        let plan = self.plan(ids, &survey, is_new)?;
+        self.manifest.header.created |= is_new;
         if !cx.apply {
-            return Ok(steps);
+            return Ok(self.converge_directory(ids)?.into_iter().chain(plan.describe()).collect());
         }
 
-        let mut root = self.open_root()?;
-        undo::record(&declared.path, &mut root, &plan, cx)?;
-        if let Some(mut next) = next {
-            if !steps.is_empty() {
-                cx.before_change().map_err(io::Error::other)?;
-            }
-            self.perform(&mut root, &plan)?;
-            CHANGES.places().add_tree(&declared.path);
-            next.settle();
-            next.save(&self.manifest_file)?;
-            undo::forget_removed(&declared.path, &plan, cx)?;
+        self.prepare(&plan, recording.as_mut(), predecessor)?;
+        let steps =
+            Vec::from_iter(self.converge_directory(ids)?.into_iter().chain(plan.describe()));
+        let applied = self.describe_declaration(ids);
+        self.perform(&plan, recording.as_ref(), applied == self.manifest.header.applied)?;
+        self.settle(&plan, &survey, applied)?;
+
+        if let Origin::Download { digest, .. } = &declared.origin {
+            downloads::note_unpacked(digest, cx)?;
         }
         Ok(steps)
     }
 
-    /// The manifest for the declared archive. `None` if a dry run would have to download that.
-    fn current_manifest(
-        &mut self,
-        digests: &mut Digests,
-    ) -> Result<Option<Manifest>, ArchiveError> {
+    /// Reads the archive, unless the manifest has its items already.
+    fn list_if_changed(&mut self) -> Result<(), ArchiveError> {
         let Unpacker { declared, cx, .. } = *self;
-        let sha256 = match &declared.origin {
-            Origin::Download(download) => download.sha256.clone(),
-            Origin::File { sha256: Some(sha256), .. } => sha256.clone(),
-            Origin::File { path, sha256: None } => digests.of(path, self.archive()?)?,
-        };
-
-        let mut manifest = Manifest::load(&self.manifest_file);
-        if manifest.sha256 != sha256 || manifest.selection != declared.selection {
-            if !cx.apply && matches!(declared.origin, Origin::Download(_)) {
-                return Ok(None);
-            }
-            let items = contents::list(
-                self.archive()?,
-                &declared.selection,
-                declared.bytes_max,
-                &cx.cancel,
-            )?;
-            manifest.replace_items(items);
-            manifest.sha256 = sha256;
-            manifest.selection = declared.selection.clone();
-            if cx.apply {
-                manifest.save(&self.manifest_file)?;
-            }
+        let digest = self.archive_digest()?;
+        let header = &self.manifest.header;
+        if header.digest == digest && header.selection == declared.selection {
+            return Ok(());
         }
-        Ok(Some(manifest))
+
+        let archive = self.archive()?;
+        let spool = if cx.apply { Spool::new(&cx.state_dir).ok() } else { None };
+        let lister = Lister::new(&declared.selection, cx.within.is_some(), spool)?;
+        let contents = lister.list(archive, declared.bytes_max, &cx.cancel)?;
+
+        self.spool = contents.spool;
+        self.manifest.replace_items(contents.listing);
+        let header = &mut self.manifest.header;
+        header.digest = digest;
+        header.selection = declared.selection.clone();
+        header.warnings = contents.warnings;
+        Ok(())
     }
 
-    /// Fetches the archive if the plan needs it, and saves which directories the plan creates.
+    /// The declared digest, or that of the local archive.
+    fn archive_digest(&mut self) -> Result<String, ArchiveError> {
+        let known = self.manifest.header.source_stamp.take();
+        if let Some(digest) = self.declared.origin.digest() {
+            return Ok(digest.to_owned());
+        }
+
+        let info = EntryInfo::of_file(self.archive()?)?;
+        let stamp = survey::is_settled(&info).then(|| survey::fingerprint(&info));
+        self.manifest.header.source_stamp = stamp;
+        self.manifest.is_unsaved |= stamp != known;
+        if stamp.is_some() && stamp == known {
+            return Ok(self.manifest.header.digest.clone());
+        }
+        Ok(digest_of(self.archive()?, None)?)
+    }
+
+    /// Looks at all paths. Each link that the archive follows changes them, and needs a new look.
+    fn survey(
+        &mut self,
+        mut root: Option<Root>,
+        earlier: &[Manifest],
+        open_marks: &[UndoMark],
+    ) -> Result<Survey, ArchiveError> {
+        let Unpacker { declared, cx, manifest, .. } = self;
+        let mut once = Patterns::new("once", &declared.once)?;
+        for _ in 0..LINKS_MAX {
+            manifest.mark_once(&mut once);
+            for warning in manifest.header.warnings.iter().chain(&once.warning()) {
+                cx.in_graph.warn(warning);
+            }
+            for other in &self.neighbours {
+                inherit(manifest, &other.manifest, Relation::Neighbour, open_marks);
+            }
+            for other in earlier {
+                inherit(manifest, other, Relation::Predecessor, open_marks);
+            }
+
+            // The watch comes first, so that no change falls between the two.
+            let repaired = manifest.records.iter().filter(|it| it.item.is_some() && !it.once);
+            self.watched.set(repaired.map(|record| record.path.as_path()));
+            let Some(root) = &mut root else { return Ok(vec![None; manifest.records.len()]) };
+            let survey = survey::survey(root, manifest, false, &cx.cancel)?;
+
+            match links::next_redirection(manifest, &survey, &self.overrides, cx)? {
+                Some(next) => manifest.redirect(&next.link, &next.target)?,
+                None => return Ok(survey),
+            }
+        }
+        Err(io::Error::from(nix::errno::Errno::ELOOP).into())
+    }
+
+    fn plan(&self, ids: Ids, survey: &Survey, is_new: bool) -> Result<Plan, ArchiveError> {
+        let situation = Situation {
+            id: self.cx.in_graph.id(),
+            declared: self.declared,
+            ids,
+            records: &self.manifest.records,
+            survey,
+            is_new,
+            overrides: &self.overrides,
+            neighbours: &self.neighbours,
+        };
+        let plan = situation.plan()?;
+        plan.conflicts.iter().for_each(|conflict| self.cx.in_graph.warn(conflict));
+        Ok(plan)
+    }
+
+    /// Fetches the archive if the plan needs it, and saves which paths the plan creates.
     fn prepare(
         &mut self,
-        manifest: &Manifest,
-        plan: &Plan<'_>,
-        is_new: bool,
-    ) -> Result<Manifest, ArchiveError> {
-        let mut next = manifest.clone();
-        next.created.extend(is_new.then(PathBuf::new));
+        plan: &Plan,
+        mut recording: Option<&mut Recording<'_>>,
+        predecessor: Option<UndoMark>,
+    ) -> Result<(), ArchiveError> {
+        if self.manifest.header.writing {
+            unless_gone(self.remove_leftovers())?;
+        }
         for step in plan.steps.iter().filter(|step| step.writes()) {
-            if step.item.is_directory() {
-                next.created.insert(step.path.to_owned());
-            } else if let Item::File { .. } = step.item {
+            self.manifest.header.writing = true;
+            let record = &mut self.manifest.records[step.index];
+            record.created = record.is_directory();
+            // An interrupted run must not take the path for one that the application has deleted.
+            record.shipped &= !record.once;
+            if let Some(Item::File { .. }) = record.item {
                 self.archive()?;
             }
         }
 
-        if next.created != manifest.created {
-            next.save(&self.manifest_file)?;
+        let mut replaced_entries = Vec::new();
+        if let Some(recording) = &mut recording {
+            recording.add_entry(predecessor)?;
+            recording.take_over(&self.manifest)?;
+            recording.mark_created(&mut self.manifest, plan);
+            replaced_entries = recording.mark_recorded(&mut self.manifest);
         }
-        Ok(next)
+
+        if !plan.describe().is_empty() || !replaced_entries.is_empty() {
+            self.manifest.save(&self.manifest_file)?;
+        }
+        Ok(recording.map_or(Ok(()), |recording| recording.end(replaced_entries))?)
+    }
+
+    /// Removes the temporary files of an agent that was killed.
+    fn remove_leftovers(&self) -> io::Result<()> {
+        let mut root = self.open_root()?;
+        root.managed_names(Path::new(""))?;
+        for record in self.manifest.records.iter().filter(|record| record.is_directory()) {
+            unless_gone(root.managed_names(&record.path))?;
+        }
+        Ok(())
+    }
+
+    fn perform(
+        &mut self,
+        plan: &Plan,
+        recording: Option<&Recording<'_>>,
+        is_repair: bool,
+    ) -> Result<(), ArchiveError> {
+        let mut root = self.open_root()?;
+        if let Some(recording) = recording {
+            recording.record_paths(&mut root, &self.manifest, plan, is_repair)?;
+        }
+
+        let spool = self.spool.take();
+        if !plan.describe().is_empty() {
+            self.cx.before_change().map_err(io::Error::other)?;
+        } else if !plan.steps.iter().any(|step| step.retimes) {
+            return Ok(());
+        }
+
+        self.manifest.is_unsaved = true;
+        let writer = Writer::new(self.declared, self.cx, root, &mut self.manifest.records);
+        writer.perform(plan, spool, self.archive.as_ref())?;
+        Ok(recording.map_or(Ok(()), |it| it.forget_removed(&self.manifest, plan))?)
+    }
+
+    /// Saves that the plan is done.
+    fn settle(&mut self, plan: &Plan, survey: &Survey, applied: String) -> io::Result<()> {
+        let Manifest { header, records, is_unsaved } = &mut self.manifest;
+        *is_unsaved |= header.writing || header.applied != applied;
+        header.writing = false;
+        header.applied = applied;
+        for step in &plan.steps {
+            *is_unsaved |= records[step.index].pending;
+            records[step.index].settle();
+        }
+
+        // Of the paths of earlier releases, an undo may still delete those that are unchanged.
+        let mut index = 0;
+        records.retain_mut(|record| {
+            let is_left = survey[index].is_some_and(|found| found.token.is_some())
+                && plan.removals.binary_search(&index).is_err();
+            index += 1;
+            record.pending &= record.item.is_some();
+            record.item.is_some() || record.once || is_left
+        });
+
+        if *is_unsaved { self.manifest.save(&self.manifest_file) } else { Ok(()) }
+    }
+
+    /// The value for [`super::manifest::Header::applied`].
+    fn describe_declaration(&self, ids: Ids) -> String {
+        let Declaration { mode, once, .. } = self.declared;
+        let header = &self.manifest.header;
+        digest(format!("{} {:?} {ids:?} {mode:?} {once:?}", header.digest, header.undo))
     }
 
     fn archive(&mut self) -> Result<&File, ArchiveError> {
-        let file = match (self.archive.take(), &self.declared.origin) {
-            (Some(file), _) => file,
-            (None, Origin::File { path, sha256 }) => open_archive(path, sha256.as_deref())?,
-            (None, Origin::Download(download)) => {
-                let refusal = "the download is larger than `max_mb`; check `url`";
-                let mut capped =
-                    Capped { to: self.scratch_file()?, room: self.declared.bytes_max, refusal };
-                download.write_to(&mut capped, &self.cx.cancel)?;
-                capped.to
-            }
+        let file = match self.archive.take() {
+            Some(file) => file,
+            None => self.declared.origin.open(self.declared.bytes_max, self.cx)?,
         };
         Ok(self.archive.insert(file))
-    }
-
-    /// A file without a name. `/tmp` would often keep it in memory.
-    fn scratch_file(&self) -> Result<File, ArchiveError> {
-        tempfile::tempfile_in(&self.cx.state_dir).map_err(ArchiveError::at(&self.cx.state_dir))
     }
 
     fn open_root(&self) -> io::Result<Root> {
@@ -206,7 +317,8 @@ impl Unpacker<'_> {
 
     /// Creates the directory itself, and describes the change.
     fn converge_directory(&self, ids: Ids) -> io::Result<Option<String>> {
-        if self.declared.path.is_symlink() {
+        let path = &self.declared.path;
+        if path.is_symlink() {
             return Ok(None);
         }
 
@@ -214,131 +326,21 @@ impl Unpacker<'_> {
             ("state", Value::Str("exists".to_owned())),
             ("parents", Value::Bool(true)),
         ]);
-        fields.extend(ids.uid.map(|uid| ("owner", Value::Str(uid.to_string()))));
-        fields.extend(ids.gid.map(|gid| ("group", Value::Str(gid.to_string()))));
-        let outcome = run_for(&format!("{}/", self.declared.path.display()), &fields, self.cx);
+        let is_owner =
+            |it: &Neighbour| it.manages(path) && it.precedes(self.cx.in_graph.id(), path);
+        if self.manifest.header.created && !self.neighbours.iter().any(is_owner) {
+            let ids = self.overrides.at(path).rest_of(Rights { ids, mode: None }).ids;
+            fields.extend(ids.uid.map(|uid| ("owner", Value::Str(uid.to_string()))));
+            fields.extend(ids.gid.map(|gid| ("group", Value::Str(gid.to_string()))));
+        }
+
+        let outcome = run_for(&format!("{}/", path.display()), &fields, self.cx);
         Ok(outcome.map_err(io::Error::other)?.status_text())
     }
-
-    fn perform(&self, root: &mut Root, plan: &Plan<'_>) -> Result<(), ArchiveError> {
-        for path in plan.removals.iter().rev() {
-            remove(root, path).map_err(ArchiveError::at(path))?;
-        }
-        root.forget();
-
-        let mut files: HashMap<usize, Vec<&Step<'_>>> = HashMap::new();
-        for step in plan.steps.iter().filter(|step| step.action != Action::Keep) {
-            match step.item {
-                Item::File { entry, .. } if step.writes() => {
-                    files.entry(*entry).or_default().push(step)
-                }
-                _ => perform_without_content(root, step).map_err(ArchiveError::at(step.path))?,
-            }
-        }
-        match &self.archive {
-            Some(archive) if !files.is_empty() => self.write_files(archive, root, files),
-            _ => Ok(()),
-        }
-    }
-
-    /// `files` has the steps that need the content of each entry.
-    fn write_files(
-        &self,
-        archive: &File,
-        root: &mut Root,
-        mut files: HashMap<usize, Vec<&Step<'_>>>,
-    ) -> Result<(), ArchiveError> {
-        let mut scratch = self.scratch_file()?;
-        let mut batch = Vec::new();
-        let reader = ArchiveReader::new(self.declared.bytes_max, &self.cx.cancel);
-        reader.each_entry(archive, &mut |entry, content| {
-            let Some(steps) = files.remove(&entry.number) else { return Ok(()) };
-            scratch.set_len(0)?;
-            scratch.rewind()?;
-            io::copy(content, &mut scratch)?;
-            scratch.rewind()?;
-            if digest_of(&scratch)? != steps[0].item.token() {
-                return Err(ArchiveError::Changed);
-            }
-
-            for step in steps {
-                batch.push(
-                    self.stage(root, step, &mut scratch).map_err(ArchiveError::at(step.path))?,
-                );
-            }
-            Ok(())
-        })?;
-        if !files.is_empty() {
-            return Err(ArchiveError::Changed);
-        }
-
-        // One batch for all, so that a full disk leaves no mixture of two releases.
-        for result in staged::put_all(batch)? {
-            result?;
-        }
-        Ok(())
-    }
-
-    fn stage(&self, root: &mut Root, step: &Step<'_>, content: &mut File) -> io::Result<Staged> {
-        let path = &self.declared.path.join(step.path);
-        let place = root.at(step.path)?;
-        if step.action == Action::Overwrite {
-            self.cx.outbox.replaced(OldFile::new(place.open().ok(), Vec::new()).finish(path, true));
-        }
-
-        content.rewind()?;
-        let bytes = content.metadata()?.len();
-        let filling = Filling::File { file: content, bytes, cancel: &self.cx.cancel };
-        let at = ConfinedPath { path, within: self.cx.within.as_deref() };
-        Staged::write((&place, at), filling, step.first_rights, None, &MoveAnnouncer::default())
-    }
 }
 
-fn open_archive(path: &Path, sha256: Option<&str>) -> Result<File, ArchiveError> {
-    let opened = unless_gone(open_source(path)).map_err(ArchiveError::at(path))?;
-    let Some((file, found)) = opened else {
-        let source = path.display();
-        return Err(ArchiveError::Lacking(format!("{source} does not exist; check `source`")));
-    };
-    if !found.is_file() {
-        return Err(ArchiveError::UnknownFormat);
-    }
-
-    if let Some(sha256) = sha256 {
-        let found = digest_of(&file)?;
-        if found != sha256 {
-            return Err(ArchiveError::Digest(found));
-        }
-    }
-    Ok(file)
-}
-
-fn remove(root: &mut Root, path: &Path) -> io::Result<()> {
-    let place = root.at(path)?;
-    match place.look()?.map(|found| found.sort) {
-        Some(EntryKind::Directory) => place.remove_directory(),
-        Some(_) => place.remove_file(),
-        None => Ok(()),
-    }
-}
-
-/// Creates a directory or a link, or corrects an owner and a mode.
-fn perform_without_content(root: &mut Root, step: &Step<'_>) -> io::Result<()> {
-    let place = root.at(step.path)?;
-    let Rights { ids, mode } = step.first_rights;
-    if !step.writes() {
-        place.chown(step.rights.ids)?;
-        return step.rights.mode.map_or(Ok(()), |mode| place.set_mode(mode));
-    }
-    if let Item::Link { target } = step.item {
-        return place.link(target, ids, || Ok(()));
-    }
-
-    // Another archive may be creating the same directory.
-    match place.make_directory(ids, None) {
-        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(()),
-        made => made?,
-    }
-    let inherited = place.look()?.map_or(0, |found| found.attributes.mode & SET_ID_BITS);
-    mode.map_or(Ok(()), |mode| place.set_mode(mode | inherited))
+fn resolve_ids(declared: &Declaration) -> Result<Ids, String> {
+    let uid = declared.owner.as_deref().map(user_id).transpose()?;
+    let gid = declared.group.as_deref().map(group_id).transpose()?;
+    Ok(Ids { uid, gid })
 }

@@ -158,8 +158,7 @@ impl TreeModes {
         let Listing { mut members, mut shared } =
             list(&mut root, job.cancel).map_err(unreadable)?;
 
-        let overrides =
-            Overrides::of(job.in_graph, |other| other.starts_with(path) && other != path);
+        let overrides = Overrides::below(job.in_graph, path, job.state_dir);
         for member in members.iter_mut().chain(&mut shared) {
             member.wanted =
                 overrides.at(&path.join(&member.path)).rest_of(self.rights_of(member.found, ids));
