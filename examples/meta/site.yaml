@@ -6,7 +6,7 @@ resources:
     cmd: echo try >>/tmp/tries; test "$(grep -c . /tmp/tries)" -ge 3
     meta:
       retry: 5
-      delay: 200
+      delay: 200ms
   - name: one
     cmd: sleep 1
     meta:
@@ -18,7 +18,7 @@ resources:
   - name: too-long
     cmd: sleep 60
     meta:
-      timeout: 500
+      timeout: 500ms
   file:
   - name: looked-at
     path: /tmp/looked-at
@@ -29,4 +29,4 @@ resources:
     path: /tmp/polled
     content: "looked at every five seconds\n"
     meta:
-      poll: 5
+      poll: 5s

@@ -171,7 +171,10 @@ impl Declared<'_> {
             _ if name == "item" => return self.check(read),
             near => self.elsewhere(name).or(near),
         };
-        let help = help.unwrap_or_else(|| format!("declare it under `vars`; {RAW}"));
+        let help = help.unwrap_or_else(|| match self.key {
+            "if" => format!("declare it under `vars`, or write '{name}' for the text"),
+            _ => format!("declare it under `vars`; {RAW}"),
+        });
         Err(error(format!("unknown variable `{name}`"), &help))
     }
 
@@ -180,11 +183,7 @@ impl Declared<'_> {
         let root = read.root.as_str();
         let key = |at: usize| read.keys.get(at).map(String::as_str);
         let (what, declared) = match (root, self.params, self.outputs) {
-            ("me", ..) => {
-                key(0).map_or(Ok(()), |key| known("key of `me`", key, ME))?;
-                let fact = key(1).filter(|_| key(0) == Some("facts"));
-                return fact.map_or(Ok(()), |fact| known("fact", fact, self.facts.iter().copied()));
-            }
+            ("me", ..) => return self.check_me(key(0), key(1)),
             ("item", ..) if self.has_item => return Ok(()),
             ("item", ..) => {
                 return Err(error("`item` is not set here".into(), "`for_each` sets `item`"));
@@ -214,6 +213,36 @@ impl Declared<'_> {
         known(what, name, declared.iter().map(String::as_str))
     }
 
+    fn check_me(self, key: Option<&str>, below: Option<&str>) -> Result<(), Diagnostic> {
+        match (key, below) {
+            (Some(key), _) if !ME.contains(&key) => {
+                let help = self.path_below_me(key).or_else(|| suggest(key, ME, "its keys are"));
+                Err(error(format!("`me` has no key `{key}`"), &help.unwrap_or_default()))
+            }
+            (Some("facts"), Some(fact)) => {
+                known("fact", fact, self.facts.iter().copied()).map_err(|found| Diagnostic {
+                    help: self.path_below_me(fact).or(found.help),
+                    ..found
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The help for a property of the host that has another name or place.
+    fn path_below_me(self, name: &str) -> Option<String> {
+        let fact = match name {
+            "hostname" | "fqdn" | "nodename" => return Some("write `me.host`".to_owned()),
+            "ipaddress" | "ip_address" | "ipv4" => "ip",
+            "distribution" | "operatingsystem" => "os",
+            "os_family" | "osfamily" => "os_like",
+            "processorcount" | "num_cpus" | "cores" => "cpus",
+            _ if self.facts.contains(&name) => name,
+            _ => return None,
+        };
+        Some(format!("write `me.facts.{fact}`"))
+    }
+
     /// The help for a name that is valid with another spelling, or at another place.
     fn elsewhere(self, name: &str) -> Option<String> {
         Some(match name {
@@ -225,7 +254,9 @@ impl Declared<'_> {
             "inventory_hostname" | "ansible_hostname" => "write `me.host`".to_owned(),
             "exports" => "only `gather` can read `exports`".to_owned(),
             _ if name.starts_with("ansible_") => "the facts are in `me.facts`".to_owned(),
-            _ => return None,
+            "grains" => "the facts are in `me.facts`, as in `me.facts.os`".to_owned(),
+            "pillar" | "hiera" => "declare the value under `vars`, and read `vars.NAME`".to_owned(),
+            _ => return self.path_below_me(name),
         })
     }
 }
@@ -271,5 +302,16 @@ pub fn known<'n>(
         return Ok(());
     }
     let found = Diagnostic::error(Span::default(), format!("unknown {what} `{name}`"));
-    Err(Diagnostic { help: suggest(name, declared, "known names"), ..found })
+    let is_misspelt = nearest(name, declared.clone()).is_some();
+    let step = match what {
+        _ if is_misspelt => None,
+        "variable" => Some("declare it under `vars`".to_owned()),
+        "parameter" => Some("declare it under `params` in the role's file".to_owned()),
+        "group" => Some("declare it under `groups`".to_owned()),
+        "output" => Some("declare an `output` resource with this name".to_owned()),
+        "role" => Some(format!("create roles/{name}/role.yaml")),
+        _ => None,
+    };
+    let parts = step.into_iter().chain(suggest(name, declared, "known names"));
+    Err(Diagnostic { help: parts.reduce(|step, names| format!("{step}; {names}")), ..found })
 }

@@ -78,6 +78,13 @@ impl Files for SiteDirectory {
         Ok(place)
     }
 
+    fn names_in(&self, directory: &str) -> Vec<String> {
+        let entries = std::fs::read_dir(self.graph_file.with_file_name(".").join(directory));
+        let entries = entries.into_iter().flatten().flatten();
+        let names: BTreeSet<String> = entries.flat_map(|it| it.file_name().into_string()).collect();
+        names.into_iter().collect()
+    }
+
     fn shown(&self, path: &str) -> String {
         self.graph_file.with_file_name(path).display().to_string()
     }

@@ -34,11 +34,17 @@ pub enum Ability {
     Block,
     /// Health checks, exports that follow them, restart locks and short lifetimes.
     Health,
+    /// Running a command despite a pause or a full disk.
+    Force,
+    /// Reading a duration such as `5m` in place of a number, and a list in place of a text.
+    Units,
+    /// The key `confirm` of a site.
+    Confirm,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 11] = [
+    pub const OWN: [Ability; 14] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -50,16 +56,21 @@ impl Ability {
         Ability::Tasks,
         Ability::Block,
         Ability::Health,
+        Ability::Force,
+        Ability::Units,
+        Ability::Confirm,
     ];
 
     fn features(self) -> &'static str {
         match self {
             Ability::Block => "`expect.block`",
+            Ability::Confirm => "the key `confirm` of a site",
             Ability::Consent => "the key `undocmd` of a site, so it cannot hold such an undo",
             Ability::Defaults => "the way in which this site uses defaults, lists of files or `*`",
+            Ability::Force => "`exec --force`",
             Ability::Health => {
-                "`every` and `certificate` of a probe, `export.while`, `lock`, or a `lifetime` \
-                 below 10s"
+                "`every` and `certificate` of a probe, `export.while`, `lock`, a `lifetime` below \
+                 10s, or `once`, `sha512`, bzip2 or zstd for an archive"
             }
             Ability::Jobs => "jobs",
             Ability::Mcl => "mcl",
@@ -70,6 +81,10 @@ impl Ability {
                 "a kind, field or key of this deploy, such as `archive`, `regexp` or `assert`"
             }
             Ability::Undo => "`validate`, `undocmd`, `gone`, `rollback` and `forget`",
+            Ability::Units => {
+                "units such as `5m` in `timeout`, `interval`, `delay` and `poll`, or lists in \
+                 `suites`, `components` and `status`"
+            }
         }
     }
 }

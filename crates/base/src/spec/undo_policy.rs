@@ -34,7 +34,7 @@ pub struct UndoPolicy {
     pub forget: BTreeSet<String>,
     /// The roles of the host whose file is empty, as `role:ROLE`.
     pub empty_roles: BTreeSet<String>,
-    /// Whether the site has `undocmd: confirm`.
+    /// Whether the site has `undocmd: confirm` or `confirm: true`.
     pub demands_consent: bool,
 }
 

@@ -42,6 +42,12 @@ impl Files for DeployedFiles {
         self.roles.clone()
     }
 
+    fn names_in(&self, directory: &str) -> Vec<String> {
+        let below = self.directory.paths().filter_map(|path| path.strip_prefix(directory));
+        let names: BTreeSet<&str> = below.filter_map(|path| path.split('/').next()).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
     fn locate(&self, path: &str) -> Result<String, String> {
         let mut placed = self.placed.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(place) = placed.get(path) {

@@ -8,8 +8,8 @@ use super::evaluate::{Failure, Scope};
 use super::form::{Form, Shape};
 use super::read::{Reader, find};
 use super::walk::Walk;
-use crate::yaml::expect;
 use crate::yaml::tree::node::{Data, Entry, Node};
+use crate::yaml::{expect, habits};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::shown_up_to;
 use quorate_template::Work;
@@ -24,7 +24,7 @@ const MESSAGE_MAX: usize = 500;
 impl Reader<'_> {
     pub(super) fn assertion(&mut self, item: &Node) -> Option<Declaration> {
         let entries = expect::map(item, "an assertion", "with `that`", &mut self.sink)?;
-        self.check_keys(entries, " in an assertion", &KEYS);
+        self.check_keys(entries, " in an assertion", &KEYS, habits::for_declaration_key);
         let Some(that) = find(entries, "that") else {
             let found = Diagnostic::error(item.span, "an assertion needs `that`");
             self.sink.add(found.with_help("to fail whenever `if` holds, write `that: false`"));

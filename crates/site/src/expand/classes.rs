@@ -68,14 +68,14 @@ impl Reader<'_> {
         self.puppet.is_used |= entries.iter().any(|entry| &*entry.key.text == PUPPET);
         let value = find(entries, PUPPET).filter(|value| self.is_literal(PUPPET, value))?;
         let entries = expect::map(value, "`puppet`", "with `export` or `nodes`", &mut self.sink)?;
-        self.check_keys(entries, " in `puppet`", &["export", "nodes"]);
+        self.check_keys(entries, " in `puppet`", &["export", "nodes"], |_| None);
         if let Some(nodes) = find(entries, "nodes") {
             self.needs_defaults = true;
             let is_on = scalar::boolean("nodes", nodes, &mut self.sink);
             self.puppet.nodes = is_on.map(|is_on| (is_on, nodes.span));
         }
         let terms = expect::map(find(entries, "export")?, "`export`", "of terms", &mut self.sink)?;
-        self.check_keys(terms, " in `puppet.export`", &["to", "lifetime", "seal"]);
+        self.check_keys(terms, " in `puppet.export`", &["to", "lifetime", "seal"], |_| None);
         let term = |it: &Entry| match &*it.key.text {
             "to" => Some(entry("to", it.key.span, self.recipients(&it.value))),
             "lifetime" | "seal" => Some(it.clone()),

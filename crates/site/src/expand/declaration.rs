@@ -17,7 +17,7 @@ use crate::yaml::program::resource::SITE_KEYS;
 use crate::yaml::program::{edges, export};
 use crate::yaml::rules::{rule, select};
 use crate::yaml::tree::node::{Data, Entry, Node};
-use crate::yaml::{expect, scalar as yaml_scalar};
+use crate::yaml::{expect, habits, scalar as yaml_scalar, traps};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::UndoWhen;
 use quorate_base::spec::rule::Lifetime;
@@ -160,6 +160,7 @@ impl Reader<'_> {
         entries: &[Entry],
         body: impl FnOnce(&mut Self) -> Form,
     ) -> Declaration {
+        let before = self.sink.mark();
         self.check_not_empty(entries);
         let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
         let items = Purpose::new("for_each", Usage::Items);
@@ -182,26 +183,33 @@ impl Reader<'_> {
         let links = links.collect();
         let form = body(self);
         self.frame.has_item = false;
-        Declaration { what, span, selector, gone: None, body: open(for_each, test, links, form) }
+
+        let body = open(for_each, test, links, form);
+        if let (Body::Open(open), What::Resource(_)) = (&body, what)
+            && self.sink.mark() == before
+        {
+            self.check_loop(open);
+        }
+        Declaration { what, span, selector, gone: None, body }
     }
 
     /// Compiles the resources of one kind.
-    pub(super) fn resources(&mut self, Entry { key, value }: &Entry, all: &mut Vec<Declaration>) {
-        let kind = expect::kind(kind::all(), "", &key.text, key.span, &mut self.sink);
-        let items = expect::list(value, &format!("`{}`", key.text), "of resources", &mut self.sink);
+    pub(super) fn resources(&mut self, entry: &Entry, all: &mut Vec<Declaration>) {
+        let kind = expect::kind_with_list(kind::all(), entry, &mut self.sink);
+        let (Some(kind), Data::List(items)) = (kind, &entry.value.data) else { return };
         all.reserve(items.len());
-        all.extend(
-            kind.into_iter()
-                .flat_map(|kind| items.iter().map(move |item| (kind, item)))
-                .filter_map(|(kind, item)| {
-                    self.with_gone(item, |it, item| it.resource(kind, item))
-                }),
-        );
+        for item in items {
+            all.extend(self.with_gone(item, |it, item| it.resource(kind, item)));
+        }
     }
 
     fn resource(&mut self, kind: &'static Kind, item: &Node) -> Option<Declaration> {
-        let subject = format_args!("a resource of kind `{}`", kind.name());
-        let entries = expect::map(item, &subject, "with a `name`", &mut self.sink)?;
+        let entries = expect::resource(kind, item, &mut self.sink)?;
+        traps::check_milliseconds(entries, &mut self.sink);
+        if kind.name() == "file" {
+            self.check_content(entries);
+        }
+
         let span = find(entries, "name").map_or(item.span, |name| name.span);
         let what = What::Resource(kind);
         self.note_task_fields(kind, entries);
@@ -291,7 +299,7 @@ impl Reader<'_> {
         let literal = |Entry { key, value }: &Entry| {
             let value = match &*key.text {
                 "name" if has_templates(value) => scalar(value.span, "name", false),
-                name if is_open(name, value) => scalar(value.span, "", true),
+                name if is_open(name, value) => scalar(value.span, "null", true),
                 _ => (**value).clone(),
             };
             Entry { key: key.clone(), value: Rc::new(value) }
@@ -431,6 +439,7 @@ impl Reader<'_> {
 
     pub(super) fn rule(&mut self, at: usize, item: &Node) -> Option<Declaration> {
         let entries = expect::map(item, "a rule", "with a `kind`", &mut self.sink)?;
+        traps::check_milliseconds(entries, &mut self.sink);
         let span = find(entries, "rule").or(find(entries, "kind")).map_or(item.span, |it| it.span);
         let kind = self.kind_of(entries);
         let before = self.sink.mark();
@@ -551,11 +560,13 @@ impl Reader<'_> {
             let message = format!("unknown key `{}` in the use of a role", key.text);
             let found = Diagnostic::error(key.span, message);
             let near = quorate_base::diag::nearest(&key.text, known.clone());
-            let help = near.map(|near| format!("did you mean `{near}`?"));
+            let near = near.map(|near| format!("did you mean `{near}`?"));
+            let help = habits::for_declaration_key(&key.text).or(near);
             self.sink.add(found.with_help(help.unwrap_or("put values under `params`".to_owned())));
         }
         let Some(name) = find(entries, "role") else {
-            self.sink.add(Diagnostic::error(item.span, "the use of a role needs `role: NAME`"));
+            let found = Diagnostic::error(item.span, "the use of a role needs `role: NAME`");
+            self.sink.add(found.with_help("write `- NAME`, or `- {role: NAME, params: {…}}`"));
             return None;
         };
         self.is_literal("role", name).then_some(())?;

@@ -10,8 +10,8 @@ use super::fill::{Link, LoopItem, Made, items_of};
 use super::form::{Form, Shape};
 use super::read::Role;
 use super::values::{brief, one_line};
-use crate::yaml::expect;
 use crate::yaml::findings::Findings;
+use crate::yaml::{expect, habits};
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::ResourceId;
 use quorate_resources::kind;
@@ -271,6 +271,12 @@ impl Index {
         sink: &mut Findings,
     ) {
         if id.kind() != RULE && expect::kind(kind::all(), "", id.kind(), span, sink).is_none() {
+            let name = id.name().trim_matches(['\'', '"']);
+            if let Some(kind) = habits::meant_kind(id.kind()) {
+                sink.advise(&format!("did you mean {kind}[{name}]?"));
+            } else if matches!(id.kind(), "role" | "Class") {
+                sink.advise(&format!("did you mean role:{name}?"));
+            }
             return;
         }
         let shown = |id: &ResourceId| match id.kind() {
@@ -306,7 +312,7 @@ impl Source {
         let Some(at) = names.clone().position(|known| known == name) else {
             let found = Diagnostic::error(span, format!("the site does not use a role `{name}`"));
             let help = nearest(name, names).map(|near| format!("did you mean `{near}`?"));
-            return Err(Diagnostic { help, ..found });
+            return Err(found.with_help(help.unwrap_or("add it under `roles`".to_owned())));
         };
         if relation == Relation::Notify && !self.roles[at + 1].can_refresh {
             let found = Diagnostic::error(span, format!("role {name} cannot be notified"));
@@ -342,10 +348,26 @@ impl Source {
         }
     }
 
+    /// The help for an end that has only a name, such as `nginx` or `restart nginx`.
+    fn meant_end(&self, text: &str, relation: Relation) -> Option<String> {
+        let words = || text.split([' ', ':', '{', '}', '(', ')']).filter(|word| !word.is_empty());
+        let is_named = |name: &str| name == text || words().any(|word| word == name);
+
+        let resources =
+            self.ends.exact.iter().filter(|id| id.kind() != RULE && is_named(id.name()));
+        let resources = resources.filter(|id| relation != Relation::Notify || id.kind() != "pkg");
+        let roles = self.roles.iter().skip(1).filter(|role| is_named(&role.name));
+        let mut ends: BTreeSet<String> = resources.map(|id| format!("\"{id}\"")).collect();
+        ends.extend(roles.map(|role| format!("\"role:{}\"", role.name)));
+        (!ends.is_empty()).then(|| format!("did you mean {}?", Vec::from_iter(ends).join(" or ")))
+    }
+
     fn check_end(&self, relation: Relation, form: &Form, sink: &mut Findings) {
         let Some(value) = form.constant() else { return };
         let id = match Target::parse(&value, form.span) {
-            Err(found) => return sink.add(found),
+            Err(found) => {
+                return sink.add_with_hint(found, || self.meant_end(&name_of(&value), relation));
+            }
             Ok(Target::Role(name, _)) => {
                 let found = self.role_at(&name, relation, form.span).err();
                 return found.into_iter().for_each(|found| sink.add(found));

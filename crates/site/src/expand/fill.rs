@@ -16,12 +16,13 @@ use super::item_list::ItemList;
 use super::masks::hides_something;
 use super::read::Role;
 use super::values::brief;
-use super::{Files, Source};
+use super::{Files, Source, missing_files};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::edges;
 use crate::yaml::program::resource::{self, ReadSoFar};
 use crate::yaml::rules::rule;
 use crate::yaml::tree::node::{Data, Node};
+use crate::yaml::{habits, traps};
 use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, FullRule};
@@ -45,6 +46,8 @@ pub(super) struct Expanded {
     pub(super) findings: Vec<Diagnostic>,
     /// Whether `if` has left out an item.
     pub(super) is_partial: bool,
+    /// See [`Findings::needs_units`].
+    pub(super) needs_units: bool,
     /// The secrets that the fields contain.
     pub(super) secrets: BTreeSet<String>,
     /// The resources and rules with these secrets. `None` means all items.
@@ -117,7 +120,11 @@ pub(super) fn locate(path: &str, (files, folder): Folder<'_>) -> Result<String, 
         Some(_) if !folder.is_empty() => files.locate(folder),
         _ => files
             .locate(&format!("{folder}{path}"))
-            .or_else(|why| files.locate(&format!("{folder}files/{path}")).map_err(|_| why)),
+            .or_else(|why| files.locate(&format!("{folder}files/{path}")).map_err(|_| why))
+            .map_err(|why| match missing_files::help_for_input(path, (files, folder)) {
+                Some(help) => format!("{why}; {help}"),
+                None => why,
+            }),
     }
 }
 
@@ -138,18 +145,20 @@ pub(super) fn read_resource(
 
 /// quorate's word for a `state` in the words of Ansible.
 pub(super) fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
-    Some(match (kind.name(), state) {
-        ("svc", "started") => "running",
-        ("pkg", "present") => "installed",
-        ("pkg", "absent") => "uninstalled",
-        ("pkg", "latest") => "newest",
-        ("repository" | "probe", "present") | ("probe", "started") => "exists",
-        ("probe", "stopped") => "absent",
-        ("file" | "line" | "setting" | "user" | "group" | "ssh:authorized_key", "present") => {
-            "exists"
+    ansible_states(kind).iter().find(|(word, _)| *word == state).map(|(_, own)| *own)
+}
+
+/// The values of `state` that a site takes from Ansible, each with quorate's word.
+pub(crate) fn ansible_states(kind: &Kind) -> &'static [(&'static str, &'static str)] {
+    match kind.name() {
+        "svc" => &[("started", "running")],
+        "pkg" => &[("present", "installed"), ("absent", "uninstalled"), ("latest", "newest")],
+        "probe" => &[("present", "exists"), ("started", "exists"), ("stopped", "absent")],
+        "file" | "line" | "setting" | "user" | "group" | "repository" | "ssh:authorized_key" => {
+            &[("present", "exists")]
         }
-        _ => return None,
-    })
+        _ => &[],
+    }
 }
 
 /// Builds a resource, and resolves the paths of its input files. Returns the errors and warnings.
@@ -165,9 +174,17 @@ pub(super) fn build(
         let mistakes = spec.build(&[kind]).into_iter().filter(|mistake| {
             !is_damaged || mistake.field.is_some_and(|field| spec.fields.contains_key(field))
         });
-        found.extend(mistakes.map(|mistake| mistake.diagnostic));
+        for mistake in mistakes {
+            let field = mistake.field.unwrap_or("name");
+            let value = kind::str_field(&spec.fields, field).unwrap_or(spec.id.name());
+            found.push(match habits::for_value(kind.name(), field, value) {
+                Some(help) => mistake.diagnostic.with_help(help),
+                None => mistake.diagnostic,
+            });
+        }
     }
     if !is_damaged && !found.iter().any(Diagnostic::is_error) {
+        found.extend(traps::of_resource(spec));
         found.extend(spec.locate(&|path| locate(path, folder)));
     }
     spec.field_spans = Vec::new();
@@ -263,6 +280,7 @@ pub(super) fn expand(
         let mut filler = Filler::new(Context { scope, ..context }, work);
         let made = filler.item(declaration, open);
         let Filler { mut sink, links, taint, .. } = filler;
+        all.needs_units |= sink.needs_units;
         work.warnings.drain(earlier..).for_each(|found| sink.add(found));
         let error = sink.found.iter().find(|found| found.is_error());
         let (made, links) = match (made, error) {
@@ -361,7 +379,11 @@ fn values_of(all: Option<Value>, span: Span) -> Result<Vec<Value>, Diagnostic> {
         Some(Value::List(_) | Value::Map(_)) => {
             format!("`for_each` can have at most {RESOURCES_MAX} items")
         }
-        _ => "`for_each` gives a single value, not a list or a map".to_owned(),
+        _ => {
+            let found =
+                Diagnostic::error(span, "`for_each` gives a single value, not a list or a map");
+            return Err(found.with_help("write the value as a list, as in `[A, B]`"));
+        }
     };
     Err(Diagnostic::error(span, message))
 }
@@ -570,6 +592,7 @@ impl<'a> Filler<'a> {
         let filled = self.node(&open.form)?;
         let (has_failed, mut read) = (self.sink.errors > 0, Findings::expanded());
         let spec = read_resource(kind, &filled, &mut read);
+        self.sink.needs_units |= read.needs_units;
         // A field whose template has failed is missing, which would cause further errors.
         self.add_about_fields(read.found.into_iter().filter(|_| !has_failed), open);
         let (mut spec, is_damaged) = spec?;
@@ -635,6 +658,7 @@ impl<'a> Filler<'a> {
         let filled = self.node(&open.form).filter(|_| self.sink.errors == 0)?;
         let mut read = Findings::expanded();
         let found = rule::read(kind::all(), at, &filled, &mut read);
+        self.sink.needs_units |= read.needs_units;
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         self.bindings.is_hidden = !self.taint.is_empty();

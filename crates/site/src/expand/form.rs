@@ -149,6 +149,24 @@ pub(super) struct Frame {
     pub(super) has_vars: bool,
 }
 
+/// The help for a template or an expression that Jinja cannot read.
+fn help_for_syntax(source: &str) -> String {
+    if !is_template(source) {
+        return "compare with `==`, combine with `and`, `or` and `not`, and put texts in quotes"
+            .to_owned();
+    }
+    if source.matches("{{").count() > source.matches("}}").count() {
+        return format!("close each `{{{{` with `}}}}`; {RAW}");
+    }
+
+    let tags = source.split("{%").skip(1).map(|tag| tag.trim_start_matches(['-', '+', ' ']));
+    let count = |word: &str| tags.clone().filter(|tag| tag.starts_with(word)).count();
+    match ["if", "for"].into_iter().find(|word| count(word) > count(&format!("end{word}"))) {
+        Some(word) => format!("close each `{word}` with `{{% end{word} %}}`"),
+        None => RAW.to_owned(),
+    }
+}
+
 pub(super) fn has_templates(node: &Node) -> bool {
     match &node.data {
         Data::Scalar { text, .. } => is_template(text),
@@ -373,6 +391,7 @@ impl Reader<'_> {
         origin: Origin<'_>,
     ) -> Shape {
         self.template = span;
+        self.check_os_name(source, span);
         let mut template =
             match SiteTemplate::new(Texts::new(source, origin, span), origin, self.dialect, self) {
                 Ok(template) => template,
@@ -381,9 +400,10 @@ impl Reader<'_> {
                         texts.place_of_line(line, &self.sources),
                         error.to_string(),
                     );
-                    let is_foreign =
-                        matches!(error, CompileError::Syntax(_)) && is_template(source);
-                    self.sink.add(if is_foreign { found.with_help(RAW) } else { found });
+                    self.sink.add(match error {
+                        CompileError::Syntax(_) => found.with_help(help_for_syntax(source)),
+                        _ => found,
+                    });
                     return Shape::Scalar { text: String::new(), plain: true };
                 }
             };
@@ -440,7 +460,6 @@ impl Reader<'_> {
 
             match (read.root.as_str(), read.keys.first(), purpose.usage) {
                 ("vars", Some(name), _) => drop(self.read_variables.insert(name.clone())),
-                ("me", key, _) => self.uses_labels |= key.is_none_or(|key| key == "labels"),
                 ("outputs", Some(name), Usage::Structure | Usage::Items)
                     if !read.is_only_tested
                         && declared.outputs.is_some_and(|it| it.contains(name)) =>

@@ -1,6 +1,6 @@
 //! The groups of a site, and the selection of hosts by name, label and group.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::Source;
@@ -11,15 +11,16 @@ use super::variables::NamedValue;
 use crate::yaml::rules::select;
 use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{expect, scalar as yaml_scalar};
-use quorate_base::diag::{Diagnostic, Span};
+use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::HostName;
 use quorate_base::spec::HostSelector;
 use quorate_template::matching::{Globs, Hosts, ThisHost};
 
 pub(super) type Groups = BTreeMap<String, Group>;
 
-/// Each name, pattern and test of labels in `groups` and `hosts`, by its text.
-pub(super) type HostTerms = BTreeMap<String, HostSelector>;
+/// Each name, pattern and test of labels in `groups` and `hosts`, by its text, with the place of
+/// its first use.
+pub(super) type HostTerms = BTreeMap<String, (HostSelector, Span)>;
 
 pub(super) struct Group {
     pub(super) patterns: Vec<String>,
@@ -30,28 +31,37 @@ pub(super) struct Group {
 pub(super) struct Selector {
     hosts: Hosts,
     /// A host must be in all of these groups.
-    groups: Vec<String>,
+    pub(super) groups: Vec<String>,
     /// The keys of `hosts` in [`HostTerms`].
-    terms: Vec<String>,
+    pub(super) terms: Vec<String>,
     /// The value on one line, for `quorate explain`.
     pub(super) shown: String,
+    span: Span,
 }
 
 impl Selector {
     /// Whether the host is selected. `groups` are the groups of the host, and the terms in
     /// `assumed` count as matches.
     pub(super) fn has(&self, me: &ThisHost, groups: &[&str], assumed: &[String]) -> bool {
+        if assumed.contains(&self.shown) {
+            return true;
+        }
         let is_member = |group: &String| groups.contains(&group.as_str());
         let is_assumed = assumed.iter().any(|term| self.terms.contains(term));
         self.groups.iter().all(is_member) && (is_assumed || self.hosts.has(&me.host, &me.labels))
     }
 }
 
+/// The assumed term that puts a host into a group.
+pub(super) fn group_term(group: &str) -> String {
+    format!("group:{group}")
+}
+
 /// The groups that a host is in, sorted.
 pub(super) fn groups_of<'g>(groups: &'g Groups, me: &ThisHost, assumed: &[String]) -> Vec<&'g str> {
-    let own = groups.iter().filter(|(_, group)| {
+    let own = groups.iter().filter(|(name, group)| {
         group.globs.matches(me.host.as_str())
-            || assumed.iter().any(|term| group.patterns.contains(term))
+            || assumed.iter().any(|term| group.patterns.contains(term) || *term == group_term(name))
     });
     own.map(|(name, _)| name.as_str()).collect()
 }
@@ -62,26 +72,30 @@ fn is_name(pattern: &str) -> bool {
 }
 
 impl Source {
-    /// The names, patterns and labels that `earlier` lacks, and that match none of `hosts`.
-    #[doc(hidden)]
-    pub fn new_unmatched_terms(&self, earlier: Option<&Source>, hosts: &[ThisHost]) -> Vec<String> {
-        let mut unmatched = Vec::new();
-        for (term, selector) in &self.host_terms {
-            if !earlier.is_some_and(|it| it.host_terms.contains_key(term))
-                && let Ok(selected) = Hosts::new(selector)
-                && !hosts.iter().any(|it| selected.has(&it.host, &it.labels))
-            {
-                unmatched.push(term.clone());
-            }
-        }
-        unmatched
+    /// The value of each `hosts` in the site and its roles.
+    pub(super) fn all_selectors(&self) -> impl Iterator<Item = &Selector> {
+        let declarations = self.roles.iter().flat_map(|role| &role.declarations);
+        let of_overrides = self.overrides.iter().flat_map(|it| &it.selector);
+        declarations.flat_map(|it| &it.selector).chain(of_overrides)
     }
 
-    /// The hosts that the groups name. Empty if the site needs the labels of a host.
+    /// The text and the place of each `hosts` that selects none of these hosts, even if the terms
+    /// in `assumed` match.
     #[doc(hidden)]
-    pub fn named_hosts(&self) -> BTreeSet<HostName> {
-        let groups = self.groups.values().filter(|_| !self.uses_labels);
-        groups.flat_map(|it| &it.patterns).filter_map(|name| HostName::parse(name).ok()).collect()
+    pub fn unmatched_selectors(&self, hosts: &[ThisHost], assumed: &[String]) -> Vec<(&str, Span)> {
+        let hosts: Vec<_> =
+            hosts.iter().map(|me| (me, groups_of(&self.groups, me, assumed))).collect();
+        let selects = |it: &Selector| hosts.iter().any(|(me, groups)| it.has(me, groups, assumed));
+        self.all_selectors()
+            .filter(|it| !selects(it))
+            .map(|it| (it.shown.as_str(), it.span))
+            .collect()
+    }
+
+    /// Each name, pattern and test of labels in `groups` and `hosts`, with its first place.
+    #[doc(hidden)]
+    pub fn host_terms(&self) -> impl Iterator<Item = (&str, &HostSelector, Span)> {
+        self.host_terms.iter().map(|(term, (selector, span))| (term.as_str(), selector, *span))
     }
 }
 
@@ -102,27 +116,40 @@ impl Reader<'_> {
     /// Reads the value of `groups`.
     pub(super) fn read_groups(&mut self, value: &Rc<Node>) {
         let named = self.named_values("groups", value).unwrap_or_default();
+        let lists: Vec<_> = named.iter().map(|group| group.entry.value.clone()).collect();
         for NamedValue { entry: Entry { key, value }, mistake, .. } in named {
             mistake.into_iter().for_each(|found| self.sink.add(found));
             let lead = format!("the group `{}`", key.text);
             let patterns = match &value.data {
                 _ if value.is_null() || !self.is_literal(&key.text, &value) => Vec::new(),
-                Data::Map(_) => expect::texts(&lead, &value, &mut self.sink).unwrap_or_default(),
+                Data::Map(_) => {
+                    expect::texts(&lead, &value, &mut self.sink);
+                    self.sink.advise(
+                        "list only the hosts, as in `web: [h1, h2]`; `overrides` sets variables",
+                    );
+                    Vec::new()
+                }
                 _ => match select::hosts(&lead, &value, &mut self.sink) {
                     Some(HostSelector::Names(patterns)) => patterns,
                     _ => Vec::new(),
                 },
             };
             if let Ok(globs) = Globs::new(&patterns) {
-                self.note_names(&patterns);
+                self.note_names(&value);
                 self.groups.insert(key.text.to_string(), Group { patterns, globs });
             }
         }
+        for list in lists {
+            self.check_host_names(&list, "groups");
+        }
     }
 
-    fn note_names(&mut self, names: &[String]) {
-        for name in names {
-            self.host_terms.insert(name.clone(), HostSelector::Names(vec![name.clone()]));
+    fn note_names(&mut self, list: &Node) {
+        let Data::List(items) = &list.data else { return };
+        for item in items {
+            let Some(name) = item.text() else { continue };
+            let selector = HostSelector::Names(vec![name.to_owned()]);
+            self.host_terms.entry(name.to_owned()).or_insert((selector, item.span));
         }
     }
 
@@ -131,7 +158,12 @@ impl Reader<'_> {
         let is_literal = !has_templates(value);
         if !is_literal {
             let found = Diagnostic::error(value.span, format!("`{key}` cannot be a template"));
-            self.sink.add(found.with_help("write it out, and choose with `if`"));
+            self.sink.add(found.with_help(match key {
+                "template" => {
+                    "name a fixed file, and choose with `if`; a text belongs in `content`"
+                }
+                _ => "write it out, and choose with `if`",
+            }));
         }
         is_literal
     }
@@ -139,6 +171,15 @@ impl Reader<'_> {
     /// Reads the value of `hosts`.
     pub(super) fn selector(&mut self, value: &Node) -> Option<Selector> {
         self.is_literal("hosts", value).then_some(())?;
+        if let Some(group) = value.text().filter(|name| self.groups.contains_key(*name)) {
+            let found = Diagnostic::error(value.span, "`hosts` takes a list or a map");
+            self.sink.add(
+                found.with_help(format!("to select the group, write `hosts: {{groups: {group}}}`")),
+            );
+            return None;
+        }
+        self.check_host_names(value, "hosts");
+
         let (mut groups, mut rest) = (Vec::new(), Some(value.clone()));
         if let Data::Map(entries) = &value.data {
             rest = None;
@@ -152,10 +193,17 @@ impl Reader<'_> {
                         self.check_common_host(&groups, entry.value.span);
                     }
                     "labels" => {
-                        self.uses_labels = true;
                         rest = Some(node(value.span, Data::Map(vec![entry.clone()])));
                     }
-                    _ => self.sink.unknown_key("", &entry.key, " in `hosts`", ["groups", "labels"]),
+                    key => {
+                        let known = ["groups", "labels"];
+                        self.sink.unknown_key("", &entry.key, " in `hosts`", known);
+                        if nearest(key, known).is_none() {
+                            self.sink.advise(
+                                "write `[HOST]`, `{groups: NAME}` or `{labels: {KEY: VALUE}}`",
+                            );
+                        }
+                    }
                 }
             }
         }
@@ -169,16 +217,16 @@ impl Reader<'_> {
 
         let terms = match selector {
             Some(HostSelector::Names(names)) => {
-                self.note_names(&names);
+                self.note_names(value);
                 names
             }
             Some(labels) => {
-                self.host_terms.insert(shown.clone(), labels);
+                self.host_terms.entry(shown.clone()).or_insert((labels, value.span));
                 vec![shown.clone()]
             }
             None => Vec::new(),
         };
-        Some(Selector { hosts, groups, terms, shown })
+        Some(Selector { hosts, groups, terms, shown, span: value.span })
     }
 
     /// Warns if no host can be in all of these groups.
@@ -224,6 +272,7 @@ impl Reader<'_> {
 
     /// Replaces `{groups: NAME}` in the `to` of an export by the patterns of that group.
     pub(super) fn recipients(&mut self, to: &Node) -> Node {
+        self.check_host_names(to, "to");
         let Data::Map(entries) = &to.data else { return to.clone() };
         let Some(groups) = entries.iter().find(|it| &*it.key.text == "groups") else {
             return to.clone();

@@ -9,7 +9,8 @@
 //! | `read`, `declaration`, `form` | compile the files, their declarations and their texts |
 //! | `variables`, `inherited` | compile the values of variables, overrides and parameters |
 //! | `hosts` | groups, and the key `hosts` |
-//! | `samples` | invents hosts for the checks that have no cluster |
+//! | `samples`, `survey` | invent hosts, and check the site for them without a cluster |
+//! | `slips`, `missing_files` | warn about misleading texts; find a file with a similar name |
 //! | `values`, `evaluate` | the variables of a host; one template with its secrets and outputs |
 //! | `masks` | the open parts of a value that has secrets |
 //! | `fill` | turns one declaration into resources, rules or uses of a role |
@@ -42,9 +43,12 @@ mod item_list;
 mod lint;
 mod masks;
 pub mod mcl;
+mod missing_files;
 mod patch;
 mod read;
 mod samples;
+mod slips;
+mod survey;
 mod undo_keys;
 mod values;
 mod variables;
@@ -57,9 +61,11 @@ use std::sync::{Arc, LazyLock};
 pub use self::declaration::USE_KEYS;
 pub use self::evaluate::without_stamps;
 pub use self::explain::{ResourceStory, Step, Story, VariableStory};
+pub(crate) use self::fill::ansible_states;
 pub use self::read::role_of_path;
 pub use self::read::{ROLE_KEYS, SITE_KEYS};
 pub use self::samples::SampleHosts;
+pub use self::survey::SurveyFinding;
 pub use self::variables::OVERRIDE_KEYS;
 pub use self::walk::Memo;
 use quorate_base::diag::{Diagnostic, Sources, Span};
@@ -99,6 +105,12 @@ pub trait Files: Send + Sync {
     /// Says why the file is not available.
     fn locate(&self, path: &str) -> Result<String, String>;
 
+    /// The sorted names in a directory, which is empty or ends in a slash. Only hints need them.
+    #[doc(hidden)]
+    fn names_in(&self, _directory: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     /// The name of a file in messages.
     fn shown(&self, path: &str) -> String {
         path.to_owned()
@@ -119,7 +131,6 @@ pub struct Source {
     variables: values::Variables,
     overrides: Vec<values::Override>,
     groups: hosts::Groups,
-    uses_labels: bool,
     host_terms: hosts::HostTerms,
     /// Whether only an agent with [`Ability::Defaults`] can read the site.
     needs_defaults: bool,
@@ -127,6 +138,8 @@ pub struct Source {
     needs_tasks: bool,
     /// The same for [`Ability::Health`].
     needs_health: bool,
+    /// The same for [`Ability::Units`]. A template can add that need: see [`Memo::needs_units`].
+    needs_units: bool,
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
@@ -244,6 +257,12 @@ impl Source {
         self.roles.iter().any(|role| role.name == name)
     }
 
+    /// Whether the site has `confirm: true`.
+    #[doc(hidden)]
+    pub fn confirms(&self) -> bool {
+        self.undo.confirms.unwrap_or_default()
+    }
+
     /// What an agent must be able to do for this site.
     #[doc(hidden)]
     pub fn needs(&self) -> Needs {
@@ -255,12 +274,14 @@ impl Source {
                 .then_some(Ability::Undo)
                 .into_iter()
                 .chain(self.undo.demands_consent.map(|_| Ability::Consent))
+                .chain(self.undo.confirms.map(|_| Ability::Confirm))
                 .chain(self.puppet.is_used.then_some(Ability::Puppet))
                 .chain(self.uses_mcl().then_some(Ability::Mcl))
                 .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))
                 .chain(self.needs_tasks.then_some(Ability::Tasks))
                 .chain(self.has_blocking_rule().then_some(Ability::Block))
                 .chain(self.needs_health.then_some(Ability::Health))
+                .chain(self.needs_units.then_some(Ability::Units))
                 .collect(),
         }
     }

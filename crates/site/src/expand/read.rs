@@ -11,11 +11,11 @@ use super::form::{Frame, node};
 use super::hosts::Groups;
 use super::undo_keys::{self, GONE, SiteUndo};
 use super::values::{Override, Variables};
-use super::{Files, OUTPUT, Reading, Roles, Source};
+use super::{Files, OUTPUT, Reading, Roles, Source, missing_files};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
-use crate::yaml::{self, TEXT_BYTES_MAX, expect, scalar};
+use crate::yaml::{self, TEXT_BYTES_MAX, expect, habits, scalar};
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::NEWEST_LANGUAGE;
 use quorate_base::spec::UndoWhen;
@@ -85,7 +85,8 @@ pub(super) struct Reader<'a> {
     pub(super) variables: BTreeSet<String>,
     pub(super) read_variables: BTreeSet<String>,
     pub(super) groups: Groups,
-    pub(super) uses_labels: bool,
+    /// Whether to search the files that `source` names for templates. Only a check takes that time.
+    pub(super) reads_sources: bool,
     pub(super) host_terms: super::hosts::HostTerms,
     /// Whether the site needs an agent with the ability `defaults`.
     pub(super) needs_defaults: bool,
@@ -109,6 +110,7 @@ impl Source {
     /// file among `files`.
     pub fn read(name: &str, text: String, files: Arc<dyn Files>, roles: Roles) -> Reading {
         let mut reader = Reader::new(&*files);
+        reader.reads_sources = roles == Roles::All;
         let span = reader.add(name, text);
         let site = reader.parse(span).and_then(|root| reader.site(&root, roles));
         reader.finish(site, files.clone())
@@ -128,7 +130,7 @@ impl<'a> Reader<'a> {
             variables: BTreeSet::new(),
             read_variables: BTreeSet::new(),
             groups: Groups::new(),
-            uses_labels: false,
+            reads_sources: false,
             host_terms: Default::default(),
             needs_defaults: false,
             needs_tasks: false,
@@ -150,13 +152,7 @@ impl<'a> Reader<'a> {
         files: Arc<dyn Files>,
     ) -> Reading {
         let Reader {
-            uses_labels,
-            host_terms,
-            needs_defaults,
-            needs_tasks,
-            needs_health,
-            export_mistakes,
-            ..
+            host_terms, needs_defaults, needs_tasks, needs_health, export_mistakes, ..
         } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
@@ -174,7 +170,7 @@ impl<'a> Reader<'a> {
                 variables,
                 overrides,
                 groups,
-                uses_labels,
+                needs_units: sink.needs_units,
                 host_terms,
                 needs_defaults,
                 needs_tasks,
@@ -288,7 +284,8 @@ impl Reader<'_> {
         if path.starts_with('/') || path.split('/').next() == Some("..") {
             let whose = if self.frame.folder.is_empty() { "site" } else { "role" };
             let message = format!("`{key}` needs a relative path inside the {whose}'s directory");
-            self.sink.add(Diagnostic::error(value.span, message));
+            let help = "move the file into that directory, and write its path from there";
+            self.sink.add(Diagnostic::error(value.span, message).with_help(help));
             return None;
         }
         Some(format!("{}{path}", self.frame.folder))
@@ -297,12 +294,20 @@ impl Reader<'_> {
     pub(super) fn bytes(&mut self, path: &str, named: Span) -> Option<Vec<u8>> {
         self.paths.insert(path.to_owned());
         let read = self.files.read(path);
-        read.map_err(|why| self.sink.add(Diagnostic::error(named, why))).ok()
+        read.map_err(|why| self.report_unreadable(path, named, why)).ok()
+    }
+
+    fn report_unreadable(&mut self, path: &str, named: Span, why: String) {
+        let folder = self.frame.folder.as_str();
+        let own = path.strip_prefix(folder);
+        self.sink.add_with_hint(Diagnostic::error(named, why), || {
+            missing_files::help_for_input(own?, (self.files, folder))
+        });
     }
 
     /// Reads a text file once, and returns the span of its text. `named` is the place of its name.
     pub(super) fn load(&mut self, path: &str, named: Span) -> Option<Span> {
-        self.try_load(path).map_err(|why| self.sink.add(Diagnostic::error(named, why))).ok()
+        self.try_load(path).map_err(|why| self.report_unreadable(path, named, why)).ok()
     }
 
     pub(super) fn try_load(&mut self, path: &str) -> Result<Span, String> {
@@ -346,23 +351,19 @@ impl Reader<'_> {
         is_name
     }
 
-    pub(super) fn check_keys(&mut self, entries: &[Entry], place: &str, keys: &[&str]) {
+    /// Reports each key that is not among `keys`. `habit` has the help for some of them.
+    pub(super) fn check_keys(
+        &mut self,
+        entries: &[Entry],
+        place: &str,
+        keys: &[&str],
+        habit: fn(&str) -> Option<String>,
+    ) {
         for Entry { key, .. } in entries.iter().filter(|it| !keys.contains(&&*it.key.text)) {
-            let help = match &*key.text {
-                "tasks" => "did you mean `resources`?",
-                "vars" | "defaults" if keys.contains(&"params") => "a role declares `params`",
-                "language" | "graph" | "rollback" | "forget" | "undocmd"
-                    if keys.contains(&"params") =>
-                {
-                    "remove it; only the site has it"
-                }
-                _ => {
-                    self.sink.unknown_key("", key, place, keys.iter().copied());
-                    continue;
-                }
-            };
-            let message = format!("unknown key `{}`{place}", key.text);
-            self.sink.add(Diagnostic::error(key.span, message).with_help(help));
+            self.sink.unknown_key("", key, place, keys.iter().copied());
+            if let Some(help) = habit(&key.text) {
+                self.sink.advise(&help);
+            }
         }
     }
 
@@ -380,7 +381,8 @@ impl Reader<'_> {
         } else {
             let message =
                 format!("this version of quorate knows only the languages 2 and {NEWEST_LANGUAGE}");
-            let help = "upgrade quorate, or remove the key for a file without templates";
+            let help =
+                format!("write `language: {NEWEST_LANGUAGE}`, or upgrade quorate for a newer site");
             self.sink.add(Diagnostic::error(language.span, message).with_help(help));
             return None;
         }
@@ -388,6 +390,7 @@ impl Reader<'_> {
             entries,
             "",
             &[&SITE_KEYS[..], &undo_keys::KEYS, &["puppet", ASSERT]].concat(),
+            habits::for_site_key,
         );
         self.site_undo(entries);
         let name = find(entries, "graph").map(|name| graph_name(name, &mut self.sink));
@@ -411,7 +414,9 @@ impl Reader<'_> {
             if !self.read_variables.contains(name) && !variable.is_inherited {
                 let found =
                     Diagnostic::warning(variable.span, format!("nothing reads vars.{name}"));
-                self.sink.add(found);
+                self.sink.add(
+                    found.with_help(format!("read it with `{{{{ vars.{name} }}}}`, or remove it")),
+                );
             }
         }
         Some((name?, variables, overrides))
@@ -435,7 +440,7 @@ impl Reader<'_> {
         if let Some(first) = self.open_roles.iter().position(|open| open == name) {
             let chain = self.open_roles[first..].join(" uses ");
             let message = format!("the role {name} uses itself: {chain} uses {name}");
-            self.sink.add(Diagnostic::error(named, message));
+            self.sink.add(Diagnostic::error(named, message).with_help("remove one of these uses"));
             return None;
         }
         if !self.known_roles.contains_key(name) && self.open_roles.len() < DEPTH_MAX {
@@ -464,7 +469,7 @@ impl Reader<'_> {
                 drop([&path, &script].map(|path| self.files.read(path)));
             }
             let found = known("role", name, names.iter().map(String::as_str)).err()?;
-            let help = found.help.or(Some(format!("create {path}")));
+            let help = missing_files::help_for_role(name, self.files).or(found.help);
             self.sink.add(Diagnostic { span: named, help, ..found });
             return None;
         }
@@ -480,15 +485,28 @@ impl Reader<'_> {
                 .map_err(|why| self.sink.add(Diagnostic::error(named, why)))
                 .ok();
         }
-        let file = self.load(&path, named)?;
+        let loaded = self.try_load(&path).map_err(|why| {
+            self.sink.add(match missing_files::help_for_role(name, self.files) {
+                Some(help) => Diagnostic::error(named, format!("the role {name} has no role.yaml"))
+                    .with_help(help),
+                None => Diagnostic::error(named, why),
+            });
+        });
+        let file = loaded.ok()?;
         if has_script {
             let found =
                 Diagnostic::warning(file, format!("{script} is ignored, because this file exists"));
             self.sink.add(found.with_help("remove one of the two"));
         }
         let root = self.parse_optional(file)?;
-        let entries = expect::map(&root, "a role", "with `resources`", &mut self.sink)?;
-        self.check_keys(entries, " in a role", &[&ROLE_KEYS[..], &[GONE, ASSERT]].concat());
+        let entries =
+            expect::map_or(&root, "a role", "with `resources`", habits::BY_KIND, &mut self.sink)?;
+        self.check_keys(
+            entries,
+            " in a role",
+            &[&ROLE_KEYS[..], &[GONE, ASSERT]].concat(),
+            habits::for_role_key,
+        );
         let gone = self.gone(entries);
 
         let inner = Frame { folder: folder.clone(), has_vars: true, ..Frame::default() };
@@ -514,7 +532,9 @@ impl Reader<'_> {
     fn body(&mut self, mut role: Role, entries: &[Entry]) -> Role {
         let shape = "of kinds, each with a list of resources";
         let kinds = find(entries, "resources");
-        let kinds = kinds.and_then(|it| expect::map(it, "`resources`", shape, &mut self.sink));
+        let kinds = kinds.and_then(|it| {
+            expect::map_or(it, "`resources`", shape, habits::BY_KIND, &mut self.sink)
+        });
         let (outputs, others): (Vec<&Entry>, Vec<&Entry>) =
             kinds.into_iter().flatten().partition(|entry| &*entry.key.text == OUTPUT);
         self.frame.outputs = Some(BTreeSet::new());
@@ -525,7 +545,8 @@ impl Reader<'_> {
         self.needs_tasks |= entries.iter().any(|entry| &*entry.key.text == ASSERT);
         for key in [ASSERT, "edges", "collect", "roles"] {
             let Some(list) = find(entries, key) else { continue };
-            let items = expect::list(list, &format!("`{key}`"), "of maps", &mut self.sink);
+            let shape = if key == "roles" { "of roles" } else { "of maps" };
+            let items = expect::list(list, &format!("`{key}`"), shape, &mut self.sink);
             for (at, item) in items.iter().enumerate() {
                 role.declarations.extend(match key {
                     ASSERT => self.assertion(item),

@@ -34,7 +34,8 @@ impl Source {
         let mut are_representative = !self.declarations().any(varies);
         let mut hosts = BTreeMap::new();
         let everybody = HostSelector::Names(vec!["any-host*".to_owned()]);
-        for (at, selector) in self.host_terms.values().chain([&everybody]).enumerate() {
+        let selectors = self.host_terms().map(|(_, selector, _)| selector);
+        for (at, selector) in selectors.chain([&everybody]).enumerate() {
             for digit in ["1", "2"] {
                 match sample(selector, at, digit) {
                     Some(me) => drop(hosts.insert(me.host.clone(), me)),
@@ -64,7 +65,7 @@ fn varies(declaration: &Declaration) -> bool {
 }
 
 /// `digit` replaces each wildcard. Returns `None` if that is not enough to match the selector.
-fn sample(selector: &HostSelector, at: usize, digit: &str) -> Option<ThisHost> {
+pub(super) fn sample(selector: &HostSelector, at: usize, digit: &str) -> Option<ThisHost> {
     let filled = |pattern: &str| pattern.replace(['*', '?'], digit);
     let name = match selector {
         HostSelector::Names(patterns) => filled(patterns.first()?),

@@ -1,4 +1,5 @@
-//! Reads the keys `gone`, `rollback`, `forget` and `undocmd`, and resolves them for a host.
+//! Reads the keys `gone`, `rollback`, `forget`, `undocmd` and `confirm`, and resolves them for a
+//! host.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,7 +20,7 @@ use quorate_template::Value;
 
 pub(super) const GONE: &str = "gone";
 /// The keys of a site that this module reads.
-pub(super) const KEYS: [&str; 4] = [GONE, "rollback", "forget", "undocmd"];
+pub(super) const KEYS: [&str; 5] = [GONE, "rollback", "forget", "undocmd", "confirm"];
 
 /// What holds for the whole site.
 #[derive(Default)]
@@ -31,6 +32,8 @@ pub(super) struct SiteUndo {
     pub(super) is_used: bool,
     /// Whether `undocmd` is `confirm`. `None` if the site lacks that key.
     pub(super) demands_consent: Option<bool>,
+    /// The value of `confirm`. `None` if the site lacks that key.
+    pub(super) confirms: Option<bool>,
 }
 
 impl Reader<'_> {
@@ -85,6 +88,7 @@ impl Reader<'_> {
             let confirms = self.either(entries, "undocmd", ["run", "confirm"]);
             self.undo.demands_consent = Some(confirms.unwrap_or_default());
         }
+        self.read_confirm(entries);
         self.undo.default = gone.or((undoes == Some(true)).then_some(UndoWhen::RolledBack));
         self.undo.is_used |= entries.iter().any(|entry| &*entry.key.text == "forget");
         let Some(list) = find(entries, "forget") else { return };
@@ -93,6 +97,23 @@ impl Reader<'_> {
             _ => expect::list(list, "`forget`", "of resources and roles", &mut self.sink),
         };
         self.undo.forget = items.iter().filter_map(|item| self.forgotten(item)).collect();
+    }
+
+    fn read_confirm(&mut self, entries: &[Entry]) {
+        let Some(Entry { value, .. }) = entries.iter().find(|it| &*it.key.text == "confirm") else {
+            return;
+        };
+        let confirms = scalar::boolean("confirm", value, &mut self.sink).unwrap_or_default();
+        self.undo.confirms = Some(confirms);
+
+        if confirms
+            && let Some(undocmd) = find(entries, "undocmd")
+            && undocmd.text() == Some("run")
+        {
+            let found =
+                Diagnostic::error(undocmd.span, "`undocmd: run` contradicts `confirm: true`");
+            self.sink.add(found.with_help("remove one of the two"));
+        }
     }
 
     fn forgotten(&mut self, item: &Node) -> Option<String> {
@@ -118,9 +139,10 @@ impl Reader<'_> {
 /// and the site. Among equal declarations of a resource, the one that undoes least wins.
 pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
     let site = &walk.source.undo;
+    let confirms = walk.source.confirms();
     let mut policy = UndoPolicy {
         forget: site.forget.clone(),
-        demands_consent: site.demands_consent.unwrap_or_default(),
+        demands_consent: confirms || site.demands_consent.unwrap_or_default(),
         ..UndoPolicy::default()
     };
     let roles = walk.frames.iter().map(|frame| &walk.source.roles[frame.role]);

@@ -14,11 +14,11 @@ use super::lint::Name;
 use super::read::{Reader, Role, find};
 use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
 use super::{Secret, Source};
-use crate::yaml::expect;
 use crate::yaml::findings::Findings;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
+use crate::yaml::{expect, habits};
 use quorate_base::collections::CollectMap as _;
-use quorate_base::diag::{Diagnostic, Severity, Span};
+use quorate_base::diag::{Diagnostic, Severity, Span, nearest};
 use quorate_template::{Dialect, Read};
 
 /// The keys of an override.
@@ -38,6 +38,14 @@ impl NamedValue {
     pub(super) fn name(&self) -> String {
         self.entry.key.text.to_string()
     }
+}
+
+fn help_for_override_key(key: &str) -> Option<String> {
+    if nearest(key, OVERRIDE_KEYS).is_some() {
+        return None;
+    }
+    let values = || "put the values under `set`, as in `set: {NAME: VALUE}`".to_owned();
+    Some(habits::for_declaration_key(key).unwrap_or_else(values))
 }
 
 /// Takes the errors inside the value of an entry. `errors` has them by their position.
@@ -232,7 +240,7 @@ impl Reader<'_> {
 
     fn one_override(&mut self, item: &Node) -> Option<Override> {
         let entries = expect::map(item, "an override", "with `hosts` and `set`", &mut self.sink)?;
-        self.check_keys(entries, " in an override", &OVERRIDE_KEYS);
+        self.check_keys(entries, " in an override", &OVERRIDE_KEYS, help_for_override_key);
         self.check_not_empty(entries);
         let selector = find(entries, "hosts").and_then(|hosts| self.selector(hosts));
         self.frame.has_vars = false;

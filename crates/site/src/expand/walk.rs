@@ -38,6 +38,9 @@ pub struct Memo {
     /// Terms of `groups` and `hosts` that count as matches, to see what a typo has caused.
     #[doc(hidden)]
     pub assumed_terms: Vec<String>,
+    /// Whether the last expansion needs an agent with the ability `units`.
+    #[doc(hidden)]
+    pub needs_units: bool,
 }
 
 impl Memo {
@@ -52,7 +55,7 @@ impl Memo {
         (version + 1 == self.version).then_some(&previous.outdated)
     }
 
-    fn assemble(&mut self, walk: &Walk<'_>, host: Host<'_>) -> Expansion {
+    pub(super) fn assemble(&mut self, walk: &Walk<'_>, host: Host<'_>) -> Expansion {
         if let Some(last) = self.last.as_ref().filter(|last| last.is_of(walk)) {
             return last.expansion.clone();
         }
@@ -105,7 +108,7 @@ pub(super) struct Walk<'s> {
     /// The declarations that `hosts` has left out, each with its frame.
     pub(super) skipped: Vec<(&'s Declaration, usize)>,
     work: Work,
-    items: usize,
+    pub(super) items: usize,
 }
 
 impl Source {
@@ -126,6 +129,7 @@ impl Source {
             Ok(walk) => walk,
             Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
         };
+        memo.needs_units = walk.placed.iter().any(|placed| placed.expanded.needs_units);
         let failures = super::assertions::failures(&walk);
         if !failures.is_empty() {
             return Expansion { findings: failures, ..Expansion::default() };

@@ -27,6 +27,24 @@ fn package_comes_before_configuration_and_service() {
 }
 
 #[test]
+fn package_file_waits_for_the_other_files() {
+    let resources = "file: [{name: /a.deb, source: /x}], pkg: [{name: a, source: /a.deb}, \
+        {name: b, source: /b.deb}, {name: c}, {name: d, source: /d.deb, meta: {autogroup: false}}]";
+    assert_eq!(edges(resources, ""), ["file[/a.deb] -> pkg[a]", "file[/a.deb] -> pkg[b]"]);
+}
+
+#[test]
+fn source_follows_what_its_trial_needs() {
+    let resources = "repository: [{name: v, url: 'file:///srv/v/', suites: ./}], file: [\
+        {name: /etc/apt/auth.conf.d/v.conf, content: x}, {name: /srv/v/Packages, content: x}]";
+    let expected = [
+        "file[/etc/apt/auth.conf.d/v.conf] -> repository[v]",
+        "file[/srv/v/Packages] -> repository[v]",
+    ];
+    assert_eq!(edges(resources, ""), expected);
+}
+
+#[test]
 fn declared_edge_gets_the_refresh_or_wins() {
     let resources = "svc: [{name: a}], file: [{name: /etc/a.conf, content: x}]";
     let file = "{kind: file, name: /etc/a.conf}";

@@ -1,17 +1,18 @@
 //! A table for each rule. A row has the old site, the new one, and what must hold between them.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 use std::sync::Arc;
 
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{UndoPolicy, UndoTerms, UndoWhen};
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::ledger::{
-    self, Deploy, Entries, Entry, Fate, Ledger, Owner, Part, UNDO,
+    self, Basis, Deploy, Entries, Entry, Fate, Ledger, Owner, Part, UNDO,
 };
 use quorate_resources::undo::{
-    Arrangement, Certainty, History, InSource, Owners, Plan, Progress, Situation, Work, arrange,
-    plan,
+    Arrangement, Conditions, History, InSource, Inputs, Owners, Plan, Progress, SiteQueries,
+    Undoer, Work, arrange,
 };
 
 /// The step that undoes a resource.
@@ -70,6 +71,16 @@ fn ids(names: &str) -> BTreeSet<ResourceId> {
     names.split_whitespace().map(Owner::parse).collect()
 }
 
+impl SiteQueries for Change {
+    fn deselected(&self, _: &Basis, _: &Basis) -> Option<BTreeSet<String>> {
+        Some(BTreeSet::new())
+    }
+
+    fn in_source(&self, _: &Path, _: &Path) -> InSource {
+        InSource::Unknown
+    }
+}
+
 impl Change {
     fn ledger(&self, old: &Owners) -> Entries {
         let mut entries = Entries::new();
@@ -99,7 +110,7 @@ impl Change {
                     doubt: None,
                     declared_by: None,
                     inherited: false,
-                    owner: old.of(vertex, &claim.aspect),
+                    owner: old.of(vertex, &claim.aspect).into(),
                     claim,
                 };
                 entries.insert(entry.n, entry);
@@ -117,16 +128,14 @@ impl Change {
             allowed: usize::MAX,
             ..History::default()
         };
-        let now = Situation {
-            owners,
-            history,
-            certainty: Certainty::Full,
-            doubt: None,
-            deselected: &BTreeSet::new(),
-            running: &[],
-            in_source: &|_, _| InSource::Unknown,
+        let conditions = Conditions {
+            site: "new".into(),
+            history: Arc::new(history.clone()),
+            ..Conditions::default()
         };
-        let Plan { revision, clashing, .. } = plan(&entries, &now);
+        let next = Inputs { owners: Arc::new(owners.clone()), conditions };
+        let Plan { revision, clashing, .. } =
+            Undoer::preview(&entries, Some(&Basis::default()), &next, &self);
         entries.extend(revision.changed.into_iter().map(|entry| (entry.n, entry)));
 
         let all = owners.graph.vertices.iter();

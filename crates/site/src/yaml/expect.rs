@@ -7,8 +7,8 @@ use std::rc::Rc;
 
 use super::findings::Findings;
 use super::program::unsupported;
-use super::scalar;
 use super::tree::node::{Data, Entry, Node};
+use super::{habits, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
 use quorate_resources::kind::{FieldDef, Kind};
 
@@ -24,7 +24,66 @@ pub(crate) fn map<'a>(
         return Some(entries);
     }
     let message = format!("{subject} must be a map {shape}, not {}", node.what());
-    sink.add(Diagnostic::error(node.span, message));
+    let help = match node.data {
+        Data::List(_) => "write its entries as `KEY: VALUE`, without dashes or brackets",
+        _ => "write its entries as `KEY: VALUE`, with a space after the colon",
+    };
+    sink.add(Diagnostic::error(node.span, message).with_help(help));
+    None
+}
+
+/// Like [`map`], with a help that shows the right form.
+pub(crate) fn map_or<'a>(
+    node: &'a Node,
+    subject: &(impl Display + ?Sized),
+    shape: &str,
+    help: &str,
+    sink: &mut Findings,
+) -> Option<&'a [Entry]> {
+    let entries = map(node, subject, shape, sink);
+    if entries.is_none() {
+        sink.advise(help);
+    }
+    entries
+}
+
+/// The entries of one resource.
+pub(crate) fn resource<'a>(
+    kind: &Kind,
+    item: &'a Node,
+    sink: &mut Findings,
+) -> Option<&'a [Entry]> {
+    let subject = format_args!("a resource of kind `{}`", kind.name());
+    let entries = map(item, &subject, "with a `name`", sink);
+    if entries.is_none() {
+        sink.advise(&format!("write `- name: NAME`; {}", habits::REPEAT));
+    }
+    entries
+}
+
+/// The kind of an entry under `resources`, if both its key and its list are usable.
+pub(crate) fn kind_with_list<'a>(
+    kinds: &[&'a Kind],
+    Entry { key, value }: &Entry,
+    sink: &mut Findings,
+) -> Option<&'a Kind> {
+    let name = &*key.text;
+    let is_list = matches!(value.data, Data::List(_));
+    if !kinds.iter().any(|kind| kind.name() == name)
+        && let Some(help) = habits::for_misplaced_kind(name, is_list)
+    {
+        sink.add(
+            Diagnostic::error(key.span, format!("`{name}` is under `resources`")).with_help(help),
+        );
+        return None;
+    }
+
+    let found = kind(kinds, "", name, key.span, sink);
+    if is_list || value.is_null() {
+        return found;
+    }
+    list(value, &format!("`{name}`"), "of resources", sink);
+    sink.advise("begin each resource with `- name: NAME`, and put its fields below `name`");
     None
 }
 
@@ -58,7 +117,7 @@ pub(crate) fn list<'a>(
             let found = Diagnostic::error(node.span, message);
             sink.add(match data {
                 Data::Map(_) => found.with_help("begin each item with `- `"),
-                _ => found,
+                _ => found.with_help("write `[A, B]`, or begin each item with `- `"),
             });
             &[]
         }
@@ -83,7 +142,7 @@ pub(crate) fn owned_list(
 pub(crate) fn texts(subject: &str, value: &Node, sink: &mut Findings) -> Option<Vec<String>> {
     let Data::List(items) = &value.data else {
         let message = format!("{subject} takes a list, not {}", value.what());
-        sink.add(Diagnostic::error(value.span, message));
+        sink.add(Diagnostic::error(value.span, message).with_help("write it as `[A, B]`"));
         return None;
     };
     items.iter().map(|item| scalar::text(subject.trim_matches('`'), item, sink)).collect()
@@ -104,7 +163,9 @@ pub(crate) fn field(
         let message = format!("{lead}`{}` has no field `{name}`", kind.name());
         let names = fields.map(|field| field.name);
         let found = Diagnostic::error(span, message);
-        sink.add_with_hint(found, || suggest(name, names, "known fields"));
+        sink.add_with_hint(found, || {
+            habits::for_field(kind, name).or_else(|| suggest(name, names, "known fields"))
+        });
     }
     found
 }
@@ -133,13 +194,15 @@ pub(crate) fn refuse_kind(
     span: Span,
     sink: &mut Findings,
 ) {
-    let names: BTreeSet<&str> = kinds.iter().map(|kind| kind.name()).collect();
+    // The kind `test` exists only for the examples of mgmt.
+    let names: BTreeSet<&str> =
+        kinds.iter().map(|kind| kind.name()).filter(|name| *name != "test").collect();
     if unsupported::kind(typed) {
         let found = Diagnostic::error(span, format!("{lead}kind `{typed}` is not supported yet"));
         sink.add(Diagnostic { help: suggest("", names, "known kinds"), ..found });
         return;
     }
     sink.add_with_hint(Diagnostic::error(span, format!("{lead}unknown kind `{typed}`")), || {
-        suggest(typed, names, "known kinds")
+        habits::for_kind(typed).or_else(|| suggest(typed, names, "known kinds"))
     });
 }

@@ -25,9 +25,11 @@ pub(crate) struct Findings {
     hints: usize,
     /// Whether a part of a template that can only fail is an error. An agent only warns, because
     /// the template may never reach that part, and stored graph files must stay valid.
-    is_strict: bool,
+    pub(crate) is_strict: bool,
     /// Whether the values come from a site, whose templates are already checked.
     pub(crate) is_expanded: bool,
+    /// Whether a value was read that only an agent with the ability `units` can read.
+    pub(crate) needs_units: bool,
 }
 
 impl Findings {
@@ -67,6 +69,15 @@ impl Findings {
             shorten(&mut diagnostic.message);
             diagnostic.help.as_mut().map(shorten);
             self.found.push(diagnostic);
+        }
+    }
+
+    /// Replaces the help of the error that was just added, for a caller that knows a better one.
+    pub(crate) fn advise(&mut self, help: &str) {
+        if self.found.len() < FOUND_MAX
+            && let Some(last) = self.found.last_mut()
+        {
+            shorten(last.help.insert(help.to_owned()));
         }
     }
 

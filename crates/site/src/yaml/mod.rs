@@ -12,15 +12,18 @@ use quorate_resources::kind::{self, Kind};
 
 pub(crate) mod expect;
 pub(crate) mod findings;
+pub(crate) mod habits;
 mod lines;
+mod notation;
 mod partial;
 pub(crate) mod program;
 pub mod rules;
 pub(crate) mod scalar;
 mod schema;
+pub(crate) mod traps;
 pub(crate) mod tree;
 
-pub use schema::{role_schema, schema, site_schema};
+pub use schema::{editor_schema, role_schema, schema, site_schema};
 
 use self::findings::Findings;
 pub use self::partial::edit::{Edit, edit};
@@ -56,13 +59,20 @@ pub(crate) fn parse_tree(text: &str) -> (Option<Rc<Node>>, Vec<Diagnostic>) {
 
 /// Like [`parse`], but supports only the resource kinds in `kinds`.
 pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    let (program, found, _) = read_with(kinds, text, Findings::default(), |_| ());
+    let (program, found, _) = read_with(kinds, text, &mut Findings::default(), |_| ());
     (program, found)
+}
+
+/// Like [`parse`], but also says whether only an agent with the ability `units` can read the text.
+pub fn parse_for_deploy(text: &str) -> ((Option<Program>, Vec<Diagnostic>), bool) {
+    let mut sink = Findings::default();
+    let (program, found, _) = read_with(kind::all(), text, &mut sink, |_| ());
+    ((program, found), sink.needs_units)
 }
 
 /// Like [`parse`], but a part of a template that can only fail is an error, not a warning.
 pub fn parse_strictly(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
-    let (program, found, _) = read_with(kind::all(), text, Findings::strict(), |_| ());
+    let (program, found, _) = read_with(kind::all(), text, &mut Findings::strict(), |_| ());
     (program, found)
 }
 
@@ -70,7 +80,7 @@ pub fn parse_strictly(text: &str) -> (Option<Program>, Vec<Diagnostic>) {
 /// changed, [`edit`] uses these positions to parse only the changed part.
 pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
     let (program, found, seams) =
-        read_with(kind::all(), text, Findings::default(), |one| Seams::of(text, one));
+        read_with(kind::all(), text, &mut Findings::default(), |one| Seams::of(text, one));
     let seams = seams.filter(|_| found.is_empty()).unwrap_or_default();
     (program, found, seams)
 }
@@ -80,16 +90,17 @@ pub fn parse_to_edit(text: &str) -> (Option<Program>, Vec<Diagnostic>, Seams) {
 fn read_with<T>(
     kinds: &[&Kind],
     text: &str,
-    mut sink: Findings,
+    sink: &mut Findings,
     look: impl FnOnce(&Document) -> T,
 ) -> (Option<Program>, Vec<Diagnostic>, Option<T>) {
-    let (program, looked) = tree::parser::document(text, &mut sink)
+    let (program, looked) = tree::parser::document(text, sink)
         .map(|one| {
             let looked = look(&one);
-            (program::read(kinds, one.root, &mut sink), looked)
+            (program::read(kinds, one.root, sink), looked)
         })
         .unzip();
-    let Findings { mut found, errors, .. } = sink;
+    let mut found = std::mem::take(&mut sink.found);
+    let errors = sink.errors;
     tree::syntax_errors::explain(text, &mut found);
     if errors > 0
         && let Some(space) = tree::syntax_errors::strange_space(text)

@@ -3,14 +3,15 @@
 //! Numbers are neither rounded nor truncated. A quoted number is read as a string.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
+use super::notation::{self, Counts};
 use super::tree::node::{Data, Node};
 use super::tree::syntax_errors::{self, brief};
+use super::{expect, habits};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
-use quorate_resources::kind::{FieldDef, FieldType};
+use quorate_resources::kind::{FieldDef, FieldType, Kind};
 
 /// Reads the value of the field `name`. Returns `None` if the value is null, so that the field gets
 /// its default. For an invalid value, reports an error and also returns `None`.
@@ -27,34 +28,33 @@ pub(crate) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings)
     }
 }
 
-/// Like [`value`], for a field of a resource. If a field counts seconds and the value has a unit,
-/// such as `5m`, the error shows the number to write.
-pub(crate) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Option<Value> {
-    let counts_seconds = field.ty == FieldType::Int && field.doc.starts_with("seconds");
-    match counts_seconds.then(|| in_units(node, Duration::from_secs(1))).flatten() {
-        Some(count) => {
-            let help = format!("`{}` counts seconds: write {count}", field.name);
-            integer_or(field.name, node, Some(&help), sink).map(Value::Int)
-        }
-        None => value(field.ty, field.name, node, sink),
+/// Like [`value`], for a field of a resource. Some fields have a second [`notation`].
+pub(crate) fn field(
+    kind: &Kind,
+    field: &FieldDef,
+    node: &Node,
+    sink: &mut Findings,
+) -> Option<Value> {
+    if node.is_null() {
+        return None;
     }
-}
+    if notation::counts_seconds(field) {
+        return notation::time(field.name, node, Counts::Seconds, sink).map(Value::Int);
+    }
+    if let Data::List(_) = node.data
+        && let Some(separator) = notation::separator(kind, field.name)
+    {
+        sink.needs_units = true;
+        return Some(Value::Str(expect::texts(field.name, node, sink)?.join(separator)));
+    }
 
-/// Parses a duration such as `30s`, and divides it by `unit`. Rounds up, because 0 often means
-/// "no limit".
-pub(crate) fn in_units(value: &Node, unit: Duration) -> Option<u128> {
-    let Data::Scalar { text, .. } = &value.data else { return None };
-    let digits = text.find(|c: char| !c.is_ascii_digit())?;
-    let (number, word) = text.split_at(digits);
-    let number: u64 = number.parse().ok()?;
-    let time = match word.trim() {
-        "ms" => Duration::from_millis(number),
-        "s" | "sec" | "seconds" => Duration::from_secs(number),
-        "m" | "min" | "minutes" => Duration::from_secs(number.checked_mul(60)?),
-        "h" | "hours" => Duration::from_secs(number.checked_mul(3600)?),
-        _ => return None,
-    };
-    Some(time.as_millis().div_ceil(unit.as_millis()))
+    let read = value(field.ty, field.name, node, sink);
+    if read.is_none()
+        && let Some(help) = habits::for_type(field.name)
+    {
+        sink.advise(help);
+    }
+    read
 }
 
 /// The raw text of a scalar.
@@ -66,7 +66,10 @@ pub(crate) fn text(name: &str, node: &Node, sink: &mut Findings) -> Option<Strin
             }
             Some(text.clone())
         }
-        _ => refuse(name, "a string", node, None, sink),
+        _ => {
+            let help = "write one value, in quotes if it contains `: ` or starts with `[` or `{`";
+            refuse(name, "a string", node, Some(help), sink)
+        }
     }
 }
 
@@ -218,7 +221,8 @@ fn real(text: &str) -> Option<f64> {
 
 fn list(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     let Data::List(items) = &node.data else {
-        let help = matches!(node.data, Data::Scalar { .. }).then_some("write it as `[VALUE]`");
+        let help = matches!(node.data, Data::Scalar { .. })
+            .then_some("write it as `[VALUE]`, or `[A, B]` for several");
         return refuse(name, "a list of strings", node, help, sink);
     };
     let before = sink.mark();
@@ -231,7 +235,7 @@ fn list(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
 
 fn map(name: &str, node: &Node, sink: &mut Findings) -> Option<Value> {
     let Data::Map(entries) = &node.data else {
-        return refuse(name, "a map of strings", node, None, sink);
+        return refuse(name, "a map of strings", node, Some("write it as `{KEY: VALUE}`"), sink);
     };
     let before = sink.mark();
     let mut values = BTreeMap::new();

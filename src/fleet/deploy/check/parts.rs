@@ -40,6 +40,8 @@ pub(super) struct Part {
     pub(super) program: Option<Arc<Program>>,
     pub(super) findings: Vec<Diagnostic>,
     pub(super) undo: Arc<UndoPolicy>,
+    /// Whether the text needs [`Ability::Units`]. The program has only the converted values.
+    needs_units: bool,
 }
 
 /// The graph files of a directory, and the input files that they refer to.
@@ -89,6 +91,10 @@ impl Files for LocalFiles {
 
     fn locate(&self, path: &str) -> Result<String, String> {
         self.files.locate(path)
+    }
+
+    fn names_in(&self, directory: &str) -> Vec<String> {
+        self.files.names_in(directory)
     }
 
     fn shown(&self, path: &str) -> String {
@@ -231,6 +237,7 @@ impl Parts {
             hosts.iter().filter_map(|host| directory.graph_file(host)).collect();
         for name in names {
             let bytes = directory.read(name).unwrap_or_default().to_vec();
+            let mut needs_units = false;
             let (sources, program, findings) = match read::text(Path::new(name), bytes) {
                 Ok(text) if is_site(&text) => {
                     let reading = Source::read(name, text, site_files.clone(), Roles::Used);
@@ -238,8 +245,9 @@ impl Parts {
                     (reading.sources, None, reading.findings)
                 }
                 Ok(text) => {
-                    let (program, found) =
-                        read::locate(yaml::parse(&text), &|it| deployed.locate(it));
+                    let parsed;
+                    (parsed, needs_units) = yaml::parse_for_deploy(&text);
+                    let (program, found) = read::locate(parsed, &|it| deployed.locate(it));
                     (Arc::new(Sources::of(name, text)), program.map(Arc::new), found)
                 }
                 // The error needs no position (`Span`), because its message contains the line
@@ -251,7 +259,14 @@ impl Parts {
             };
             files.insert(
                 name.to_owned(),
-                Part { name: name.to_owned(), sources, program, findings, undo: Arc::default() },
+                Part {
+                    name: name.to_owned(),
+                    sources,
+                    program,
+                    findings,
+                    undo: Arc::default(),
+                    needs_units,
+                },
             );
         }
         let mut expanded = BTreeMap::new();
@@ -264,7 +279,9 @@ impl Parts {
                 let Expansion { program, findings, .. } = expand(source, memo, host, known);
                 let (name, sources) = (name.clone(), source.sources().clone());
                 let findings = [&files[&name].findings[..], &findings].concat();
-                (host.clone(), Part { name, sources, program, findings, undo: memo.undo.clone() })
+                let needs_units = program.is_some() && memo.needs_units;
+                let undo = memo.undo.clone();
+                (host.clone(), Part { name, sources, program, findings, undo, needs_units })
             }));
         }
         let (inputs, origins) =
@@ -299,7 +316,8 @@ impl Parts {
     /// Finds the mistakes in the input files that a host uses, and fields that are too new for it.
     pub(super) fn review(&self, part: &Part, me: &ThisHost, known: &Known) -> Vec<Diagnostic> {
         let resources = part.program.iter().flat_map(|program| &program.resources);
-        let needs = part.program.as_deref().map(needs_of).unwrap_or_default();
+        let mut needs = part.program.as_deref().map(needs_of).unwrap_or_default();
+        needs.abilities.extend(part.needs_units.then_some(Ability::Units));
         let mut found = Vec::from_iter(too_old(&needs, &me.host, known));
         for resource in resources.filter(|one| one.exists_on(me)) {
             found.extend(self.wrong_type(resource));

@@ -132,10 +132,7 @@ impl Reader<'_> {
         self.check_mcl_exports(&program);
         for (input, span, has_default) in program.inputs() {
             let checked = match input {
-                Input::Labels => {
-                    self.uses_labels = true;
-                    Ok(())
-                }
+                Input::Labels => Ok(()),
                 Input::Fact(name) => {
                     self.needs_tasks |= name == quorate_base::facts::CODENAME && !has_default;
                     known("fact", name, quorate_base::facts::NAMES)
@@ -179,7 +176,7 @@ impl Reader<'_> {
         let file = self.load(&path, Span::default())?;
         let root = self.parse_optional(file)?;
         let entries = expect::map(&root, METADATA, "with `main` or `path`", &mut self.sink)?;
-        self.check_keys(entries, "", &METADATA_KEYS);
+        self.check_keys(entries, "", &METADATA_KEYS, |_| None);
         for (key, end, target) in
             [("main", "", &mut metadata.main), ("path", "/", &mut metadata.modules)]
         {

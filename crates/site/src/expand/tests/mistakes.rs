@@ -124,7 +124,10 @@ fn mistakes_in_variables_are_named() {
             "site.yaml:3:12: unknown method `upper`; write `| upper`",
         ),
         ("vars: {a: 1, b: '{{ a }}'}", "site.yaml:3:21: unknown variable `a`; write `vars.a`"),
-        ("vars: {port: 1}", "site.yaml:3:8: nothing reads vars.port"),
+        (
+            "vars: {port: 1}",
+            "site.yaml:3:8: nothing reads vars.port; read it with `{{ vars.port }}`, or remove it",
+        ),
         (
             "vars: {db-host: a}",
             "site.yaml:3:8: `db-host` cannot be the name of a variable; use letters, digits and \
@@ -159,7 +162,7 @@ fn mistakes_in_the_structure_are_named() {
         ),
         (
             "roles: [a]\n--- roles/a/role.yaml\nroles: [b]\n--- roles/b/role.yaml\nroles: [a]",
-            "roles/b/role.yaml:1:9: the role a uses itself: a uses b uses a",
+            "roles/b/role.yaml:1:9: the role a uses itself: a uses b uses a; remove one of these uses",
         ),
         (
             "resources: {noop: [{name: a, after: 'noop[b]'}, {name: b, after: 'noop[a]'}]}",
@@ -168,7 +171,8 @@ fn mistakes_in_the_structure_are_named() {
         ),
         (
             "resources: {file: [{name: /f, template: ../t}]}",
-            "site.yaml:3:41: `template` needs a relative path inside the site's directory",
+            "site.yaml:3:41: `template` needs a relative path inside the site's directory; move \
+             the file into that directory, and write its path from there",
         ),
         (
             "resources: {file: [{name: '/{{ me.host }}', source: gone, if: 'false'}]}",

@@ -85,7 +85,7 @@ fn computed_false_text_gets_a_warning_on_its_host() {
         (format!("vars: {{a: \"{{{{ not 'NO' | lower }}}}\"}}\n{FILE}{{{{ vars.a }}}}"), "3:12"),
         ("overrides: [{if: not 'no'}]".into(), "3:18"),
         ("resources: {noop: [{name: n, if: not 'no'}]}".into(), "3:34"),
-        ("resources: {noop: [{name: n, for_each: \"[] if 'no'\"}]}".into(), "3:41"),
+        ("resources: {noop: [{name: n, for_each: \"[] if 'no'\", if: item}]}".into(), "3:41"),
     ] {
         assert_eq!(findings(&text), format!("site.yaml:{place}: {SWITCH}"));
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use super::resource::ReadSoFar;
 use super::{export_health, owners};
 use crate::yaml::findings::Findings;
+use crate::yaml::traps;
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
@@ -73,6 +74,9 @@ pub(crate) fn between(kinds: &[&Kind], program: &Program, sink: &mut Findings) -
         format!("{} is declared twice", spec.id)
     });
     let shared = owners::check(kinds, program.resources.iter().filter(applied), sink);
+    if sink.is_expanded || sink.is_strict {
+        traps::check_parents(program, sink);
+    }
     let usual = Terms::default();
     let under_its_name = |terms: &Terms| terms.name == usual.name && terms.channel == usual.channel;
     let published = program
@@ -172,6 +176,9 @@ pub(crate) fn build(
             if present || !damaged {
                 sink.add(mistake.diagnostic);
             }
+        }
+        if sink.is_strict && !damaged {
+            traps::of_resource(spec).into_iter().for_each(|found| sink.add(found));
         }
         for warning in spec.warnings(kinds) {
             sink.add(warning);

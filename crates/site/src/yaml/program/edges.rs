@@ -71,7 +71,8 @@ impl Reader<'_> {
     /// the source position of the resource's name.
     fn end(&self, which: &str, value: &Node, sink: &mut Findings) -> Option<(ResourceId, Span)> {
         let subject = format!("`{which}`");
-        let entries = expect::map(value, &subject, "with `kind` and `name`", sink)?;
+        let help = "write it as `{kind: KIND, name: NAME}`";
+        let entries = expect::map_or(value, &subject, "with `kind` and `name`", help, sink)?;
         let (mut kind, mut name) = (None, None);
         let before = sink.mark();
         for Entry { key, value } in entries {

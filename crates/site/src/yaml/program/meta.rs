@@ -8,9 +8,10 @@ use std::time::Duration;
 
 use super::unsupported;
 use crate::yaml::findings::Findings;
+use crate::yaml::notation::{self, Counts};
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::tree::syntax_errors;
-use crate::yaml::{expect, scalar};
+use crate::yaml::{expect, habits, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
 use quorate_base::spec::{Limit, Meta, Retry, Semaphore, SemaphoreError};
 
@@ -80,15 +81,15 @@ impl Draft {
                 self.forbids_retries = found == Some(0);
             }
             "delay" => {
-                let help = "write milliseconds, for instance `delay: 5000`";
+                let help = "write a duration, for instance `delay: 5s`";
                 meta.delay = millis(number(name, value, ANY, help, sink)).unwrap_or_default();
             }
             "timeout" => {
-                let help = "write milliseconds, for instance `timeout: 5000`";
+                let help = "write a duration, for instance `timeout: 5m`";
                 meta.timeout = millis(number(name, value, ANY, help, sink));
             }
             "poll" => {
-                let help = "write the interval in whole seconds, or 0 to watch for changes";
+                let help = "write an interval such as `30s`, or 0 to watch for changes";
                 let found = number(name, value, U32, help, sink).filter(|seconds| *seconds > 0);
                 meta.poll = found.map(|seconds| Duration::from_secs(seconds.unsigned_abs()));
             }
@@ -135,16 +136,11 @@ fn number(
     help: &str,
     sink: &mut Findings,
 ) -> Option<i64> {
-    let unit = match name {
-        "poll" => Some((Duration::from_secs(1), "seconds")),
-        "delay" | "timeout" => Some((Duration::from_millis(1), "milliseconds")),
-        _ => None,
-    };
-    let meant = unit.and_then(|(unit, what)| {
-        let count = scalar::in_units(value, unit)?;
-        Some(format!("`{name}` counts {what}: write {count}"))
-    });
-    let found = scalar::integer_or(name, value, Some(meant.as_deref().unwrap_or(help)), sink)?;
+    let found = match name {
+        "poll" => notation::time(name, value, Counts::Seconds, sink),
+        "delay" | "timeout" => notation::time(name, value, Counts::Milliseconds, sink),
+        _ => scalar::integer_or(name, value, Some(help), sink),
+    }?;
     if range.contains(&found) {
         return Some(found);
     }
@@ -199,9 +195,12 @@ fn unknown(key: &Key, sink: &mut Findings) {
         return;
     }
     let found = Diagnostic::error(key.span, format!("unknown meta parameter `{name}`"));
-    if matches!(name, "hidden" | "export" | "recv") {
+    if habits::is_common_key(name) {
         sink.add(found.with_help(format!("move `{name}` out of `meta`, next to `name`")));
         return;
     }
-    sink.add_with_hint(found, || suggest(name, KEYS, "known meta parameters"));
+    sink.add_with_hint(found, || match name {
+        "retries" | "tries" => Some("did you mean `retry`?".to_owned()),
+        _ => suggest(name, KEYS, "known meta parameters"),
+    });
 }

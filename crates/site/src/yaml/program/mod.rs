@@ -16,8 +16,8 @@ use self::resource::ReadSoFar;
 use super::rules;
 use super::tree::node::{Entry, Node};
 use crate::yaml::findings::Findings;
-use crate::yaml::{expect, scalar};
-use quorate_base::diag::{Diagnostic, suggest};
+use crate::yaml::{expect, habits, scalar};
+use quorate_base::diag::{Diagnostic, nearest, suggest};
 use quorate_resources::graph::Program;
 use quorate_resources::kind::Kind;
 
@@ -57,6 +57,9 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
     let (mut program, mut shelf) = (Program::default(), ReadSoFar::default());
     let shape = "with `graph: NAME` and `resources:`";
     let Some(entries) = expect::owned_map(root, "a graph file", shape, sink) else {
+        sink.advise(
+            "start with `language: 3` and `graph: NAME`; `quorate new DIR` writes an example",
+        );
         return Parts::default();
     };
     let (mut named, mut edges) = (false, Vec::new());
@@ -78,15 +81,20 @@ pub(super) fn parts(kinds: &[&Kind], root: Rc<Node>, sink: &mut Findings) -> Par
             }
             "language" => {
                 let found = Diagnostic::error(key.span, "`language` must be the first key");
-                sink.add(found.with_help("move it to the top; a library reads it with `expand`"));
+                sink.add(found.with_help("move it above all other keys of the file"));
             }
             unknown => {
                 let found = Diagnostic::error(key.span, format!("unknown key `{unknown}`"));
                 sink.add_with_hint(found, || match unknown {
-                    // Other tools use these names for the list of resources.
-                    "types" | "tasks" => Some("did you mean `resources`?".to_owned()),
-                    "vars" | "overrides" | "groups" | "roles" => Some(NEEDS_LANGUAGE.to_owned()),
-                    _ => suggest(unknown, KEYS, "known keys"),
+                    "vars" | "overrides" | "groups" | "roles" | "gone" | "rollback" | "forget"
+                    | "undocmd" | "confirm" | "assert" | "puppet" => {
+                        Some(NEEDS_LANGUAGE.to_owned())
+                    }
+                    _ if nearest(unknown, ["language", "lang", "version"]).is_some() => {
+                        Some(format!("in its place, {NEEDS_LANGUAGE}"))
+                    }
+                    _ => habits::for_site_key(unknown)
+                        .or_else(|| suggest(unknown, KEYS, "known keys")),
                 });
             }
         }
@@ -118,25 +126,18 @@ fn resources(
         return;
     }
     let shape = "of kinds, each with a list of resources";
-    for Entry { key, value } in
-        expect::owned_map(value, "`resources`", shape, sink).unwrap_or_default()
-    {
-        let kind = kinds.iter().find(|kind| kind.name() == &*key.text);
-        if kind.is_none() && KEYS.contains(&&*key.text) {
-            let found = Diagnostic::error(key.span, format!("`{}` is under `resources`", key.text));
-            sink.add(found.with_help("move it to the top level of the file, without indentation"));
+    let Some(entries) = expect::owned_map(value, "`resources`", shape, sink) else {
+        return sink.advise(habits::BY_KIND);
+    };
+    for entry in entries {
+        let Some(kind) = expect::kind_with_list(kinds, &entry, sink) else {
+            shelf.unknown_kinds.insert(entry.key.text.to_string());
             continue;
-        }
-        if kind.is_none() {
-            expect::refuse_kind(kinds, "", &key.text, key.span, sink);
-            shelf.unknown_kinds.insert(key.text.to_string());
-        }
-        let items = expect::owned_list(value, &format!("`{}`", key.text), "of resources", sink);
+        };
+        let items = expect::owned_list(entry.value, kind.name(), "of resources", sink);
         program.resources.reserve_exact(items.len());
         for item in items {
-            if let Some(kind) = kind {
-                resource::read(kinds, kind, &item, &mut program.resources, shelf, sink);
-            }
+            resource::read(kinds, kind, &item, &mut program.resources, shelf, sink);
         }
     }
 }

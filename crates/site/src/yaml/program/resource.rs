@@ -8,8 +8,8 @@ use super::{export, meta, received, unsupported};
 use crate::yaml::findings::Findings;
 use crate::yaml::rules::select;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
-use crate::yaml::{expect, scalar};
-use quorate_base::diag::{Diagnostic, Span, nearest, suggest};
+use crate::yaml::{expect, habits, scalar, traps};
+use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId};
 use quorate_base::spec::{Export, Fields, HostSelector, Meta, ReceiveSpec, Terms};
 use quorate_resources::graph::{Built, ResourceSpec};
@@ -78,8 +78,10 @@ pub(crate) fn read(
     shelf: &mut ReadSoFar,
     sink: &mut Findings,
 ) {
-    let subject = format_args!("a resource of kind `{}`", kind.name());
-    let Some(entries) = expect::map(item, &subject, "with a `name`", sink) else { return };
+    let Some(entries) = expect::resource(kind, item, sink) else { return };
+    if sink.is_strict {
+        traps::check_milliseconds(entries, sink);
+    }
     // Reserve space for the fields. Usually, every key except `name` is a field.
     let room = entries.len().saturating_sub(1);
     let (fields, field_spans) = (Fields::with_room(room), Vec::with_capacity(room));
@@ -91,8 +93,10 @@ pub(crate) fn read(
     let damaged = sink.mark() > before_fields;
     let Some((name, span)) = draft.name.take() else {
         if !draft.name_refused {
-            let found = Diagnostic::error(item.span, format!("{subject} has no name"));
-            sink.add(found.with_help("give it a `name`"));
+            let message = format!("a resource of kind `{}` has no name", kind.name());
+            let help =
+                "give it a `name`; if these keys belong to the resource above, remove the dash";
+            sink.add(Diagnostic::error(item.span, message).with_help(help));
         }
         return;
     };
@@ -188,7 +192,7 @@ impl Draft {
     fn take(&mut self, kinds: &[&Kind], kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) {
         let name = &*key.text;
         if let Some(field) = kind.fields().iter().find(|field| field.name == name) {
-            if let Some(read) = scalar::field(field, value, sink) {
+            if let Some(read) = scalar::field(kind, field, value, sink) {
                 self.fields.insert(field.name, read);
                 self.field_spans.push((field.name, value.span));
             }
@@ -198,7 +202,12 @@ impl Draft {
             _ if value.is_null() && COMMON_KEYS.contains(&name) => {}
             "name" => match scalar::text(name, value, sink) {
                 Some(text) => self.name = Some((text, value.span)),
-                None => self.name_refused = true,
+                None => {
+                    self.name_refused = true;
+                    if matches!(value.data, Data::List(_)) {
+                        sink.advise(habits::REPEAT);
+                    }
+                }
             },
             "meta" => self.meta = Some(meta::read(value, sink)),
             "recv" => self.receives = received::read(kinds, kind, value, sink),
@@ -219,7 +228,7 @@ impl Draft {
                 }
             }
             "hosts" => self.hosts = select::hosts("`hosts`", value, sink),
-            _ => self.name_refused |= unknown_key(kind, key, sink),
+            _ => self.name_refused |= unknown_key(kind, key, value, sink),
         }
     }
 
@@ -295,7 +304,7 @@ impl Draft {
 }
 
 /// Reports an unknown key. Returns true if the user probably meant to write `name:`.
-fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
+fn unknown_key(kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) -> bool {
     let (name, kind_name) = (&*key.text, kind.name());
     if name == "pollint" || (name == "state" && kind_name == "exec") {
         let message = format!("`{name}` has no effect in kind `{kind_name}` (mgmt ignores it too)");
@@ -309,47 +318,52 @@ fn unknown_key(kind: &Kind, key: &Key, sink: &mut Findings) -> bool {
     }
     let message = format!("unknown key `{name}` in `{kind_name}`");
     let found = Diagnostic::error(key.span, message);
-    let help = match name {
-        "require" | "subscribe" if sink.is_expanded => {
-            Some("write `after`, or write `notify` in the other resource".to_owned())
-        }
-        "when" | "only_if" if sink.is_expanded => Some("did you mean `if`?".to_owned()),
-        "loop" | "with_items" if sink.is_expanded => Some("did you mean `for_each`?".to_owned()),
-        "for_each" | "if" | "after" | "gone" => Some(super::NEEDS_LANGUAGE.to_owned()),
-        _ => help_for_puppet_key(kind, name),
-    };
-    if let Some(help) = help {
+    if let Some(help) = help_for_habit(kind, name, sink.is_expanded) {
         sink.add(found.with_help(help));
         return false;
     }
-    let is_meta = meta::KEYS.contains(&name) || unsupported::meta(name);
-    if is_meta || ACCIDENTAL_META.contains(&name) {
-        sink.add(
-            found.with_help("write meta parameters below `meta:`, as in `meta: {noop: true}`"),
-        );
-        return false;
-    }
+
     let fields = kind.fields().iter().map(|field| field.name);
     let of_site = SITE_KEYS.into_iter().chain(["gone"]).filter(|_| sink.is_expanded);
-    let known: Vec<&str> = COMMON_KEYS.into_iter().chain(of_site).chain(fields).collect();
-    let meant_name = nearest(name, known.iter().copied()) == Some("name");
-    sink.add_with_hint(found, || suggest(name, known.iter().copied(), "known keys"));
-    meant_name
+    let near = nearest(name, COMMON_KEYS.into_iter().chain(of_site).chain(fields.clone()));
+    let help = match (near, &value.data) {
+        (Some(near), _) => format!("did you mean `{near}`?"),
+        (None, Data::List(_)) if quorate_resources::kind::find(name).is_some() => {
+            format!("to start another kind, indent it only as far as `{kind_name}`")
+        }
+        (None, Data::Map(_)) => {
+            "begin each resource with `- name: NAME`, and put its fields below `name`".to_owned()
+        }
+        _ if value.text() == Some("") => {
+            "write `KEY: VALUE`; inside `{…}`, put a text with a comma in quotes".to_owned()
+        }
+        _ => format!(
+            "remove it, or use a field of `{kind_name}`: `{}`",
+            Vec::from_iter(fields).join("`, `")
+        ),
+    };
+    sink.add(found.with_help(help));
+    near == Some("name")
 }
 
-/// Suggests a replacement for a Puppet key that does not exist in quorate.
-fn help_for_puppet_key(kind: &Kind, key: &str) -> Option<String> {
-    let ours = match key {
-        "require" | "before" | "notify" | "subscribe" => {
-            let edge = "edges: [{from: {kind: file, name: A}, to: {kind: exec, name: B}}]";
-            let refresh = "add `notify: true` to refresh B when A changes";
-            return Some(format!("to run A before B, write `{edge}` at the top level; {refresh}"));
-        }
-        "command" => "cmd",
-        "ensure" => "state",
-        "onlyif" => "ifcmd",
-        "unless" => "nifcmd",
-        _ => return None,
-    };
-    kind.fields().iter().any(|field| field.name == ours).then(|| format!("did you mean `{ours}`?"))
+/// The help for a key that is right in another tool, or at another place.
+fn help_for_habit(kind: &Kind, key: &str, is_site: bool) -> Option<String> {
+    if habits::is_common_key(key) {
+        return Some(super::NEEDS_LANGUAGE.to_owned());
+    }
+    if unsupported::meta(key) || ACCIDENTAL_META.contains(&key) {
+        return Some("write meta parameters below `meta:`, as in `meta: {noop: true}`".to_owned());
+    }
+    if let Some(help) = habits::for_field(kind, key) {
+        return Some(help);
+    }
+    // `groups` in a `file` is only a slip.
+    if kind.fields().iter().any(|field| key.strip_suffix('s') == Some(field.name)) {
+        return None;
+    }
+    match habits::for_declaration_key(key) {
+        Some(help) if is_site => Some(help),
+        Some(help) => Some(format!("{}; {help}", super::NEEDS_LANGUAGE)),
+        None => habits::for_resource_key(key),
+    }
 }

@@ -47,8 +47,31 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             let tests: BTreeMap<String, LabelTest> = tests.into_iter().collect_map();
             Some(HostSelector::Labels(tests))
         }
-        _ => refuse_form(lead, "a list of host names, or `{labels: ...}`", value, sink),
+        Data::Scalar { text, .. } => {
+            let found =
+                Diagnostic::error(value.span, format!("{lead} takes a list, not {}", value.what()));
+            sink.add(found.with_help(help_for_single(text)));
+            None
+        }
     }
+}
+
+/// The help for a selector that is one text, as on a command line.
+fn help_for_single(text: &str) -> String {
+    match other_selector(text) {
+        Some(help) => help,
+        None if matches!(text, "all" | "*") => "for all hosts, write [\"*\"]".to_owned(),
+        None => format!("write [{text}]"),
+    }
+}
+
+/// The help for `group:NAME` and `KEY=VALUE`, which only `--on` takes.
+fn other_selector(text: &str) -> Option<String> {
+    if let Some(group) = text.strip_prefix("group:") {
+        return Some(format!("to select a group, write {{groups: {group}}}"));
+    }
+    let (key, value) = text.split_once('=')?;
+    Some(format!("to select hosts by label, write {{labels: {{{key}: {value}}}}}"))
 }
 
 /// Returns an error message if this text can never match a host name.
@@ -57,8 +80,7 @@ fn no_host(text: &str) -> Option<String> {
         return None;
     }
     let why = HostName::parse(text).err()?;
-    if let Some((key, value)) = text.split_once('=') {
-        let help = format!("to select hosts by label, write {{labels: {{{key}: {value}}}}}");
+    if let Some(help) = other_selector(text) {
         return Some(format!("`{text}` cannot match a host; {help}"));
     }
     let names: Vec<&str> = text.split([',', ' ', ';']).filter(|name| !name.is_empty()).collect();
@@ -81,7 +103,8 @@ fn refuse_form<T>(lead: &str, expected: &str, at: &Node, sink: &mut Findings) ->
 }
 
 fn labels(lead: &str, value: &Node, sink: &mut Findings) -> Option<Vec<(String, LabelTest)>> {
-    let entries = expect::map(value, &format!("{lead}: `labels`"), "of labels", sink)?;
+    let help = "write `labels: {KEY: VALUE}`";
+    let entries = expect::map_or(value, &format!("{lead}: `labels`"), "of labels", help, sink)?;
     let one = |Entry { key, value }: &Entry| {
         let test = match &value.data {
             Data::Map(inner) if inner.len() == 1 && &*inner[0].key.text == "exists" => {

@@ -39,18 +39,19 @@ pub(crate) fn field(
     scope: Scope,
     sink: &mut Findings,
 ) -> Option<Value> {
-    let mut ty = None;
+    let mut first = None;
     for kind in kinds {
         let found = expect::field(kind, &format!("{lead}: "), name, at, sink)?;
-        ty = ty.or(Some(found.ty));
+        first = first.or(Some((kind, found)));
     }
-    let made = match (&value.data, ty?) {
+    let (kind, field) = first?;
+    let made = match (&value.data, field.ty) {
         (Data::Scalar { text, .. }, FieldType::Bool | FieldType::Int | FieldType::StrList)
             if text.contains("{{") =>
         {
             Value::Str(text.clone())
         }
-        (_, ty) => scalar::value(ty, name, value, sink)?,
+        _ => scalar::field(kind, field, value, sink)?,
     };
     if sink.is_expanded {
         return Some(made);

@@ -2,18 +2,20 @@
 //! the parser uses.
 //!
 //! A schema cannot detect every mistake. Use `quorate check` to find duplicate names, edges to
-//! missing resources, cycles, and invalid values.
+//! missing resources, cycles, and conflicts.
 
 use serde_json::{Map, Value, json};
 
 use self::rules::{hosts, labels, matcher, rule_of_any_form, term, texts, where_key};
-pub use self::site::{role_schema, site_schema};
+pub use self::site::{editor_schema, role_schema, site_schema};
+use super::notation;
 use super::program::{self, edges, export, meta, resource};
 use super::rules::select;
 use quorate_resources::kind::{self, FieldDef, FieldType, Kind};
 
 mod rules;
 mod site;
+mod values;
 
 /// The supported meta parameters: name, type and description.
 const META: [(&str, &str, &str); 12] = [
@@ -29,7 +31,7 @@ const META: [(&str, &str, &str); 12] = [
         "whether a `pkg` may share its transaction with other packages; default: true",
     ),
     ("burst", "int", "how many runs can start in quick succession before `limit` applies"),
-    ("delay", "int", "milliseconds between a failed run and its retry"),
+    ("delay", "duration", "the pause before a retry, such as `5s`; a number counts milliseconds"),
     (
         "limit",
         "rate",
@@ -39,8 +41,9 @@ const META: [(&str, &str, &str); 12] = [
     ("noop", "bool", "only check the resource, and change nothing"),
     (
         "poll",
-        "int",
-        "seconds between runs; with 0 (the default), the agent watches for changes instead",
+        "duration",
+        "the time between runs, such as `5m`; a number counts seconds; with 0 (the default), the \
+         agent watches for changes instead",
     ),
     ("retry", "int", "how many times a failed run is retried; -1 means no limit"),
     ("retryreset", "bool", "a successful run resets the retry count; default: true"),
@@ -50,7 +53,11 @@ const META: [(&str, &str, &str); 12] = [
         "list",
         "locks to hold during a run: `NAME`, or `NAME:COUNT` to let COUNT resources run at once",
     ),
-    ("timeout", "int", "the time limit for one run, in milliseconds"),
+    (
+        "timeout",
+        "duration",
+        "the time limit for one run, such as `5m`; a number counts milliseconds",
+    ),
 ];
 
 /// A regex for numbers such as `1_000`, which YAML 1.1 accepts but YAML 1.2 reads as strings.
@@ -69,6 +76,11 @@ fn schema_with(kinds: &[&Kind]) -> Value {
         ("bool", truth()),
         ("int", whole_number()),
         ("rate", rate()),
+        (
+            "duration",
+            json!({"anyOf": [{"$ref": "#/$defs/int"},
+            {"type": "string", "pattern": "^[0-9]+(ms|[smhd])$"}]}),
+        ),
         ("list", json!({"type": ["array", "null"], "items": {"$ref": "#/$defs/element"}})),
         (
             "map",
@@ -137,7 +149,8 @@ fn object(
 }
 
 fn resource(kind: &Kind) -> Value {
-    let mut properties = fields(kind.fields());
+    let mut properties: Map<String, Value> =
+        kind.fields().iter().map(|it| (it.name.to_owned(), field(kind, it))).collect();
     for key in resource::COMMON_KEYS {
         properties.insert(key.to_owned(), common_key(key));
     }
@@ -151,18 +164,29 @@ fn resource(kind: &Kind) -> Value {
         "additionalProperties": false})
 }
 
-fn fields(table: &[FieldDef]) -> Map<String, Value> {
-    let one = |field: &FieldDef| {
-        let ty = match field.ty {
-            FieldType::Str => "text",
-            FieldType::Bool => "bool",
-            FieldType::Int => "int",
-            FieldType::StrList => "list",
-            FieldType::StrMap => "map",
-        };
-        (field.name.to_owned(), reference(ty, field.doc))
+fn field(kind: &Kind, field: &FieldDef) -> Value {
+    let words = values::words(kind, field.name);
+    if !words.is_empty() {
+        let mut forms = vec![json!({"enum": words}), json!({"type": "null"})];
+        if (kind.name(), field.name) == ("pkg", "state") {
+            forms.push(json!({"type": ["string", "number"], "pattern": "^[0-9]"}));
+        }
+        return json!({"anyOf": forms, "description": field.doc});
+    }
+    if notation::separator(kind, field.name).is_some() {
+        let forms = json!([{"$ref": "#/$defs/text"}, {"$ref": "#/$defs/list"}]);
+        return json!({"anyOf": forms, "description": field.doc});
+    }
+
+    let ty = match field.ty {
+        FieldType::Str => "text",
+        FieldType::Bool => "bool",
+        FieldType::Int if notation::counts_seconds(field) => "duration",
+        FieldType::Int => "int",
+        FieldType::StrList => "list",
+        FieldType::StrMap => "map",
     };
-    table.iter().map(one).collect()
+    reference(ty, field.doc)
 }
 
 fn reference(def: &str, doc: &str) -> Value {
@@ -273,7 +297,7 @@ mod tests {
     #[test]
     fn every_key_that_a_file_may_have_is_described() {
         let nulls = |value: &Value| format!("{value}").matches(":null").count();
-        for schema in [schema(), site_schema(), role_schema()] {
+        for schema in [editor_schema(), schema(), site_schema(), role_schema()] {
             assert_eq!(nulls(&schema), 0, "a key has no schema: {schema}");
         }
     }

@@ -3,7 +3,39 @@
 use serde_json::{Value, json};
 
 use super::{nullable, object, reference, schema};
+use crate::expand::ansible_states;
 use crate::yaml::program::resource::SITE_KEYS;
+use quorate_resources::kind;
+
+/// Returns the JSON Schema for any graph file. An editor offers the keys of a site, but a file
+/// without `language` must also match [`schema`], whose definitions keep their names.
+pub fn editor_schema() -> Value {
+    let mut graph = schema();
+    let mut site = site_schema();
+    prefix_references(&mut site);
+
+    let mut defs = graph["$defs"].take();
+    for (name, def) in site["$defs"].as_object_mut().into_iter().flatten() {
+        defs[format!("site-{name}")] = def.take();
+    }
+    site["$defs"] = defs;
+    site["required"] = json!(["graph"]);
+    site["properties"]["remote"] = graph["properties"]["remote"].clone();
+    site["anyOf"] = json!([
+        {"required": ["language"]},
+        {"properties": graph["properties"], "additionalProperties": false},
+    ]);
+    site
+}
+
+fn prefix_references(schema: &mut Value) {
+    match schema {
+        Value::String(text) => *text = text.replace("#/$defs/", "#/$defs/site-"),
+        Value::Array(items) => items.iter_mut().for_each(prefix_references),
+        Value::Object(entries) => entries.values_mut().for_each(prefix_references),
+        _ => {}
+    }
+}
 
 /// Returns the JSON Schema for the graph file of a site.
 pub fn site_schema() -> Value {
@@ -16,6 +48,7 @@ pub fn site_schema() -> Value {
         "rollback",
         "forget",
         "undocmd",
+        "confirm",
         "puppet",
     ];
     file("a quorate site", &keys, &["language", "graph"])
@@ -44,6 +77,13 @@ fn file(title: &str, own: &[&'static str], required: &[&str]) -> Value {
 }
 
 fn extend_definitions(defs: &mut Value) {
+    for kind in kind::all() {
+        let path = format!("/resource-{}/properties/state/anyOf/0/enum", kind.name());
+        if let Some(Value::Array(words)) = defs.pointer_mut(&path) {
+            words.extend(ansible_states(kind).iter().map(|(word, _)| json!(word)));
+        }
+    }
+
     defs["use"] = object(&["role", "name", "params", "puppet"], use_key, &["role"]);
     for (name, def) in defs.as_object_mut().into_iter().flatten() {
         if name == "hosts" {
@@ -105,8 +145,8 @@ fn or_template(schema: &mut Value) {
 
 fn file_key(key: &str) -> Value {
     match key {
-        "language" => json!({"enum": [2, 3, "2", "3"],
-            "description": "must be the first key; with 2, every string is a template"}),
+        "language" => json!({"enum": [3, 2, "3", "2"],
+            "description": "must be the first key; makes the file a site, with templates"}),
         "vars" => {
             reference("values", "all variables with their defaults, or the path of a YAML file")
         }
@@ -127,6 +167,9 @@ fn file_key(key: &str) -> Value {
             "description": "with `undo`, a rollback undoes the changes of this deploy"}),
         "undocmd" => json!({"enum": ["run", "confirm", null],
             "description": "with `confirm`, a deploy or rollback asks before an `undocmd` runs"}),
+        "confirm" => {
+            reference("bool", "if true, a deploy or rollback asks before a harmful change")
+        }
         "puppet" => json!({"type": ["object", "null"], "additionalProperties": false,
             "properties": {"export": {"type": ["object", "null"],
                 "description": "`to`, `lifetime` and `seal` for all exported resources"},

@@ -73,7 +73,8 @@ pub(crate) fn accept(
 ) -> NextValue {
     if let Some(first) = seen.add(&key, entries) {
         let twice = Diagnostic::error(key.span, format!("duplicate key `{}`", key.text));
-        sink.add(twice.with_related(first, "first here"));
+        let help = "merge the two, or remove one; a new item of a list starts with `- `";
+        sink.add(twice.with_related(first, "first here").with_help(help));
     }
     if plain && &*key.text == "<<" { NextValue::Merge } else { NextValue::Value(key) }
 }

@@ -74,6 +74,14 @@ impl Node {
         }
     }
 
+    /// The text of a scalar.
+    pub(crate) fn text(&self) -> Option<&str> {
+        match &self.data {
+            Data::Scalar { text, .. } => Some(text),
+            Data::List(_) | Data::Map(_) => None,
+        }
+    }
+
     /// The type of the value, for messages.
     pub(crate) fn what(&self) -> &'static str {
         match &self.data {

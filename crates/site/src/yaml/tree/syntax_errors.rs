@@ -46,7 +46,7 @@ pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
     let lines = lines(text, span.line);
     let looked = lines.iter().rev().filter(|line| !line.text.trim().is_empty()).take(2);
     let looked: Vec<&Line<'_>> = looked.collect();
-    let wrong = [fence, spaces, quotes, colon];
+    let wrong = [fence, jinja, spaces, brackets, quotes, colon];
     let found = wrong.iter().find_map(|rule| looked.iter().find_map(|line| rule(line, info)));
     let tabbed = |line: &Line<'_>| line.text.trim_start_matches(' ').starts_with('\t');
     match found {
@@ -54,13 +54,31 @@ pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
         None if lines.last().is_some_and(tabbed) => {
             plain.with_help("this line is indented with a tab; YAML allows only spaces")
         }
-        None => Diagnostic { help: usual_remedy(info).map(str::to_owned), ..plain },
+        None => plain.with_help(usual_remedy(info).unwrap_or(
+            "check the indentation, and that the lines above close their quotes and brackets",
+        )),
     }
 }
 
 /// Returns advice for the usual causes of the parser error `info`.
 fn usual_remedy(info: &str) -> Option<&'static str> {
-    const REMEDIES: [(&str, &str); 6] = [
+    const REMEDIES: [(&str, &str); 11] = [
+        ("escape", "put the text in single quotes, or write each backslash twice"),
+        ("hexadecimal", "put the text in single quotes, or write each backslash twice"),
+        (
+            "flow mapping",
+            "separate entries with commas and close the map with `}`; put a value with `{{`, `[` \
+             or `: ` in quotes",
+        ),
+        (
+            "mapping values",
+            "indent this line like the other keys of its map, or add the colon that the line \
+             above lacks",
+        ),
+        (
+            "expected '-'",
+            "indent the keys of an item two spaces further than its dash, and all dashes alike",
+        ),
         (
             "trailing content",
             "text follows the closing quote; remove that text, or put the whole value in the other \
@@ -165,6 +183,32 @@ fn fence(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
     Some(found.with_help("remove the fences above and below the YAML"))
 }
 
+/// Finds a statement of Jinja between the lines of YAML, as Salt allows it.
+fn jinja(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
+    line.text.trim_start().starts_with("{%").then(|| {
+        let found = Diagnostic::error(
+            line.place(0, line.text.len()),
+            "`{% … %}` works only inside a value",
+        );
+        found.with_help("to repeat or skip a resource, give it the key `for_each` or `if`")
+    })
+}
+
+/// Finds a value such as `svc[nginx]` inside braces.
+fn brackets(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
+    if !info.contains("flow mapping") {
+        return None;
+    }
+    line.text.match_indices(": ").find_map(|(colon, _)| {
+        let start = colon + 2;
+        let value = &line.text[start..=start + line.text[start..].find(']')?];
+        quorate_resources::kind::find(value.split_once('[')?.0)?;
+        let span = line.place(start, start + value.len());
+        let found = Diagnostic::error(span, "inside `{…}`, a value with brackets needs quotes");
+        Some(found.with_help(format!("write \"{}\"", brief(value))))
+    })
+}
+
 /// Finds a value that needs quotes because it contains a character with a special meaning in YAML.
 fn quotes(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
     const ABOUT: [&str; 4] = ["unexpected character", "anchor", "mapping values", "alias"];
@@ -217,7 +261,7 @@ fn colon(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
             brief(value.trim())
         )));
     }
-    let value = rest.trim_start().strip_prefix('=')?;
+    let value = rest.trim_start().strip_prefix('=')?.trim_start_matches('>');
     let span = line.place(indent, line.text.len());
     let found = Diagnostic::error(span, format!("`{key}` is followed by `=`"));
     Some(found.with_help(format!("write a colon and a space: `{key}: {}`", brief(value.trim()))))
@@ -226,7 +270,7 @@ fn colon(line: &Line<'_>, info: &str) -> Option<Diagnostic> {
 /// YAML reads an unquoted `{{ ... }}` template as a map. This function adds a hint to the resulting
 /// error: put the template in quotes.
 pub(crate) fn explain(text: &str, found: &mut [Diagnostic]) {
-    for one in found.iter_mut().filter(|one| one.help.is_none()) {
+    for one in found {
         let rest = text.get(one.span.start..).unwrap_or_default();
         if one.message.contains("not a map") && rest.starts_with("{{") {
             let value = rest.lines().next().unwrap_or_default().trim_end();

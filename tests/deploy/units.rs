@@ -1,0 +1,36 @@
+//! Tests deploys of durations with units.
+
+use quorate::facts::{Ability, FactsRecord};
+
+use crate::deploy::sites::{site, store_facts};
+use crate::deploy::undoing::pair;
+
+#[test]
+#[ignore = "needs etcd"]
+fn units_are_not_stored_for_an_older_agent() {
+    let mut cluster = pair();
+    cluster.stop("h2");
+    let is_old = |it: &Ability| !matches!(it, Ability::Units | Ability::Confirm);
+    let abilities = Ability::OWN.into_iter().filter(is_old).collect();
+    store_facts(&cluster, "h2", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
+
+    let refusal = "the agent on h2 does not know units";
+    let computed = "vars: {t: 5m}\nresources: {timer: [{name: t, interval: '{{ vars.t }}'}]}";
+    for text in [
+        "resources: {timer: [{name: t, interval: 5m, hosts: [h1]}]}",
+        "resources: {probe: [{name: p, url: 'http://127.0.0.1:1', status: [200], if: false}]}",
+        "collect: [{kind: noop, meta: {timeout: 5m}}]",
+        computed,
+    ] {
+        site(&cluster, text);
+        cluster.deploy(&[]).exits(1).says(refusal);
+    }
+    cluster.write("site.yaml", "graph: g\nresources: {noop: [{name: n, meta: {poll: 5m}}]}\n");
+    cluster.deploy(&[]).exits(1).says(refusal);
+    site(&cluster, "confirm: false");
+    cluster.deploy(&[]).exits(1).says("the agent on h2 does not know the key `confirm`");
+    assert!(cluster.stored()[0].is_empty());
+
+    site(&cluster, &computed.replace("5m", "300"));
+    cluster.deploy(&[]).exits(0);
+}
