@@ -8,6 +8,7 @@ pub(crate) use self::fuzz::fuzz_target;
 
 mod agent;
 mod ansible;
+mod checking;
 mod cli;
 mod cluster_commands;
 mod deploy;

@@ -1,6 +1,7 @@
-//! `quorate check FILE` lists all mistakes in a graph file, or in the directory of a site.
+//! `quorate check` lists the mistakes in a site or a graph file.
 
 mod deadlocks;
+mod layout;
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -10,6 +11,7 @@ use std::sync::Arc;
 
 use serde_json::json;
 
+use super::flags::{self, Flag, Shared as _};
 use super::inventory::{self, Listed};
 use super::outcome::{CommandResult, Completed};
 use crate::agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
@@ -30,13 +32,14 @@ use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
 Examples:
-  quorate check site.yaml                  check one graph file
-  quorate check site/                      check a site with its roles and templates
+  quorate check                       check the site in this directory
+  quorate check site/                 check another site, or one graph file
   quorate host list --json > hosts.json
-  quorate check --hosts hosts.json site/   also expand the site for each host
+  quorate check --hosts hosts.json    check the site for your real hosts
 
-Some mistakes in a site show only on a host, such as a variable that has no value there. --hosts \
-finds them without a cluster. `quorate deploy` and `quorate deploy plan` always find them.
+The site is expanded for each of its hosts, groups and selectors, which finds cycles and conflicts \
+without a cluster. A mistake that needs a host in two groups is a warning. Mistakes that depend on \
+real facts and labels show only with --hosts, or in `quorate plan`.
 
 A .mcl file or a directory with main.mcl or metadata.yaml is a program in mcl. It is evaluated for \
 this machine without its live values, so no command starts.
@@ -44,23 +47,21 @@ this machine without its live values, so no command starts.
 A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
 Nothing is applied, but its facts and functions run.";
 
-/// For how many of the hosts in its groups a site is expanded without `--hosts`.
-const NAMED_HOSTS_MAX: usize = 500;
-
 /// Arguments of `check`.
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// Graph file, or the directory of a site
-    file: PathBuf,
+    /// The directory of a site, or a graph file; default: the current directory
+    #[arg(value_name = "SITE")]
+    file: Option<PathBuf>,
     /// File with additional collect rules, in the same format as for `quorate run --collect`
     #[arg(long, value_name = "FILE")]
     collect: Option<PathBuf>,
-    /// Also expand the site for each host in this output of `quorate host list --json`
+    /// Expand the site for each host in this output of `quorate host list --json`
     #[arg(long, value_name = "FILE")]
     hosts: Option<PathBuf>,
     /// Print the findings as one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     puppet: super::puppet::Flags,
@@ -68,7 +69,8 @@ pub(super) struct Args {
 
 /// Prints the findings. The exit code is 1 if there are errors.
 pub(super) fn run(args: &Args) -> CommandResult {
-    let checked = check_all(args).map_err(CommandError::failed)?;
+    let file = subject(args.file.as_deref())?;
+    let checked = check_all(args, &file).map_err(CommandError::failed)?;
     let (mut out, mut errors) = (String::new(), 0);
     for (name, findings) in &checked {
         let wrong = findings.iter().filter(|finding| finding.diagnostic.is_error()).count();
@@ -84,28 +86,37 @@ pub(super) fn run(args: &Args) -> CommandResult {
     }
     if args.json {
         let all: Vec<_> = checked.iter().flat_map(|(_, it)| it.iter()).map(finding_json).collect();
-        let name = args.file.display().to_string();
+        let name = file.display().to_string();
         out = format!("{}\n", json!({"v": 1, "file": name, "errors": errors, "findings": all}));
     }
     Ok(Completed::text(out).failed_if(errors > 0))
 }
 
+/// The path to check. For a part of a role, that is its whole site.
+fn subject(given: Option<&Path>) -> Result<PathBuf, CommandError> {
+    let path = flags::site(given)?;
+    if super::puppet::is_code(&path) || crate::fleet::paths::is_program(&path) {
+        return Ok(path);
+    }
+    Ok(layout::site_around(&path).map_err(CommandError::failed)?.unwrap_or(path))
+}
+
 /// Returns the name and the findings of the file or directory, and those of the rules.
-fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
+fn check_all(args: &Args, file: &Path) -> Result<Vec<(String, Findings)>, String> {
     let hosts = args.hosts.as_deref().map(inventory::of_file).transpose()?.unwrap_or_default();
     let (mut findings, mut graph) = (Findings::default(), String::new());
-    let is_puppet = super::puppet::is_code(&args.file);
+    let is_puppet = super::puppet::is_code(file);
     if is_puppet {
-        findings = args.puppet.compile(&args.file)?.1;
+        findings = args.puppet.compile(file)?.1;
     }
-    let is_mcl = !is_puppet && crate::fleet::paths::is_program(&args.file);
+    let is_mcl = !is_puppet && crate::fleet::paths::is_program(file);
     if is_mcl {
-        check_mcl(&args.file, &hosts, &mut findings)?;
+        check_mcl(file, &hosts, &mut findings)?;
     }
-    for path in graph_files(&args.file).into_iter().filter(|_| !is_puppet && !is_mcl) {
+    for path in graph_files(file).into_iter().filter(|_| !is_puppet && !is_mcl) {
         graph = read_graph(&path)?;
         if expand::is_site(&graph) {
-            let own = |host: &&Listed| graph_file(&args.file, Some(&host.me.host)) == path;
+            let own = |host: &&Listed| graph_file(file, Some(&host.me.host)) == path;
             check_site(&path, graph.clone(), hosts.iter().filter(own), &mut findings);
             continue;
         }
@@ -123,7 +134,7 @@ fn check_all(args: &Args) -> Result<Vec<(String, Findings)>, String> {
             &found,
         );
     }
-    let mut all = vec![(args.file.display().to_string(), findings)];
+    let mut all = vec![(file.display().to_string(), findings)];
     if let Some(path) = &args.collect {
         let (name, text, mut findings) =
             (path.display().to_string(), read::read(path)?, Findings::default());
@@ -178,8 +189,11 @@ fn check_site<'h>(
     if source.has_blocking_rule() {
         findings.add(None, &reading.sources, &deadlocks::of_site(&source, &hosts, is_alone));
     }
-    if hosts.is_empty() && is_alone {
-        warn_for_named_hosts(&source, findings);
+    if is_alone {
+        layout::check_unread_files(path, &source, findings);
+    }
+    if hosts.is_empty() {
+        check_imagined_hosts(path, &source, &reading.findings, findings);
     }
     if hosts.is_empty() && source.needs().abilities.contains(&Ability::Undo) {
         let host = expand::Host { me: &any_host(), facts: &Facts::default(), private: None };
@@ -191,21 +205,25 @@ fn check_site<'h>(
     }
 }
 
-/// Expands a site for the hosts that its groups name. Their facts are a guess, so an error only
-/// counts as a warning.
-fn warn_for_named_hosts(source: &expand::Source, findings: &mut Findings) {
-    let names = source.named_hosts();
-    let Some(first) = names.first() else { return };
-    let mut host = Listed::like_this_machine(first.clone());
-    let memo = &mut Memo::default();
-    for name in names.into_iter().take(NAMED_HOSTS_MAX) {
-        host.me.host = name;
-        let mut errors = source.for_host(host.host(), memo).findings;
-        errors.retain(Diagnostic::is_error);
-        for error in &mut errors {
-            error.severity = Severity::Warning;
+/// Expands a site for the hosts that it describes. `known` has the findings that need no host.
+fn check_imagined_hosts(
+    path: &Path,
+    source: &expand::Source,
+    known: &[Diagnostic],
+    findings: &mut Findings,
+) {
+    let has_own_graph = |host: &HostName| {
+        let own = path.with_file_name(format!("{host}.yaml"));
+        own != path && own.is_file()
+    };
+    for expand::SurveyFinding { diagnostic, hosts } in source.survey(&has_own_graph) {
+        if !diagnostic.is_error() && known.iter().any(|it| it.span == diagnostic.span) {
+            continue;
         }
-        findings.add(Some(&host.me.host), source.sources(), &errors);
+        findings.add(None, source.sources(), [&diagnostic]);
+        for host in &hosts {
+            findings.add(Some(host), source.sources(), [&diagnostic]);
+        }
     }
 }
 
@@ -232,7 +250,7 @@ pub(super) fn graph_file(path: &Path, host: Option<&HostName>) -> PathBuf {
 /// Reads the file that [`graph_file`] has chosen. A directory is one that has no graph file.
 pub(super) fn read_graph(path: &Path) -> Result<String, String> {
     if path.is_dir() {
-        let next = "name a graph file, or start a site with `quorate new DIR`";
+        let next = layout::help_for_directory(path);
         return Err(format!("{} is a directory without {SITE_FILE}; {next}", path.display()));
     }
     read::read(path)
@@ -241,9 +259,8 @@ pub(super) fn read_graph(path: &Path) -> Result<String, String> {
 /// All graph files of a directory. Any other path is itself the graph file.
 fn graph_files(path: &Path) -> BTreeSet<PathBuf> {
     let is_graph = |path: &PathBuf| {
-        let has_name = |text: String| text.lines().any(|line| line.starts_with("graph:"));
         let is_yaml = path.extension().is_some_and(|extension| extension == "yaml");
-        path.ends_with(SITE_FILE) || (is_yaml && read::read(path).is_ok_and(has_name))
+        path.ends_with(SITE_FILE) || (is_yaml && layout::has_graph_name(path))
     };
     let entries = std::fs::read_dir(path).into_iter().flatten().flatten();
     let found: BTreeSet<PathBuf> = entries.map(|entry| entry.path()).filter(is_graph).collect();
