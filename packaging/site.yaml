@@ -5,6 +5,7 @@
 #
 # The graph is empty, so the agent changes nothing. To manage a file, remove the first # from the lines below `graph`.
 
+language: 3
 graph: site
 #resources:
 #  file:

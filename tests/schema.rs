@@ -8,7 +8,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use quorate::spec::rule::seconds;
+use quorate::spec::rule::{duration, seconds};
 use quorate::{expand, kind, yaml};
 use saphyr_parser::{Event, Parser, ScalarStyle};
 use serde_json::{Map, Value, json};
@@ -128,7 +128,7 @@ fn schemas_of_sites_describe_the_keys_of_the_reader() {
             &site,
             &[
                 &expand::SITE_KEYS[..],
-                &["gone", "rollback", "forget", "undocmd", "puppet", "assert"],
+                &["gone", "rollback", "forget", "undocmd", "confirm", "puppet", "assert"],
             ]
             .concat()[..],
         ),
@@ -147,6 +147,14 @@ fn schemas_of_sites_describe_the_keys_of_the_reader() {
             assert_eq!(described[field.name]["description"], field.doc, "{}", field.name);
         }
     }
+}
+
+#[test]
+fn default_schema_takes_the_keys_of_sites_with_language() {
+    let schema = printed();
+    let text = "graph: g\nroles: [a]\nresources: {noop: [{name: a, after: 'role:a'}]}";
+    assert_eq!(violations(&schema, &format!("language: 3\n{text}")), [""; 0]);
+    assert!(!violations(&schema, text).is_empty());
 }
 
 #[test]
@@ -200,6 +208,10 @@ fn schemas_of_sites_tell_valid_files_from_near_misses() {
     }
     check(&role, "{params: params.yaml, refresh: 'svc[a]'}", "params:", "vars:");
     for (text, good, bad) in [
+        ("resources: {svc: [{name: a, state: running}]}", "running", "runing"),
+        ("resources: {svc: [{name: a, state: started, startup: '{{ a }}'}]}", "{{ a }}", "a"),
+        ("resources: {pkg: [{name: a, state: 1.24.*}, {name: b, state: latest}]}", "latest", "new"),
+        ("resources: {exec: [{name: a, timeout: 5m, meta: {delay: 1s}}]}", "5m", "5 min"),
         ("roles: [base, {role: web, params: {a: [1]}}]", "params", "parms"),
         ("roles: [{role: web, for_each: [a], name: '{{ item }}'}]", "role: web,", ""),
         ("roles: [{role: web, hosts: {groups: [a], labels: {b: c}}}]", "labels", "label"),
@@ -309,6 +321,8 @@ fn meaning(pattern: &Value) -> fn(&str) -> bool {
         Some("^[-+]?[0-9][0-9a-fA-FxXoO_.]*$") => looks_like_a_number,
         Some("^(session|permanent|[0-9]+[smhd])$") => is_lifetime,
         Some("^[0-9]+[smhd]$") => is_duration,
+        Some("^[0-9]+(ms|[smhd])$") => |text| duration(text).is_some(),
+        Some("^[0-9]") => |text| text.starts_with(|c: char| c.is_ascii_digit()),
         Some("^[0-9]+ *%$") => is_share,
         Some("\\{[{%#]") => |text| ["{{", "{%", "{#"].iter().any(|tag| text.contains(tag)),
         _ => panic!("teach the test the pattern {pattern}"),

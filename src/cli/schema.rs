@@ -1,4 +1,4 @@
-//! `quorate schema` prints the JSON Schema of graph files, sites or roles, for editors.
+//! `quorate schema` prints the JSON Schema of sites, roles or plain graph files, for editors.
 
 use std::path::PathBuf;
 
@@ -8,24 +8,23 @@ use quorate_site::yaml;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate schema --output quorate.json
-  quorate schema --of site --output site.json
+  quorate schema --output site.json
   quorate schema --of role --output role.json
 
-Save the schema next to your graph files. To use it in an editor, put this comment on the first \
-line of each graph file:
-  # yaml-language-server: $schema=quorate.json
+To use a schema in an editor, put a comment with its path on the first line of the file:
+  # yaml-language-server: $schema=site.json
 
-Text editors use the schema for autocompletion, and to check names and types. `quorate check` \
-finds more mistakes: duplicate names, edges to missing resources, cycles, and invalid \
-values of fields.";
+`quorate new` does all of this for a new site.
+
+Text editors use the schema to complete and check keys and values. `quorate check` finds more \
+mistakes, such as edges to missing resources, cycles and conflicts.";
 
 /// Arguments of `schema`.
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
     /// The files that the schema describes
-    #[arg(long, value_name = "FILES", default_value = "graph")]
+    #[arg(long, value_name = "FILES", default_value = "any")]
     of: Subject,
     /// Write to this file instead of standard output
     #[arg(long, short, value_name = "FILE")]
@@ -35,6 +34,8 @@ pub(super) struct Args {
 /// The files that a schema describes.
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub(super) enum Subject {
+    /// Sites, and graph files without `language`
+    Any,
     /// Graph files without `language`
     Graph,
     /// Graph files that start with `language`
@@ -47,6 +48,7 @@ impl Subject {
     /// The schema, as the text of a file.
     pub(super) fn text(self) -> String {
         let schema = match self {
+            Subject::Any => yaml::editor_schema(),
             Subject::Graph => yaml::schema(),
             Subject::Site => yaml::site_schema(),
             Subject::Role => yaml::role_schema(),

@@ -69,7 +69,9 @@ async fn stop_service() -> Result<(), Error> {
 /// Removes what `host add` has installed, after [`stop`]. An edited graph file stays.
 pub(crate) async fn uninstall() -> Result<(), Error> {
     let (path, first_content) = GRAPH;
-    if fs::read_to_string(path).is_ok_and(|text| text == first_content) {
+    // Up to 0.6.0, the file had no `language`.
+    let older = first_content.replace("language: 3\n", "");
+    if fs::read_to_string(path).is_ok_and(|text| text == first_content || text == older) {
         fs::remove_file(path).map_err(Error::of(format!("remove {path}")))?;
     }
     script("uninstall quorate", "uninstall", &[]).await.map(drop)
