@@ -169,3 +169,28 @@ fn restarted_host_keeps_a_rollback_that_the_store_has_lost() {
     socket::ask_to_accept(&state, Accept::Store).unwrap();
     cluster.gets("h1", "motd", "bad");
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn restored_store_does_not_reuse_a_number() {
+    let mut cluster = Cluster::of(&["h1"]);
+    let backup = cluster.hosts[0].folder().join("backup");
+    let mut store = Etcd::start(cluster.hosts[0].folder(), cluster.hosts[0].client);
+    let start = |cluster: &mut Cluster| {
+        let agent = cluster.hosts[0].client(&[&cluster.hosts[0]], &["empty"]);
+        cluster.agents.insert("h1".to_owned(), agent);
+        cluster.all_converge();
+    };
+    start(&mut cluster);
+    store.back_up(&backup);
+    cluster.all_converge();
+    cluster.manages(&["motd"]);
+    cluster.write("files/motd", "one");
+    cluster.deploy(&[]).exits(0);
+    cluster.ask(&["rollback"]).exits(0);
+
+    cluster.kill("h1");
+    store.restart_with(Some(&backup));
+    start(&mut cluster);
+    cluster.deploy(&[]).exits(0).says("deploy 2  stored");
+}

@@ -139,6 +139,8 @@ pub(super) struct DeployFollower {
     /// The ID of the newest rolled-back deploy. This field is set after the agent has handled the
     /// rollback.
     pub(super) rolled_back: Option<u64>,
+    /// The highest number of a deploy that this host has ever run.
+    pub(super) highest_id: Option<u64>,
     /// Whether the host has chosen its deploy because it could not reach the store.
     pub(super) is_cut_off: bool,
     /// The last deploy that the agent tried to apply.
@@ -191,6 +193,7 @@ impl DeployFollower {
         Some(DeployFollower {
             events,
             rolled_back: None,
+            highest_id: reader.storage.highest_id(),
             is_cut_off: false,
             in_force,
             activity,
@@ -280,6 +283,7 @@ impl DeployFollower {
     pub(super) fn accept(&mut self) {
         let Some(Tried { deploy, inputs, is_substitute, step }) = &self.tried else { return };
         fault::point("deploy-swapped");
+        self.highest_id = self.highest_id.max(deploy.as_ref().map(|deploy| deploy.id));
         if !is_substitute {
             self.rejected = None;
         }

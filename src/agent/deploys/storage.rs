@@ -70,6 +70,16 @@ struct Running {
     /// The rolled-back deploys that the host does not apply until it accepts a restored store.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     undone: Vec<UndoneDeploy>,
+    /// The highest number of the deploys that the host ran before `running`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    highest: Option<u64>,
+}
+
+impl Running {
+    fn highest_id(&self) -> Option<u64> {
+        let stored = self.running.iter().chain(&self.before).map(|stored| &stored.deploy);
+        stored.chain(&self.abandoned).map(|deploy| deploy.id).max().max(self.highest)
+    }
 }
 
 /// Whether the agent with this state directory applies a deploy, or has done so until it stopped.
@@ -85,6 +95,11 @@ impl Storage {
     /// The deploy that the agent applied last, even if that was before a restart.
     pub(super) fn running(&self) -> Option<RunningDeploy> {
         self.read().running.map(|one| one.deploy)
+    }
+
+    /// The highest number of a deploy that this host has ever run.
+    pub(super) fn highest_id(&self) -> Option<u64> {
+        self.read().highest_id()
     }
 
     /// The deploys that this host must not apply again, because it lost contact with its cluster
@@ -226,6 +241,7 @@ impl Storage {
         if running == read.running {
             return Ok(());
         }
+        let highest = read.highest_id();
         let before = read.running.or(read.before);
         let kept = Running {
             v: VERSION,
@@ -235,6 +251,7 @@ impl Storage {
             revoked: read.revoked,
             undone: read.undone,
             first_on_trial: None,
+            highest,
         };
         self.write(&kept)
     }
@@ -417,6 +434,18 @@ mod tests {
         storage.record(Some(&running(1, &one)), &BTreeSet::new()).unwrap();
         assert_eq!(storage.first_on_trial(), None);
         assert_eq!(storage.revoked().len(), 1);
+    }
+
+    #[test]
+    fn highest_number_outlasts_its_deploy() {
+        let home = tempfile::tempdir().unwrap();
+        let stored = include_str!("../../../tests/compat/running-1-highest.json");
+        fs::create_dir(home.path().join(FOLDER)).unwrap();
+        fs::write(home.path().join("deploy/running.json"), stored).unwrap();
+
+        let storage = Storage::new(home.path());
+        storage.record(None, &BTreeSet::new()).unwrap();
+        assert_eq!((storage.running(), storage.highest_id()), (None, Some(9)));
     }
 
     #[test]

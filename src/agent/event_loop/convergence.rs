@@ -122,7 +122,7 @@ impl Agent {
     }
 
     fn has_exchanged(&self) -> bool {
-        self.desired.has_exchanged(self.undos.is_undecided)
+        self.desired.has_exchanged(self.undos.undoer.is_undecided())
     }
 
     /// Lists the reasons why the agent has not converged. The list is empty after convergence.
@@ -155,6 +155,12 @@ impl Agent {
                 continue;
             }
             let what = match one.state {
+                // The service itself may have crashed.
+                State::Running | State::Pending
+                    if one.id.resource.kind() == "svc" && running.contains(&one.id.resource) =>
+                {
+                    "is being applied"
+                }
                 State::Running => "is running",
                 State::Pending if running.contains(&one.id.resource) => {
                     "is still running with its old settings"
@@ -296,15 +302,17 @@ impl Agent {
             }
         };
         let running = self.desired.source().deploy.as_ref();
+        let highest = self.deploys.as_ref().and_then(|deploys| deploys.highest_id);
         DeployStatus {
             follows,
             id: running.map(|one| one.id),
             sha256: running.map(|one| one.sha256.clone()),
             rolled_back: self.deploys.as_ref().and_then(|deploys| deploys.rolled_back),
+            highest: highest.filter(|id| Some(*id) > running.map(|one| one.id)),
             rejected: self.deploys.as_ref().and_then(|deploys| deploys.rejected.clone()),
             failed,
             failures,
-            held_undos: self.undos.held,
+            held_undos: self.undos.undoer.held(),
             problem: self.problem().map(Into::into),
             waits: self.convergence.waits.clone(),
             paused: self.pause.current.borrow().clone(),

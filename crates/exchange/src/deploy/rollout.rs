@@ -12,9 +12,11 @@ use quorate_base::ident::HostName;
 type Hosts = BTreeMap<HostName, KnownHost>;
 type States = BTreeMap<HostName, HostState>;
 
-/// The number for a new deploy. A host does not try a number again that it has rejected.
+/// The number for a new deploy. A host does not try a number again that it has rejected, and it
+/// remembers the numbers that a restored store has forgotten.
 pub fn next_id(deploys: &Deploys, hosts: &Hosts) -> u64 {
-    deploys.next_id(hosts.values().flat_map(|host| [host.runs(), host.rejects()]).flatten())
+    let used = |it: &KnownHost| [it.runs(), it.rejects(), it.status().and_then(|it| it.highest)];
+    deploys.next_id(hosts.values().flat_map(used).flatten())
 }
 
 /// Decides what to store for the record `new`. `again` and `after` are the flags with these names.

@@ -90,6 +90,9 @@ pub struct DeployStatus {
     /// reports this ID to confirm that it has processed the rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rolled_back: Option<u64>,
+    /// The highest number of a deploy that the host has ever run, if that is above `id`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub highest: Option<u64>,
     /// The deploy that the host should run but has rejected, or `None` if there is no such deploy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rejected: Option<RejectedDeploy>,
