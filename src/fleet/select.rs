@@ -1,9 +1,14 @@
 //! Finds the hosts that the values of `--on` select.
 
+mod nearest;
+
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(crate) use self::nearest::Nearest;
 use super::CommandError;
+use super::deploy::names;
 use super::known::{Known, read_directory};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, listed, shown};
@@ -50,52 +55,56 @@ pub(crate) fn patterns(
     directory: Option<&Directory>,
     known: &Known,
 ) -> Result<Vec<String>, CommandError> {
+    let sites = LazyCell::new(|| directory.map(sites).unwrap_or_default());
+    let groups = || sites.values().flat_map(|site| site.groups()).collect_map();
     let mut patterns: Vec<String> = Vec::new();
-    for one in on {
-        let (found, next): (Vec<String>, _) = match one.split_once('=') {
-            None if let Some(group) = one.strip_prefix("group:") => {
-                let sites = directory.map(sites).unwrap_or_default();
-                let groups = sites.values().flat_map(|site| site.groups()).collect_map();
-                let all = groups.get(group).copied().unwrap_or_default();
-                let members = Globs::new(all).map_err(invalid)?;
-                let matches = hosts.iter().any(|host| members.matches(host.as_str()));
-                let next = match groups.is_empty() {
-                    true => {
-                        "the site has no groups, or has mistakes; run `quorate check`".to_owned()
-                    }
-                    false => format!("the groups are {}", shown(&listed(groups.keys()))),
-                };
-                (if matches { all.to_vec() } else { Vec::new() }, next)
-            }
-            Some((label, value)) => {
-                let has = |host: &&HostName| {
-                    known.site.labels(host).get(label.trim()).is_some_and(|it| it == value.trim())
-                };
-                let names = hosts.iter().filter(has).map(HostName::to_string);
-                (names.collect(), "see `quorate host list`".to_owned())
-            }
-            None => {
-                let pattern = Globs::new(std::slice::from_ref(one)).map_err(invalid)?;
-                let matches = hosts.iter().any(|host| pattern.matches(host.as_str()));
-                let found = matches.then(|| one.clone()).into_iter().collect();
-                let names: Vec<&str> = hosts.iter().map(HostName::as_str).collect();
-                let is_group = |directory| {
-                    sites(directory).values().any(|site| site.groups().any(|(name, _)| name == one))
-                };
-                if !matches && directory.is_some_and(is_group) {
-                    (found, format!("for the group, write group:{}", shown(one)))
-                } else {
-                    (found, format!("choose from {}", names.join(", ")))
-                }
-            }
+    for word in on {
+        let found = if let Some((label, value)) = word.split_once('=') {
+            let has = |host: &&HostName| {
+                known.site.labels(host).get(label.trim()).is_some_and(|it| it == value.trim())
+            };
+            hosts.iter().filter(has).map(HostName::to_string).collect()
+        } else {
+            let all = match word.strip_prefix("group:") {
+                Some(group) => groups().get(group).copied().unwrap_or_default(),
+                None => std::slice::from_ref(word),
+            };
+            let globs = Globs::new(all).map_err(invalid)?;
+            let matches = hosts.iter().any(|host| globs.matches(host.as_str()));
+            if matches { all.to_vec() } else { Vec::new() }
         };
+
         if found.is_empty() {
-            return Err(invalid(format!("--on {}: matches no {what}; {next}", shown(one))));
+            let next = advice(word, hosts, &Vec::from_iter(groups().into_keys()), known);
+            return Err(invalid(format!("--on {}: matches no {what}; {next}", shown(word))));
         }
         let new: Vec<String> = found.into_iter().filter(|it| !patterns.contains(it)).collect();
         patterns.extend(new);
     }
     Ok(patterns)
+}
+
+/// What to write in place of a value of `--on` that matches none of `hosts`.
+fn advice(word: &str, hosts: &[HostName], groups: &[&str], known: &Known) -> String {
+    let labelled = Vec::from_iter(hosts.iter().map(|it| known.preview(it, |host| host.me.clone())));
+    let nearest = Nearest::in_flag(&labelled, groups.to_vec());
+    if let Some((label, value)) = word.split_once('=') {
+        let hint = nearest.to_label(label.trim(), value.trim());
+        return hint.unwrap_or_else(|| "see `quorate host list`".to_owned());
+    }
+
+    match word.strip_prefix("group:") {
+        Some(_) if groups.is_empty() => {
+            "the site has no groups, or has mistakes; run `quorate check`".to_owned()
+        }
+        Some(group) if groups.contains(&group) => {
+            "compare the group's names with `quorate host list`".to_owned()
+        }
+        Some(group) => nearest
+            .to_group(group)
+            .unwrap_or_else(|| format!("the groups are {}", shown(&listed(groups)))),
+        None => nearest.to_name(word).unwrap_or_else(|| format!("choose from {}", names(hosts))),
+    }
 }
 
 /// Compiles each graph file of the directory that is a site without mistakes.
