@@ -34,10 +34,10 @@ fn have_rows(cluster: &Cluster) -> [bool; 2] {
 }
 
 /// The flag that a command has advised.
-fn advised_flag(said: &Said) -> String {
+pub(super) fn advised_flag(said: &Said) -> String {
     let text = said.all();
-    let (_, rest) = text.split_once("--allow-undocmd ").expect("a flag");
-    format!("--allow-undocmd={}", rest.split_whitespace().next().expect("a code"))
+    let (_, rest) = text.split_once("--confirm ").expect("a flag");
+    format!("--confirm={}", rest.split_whitespace().next().expect("a code"))
 }
 
 fn held_on_h2(cluster: &Cluster, deploy: u64) -> Option<usize> {
@@ -112,7 +112,7 @@ fn host_that_was_off_runs_an_undocmd_that_was_shown() {
     let mut cluster = with_rows(WARNS, DATABASE);
     cluster.stop("h2");
     deploy(&cluster, WARNS, &DATABASE.replace("name: db", "name: shop"), &[]).exits(0);
-    deploy(&cluster, WARNS, "", &[]).exits(0).says("write `undocmd: confirm`");
+    deploy(&cluster, WARNS, "", &[]).exits(0).says("write `confirm: true`");
     deploy(&cluster, WARNS, "noop: [{name: later}]", &[]).exits(0);
 
     cluster.start(&["h2"]);

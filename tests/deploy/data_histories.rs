@@ -81,7 +81,7 @@ impl History {
         let model = first.folder().join("model");
         quorate(&["new", model.to_str().expect("text")]).exits(0);
         let model = fs::read_to_string(model.join("site.yaml")).expect("a site");
-        let is_key = |line: &&str| line.starts_with("gone:") || line.starts_with("undocmd:");
+        let is_key = |line: &&str| line.starts_with("gone:") || line.starts_with("confirm:");
 
         let mut history = History {
             store: Etcd::start(first.folder(), first.client),

@@ -131,7 +131,7 @@ fn site_is_not_stored_for_an_older_agent() {
     let (said, written) = cluster.written_during(|| cluster.deploy(&[]));
     said.exits(1).says("the agent on h3 does not know language 2");
     assert_eq!(written, [""; 0]);
-    cluster.deploy(&["--on", "group:nwe"]).exits(1).says("the groups are new");
+    cluster.deploy(&["--on", "group:nwe"]).exits(1).says("write group:new");
     cluster.deploy(&["--on", "group:new"]).exits(0);
     assert_eq!(HOSTS.map(|host| cluster.file(host, "f").is_some()), [true, true, false]);
 }
@@ -448,7 +448,8 @@ fn unknown_host_in_a_group_or_an_export_gets_a_warning() {
     let cluster = Cluster::new();
     let export = "resources: {value: [{name: v, any: x, export: {to: [h2, lb1]}}]}";
     site(&cluster, &format!("groups: {{web: [h1, wbe2, 'db*']}}\n{export}"));
-    cluster.deploy(&["plan"]).exits(0).says("names an unknown host: lb1, wbe2; see");
+    let said = cluster.deploy(&["plan"]).exits(0).says("names an unknown host: lb1; see");
+    said.says("`wbe2` matches no host").says("`db*` matches no host");
 }
 
 #[test]

@@ -153,3 +153,40 @@ fn busy_host_says_what_it_waits_for() {
     support::wait_with(|| format!("{:?}", cluster.ask(&["status"])), || named().then_some(()));
     fs::write(cluster.path("h2", "go"), "").unwrap();
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn check_fails_until_an_interrupted_deploy_is_finished() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.also_runs(&[("h1", "while test -d OUT -a ! -e OUT/h1/go; do sleep 0.05; done")]);
+    // The last step adds no host.
+    let words = ["--on", "h1,h2", "--steps", "1,2,all", "site"];
+    let mut command = cluster.command(&words).spawn().unwrap();
+    cluster.gets("h1", "motd", "two");
+    command.kill().unwrap();
+    command.wait().unwrap();
+    fs::write(cluster.path("h1", "go"), "").unwrap();
+    cluster.all_converge();
+
+    cluster.ask(&["status", "--check"]).exits(6).says("deploy 2 is unfinished");
+    cluster.ask(&words).exits(0);
+    cluster.ask(&["status", "--check"]).exits(0);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn list_remembers_that_a_failed_deploy_has_converged() {
+    let cluster = Cluster::before_second_deploy();
+    cluster.also_runs(&[("h2", "test -e OUT/h2/go")]);
+    cluster.deploy(&[]).exits(6);
+    fs::write(cluster.path("h2", "go"), "").unwrap();
+    support::quorate(&["retry", "--prefix", cluster.host("h2").state().to_str().unwrap()]).exits(0);
+    cluster.all_converge();
+
+    cluster.write("files/motd", "three");
+    let mut command = cluster.command(&["--on", "all", "--wait", "5m"]);
+    support::Said::run(command.current_dir(cluster.directory())).exits(0);
+    cluster.all_have("motd", "three");
+    let list = cluster.ask(&["list"]).says("converged late on h2");
+    assert!(!list.out.contains("failed"), "{list:?}");
+}

@@ -1,72 +1,83 @@
-//! Shows the `undocmd`s of a deploy or a rollback, and asks for consent where they need it.
+//! Shows the harmful changes of a deploy or a rollback, and asks for consent where they need it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::IsTerminal as _;
 
 use serde_json::{Value as Json, json};
 
 use super::{Output, show};
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::request::CommandError;
+use crate::colour::{Palette, Tone};
 use crate::fleet::deploy::check::shown_command;
 use crate::fleet::deploy::failed;
+use crate::fleet::deploy::source::{paths, shown_path};
 use crate::stderr::tell;
 use quorate_base::ident::shown;
 use quorate_base::task;
-use quorate_exchange::deploy::consent::{Demand, ShownCommands, UndoCommand, code};
+use quorate_exchange::deploy::consent::{Demand, ShownCommands, UndoCommand};
+use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Harms};
 use quorate_exchange::deploy::progress::grouped;
 
 /// The consent that the command line gives.
 #[derive(clap::Args)]
 pub(super) struct Consent {
-    /// Run the `undocmd`s that CODE stands for without a question
+    // Released versions of `quorate-book` look for the old name in this help.
+    /// Make the harmful changes that CODE stands for without a question
     ///
     /// A plan prints the code, and so does a command that lacks it. It allows exactly the listed
-    /// commands on the listed hosts. On a test cluster, `all` allows any command.
-    #[arg(long, value_name = "CODE")]
-    allow_undocmd: Option<String>,
+    /// changes on the listed hosts. On a test cluster, `all` allows any change. This flag replaces
+    /// --allow-undocmd.
+    #[arg(long, alias = "allow-undocmd", value_name = "CODE")]
+    confirm: Option<String>,
+    /// Never ask. A change that needs consent then fails without --confirm
+    #[arg(shared = Flag::Yes)]
+    yes: bool,
 }
 
 impl Consent {
-    /// Shows the commands, and adds them to `seen`. Fails if the user withholds a consent.
+    /// Shows the harmful changes, and adds their commands to `seen`. Fails if the user withholds a
+    /// consent.
     pub(super) async fn obtain(
         &self,
-        commands: &[UndoCommand],
+        harms: &Harms,
         mut seen: ShownCommands,
         output: &Output,
     ) -> Result<ShownCommands, CommandError> {
-        tell(lines(commands) + &warnings(commands));
-        if commands.iter().all(|command| seen.allows(command)) {
+        let palette = Palette::stderr();
+        tell(change_lines(harms, palette) + &command_lines(harms, palette) + &warnings(harms));
+        let is_allowed = harms.demanding().next().is_none()
+            && harms.commands.iter().all(|command| seen.allows(command));
+        if is_allowed && harms.changes.is_empty() {
             return Ok(seen);
         }
-        if self.allow_undocmd.is_none() && !needs_consent(commands) {
+        if is_allowed || (self.confirm.is_none() && !harms.need_consent()) {
             tell(
-                "warning: an `undocmd` can delete data; to be asked first, write `undocmd: \
-                 confirm` at the top of the site\n",
+                "warning: the changes above can do harm; to be asked first, write `confirm: true` \
+                 in site.yaml\n",
             );
-            seen.add(commands, false);
+            seen.add(&harms.commands, false);
             return Ok(seen);
         }
 
         let is_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
-        match &self.allow_undocmd {
-            Some(given) if given == "all" || *given == code(commands) => {}
-            Some(_) => {
-                return Err(refuse("your code is for other commands or hosts", commands, output));
-            }
-            None if is_terminal && !output.json => ask().await?,
-            None => return Err(refuse("an `undocmd` needs your consent", commands, output)),
+        let refusal = |why| Err(refuse(why, harms, output));
+        match &self.confirm {
+            Some(given) if given == "all" || *given == harms.code() => {}
+            Some(_) => return refusal("your code is for other commands, changes or hosts"),
+            None if self.yes => return refusal("--yes does not confirm a harmful change"),
+            None if is_terminal && !output.json => ask(harms).await?,
+            None => return refusal("a harmful change needs your consent"),
         }
-        seen.add(commands, true);
+        seen.add(&harms.commands, true);
         Ok(seen)
     }
 }
 
-fn needs_consent(commands: &[UndoCommand]) -> bool {
-    commands.iter().any(|command| command.demand.is_some())
-}
-
-async fn ask() -> Result<(), CommandError> {
-    tell("Run these commands? [y/N] ");
+async fn ask(harms: &Harms) -> Result<(), CommandError> {
+    let question =
+        if harms.changes.is_empty() { "Run these commands?" } else { "Make these changes?" };
+    tell(format_args!("{question} [y/N] "));
     let answer = task::spawn_blocking(|| std::io::stdin().lines().next()).await;
     match answer {
         Ok(Some(Ok(answer))) if matches!(&*answer.trim().to_lowercase(), "y" | "yes") => Ok(()),
@@ -74,61 +85,95 @@ async fn ask() -> Result<(), CommandError> {
     }
 }
 
-fn refuse(why: &str, commands: &[UndoCommand], output: &Output) -> CommandError {
+fn refuse(why: &str, harms: &Harms, output: &Output) -> CommandError {
     if output.json {
         let mut document = json!({"v": 1, "stored": false});
-        add_to(&mut document, commands);
+        add_to(&mut document, harms);
         drop(crate::cli::write_stdout(&show::document(&document)));
     }
     failed(format!(
-        "nothing was changed, because {why}; to run the commands above, pass --allow-undocmd {}",
-        code(commands)
+        "nothing was changed, because {why}; to make the changes above, pass --confirm {}",
+        harms.code()
     ))
 }
 
-fn lines(commands: &[UndoCommand]) -> String {
-    let rows = commands.iter().map(|it| {
+/// Lists the harmful changes other than `undocmd`s. Hosts with the same change share a line.
+pub(super) fn change_lines(harms: &Harms, palette: Palette) -> String {
+    let mut rows = Vec::new();
+    for HarmfulChange { effect, subject, host, .. } in &harms.changes {
+        let action = match effect {
+            Effect::StopsService => "stops    ",
+            Effect::RemovesPackage => "removes  ",
+            Effect::RestoresAccess => "restores  the removed",
+            Effect::RevertsCommit => "reverts  ",
+            // These are listed with their cause, in `warnings`.
+            Effect::Undoes => continue,
+        };
+        rows.push((host.to_string(), format!("{action} {}", shown_path(subject))));
+    }
+    lines(rows, palette)
+}
+
+fn command_lines(harms: &Harms, palette: Palette) -> String {
+    let rows = harms.commands.iter().map(|it| {
         let resource = shown(&it.resource.to_string());
-        (it.host.to_string(), format!("`{}` to undo {resource}", shown_command(&it.text)))
+        (it.host.to_string(), format!("runs      `{}` to undo {resource}", shown_command(&it.text)))
     });
-    let line = |(hosts, what)| format!("runs      {what} on {hosts}\n");
+    lines(rows.collect(), palette)
+}
+
+fn lines(rows: Vec<(String, String)>, palette: Palette) -> String {
+    let line = |(hosts, what)| format!("{} on {hosts}\n", palette.paint(Tone::Bad, what));
     grouped(rows).into_iter().map(line).collect()
 }
 
-/// Warns about each name that matches no host, and causes one of the commands.
-pub(super) fn warnings(commands: &[UndoCommand]) -> String {
-    let mut lines = BTreeSet::new();
-    for command in commands {
-        if let Some(Demand::UnmatchedName(name)) = &command.demand {
-            lines.insert(format!(
-                "warning: {} is undone because `{}` matches no host; check its spelling\n",
-                shown(&command.resource.to_string()),
-                shown(name)
-            ));
+/// Warns about each name that matches no host, and causes undos.
+pub(super) fn warnings(harms: &Harms) -> String {
+    let mut undone: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for change in &harms.changes {
+        if let Some(Demand::UnmatchedName(name)) = &change.demand {
+            undone.entry(name).or_default().insert(&change.subject);
         }
     }
-    lines.into_iter().collect()
+    let line = |(name, resources)| {
+        format!(
+            "warning: this undoes {} because `{}` matches no host; check its spelling\n",
+            paths(resources),
+            shown(name)
+        )
+    };
+    undone.into_iter().map(line).collect()
 }
 
-/// The flag that a plan advises, after a space. Empty if the commands need no consent.
-pub(super) fn flag(commands: &[UndoCommand]) -> String {
-    if needs_consent(commands) {
-        format!(" --allow-undocmd {}", code(commands))
-    } else {
-        String::new()
-    }
+/// The flag that a plan advises, after a space. Empty if the changes need no consent.
+pub(super) fn flag(harms: &Harms) -> String {
+    if harms.need_consent() { format!(" --confirm {}", harms.code()) } else { String::new() }
 }
 
-pub(super) fn add_to(document: &mut Json, commands: &[UndoCommand]) {
-    if commands.is_empty() {
+pub(super) fn add_to(document: &mut Json, harms: &Harms) {
+    if harms.is_empty() {
         return;
     }
-    let entry = |it: &UndoCommand| {
+    document["confirm"] = harms.code().into();
+
+    let change = |it: &HarmfulChange| {
+        json!({
+            "host": it.host.as_str(), "effect": it.effect, "subject": it.subject,
+            "needs_consent": it.demand.is_some(),
+        })
+    };
+    if !harms.changes.is_empty() {
+        document["harms"] = harms.changes.iter().map(change).collect();
+    }
+
+    let command = |it: &UndoCommand| {
         json!({
             "host": it.host.as_str(), "resource": it.resource.to_string(), "command": it.text,
             "needs_consent": it.demand.is_some(),
         })
     };
-    document["undocmds"] = commands.iter().map(entry).collect();
-    document["allow_undocmd"] = code(commands).into();
+    if !harms.commands.is_empty() {
+        document["undocmds"] = harms.commands.iter().map(command).collect();
+        document["allow_undocmd"] = harms.code().into();
+    }
 }

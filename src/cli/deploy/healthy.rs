@@ -10,22 +10,12 @@ use super::wait::{update_hosts, wait};
 use crate::cli::request::CommandError;
 use crate::fleet::known::Known;
 use quorate_base::ident::HostName;
-use quorate_base::spec::rule::seconds;
 use quorate_base::store::Store;
 use quorate_base::store::follow::follow;
 use quorate_cluster::records::keys::PerHost;
 use quorate_exchange::deploy::progress::{HostState, states_since};
 use quorate_exchange::deploy::rollout::Expectation;
 use quorate_exchange::exchange::records::keys;
-
-const SECONDS_MAX: u64 = 86_400;
-
-/// Reads the value of the flag. A bare number means seconds, as in `--wait`.
-pub(super) fn parse_time(text: &str) -> Result<Duration, &'static str> {
-    let found = seconds(text).or_else(|| text.parse().ok());
-    let found = found.filter(|seconds| (1..=SECONDS_MAX).contains(seconds));
-    found.map(Duration::from_secs).ok_or("write a duration between 1s and 24h, such as 30s or 5m")
-}
 
 /// Returns the states of these hosts at their first failure, or else after `time`. A host that is
 /// busy at the end gets `limit` to finish, because it may be repairing a service.

@@ -6,6 +6,8 @@ use std::time::Duration;
 use super::show;
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::{EXIT_FAILED, remote};
+use crate::colour::{Palette, Tone};
+use crate::fleet::ask::plain;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::failed;
 use quorate_base::ident::{HostName, counted};
@@ -30,13 +32,17 @@ pub(super) async fn add_to(
         document["live"] = remote::entries(&answers, "differences");
         return Ok(Completed::text(show::document(&document)).with_code(code));
     }
+    let palette = Palette::stdout();
     let mut lines = Vec::new();
     for (host, all) in answers.iter().filter_map(|(host, it)| Some((host, it.as_ref().ok()?))) {
-        lines.extend(all.is_empty().then(|| (host, "nothing would change".to_owned())));
-        lines.extend(all.iter().map(|difference| (host, sentence(difference))));
+        lines.extend(all.is_empty().then(|| (host.to_string(), "nothing would change".to_owned())));
+        for difference in all {
+            let tone = if difference.failed { Tone::Bad } else { Tone::Changed };
+            lines.push((host.to_string(), palette.paint(tone, plain(&sentence(difference)))));
+        }
     }
-    let (lines, silent) = (remote::lines(lines), remote::unanswered(&answers));
-    let mut text = format!("{plan}\ndry run on the hosts:\n{lines}{silent}");
+    let silent = remote::unanswered(&answers);
+    let mut text = format!("{plan}\ndry run on the hosts:\n{}{silent}", show::host_rows(lines));
     let changes = answers.iter().filter_map(|(host, all)| {
         let lines: Vec<String> = all.iter().flatten().flat_map(|it| it.lines.clone()).collect();
         (!lines.is_empty()).then_some((host, lines))

@@ -7,6 +7,7 @@ mod consent;
 mod get;
 mod healthy;
 mod live;
+mod plan;
 mod rollback;
 mod show;
 mod submit;
@@ -20,28 +21,30 @@ use std::time::Duration;
 
 use clap::Subcommand;
 
+pub(super) use self::plan::Plan;
 use super::agents::Which;
+use super::flags::{self, Flag, Shared as _};
 use super::request::CommandError;
 use crate::cli::connection::Connection;
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::Connected;
 use crate::fleet::connection::block_on;
-use crate::fleet::deploy::check::{Change, Checked, Depth, check, host_named, returning_changes};
-use crate::fleet::deploy::secrets::Secrets;
+use crate::fleet::deploy::check::{Checked, host_named};
 use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names};
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
 use crate::fleet::known::{Known, read_deploys};
 use crate::fleet::select::patterns;
 use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, lock};
 use crate::stderr::tell;
+use quorate_base::diag::nearest;
 use quorate_base::ident::{HostName, counted};
 use quorate_exchange::deploy::progress::{HostState, KnownHost};
 use quorate_exchange::deploy::{DeployRecord, Deploys, Directory, Step};
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate deploy plan site/               show what would change on each host
-  quorate deploy site/                    deploy to all hosts
+  quorate deploy                          deploy this directory to all hosts
+  quorate deploy --dry-run                show what would change on each host
   quorate deploy --on h1 site/            deploy to h1 only
   quorate deploy --on role=web site/      deploy to the hosts with this label
   quorate deploy --on group:web site/     deploy to a group of the site
@@ -85,12 +88,15 @@ Examples:
 JSON output:
   v:      version of the format (currently 1)
   newest: the number (`id`) and details (`record`) of the newest deploy
+  unfinished_deploy: only until a deploy in steps reaches its last step: the
+          `deploy`, its `step`, and the number of `steps`
   unfinished_rollback: only while hosts wait for their step of a rollback: its
           `deploy`, these `hosts`, and the `command` that finishes it
   hosts:  one entry for each host, with the keys `host`, `state` and `text`,
           and `problem` if the host has a problem that `state` does not show.
           `paused` is null or describes the pause, and `drift` counts the
-          resources that differ because of a pause or `noop`
+          resources that differ because of a pause or `noop`. An offline host
+          may have `last_seen`, in seconds since 1970
 
 Values of `state`:
   converged: the host has applied its deploy without failures
@@ -114,14 +120,13 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(
     after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"),
-    args_conflicts_with_subcommands = true,
-    subcommand_negates_reqs = true
+    args_conflicts_with_subcommands = true
 )]
 pub(super) struct Args {
     #[command(subcommand)]
     verb: Option<Verb>,
-    /// The directory to deploy, or a single graph file
-    #[arg(required = true, value_name = "DIRECTORY")]
+    /// The directory to deploy, or a single graph file [default: the current directory]
+    #[arg(value_name = "DIRECTORY")]
     directory: Option<PathBuf>,
     #[command(flatten)]
     submit: Submit,
@@ -134,10 +139,15 @@ pub(super) struct Args {
 /// The options of a new deploy.
 #[derive(clap::Args)]
 struct Submit {
-    /// Only deploy to these hosts, given as names, as patterns such as web*, as LABEL=VALUE, or as
-    /// group:NAME
-    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    /// Deploy only to these hosts
+    #[arg(shared = Flag::On)]
     on: Vec<String>,
+    /// Only show what the deploy would change on each host, as `quorate plan` does
+    #[arg(shared = Flag::DryRun)]
+    dry_run: bool,
+    /// With --dry-run: also show the changed lines
+    #[arg(long, requires = "dry_run")]
+    diff: bool,
     /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
     /// `--steps 1,10%,all`
     ///
@@ -154,15 +164,15 @@ struct Submit {
     /// The step fails as soon as a probe with `every` becomes unhealthy, a service is in a crash
     /// loop, a resource fails, or a host goes offline. Without --steps, the command reports the
     /// failure, but does not roll back. The time does not count towards --wait.
-    #[arg(long, value_name = "DURATION", value_parser = healthy::parse_time)]
+    #[arg(long, value_name = "DURATION", value_parser = flags::seconds(1..=86_400))]
     healthy_for: Option<Duration>,
     /// Fail, and deploy nothing, if one of the selected hosts is offline
     #[arg(long)]
     require_online: bool,
-    /// Each host must reach the store within SECONDS after it has applied the deploy. Otherwise,
-    /// the host reverts to its previous deploy. The value 0 disables this check [default: 120]
-    #[arg(long, value_name = "SECONDS")]
-    return_after: Option<u32>,
+    /// Each host must reach the store within this time after it has applied the deploy. Otherwise,
+    /// the host reverts to its previous deploy. The value 0 disables this check [default: 2m]
+    #[arg(long, value_name = "DURATION", value_parser = flags::seconds(0..))]
+    return_after: Option<Duration>,
     /// Description of the deploy, shown by `quorate deploy list`
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
@@ -194,21 +204,16 @@ struct Submit {
 
 #[derive(clap::Args)]
 struct Output {
-    /// How long to wait for the hosts, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 60)]
-    wait: u64,
-    /// Print one JSON document
-    #[arg(long)]
+    /// How long to wait for the hosts
+    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = flags::seconds(0..))]
+    wait: Duration,
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
 impl Output {
-    fn limit(&self) -> Duration {
-        Duration::from_secs(self.wait)
-    }
-
     fn must_wait_if(&self, has_steps: bool) -> Result<(), CommandError> {
-        if self.wait == 0 && has_steps {
+        if self.wait.is_zero() && has_steps {
             let sentence =
                 "--steps cannot be used with --wait 0, because each step must wait for its hosts";
             return Err(CommandError {
@@ -230,51 +235,16 @@ impl Output {
 #[derive(Subcommand)]
 enum Verb {
     /// Show what deploying a directory would change on each host
-    #[command(after_help = format!(
-        "Examples:\n  quorate deploy plan site/\n  quorate deploy plan --diff --on h1 site/\n  \
-         quorate deploy plan --live site/\n\n\
-         {READ_EXIT_CODES}"
-    ))]
-    Plan {
-        /// The directory to compare with the newest deploy
-        directory: PathBuf,
-        /// Limit the plan to these hosts, given as names, as patterns such as web*, as
-        /// LABEL=VALUE, or as group:NAME
-        #[arg(long, value_name = "HOST", value_delimiter = ',')]
-        on: Vec<String>,
-        /// Also show the changed lines
-        #[arg(long)]
-        diff: bool,
-        /// Also let the hosts compare the directory with their files, in a dry run. This executes
-        /// guards such as `ifcmd`
-        #[arg(long)]
-        live: bool,
-        /// With --live: decrypt new secrets with the private key in this file, and seal them for
-        /// the dry runs
-        #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
-        age_identity: Option<PathBuf>,
-        /// How long to wait for the dry runs
-        #[arg(long, value_name = "SECONDS", default_value_t = 60, requires = "live")]
-        #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
-        wait: u64,
-        /// Make the plan even if a resource uses an empty submodule, a pointer file or the like
-        #[arg(long)]
-        allow_incomplete: bool,
-        /// Print one JSON document
-        #[arg(long)]
-        json: bool,
-        #[command(flatten)]
-        connection: Connection,
-    },
+    #[command(hide = true)]
+    Plan(Plan),
     /// Show which deploy each host runs
     #[command(after_help = STATUS_HELP)]
     Status {
         /// Exit with code 6 if a host is offline, has not applied its deploy yet, or has a problem
-        /// that makes its `quorate status` fail, or if a rollback is unfinished
+        /// that makes its `quorate status` fail, or if a deploy or rollback has steps left
         #[arg(long)]
         check: bool,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -282,8 +252,7 @@ enum Verb {
     /// List the stored deploys
     #[command(after_help = format!("Examples:\n  quorate deploy list\n\n{READ_EXIT_CODES}"))]
     List {
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -299,8 +268,7 @@ enum Verb {
         id: u64,
         /// The directory to create
         directory: PathBuf,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -317,12 +285,22 @@ enum Verb {
     },
 }
 
-/// Runs the command. Ctrl-C ends it at once. The interrupted command releases the deploy lock, but
-/// does not undo a deploy that is already stored.
+/// Runs `quorate deploy`.
 pub(super) fn run(args: Args) -> CommandResult {
+    until_interrupted(answer(args))
+}
+
+/// Runs `quorate plan`.
+pub(super) fn run_plan(plan: Plan) -> CommandResult {
+    until_interrupted(async move { plan.run().await })
+}
+
+/// Runs a command. Ctrl-C ends it at once. The interrupted command releases the deploy lock, but
+/// does not undo a deploy that is already stored.
+fn until_interrupted(command: impl Future<Output = CommandResult>) -> CommandResult {
     block_on(async {
         tokio::select! {
-            done = answer(args) => done,
+            done = command => done,
             _ = tokio::signal::ctrl_c() => {
                 lock::release().await;
                 let next = "interrupted; `quorate deploy status` shows which deploy the hosts run";
@@ -347,29 +325,18 @@ async fn answer(args: Args) -> CommandResult {
     let Args { verb, directory, submit, output, connection } = args;
     match verb {
         None => {
-            let directory = directory.unwrap_or_default();
-            source::must_exist(&directory)?;
-            submit::run(&directory, submit, &output, &connection.open().await?).await
+            let path = flags::site(directory.as_deref())?;
+            source::must_exist(&path).map_err(|error| with_subcommand_hint(error, &path))?;
+            if submit.dry_run {
+                return Plan::of_deploy(directory, submit, &output, connection).run().await;
+            }
+            submit::run(&path, submit, &output, &connection.open().await?).await
         }
-        Some(Verb::Plan {
-            directory,
-            on,
-            diff,
-            live,
-            age_identity,
-            wait,
-            allow_incomplete,
-            json,
-            connection,
-        }) => {
-            source::must_exist(&directory)?;
-            let live = live.then(|| (Duration::from_secs(wait), age_identity.as_deref()));
-            plan(&directory, (&on, allow_incomplete), (json, diff), live, &connection.open().await?)
-                .await
-        }
+        Some(Verb::Plan(plan)) => plan.run().await,
         Some(Verb::Status { check, json, connection }) => {
             let known = Known::read(&*connection.open().await?.store).await?;
             let is_healthy = known.states().values().all(HostState::is_healthy)
+                && known.deploys.newest().is_none_or(|(_, it)| it.unfinished_step().is_none())
                 && known.deploys.unfinished_rollback(&known.hosts).is_none();
             let fails = check && !is_healthy;
             Ok(Completed::text(show::status(&known, json)).with_code(if fails {
@@ -391,8 +358,18 @@ async fn answer(args: Args) -> CommandResult {
     }
 }
 
-/// Checks the values of `--on`, and returns the patterns for the deploy's record. Without `--on`,
-/// the function returns `None`, which means all hosts.
+/// A missing directory may be a subcommand that is misspelt, or that follows a flag.
+fn with_subcommand_hint(mut error: CommandError, path: &Path) -> CommandError {
+    let deploy = Verb::augment_subcommands(clap::Command::new("deploy"));
+    let verbs = deploy.get_subcommands().map(clap::Command::get_name);
+    if let Some(verb) = path.to_str().and_then(|typed| nearest(typed, verbs)) {
+        error.sentence += &format!("; did you mean `quorate deploy {verb}`? Its flags follow it");
+    }
+    error
+}
+
+/// Checks the values of `--on`, and returns the patterns for the deploy's record. `None` means all
+/// hosts, including those that join later.
 ///
 /// `LABEL=VALUE` becomes the names of the hosts that have this label now. So a later change of a
 /// label does not move a host to another deploy.
@@ -403,9 +380,15 @@ fn chosen(
 ) -> Result<Option<Vec<String>>, CommandError> {
     let follows = known.hosts.iter().filter(|(_, host)| host.follows());
     let hosts: Vec<HostName> = follows.map(|(name, _)| name.clone()).collect();
+    // A script that deploys to a host with the name `all` must not reach the others.
+    let means_all = |word: &String| word == "all" && hosts.iter().all(|it| it.as_str() != word);
+    let named = Vec::from_iter(on.iter().filter(|word| !means_all(word)).cloned());
     let patterns =
-        patterns(on, (&hosts, "host that follows deploys"), Some(&source.directory), known)?;
-    Ok(Some(patterns).filter(|_| !on.is_empty()))
+        patterns(&named, (&hosts, "host that follows deploys"), Some(&source.directory), known)?;
+    if on.is_empty() || on.iter().any(means_all) {
+        return Ok(None);
+    }
+    Ok(Some(patterns))
 }
 
 /// Reads the files to deploy, and tells the user which ones are left out.
@@ -419,7 +402,7 @@ fn read_source(
     if let Some(host) = name.and_then(|name| host_named(name, known)).filter(|_| on.is_empty()) {
         return Err(failed(format!(
             "{} is named after the host {host}, but all hosts would run it; add `--on {host}`, or \
-             `--on '*'` for all hosts",
+             `--on all`",
             source::shown_path(&path.display().to_string())
         )));
     }
@@ -497,54 +480,6 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
         ));
     }
     Ok(())
-}
-
-async fn plan(
-    path: &Path,
-    (on, allow_incomplete): (&[String], bool),
-    (json, diff): (bool, bool),
-    live: Option<(Duration, Option<&Path>)>,
-    connected: &Connected,
-) -> CommandResult {
-    let known = Known::read(&*connected.store).await?;
-    let source = read_source(path, on, allow_incomplete, &known)?;
-    some_host_follows(&known, connected)?;
-    let on = chosen(on, &source, &known)?;
-    let (id, _, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
-    let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Changes };
-    let checked = check(&*connected.store, &known, change).await?;
-    accept(&checked, &source.directory, json)?;
-    tell(&checked.warnings);
-    tell(returning_changes(&*connected.store, &known, &source.directory, &checked.hosts).await?);
-    let mut flags: String =
-        on.iter().map(|on| format!(" --on {}", show::word(&on.join(",")))).collect();
-    flags += if allow_incomplete { " --allow-incomplete" } else { "" };
-    if let Some((count, _)) =
-        checked.most_undone.as_ref().filter(|(count, _)| *count > quorate_resources::undo::LIMIT)
-    {
-        flags += &format!(" --allow-undo {count}");
-    }
-    tell(consent::warnings(&checked.commands));
-    flags += &consent::flag(&checked.commands);
-    let secrets = Secrets::of(&source, &known, &*connected.store).await?;
-    let changed = secrets.changed_keys();
-    if !changed.is_empty() {
-        let hosts = names(&changed);
-        tell(format_args!(
-            "warning: the key of {hosts} has changed; the deploy needs --accept-new-key\n"
-        ));
-    }
-    let readers = secrets.new_readers();
-    flags += if readers.is_empty() { "" } else { " --age-identity FILE" };
-    let plan = show::plan(&known, &checked, path, &flags, &readers, (json, diff));
-    let Some((limit, identity)) = live else { return Ok(Completed::text(plan)) };
-    identity.iter().try_for_each(|identity| source.must_lack(identity))?;
-    let sealed = secrets.seal(&source.directory, identity, &[]).await.inspect_err(|error| {
-        tell(format_args!("warning: the dry runs get no secrets: {}\n", error.sentence));
-    });
-    let directory = sealed.as_ref().unwrap_or(&source.directory);
-    live::add_to(plan, (json, diff), (directory, limit), known.among(&checked.hosts), connected)
-        .await
 }
 
 /// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.

@@ -9,10 +9,12 @@ use super::collectors::{Collected, Collectors, FinishedStep};
 use super::consent::{self, Consent};
 use super::undone::Undos;
 use super::wait::wait;
-use super::writer::{Writer, note_failures};
+use super::writer::{Writer, note_outcomes};
 use super::{EXIT_HOSTS, Output, exit_code, now_seconds, show};
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
+use crate::colour::Palette;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check};
 use crate::fleet::deploy::{failed, names, secrets};
@@ -29,7 +31,7 @@ use quorate_exchange::exchange::acks::Absence;
 pub(super) const EXAMPLES: &str = "\
 Examples:
   quorate deploy rollback            undo the newest deploy
-  quorate deploy rollback --plan     show what that would change on each host
+  quorate deploy rollback --dry-run  show what that would change on each host
   quorate deploy rollback --from 42  undo deploy 42, unless somebody has done so
   quorate deploy rollback --steps 1  take one host back at a time
   quorate deploy rollback 40         undo all deploys after number 40";
@@ -51,10 +53,10 @@ pub(super) struct Options {
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     pub(super) steps: Vec<Step>,
     /// Only show what the rollback would change on each host
-    #[arg(long)]
-    plan: bool,
-    /// With --plan: also show the changed lines
-    #[arg(long, requires = "plan")]
+    #[arg(shared = Flag::DryRun, alias = "plan")]
+    dry_run: bool,
+    /// With --dry-run: also show the changed lines
+    #[arg(long, requires = "dry_run")]
     pub(super) diff: bool,
     #[command(flatten)]
     consent: Consent,
@@ -95,14 +97,14 @@ pub(super) async fn run(
     rollback.must_be_exact(options.to)?;
     let Rollback { checked, steps, .. } = &rollback;
     let ids = &rollback.numbers();
-    if options.plan {
+    if options.dry_run {
         return Ok(Completed::text(show::rollback_plan(checked, ids, steps, options, output.json)));
     }
     output.must_wait_if(steps.len() > 1)?;
     let mut seen = ShownCommands::default();
     // The record of an interrupted rollback already has the consent for all its steps.
     if !rollback.ids.is_empty() {
-        seen = options.consent.obtain(&checked.commands, seen, output).await?;
+        seen = options.consent.obtain(&checked.harms, seen, output).await?;
     }
 
     let Finished { newest, states, undos, collected } =
@@ -110,11 +112,11 @@ pub(super) async fn run(
     let mut document = document(ids, newest, &states);
     collected.add_to(&mut document);
     undos.add_to(&mut document);
-    consent::add_to(&mut document, &checked.commands);
+    consent::add_to(&mut document, &checked.harms);
     let text = if output.json {
         show::document(&document)
     } else {
-        undos.text() + &show::states(&states, None)
+        undos.text() + &show::states(&states, None, Palette::stdout())
     };
     Ok(Completed::text(text).with_code(exit_code(&states)))
 }
@@ -125,7 +127,7 @@ fn document(ids: &[u64], newest: Option<u64>, states: &BTreeMap<HostName, HostSt
 
 /// The output if the deploy `from` was rolled back before.
 fn already_done(from: u64, known: &Known, options: &Options, output: &Output) -> String {
-    if output.json && options.plan {
+    if output.json && options.dry_run {
         return show::rollback_plan(&Checked::default(), &[], &[], options, true);
     }
     if output.json {
@@ -277,6 +279,7 @@ impl Rollback {
         let records = Vec::from_iter(numbers.iter().filter_map(|id| self.known.deploys.get(*id)));
         let mut hosts: BTreeSet<HostName> = self.checked.hosts.iter().cloned().collect();
         if let Reason::FailedStep = reason {
+            tell(consent::change_lines(&self.checked.harms, Palette::stderr()));
             // The deploy has not waited for the other hosts either.
             let waiting = self.known.deploys.waiting_hosts(&self.known.hosts);
             hosts.retain(|it| records.iter().any(|one| one.is_for(it)) || waiting.contains(&it));
@@ -299,14 +302,14 @@ impl Rollback {
         let newest = after.newest().map(|(id, _)| id);
         let own =
             Vec::from_iter(after.iter().filter(|it| it.1.rolled_back.is_some()).map(|it| it.0));
-        note_failures(&*connected.store, &known.deploys, &known.states()).await;
+        note_outcomes(&*connected.store, &known.deploys, &known.states()).await;
 
         for next in 1..self.steps.len() {
             output.progress(show::rollback_step(&self.steps, next - 1));
             let mut added = hosts.clone();
             added.retain(|host| self.steps[next - 1].contains(&host.to_string()));
             let states = progress.wait(&known, &after, &added).await;
-            output.progress(show::states(&states, None));
+            output.progress(show::states(&states, None, Palette::stderr()));
             progress.wait_for_collectors(Some(&known), &states).await;
             let begun = begin_step(&own, &self.steps[next + 1..], connected).await;
             (known, after) = begun.map_err(|error| interrupted(&numbers, &error))?;
@@ -320,7 +323,7 @@ impl Rollback {
         }
 
         let may_undo = records.iter().any(|record| record.allow_undo.is_some());
-        let undos = if may_undo && output.wait > 0 {
+        let undos = if may_undo && !output.wait.is_zero() {
             Undos::ask(&hosts, start.elapsed(), connected).await
         } else {
             None
@@ -434,8 +437,7 @@ impl<'a> Progress<'a> {
     ) -> BTreeMap<HostName, HostState> {
         let store = &self.connected.store;
         let states =
-            wait(store, (before, after.clone()), hosts, &mut self.expected, self.output.limit())
-                .await;
+            wait(store, (before, after.clone()), hosts, &mut self.expected, self.output.wait).await;
         let late = states.iter().filter(|(_, state)| matches!(state, HostState::Busy(_)));
         self.expected.not_awaited.extend(late.map(|(host, _)| host.clone()));
         states
@@ -447,7 +449,7 @@ impl<'a> Progress<'a> {
         hosts: &BTreeMap<HostName, HostState>,
     ) {
         let step = FinishedStep { before, hosts, forecasts: &Forecasts::new() };
-        match self.collectors.wait(&self.connected.store, step, self.output.limit(), false).await {
+        match self.collectors.wait(&self.connected.store, step, self.output.wait, false).await {
             Ok(collected) => {
                 self.output.progress(collected.text(hosts));
                 self.collected.outcomes.extend(collected.outcomes);

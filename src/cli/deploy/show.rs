@@ -8,6 +8,7 @@ use serde_json::{Value as Json, json};
 
 use super::{consent, now_seconds};
 use crate::cli::request::table;
+use crate::colour::{Palette, Tone};
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
 use crate::fleet::deploy::secrets::NewReaders;
@@ -15,8 +16,9 @@ use crate::fleet::known::Known;
 use crate::protocol::status;
 use crate::stderr::tell;
 use quorate_base::collections::OrderBy as _;
-use quorate_base::ident::{HostName, counted, shown, shown_up_to};
+use quorate_base::ident::{HostName, ResourceId, counted, shown, shown_up_to};
 use quorate_cluster::time;
+use quorate_exchange::deploy::Step;
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_exchange::deploy::progress::{self, HostState, grouped};
 
@@ -55,17 +57,36 @@ pub(super) fn progress(bytes: usize, all: usize) {
     }
 }
 
-/// Formats the states of hosts. Hosts in the same state share a line.
-pub(super) fn states(states: &BTreeMap<HostName, HostState>, newest: Option<u64>) -> String {
-    let text = |state: &HostState| match state {
+/// Formats a text for each host. Hosts with the same text share a line.
+pub(super) fn host_rows(texts: Vec<(String, String)>) -> String {
+    grouped(texts).iter().map(|(hosts, text)| row(hosts, text)).collect()
+}
+
+pub(super) fn states(
+    states: &BTreeMap<HostName, HostState>,
+    newest: Option<u64>,
+    palette: Palette,
+) -> String {
+    let rows = states.iter().map(|(host, it)| (host.to_string(), state_text(it, newest, palette)));
+    host_rows(rows.collect())
+}
+
+fn state_text(state: &HostState, newest: Option<u64>, palette: Palette) -> String {
+    let text = match state {
         HostState::Converged(None, problem) if newest.is_none() => {
             let but = problem.as_ref().map(|it| format!(", but {}", progress::describe(it)));
             format!("waiting for a deploy{}", but.unwrap_or_default())
         }
         state => state.text(newest),
     };
-    let rows = states.iter().map(|(host, state)| (host.to_string(), text(state)));
-    grouped(rows).iter().map(|(hosts, text)| row(hosts, text)).collect()
+    let tone = if state.is_healthy() {
+        Tone::Good
+    } else if state.has_failed() || *state == HostState::Offline {
+        Tone::Bad
+    } else {
+        Tone::Changed
+    };
+    palette.paint(tone, text)
 }
 
 pub(super) fn states_json(states: &BTreeMap<HostName, HostState>) -> Json {
@@ -85,10 +106,14 @@ pub(super) fn status(known: &Known, json: bool) -> String {
     let unfinished = known.deploys.unfinished_rollback(&known.hosts);
     let waiting = known.deploys.waiting_hosts(&known.hosts);
     let waiting = Vec::from_iter(waiting.into_iter().map(HostName::as_str));
+    let open_step = newest.and_then(|(id, record)| Some((id, record.unfinished_step()?)));
     if json {
         let newest = newest.map(|(id, record)| json!({"id": id, "record": record}));
         let mut hosts = states_json(&states);
-        for (entry, host) in hosts.as_array_mut().into_iter().flatten().zip(known.hosts.values()) {
+        for (entry, (name, host)) in hosts.as_array_mut().into_iter().flatten().zip(&known.hosts) {
+            if let Some(at) = known.last_seen.get(name) {
+                entry["last_seen"] = json!(at);
+            }
             entry["paused"] = json!(host.status().and_then(|status| status.paused.as_ref()));
             entry["drift"] = json!(host.status().map_or(0, |status| status.drift));
         }
@@ -97,11 +122,29 @@ pub(super) fn status(known: &Known, json: bool) -> String {
             status["unfinished_rollback"] =
                 json!({"deploy": id, "hosts": waiting, "command": rollback_command(id)});
         }
+        if let Some((id, (step, steps))) = open_step {
+            status["unfinished_deploy"] = json!({"deploy": id, "step": step, "steps": steps});
+        }
         return document(&status);
     }
-    let mut left_alone = left_alone(known);
+
+    let mut rows = Vec::new();
+    for (host, state) in &states {
+        let mut text = state_text(state, newest.map(|(id, _)| id), Palette::stdout());
+        if let Some(at) = known.last_seen.get(host) {
+            text += &format!(", {}", time::last_seen(*at));
+        }
+        rows.push((host.to_string(), text));
+    }
+    let mut details = host_rows(rows) + &left_alone(known);
+    if let Some((id, _)) = open_step {
+        details += &format!(
+            "deploy {id} is unfinished; if its command has stopped, repeat it, or run `{}`\n",
+            rollback_command(id)
+        );
+    }
     if let Some(id) = unfinished {
-        left_alone += &format!(
+        details += &format!(
             "the rollback of deploy {id} has not reached {}; to finish it, run `{}`\n",
             waiting.join(", "),
             rollback_command(id)
@@ -113,7 +156,7 @@ pub(super) fn status(known: &Known, json: bool) -> String {
             None => "nothing was deployed yet",
         };
         let next = "to deploy, run `quorate deploy DIRECTORY`";
-        return format!("{why}; {next}\n{}{left_alone}", self::states(&states, None));
+        return format!("{why}; {next}\n{details}");
     };
     let ago = time::ago(record.at, now_seconds());
     let message = record.message.as_ref().map(|text| format!(": {}", shown(text)));
@@ -122,7 +165,7 @@ pub(super) fn status(known: &Known, json: bool) -> String {
     let step = record.step.zip(record.steps).map(|(step, all)| format!("step {step} of {all}, "));
     let step = step.unwrap_or_default();
     let about = format!("{step}{on}by {}, {ago} ago{message}", shown(&record.by));
-    row(&format!("deploy {id}"), &about) + &self::states(&states, Some(id)) + &left_alone
+    row(&format!("deploy {id}"), &about) + &details
 }
 
 pub(super) fn rollback_command(from: u64) -> String {
@@ -148,12 +191,7 @@ fn left_alone(known: &Known) -> String {
 }
 
 pub(super) fn list(known: &Known, json: bool) -> String {
-    let failing = progress::failures(&known.states(), &known.deploys).into_iter();
-    let deploys = known.deploys.with(failing.filter_map(|(id, hosts)| {
-        let mut record = known.deploys.get(id)?.clone();
-        record.failed.extend(hosts);
-        Some((id, record))
-    }));
+    let deploys = known.deploys.with(progress::outcomes(&known.states(), &known.deploys));
     if json {
         let one = |(id, record)| json!({"id": id, "record": record});
         let all: Vec<Json> = deploys.iter().rev().map(one).collect();
@@ -163,27 +201,35 @@ pub(super) fn list(known: &Known, json: bool) -> String {
     for (id, record) in deploys.iter().rev() {
         let on = record.on.as_ref().map_or_else(|| "all".to_owned(), |on| on.join(","));
         let git = record.git.as_ref().map(|git| {
-            let commit: String = git.commit.chars().take(10).collect();
+            let commit = git.title();
             let branch = git.branch.as_ref().map(|branch| format!("{branch} "));
             let changed = if git.changed { " with changes" } else { "" };
             format!("({}{commit}{changed})", branch.unwrap_or_default())
         });
         let back = record.rolled_back.as_ref().map(|back| format!("rolled back by {};", back.by));
-        let failed = (!record.failed.is_empty()).then(|| {
-            let first: Vec<&str> = record.failed.iter().take(NAMED).map(String::as_str).collect();
-            let more = if record.failed.len() > NAMED { " and more" } else { "" };
-            format!("failed on {}{more};", first.join(","))
-        });
-        let words = [failed, back, record.message.clone(), git].into_iter().flatten();
+        let failed = outcome("failed", record.failed.difference(&record.recovered));
+        let recovered = outcome("converged late", record.recovered.iter());
+        let is_failed = failed.is_some();
+        let words = [failed, recovered, back, record.message.clone(), git].into_iter().flatten();
         let message = words.collect::<Vec<_>>().join(" ").trim_end_matches(';').to_owned();
         let (at, files) = (time::date_to_minute(record.at), record.files.to_string());
-        let message = shown_up_to(&message, MESSAGE_MAX);
+        let mut message = shown_up_to(&message, MESSAGE_MAX);
+        if is_failed {
+            message = Palette::stdout().paint(Tone::Bad, message);
+        }
         rows.push([id.to_string(), at, shown(&record.by), files, shown(&on), message]);
     }
     match rows.len() {
         1 => "nothing was deployed yet\n".to_owned(),
         _ => table(&rows),
     }
+}
+
+/// Says on which hosts a deploy has had this outcome. `None` if there are none.
+fn outcome<'h>(what: &str, mut hosts: impl Iterator<Item = &'h String>) -> Option<String> {
+    let first: Vec<&str> = hosts.by_ref().take(NAMED).map(String::as_str).collect();
+    let more = if hosts.next().is_some() { " and more" } else { "" };
+    (!first.is_empty()).then(|| format!("{what} on {}{more};", first.join(",")))
 }
 
 /// The mark, the resource and the difference, and the lines of the diff.
@@ -218,7 +264,7 @@ fn changes(
     groups.into_iter().map(|(lines, hosts)| (hosts.join(" "), lines)).collect()
 }
 
-fn change_lines(groups: &[(String, Vec<ChangeLine>)]) -> String {
+fn change_lines(groups: &[(String, Vec<ChangeLine>)], palette: Palette) -> String {
     let lines = || groups.iter().flat_map(|(_, lines)| lines);
     let width = lines().map(|([_, id, _], _)| id.chars().count()).max().unwrap_or_default();
     let firsts = groups.iter().map(|(hosts, _)| hosts.len()).filter(|it| *it <= HOSTS_WIDTH_MAX);
@@ -231,26 +277,43 @@ fn change_lines(groups: &[(String, Vec<ChangeLine>)]) -> String {
             push(std::mem::take(&mut hosts).to_owned());
         }
         for ([mark, id, what], diff) in lines {
-            push(format!("{:first$}  {mark} {id:width$}  {what}", std::mem::take(&mut hosts)));
-            diff.iter().for_each(|line| push(format!("{:first$}      {line}", "")));
+            let change = palette.diff_line(format!("{mark} {id:width$}  {what}").trim_end());
+            push(format!("{:first$}  {change}", std::mem::take(&mut hosts)));
+            for line in diff {
+                push(format!("{:first$}      {}", "", palette.unified_line(line)));
+            }
         }
     }
     text
 }
 
-/// Lists what the hosts undo for a new deploy.
+/// Lists what the hosts undo for a new deploy, and which undos they hold.
 pub(super) fn undone(checked: &Checked) -> String {
-    const NAMED: usize = 20;
-    let mut lists = Vec::new();
-    for (host, resources) in &checked.undone {
-        let mut names: Vec<_> =
-            resources.iter().take(NAMED).map(|id| shown(&id.to_string())).collect();
-        names
-            .extend((resources.len() > NAMED).then(|| format!("{} more", resources.len() - NAMED)));
-        lists.push((host.to_string(), names.join(", ")));
-    }
+    let lists =
+        checked.undone.iter().map(|(host, all)| (host.to_string(), first_names(all.iter())));
     let line = |(hosts, names)| format!("undoes    {names} on {hosts}\n");
-    grouped(lists).into_iter().map(line).collect()
+    let mut text: String = grouped(lists).into_iter().map(line).collect();
+
+    let mut holds = Vec::new();
+    for (host, held) in &checked.held {
+        // All undos of one host are held for the same reason.
+        let Some(why) = held.values().next() else { continue };
+        holds.push((host.to_string(), format!("{}, because {why}", first_names(held.keys()))));
+    }
+    for (hosts, what) in grouped(holds) {
+        text += &format!("holds     on {hosts}: the undo of {what}\n");
+    }
+    text
+}
+
+fn first_names<'r>(mut resources: impl Iterator<Item = &'r ResourceId>) -> String {
+    const NAMED: usize = 20;
+    let mut names = Vec::from_iter(resources.by_ref().take(NAMED).map(|id| shown(&id.to_string())));
+    let more = resources.count();
+    if more > 0 {
+        names.push(format!("{more} more"));
+    }
+    names.join(", ")
 }
 
 /// Lists the resources that a rollback removes or leaves in place, and says what to do about them.
@@ -260,7 +323,7 @@ pub(super) fn dropped(checked: &Checked) -> String {
     let left =
         checked.changes.values().flatten().filter(|it| matches!(it.what, Dropped | PartLeft));
     let has_files = left.into_iter().any(|it| matches!(it.id.kind(), "file" | "line" | "setting"));
-    let mut text = change_lines(&changes(checked, false, gone));
+    let mut text = change_lines(&changes(checked, false, gone), Palette::stderr());
     if has_files {
         text += LEFT_IN_PLACE;
         text +=
@@ -296,7 +359,7 @@ fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
     if !guards.is_empty() {
         document["guards"] = guards.into();
     }
-    consent::add_to(&mut document, &checked.commands);
+    consent::add_to(&mut document, &checked.harms);
     let keys = document.as_object().into_iter().flatten();
     let mut members: Vec<String> = keys.map(|(key, value)| format!(r#""{key}":{value}"#)).collect();
     members.push(format!(r#""hosts":[{hosts}]"#));
@@ -306,6 +369,12 @@ fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
 
 pub(super) fn numbers(ids: &[u64]) -> String {
     ids.iter().map(u64::to_string).collect::<Vec<_>>().join(", ")
+}
+
+/// The flag for these steps, after a space. Empty if there are none.
+pub(super) fn steps_flag(steps: &[Step]) -> String {
+    let steps = Vec::from_iter(steps.iter().map(ToString::to_string));
+    if steps.is_empty() { String::new() } else { format!(" --steps {}", steps.join(",")) }
 }
 
 /// The plan for rolling back the deploys `ids`.
@@ -324,14 +393,14 @@ pub(super) fn rollback_plan(
         return plan_document(document, checked, options.diff);
     }
     let groups = changes(checked, options.diff, |_| true);
-    let mut lines =
-        if groups.is_empty() { "nothing would change\n".to_owned() } else { change_lines(&groups) };
+    let mut lines = if groups.is_empty() {
+        "nothing would change\n".to_owned()
+    } else {
+        change_lines(&groups, Palette::stdout())
+    };
+    lines += &consent::change_lines(&checked.harms, Palette::stdout());
     lines.extend((0..steps.len()).map(|at| rollback_step(steps, at)));
-    let mut flags = consent::flag(&checked.commands);
-    if !options.steps.is_empty() {
-        let steps = Vec::from_iter(options.steps.iter().map(ToString::to_string));
-        flags += &format!(" --steps {}", steps.join(","));
-    }
+    let flags = consent::flag(&checked.harms) + &steps_flag(&options.steps);
     let from = ids.last().copied().unwrap_or_default();
     let to = options.to.map(|to| format!(" {to}")).unwrap_or_default();
     format!(
@@ -344,7 +413,7 @@ pub(super) fn rollback_plan(
 pub(super) fn plan(
     known: &Known,
     checked: &Checked,
-    path: &Path,
+    path: Option<&Path>,
     flags: &str,
     readers: &[NewReaders],
     (json, diff): (bool, bool),
@@ -370,8 +439,9 @@ pub(super) fn plan(
     text.push_str(&match is_empty {
         true if !retired.is_empty() => "nothing would change on the hosts in service\n".to_owned(),
         true => "nothing would change\n".to_owned(),
-        false => change_lines(&groups),
+        false => change_lines(&groups, Palette::stdout()),
     });
+    text += &consent::change_lines(&checked.harms, Palette::stdout());
     text.extend(readers.iter().map(NewReaders::to_string));
     let own = known.hosts.iter().filter(|(_, host)| !host.follows());
     let own: Vec<&str> = own.map(|(name, _)| name.as_str()).collect();
@@ -381,10 +451,12 @@ pub(super) fn plan(
     if !retired.is_empty() {
         text.push_str(&row(&retired.join(" "), "not compared: decommissioned, but still runs"));
     }
-    if !is_empty {
+    if !is_empty || checked.harms.need_consent() {
         let newest = newest.unwrap_or_default();
-        let next =
-            format!("quorate deploy --after {newest}{flags} {}", word(&path.display().to_string()));
+        let mut next = format!("quorate deploy --after {newest}{flags}");
+        if let Some(path) = path {
+            next += &format!(" {}", word(&path.display().to_string()));
+        }
         text.push_str(&format!(
             "to apply this plan (fails if someone else deploys first): {next}\n"
         ));

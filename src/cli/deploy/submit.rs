@@ -15,7 +15,8 @@ use super::{
 };
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
-use crate::cli::{remote, status};
+use crate::cli::{flags, remote, status};
+use crate::colour::Palette;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check, returning_changes};
 use crate::fleet::deploy::secrets::Secrets;
@@ -27,12 +28,11 @@ use crate::stderr::tell;
 use quorate_base::ident::{HostName, ResourceId, shown};
 use quorate_base::task;
 use quorate_exchange::deploy::collectors::Outcome;
-use quorate_exchange::deploy::consent::{ShownCommands, UndoCommand};
+use quorate_exchange::deploy::consent::ShownCommands;
+use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::progress::{HostState, grouped};
 use quorate_exchange::deploy::rollout::Expectation;
-use quorate_exchange::deploy::{
-    self, Changes, Checkout, DeployRecord, Deploys, Submission, rollout,
-};
+use quorate_exchange::deploy::{self, Changes, DeployRecord, Deploys, Submission, rollout};
 use quorate_exchange::exchange::acks::Absence;
 use quorate_exchange::exchange::convergence::FAILED_MAX;
 use quorate_exchange::questions::Query;
@@ -48,7 +48,7 @@ pub(super) async fn run(
     connected: &Connected,
 ) -> CommandResult {
     output.must_wait_if(!submit.steps.is_empty())?;
-    if submit.healthy_for.is_some() && output.limit().is_zero() {
+    if submit.healthy_for.is_some() && output.wait.is_zero() {
         let sentence = "--healthy-for cannot be used with --wait 0".to_owned();
         return Err(CommandError { code: crate::cli::EXIT_USAGE, sentence });
     }
@@ -66,17 +66,16 @@ pub(super) async fn run(
     secrets.new_readers().iter().for_each(tell);
     let sealed = secrets.seal(&source.directory, identity, accepted).await;
     let unsealed = sealed.map(|directory| source.directory = directory).err();
-    let git = git.await.ok().flatten();
+    source.checkout = git.await.ok().flatten();
     let mut new = NewDeploy {
         source,
         on,
         step: None,
         expected: Expectation::default(),
         undone: BTreeMap::new(),
-        commands: Vec::new(),
+        harms: Harms::default(),
         seen: ShownCommands::default(),
         submit,
-        git,
         output,
         connected,
     };
@@ -103,16 +102,13 @@ pub(super) async fn run(
         tell(returning_changes(&*connected.store, &known, directory, &checked.hosts).await?);
     }
     new.submit.allow_undo = new.submit.allow_undo.or(checked.records.then_some(undo::LIMIT));
-    if let Some(own) = &new.git {
-        warn_about_lost_work(path, own, &known);
-    }
     let hosts = names(&checked.hosts);
     output.progress(format_args!("checked   {}, no errors for {hosts}\n", new.source.directory));
     output.progress(show::undone(&checked));
     new.undone = checked.undone;
     let earlier = begun.and_then(|(_, record)| record.undocmds.clone()).unwrap_or_default();
-    new.seen = new.submit.consent.obtain(&checked.commands, earlier, output).await?;
-    new.commands = checked.commands;
+    new.seen = new.submit.consent.obtain(&checked.harms, earlier, output).await?;
+    new.harms = checked.harms;
     secrets.remember_keys(&known, &*connected.store).await?;
     if steps.is_empty() {
         return new.apply_at_once(&mut known).await;
@@ -169,12 +165,11 @@ struct NewDeploy<'a> {
     expected: Expectation,
     /// See [`Checked::undone`].
     undone: BTreeMap<HostName, Vec<ResourceId>>,
-    /// See [`Checked::commands`].
-    commands: Vec<UndoCommand>,
+    /// The harmful changes that the user has seen.
+    harms: Harms,
     /// The commands that the user has seen.
     seen: ShownCommands,
     submit: Submit,
-    git: Option<Checkout>,
     output: &'a Output,
     connected: &'a Connected,
 }
@@ -189,7 +184,7 @@ struct Applied {
     /// The errors of the failed resources, each with its host.
     errors: Vec<(HostName, String)>,
     undone: BTreeMap<HostName, Vec<ResourceId>>,
-    commands: Vec<UndoCommand>,
+    harms: Harms,
     expected: Expectation,
 }
 
@@ -222,13 +217,13 @@ impl Applied {
             document["undoes"] = self.undone.iter().map(of_host).collect();
         }
         self.collected.add_to(&mut document);
-        consent::add_to(&mut document, &self.commands);
+        consent::add_to(&mut document, &self.harms);
         document
     }
 
-    fn text(&self) -> String {
+    fn text(&self, palette: Palette) -> String {
         let errors = self.errors.iter().map(|(host, text)| (host, text.clone()));
-        show::states(&self.states, Some(self.id))
+        show::states(&self.states, Some(self.id), palette)
             + &self.collected.text(&self.states)
             + &remote::lines(errors)
     }
@@ -237,7 +232,7 @@ impl Applied {
         if output.json {
             return Completed::text(show::document(&self.json())).with_code(self.exit_code());
         }
-        let mut text = self.text();
+        let mut text = self.text(Palette::stdout());
         let mut judged = self.states.iter().filter(|(host, it)| !self.expected.excuses(host, it));
         if judged.any(|(_, state)| matches!(state, HostState::Failed { .. })) {
             let next = format!("to undo it, run `quorate deploy rollback --from {}`", self.id);
@@ -303,27 +298,31 @@ impl NewDeploy<'_> {
         if let Some((count, host)) =
             checked.most_undone.as_ref().filter(|(count, _)| *count > limit)
         {
+            // A typo may be the cause.
+            tell(checked.warnings.clone() + &consent::warnings(&checked.harms));
             return Err(failed(format!(
-                "this deploy undoes {} on {host}, and the limit is {limit}; read `quorate deploy \
-                 plan`, then pass --allow-undo {count}",
+                "this deploy undoes {} on {host}, and the limit is {limit}; read `quorate plan`, \
+                 then pass --allow-undo {count}",
                 quorate_base::ident::counted(*count, "resource")
             )));
         }
         Ok(checked)
     }
 
-    /// Repeats the check for a changed cluster. Fails if a command is new to the user.
+    /// Repeats the check for a changed cluster. Fails if a harm is new to the user.
     async fn check_again(&self, known: &Known) -> Result<Checked, CommandError> {
         let depth = if self.step.is_some() { Depth::OneStep } else { Depth::Mistakes };
         let checked = self.check(known, depth).await?;
-        let Some(new) = checked.commands.iter().find(|it| !self.seen.allows(it)) else {
-            return Ok(checked);
+        let command = checked.harms.commands.iter().find(|it| !self.seen.allows(it));
+        let change = checked.harms.demanding().find(|it| !self.harms.changes.contains(it));
+        let news = match (command, change) {
+            (Some(it), _) => format!("{} would now run the `undocmd` of {}", it.host, it.resource),
+            (None, Some(it)) => format!("{} on {} now needs your consent", it.subject, it.host),
+            (None, None) => return Ok(checked),
         };
         Err(failed(format!(
-            "the cluster has changed, and {} would now run the `undocmd` of {}; read `quorate \
-             deploy plan`, and deploy again",
-            new.host,
-            shown(&new.resource.to_string())
+            "the cluster has changed, and {}; read `quorate plan`, and deploy again",
+            source::shown_path(&news)
         )))
     }
 
@@ -340,10 +339,10 @@ impl NewDeploy<'_> {
         let hosts = known.hosts.keys().filter(is_meant).cloned().collect();
         let mut expected = self.expected.clone();
         let states =
-            wait(store, (known, deploys.clone()), &hosts, &mut expected, self.output.limit()).await;
+            wait(store, (known, deploys.clone()), &hosts, &mut expected, self.output.wait).await;
         if is_new {
-            writer::note_failures(&**store, &known.deploys, &known.states()).await;
-            writer::note_failures(&**store, &deploys, &states).await;
+            writer::note_outcomes(&**store, &known.deploys, &known.states()).await;
+            writer::note_outcomes(&**store, &deploys, &states).await;
         }
         if is_new && let Err(error) = writer::clean(store, by, known).await {
             tell(format_args!("warning: old deploys were not removed: {}\n", error.sentence));
@@ -357,7 +356,7 @@ impl NewDeploy<'_> {
             collected: Collected::default(),
             errors,
             undone: self.undone.clone(),
-            commands: self.commands.clone(),
+            harms: self.harms.clone(),
             expected,
         })
     }
@@ -379,7 +378,7 @@ impl NewDeploy<'_> {
 
         let store = &self.connected.store;
         let hosts = applied.states.keys().cloned().collect();
-        let limit = self.output.limit();
+        let limit = self.output.wait;
         let states = healthy::observe(store, &hosts, &mut applied.expected, time, limit).await;
         applied.states = states.map_err(|error| unfinished(applied.id, &error))?;
         if !applied.has_failed() {
@@ -390,7 +389,7 @@ impl NewDeploy<'_> {
         let errors = self.errors(failed.map(|(host, _)| host).collect()).await;
         applied.errors = errors.unwrap_or_default();
         if let Ok(deploys) = read_deploys(&**store).await {
-            writer::note_failures(&**store, &deploys, &applied.states).await;
+            writer::note_outcomes(&**store, &deploys, &applied.states).await;
         }
         Ok(())
     }
@@ -447,18 +446,28 @@ impl NewDeploy<'_> {
     /// already has this deploy.
     fn upload(&self, known: &Known) -> Result<(u64, Option<Upload<'_>>), CommandError> {
         let (id, mut record, data) = match self.submission(known)? {
-            Submission::Nothing(id) => return Ok((id, None)),
+            Submission::Nothing(id) => {
+                // A last step that adds no host must still mark the rollout as finished.
+                let is_last = self.step.is_none_or(|(step, steps)| step == steps);
+                let unfinished = known.deploys.get(id).filter(|it| it.unfinished_step().is_some());
+                let Some(record) = unfinished.filter(|_| is_last) else {
+                    return Ok((id, None));
+                };
+                (id, record.clone(), &[][..])
+            }
             Submission::Extend(id, record) => (id, *record, &[][..]),
             Submission::Store => {
                 let (id, record, _) =
                     with_new(known, &self.source.directory, self.on.clone(), &self.connected.by);
-                let (message, git) = (self.submit.message.clone(), self.git.clone());
+                let message = self.submit.message.clone();
+                let git = self.source.checkout.clone();
                 (id, DeployRecord { message, git, ..record }, self.source.directory.data())
             }
         };
         record.allow_undo = self.submit.allow_undo.max(record.allow_undo);
         record.undocmds.get_or_insert_default().merge(&self.seen);
-        record.return_after = self.submit.return_after.or(record.return_after);
+        record.return_after =
+            self.submit.return_after.map(flags::whole_seconds).or(record.return_after);
         (record.step, record.steps) = self.step.unzip();
         Ok((id, Some(Upload { id, record, data })))
     }
@@ -477,7 +486,9 @@ impl NewDeploy<'_> {
             self.step = Some((number, count));
             self.on = hosts.or_else(|| all.clone());
             let hosts = self.on.as_ref().map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
-            self.output.progress(last.as_ref().map(Applied::text).unwrap_or_default());
+            if let Some(last) = &last {
+                self.output.progress(last.text(Palette::stderr()));
+            }
             self.output.progress(format_args!("step {number}/{count}  {hosts}\n"));
             let mut applied =
                 self.apply_stage(&mut collectors).await.map_err(|error| match &last {
@@ -528,7 +539,7 @@ impl NewDeploy<'_> {
         let is_repeated = matches!(self.step, Some((1, _))) && applied.states.keys().any(is_begun);
         let before = (!is_repeated).then_some(&known);
         let step = FinishedStep { before, hosts: &applied.states, forecasts };
-        let collected = collectors.wait(store, step, self.output.limit(), true).await;
+        let collected = collectors.wait(store, step, self.output.wait, true).await;
         applied.collected = collected.map_err(|error| unfinished(applied.id, &error))?;
         let outcomes = applied.collected.outcomes.iter();
         let failed = outcomes.filter(|(_, it)| matches!(it, Outcome::Failed(_)));
@@ -541,7 +552,7 @@ impl NewDeploy<'_> {
     /// Rolls back the deploy after one of its steps (`--steps`) has failed. The parameter `stage`
     /// is the result of that step.
     async fn undo(&self, stage: &Applied) -> CommandResult {
-        self.output.progress(stage.text());
+        self.output.progress(stage.text(Palette::stderr()));
         let known = Known::read(&*self.connected.store).await?;
         if !rollout::may_undo(stage.id, &known.deploys) {
             return Err(failed("somebody else has deployed or rolled back at the same time"));
@@ -561,9 +572,8 @@ impl NewDeploy<'_> {
         let rollback::Finished { states, undos, .. } =
             checked.apply(reason, self.output, self.connected).await?;
         if !self.output.json {
-            return Ok(
-                Completed::text(undos.text() + &show::states(&states, None)).with_code(EXIT_HOSTS)
-            );
+            let text = undos.text() + &show::states(&states, None, Palette::stdout());
+            return Ok(Completed::text(text).with_code(EXIT_HOSTS));
         }
         let mut document = stage.json();
         document["rolled_back"] = json!(ids);
@@ -578,19 +588,4 @@ fn unfinished(id: u64, error: &CommandError) -> CommandError {
     let why = error.sentence.trim_end_matches(NOTHING_DEPLOYED);
     let next = "`quorate deploy status` shows which hosts run it";
     CommandError { code: EXIT_HOSTS, sentence: format!("deploy {id} is unfinished: {why}; {next}") }
-}
-
-/// Warns if the newest deploy was made from a git commit that this checkout does not contain.
-fn warn_about_lost_work(path: &Path, own: &Checkout, known: &Known) {
-    let Some((id, newest)) = known.deploys.newest() else { return };
-    let is_lost = |git: &&Checkout| git.commit != own.commit && source::lacks(path, &git.commit);
-    let Some(git) = newest.git.as_ref().filter(is_lost) else {
-        return;
-    };
-    let commit: String = git.commit.chars().take(10).collect();
-    tell(format_args!(
-        "warning: {} created deploy {id} from commit {commit}, which is not in your Git checkout; \
-         your deploy undoes that commit's changes\n",
-        shown(&newest.by)
-    ));
 }

@@ -23,8 +23,6 @@ const NOTE: Duration = Duration::from_secs(2);
 const PIECES: usize = 2;
 /// The maximum number of conditions or deletions in one transaction. etcd allows 128.
 const OPERATIONS: usize = 100;
-/// The maximum number of failed hosts that a record names. Every host reads every record.
-const FAILED_MAX: usize = 20;
 
 /// Writes deploys while holding the deploy lock.
 pub(super) struct Writer {
@@ -146,23 +144,23 @@ fn put_record(id: u64, record: &DeployRecord) -> Op {
     Op::Put { key: deploy::key(id), value: record.encode(), lease: None }
 }
 
-/// Notes in the record of each deploy on which hosts it has failed, for `quorate deploy list`. The
-/// note is only for display, so an error or a concurrent change of the record ends the attempt.
-pub(super) async fn note_failures(
+/// Notes in the record of each deploy on which hosts it has failed or recovered, for `quorate
+/// deploy list`. That is only for display, so an error or a concurrent change ends the attempt.
+pub(super) async fn note_outcomes(
     store: &dyn Store,
     deploys: &Deploys,
     states: &BTreeMap<HostName, HostState>,
 ) {
-    for (id, hosts) in progress::failures(states, deploys) {
+    for (id, noted) in progress::outcomes(states, deploys) {
         let key = deploy::key(id);
         let note = async {
             let entry = store.range(&key).await.ok()?.entries.pop()?;
             let mut record = DeployRecord::decode(&entry.value)?;
-            let room = FAILED_MAX.saturating_sub(record.failed.len());
-            record.failed.extend(hosts.into_iter().take(room));
+            record.failed.extend(noted.failed);
+            record.recovered = noted.recovered;
             let when = vec![Compare::Revision(key.clone(), entry.revision)];
             let txn = Txn { when, then: vec![put_record(id, &record)] };
-            (room > 0).then(|| store.txn(txn))?.await.ok()
+            store.txn(txn).await.ok()
         };
         drop(tokio::time::timeout(NOTE, note).await);
     }

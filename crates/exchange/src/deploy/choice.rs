@@ -62,7 +62,7 @@ pub enum Submission {
 pub enum Refused {
     /// The newest deploy is not the deploy given in `--after`.
     #[error(
-        "{}, but the command expected deploy {after}; run `quorate deploy plan` to compare your \
+        "{}, but the command expected deploy {after}; run `quorate plan` to compare your \
          files with the current state",
         match newest {
             Some((id, by)) => format!("the newest deploy is {id} (by {})", shown(by)),
@@ -549,7 +549,7 @@ mod tests {
         let all = deploys(&[("a", &[], false), ("b", &[], true)]);
         let other = all.submit("c", None, Some(2)).unwrap_err();
         let wanted = "the newest deploy is 1 (by ann@h1), but the command expected deploy 2; run \
-             `quorate deploy plan`";
+             `quorate plan`";
         assert!(other.to_string().starts_with(wanted), "{other}");
         assert_eq!(all.submit("c", None, Some(1)), Ok(Submission::Store));
         assert_eq!(Deploys::default().submit("c", None, Some(0)), Ok(Submission::Store));

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use super::directory::digest;
 use super::{Deploys, RunningDeploy};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_resources::undo::consent::Notice;
@@ -21,10 +20,10 @@ pub struct UndoCommand {
     pub demand: Option<Demand>,
 }
 
-/// Why a command needs consent.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// Why a command or another harmful change needs consent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Demand {
-    /// The host's current or new deploy has `undocmd: confirm`.
+    /// The host's current or new deploy has `confirm: true`, or `undocmd: confirm` for a command.
     Site,
     /// The undo follows from this name, which matches no host.
     UnmatchedName(String),
@@ -69,13 +68,6 @@ impl ShownCommands {
         };
         is_in(&self.confirmed) || (command.demand.is_none() && is_in(&self.shown))
     }
-}
-
-/// The value of `--allow-undocmd` that stands for exactly these commands on these hosts.
-pub fn code(commands: &[UndoCommand]) -> String {
-    let line = |it: &UndoCommand| format!("{} {} {:?}\n", it.host, it.fingerprint, it.text);
-    let lines: BTreeSet<String> = commands.iter().map(line).collect();
-    format!("{:.12}", digest(String::from_iter(lines).as_bytes()))
 }
 
 /// The rolled-back deploys that have shown a command.

@@ -10,6 +10,7 @@ pub mod consent;
 pub mod contents;
 mod directory;
 mod fetch;
+pub mod harm;
 mod inputs;
 pub mod preview;
 pub mod progress;

@@ -18,6 +18,7 @@ pub use self::mismatch::Mismatch;
 use self::purge::{Deleted, below_files, deleted};
 use super::Changes;
 use super::directory::digest;
+use super::harm::{self, Inventory};
 use crate::desired::deadlock::{self, Deadlock};
 use crate::desired::{self, Input, Overrides, Planner};
 use crate::exchange::collector::KnownExports;
@@ -195,6 +196,25 @@ impl<'s> Preview<'s> {
             });
         }
         Ok(HostPreview { problems, ..HostPreview::default() })
+    }
+
+    /// The services, packages, users and keys that a host collects, before and after the deploy.
+    pub fn collected_inventories(&self, host: &HostName) -> [Inventory; 2] {
+        let Programs { before, after } = &self.scene.hosts[host];
+        let mut planner = Planner::default();
+        let versions = [(before, &self.before, Duration::ZERO), (after, &self.after, LATER)];
+        versions.map(|(program, exports, now)| {
+            let mut inventory = Inventory::default();
+            let may_harm = |rule: &CollectRule| harm::KINDS.iter().any(|kind| rule.takes(kind));
+            if program.collect.iter().any(may_harm)
+                && let Ok((new, _)) = settled(&mut planner, self.scene, host, program, exports, now)
+            {
+                for vertex in new.vertices.values().filter(|it| it.origin != graph::Origin::Local) {
+                    inventory.add(&vertex.id, &vertex.fields);
+                }
+            }
+            inventory
+        })
     }
 
     /// The rules whose `block` could never end after the deploy.

@@ -4,12 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::choice::Deploys;
+use super::record::DeployRecord;
 use crate::exchange::convergence::{
     ConvergenceRecord, DeployStatus, Problem, RejectedDeploy, WHY_MAX,
 };
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, Lenient, counted, shown, shown_up_to};
 use quorate_base::spec::rule::Wait;
+
+/// The maximum number of failed hosts that a record names. Every host reads every record.
+const FAILED_HOSTS_MAX: usize = 20;
 
 /// A host's state according to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -234,7 +238,7 @@ impl HostState {
                  `quorate collect accept --store` on the host to discard that deploy"
             ),
             HostState::Silent => {
-                "has not reported anything; its agent has just started, or runs with --noop"
+                "has not reported anything; its agent has just started, or runs with --dry-run"
                     .to_owned()
             }
             HostState::Offline => "offline".to_owned(),
@@ -317,19 +321,28 @@ pub fn states_since(
     states
 }
 
-/// The hosts on which each deploy has failed, as far as its record does not name them yet.
-pub fn failures(
+/// The records that `states` make out of date, with their failed and recovered hosts corrected.
+pub fn outcomes(
     states: &BTreeMap<HostName, HostState>,
     deploys: &Deploys,
-) -> BTreeMap<u64, Vec<String>> {
-    let mut all: BTreeMap<u64, Vec<String>> = BTreeMap::new();
-    for (host, _) in states.iter().filter(|(_, state)| state.has_failed()) {
-        let deploy = deploys.of_host(host).filter(|(_, it)| !it.failed.contains(host.as_str()));
-        if let Some((id, _)) = deploy {
-            all.entry(id).or_default().push(host.to_string());
+) -> BTreeMap<u64, DeployRecord> {
+    let mut records = BTreeMap::new();
+    for (host, state) in states {
+        let Some((id, record)) = deploys.of_host(host) else { continue };
+        let record = records.entry(id).or_insert_with(|| record.clone());
+        if state.has_failed() {
+            record.recovered.remove(host.as_str());
+            if record.failed.len() < FAILED_HOSTS_MAX {
+                record.failed.insert(host.to_string());
+            }
+        } else if matches!(state, HostState::Converged(Some(runs), _) if *runs == id)
+            && record.failed.contains(host.as_str())
+        {
+            record.recovered.insert(host.to_string());
         }
     }
-    all
+    records.retain(|id, record| deploys.get(*id) != Some(record));
+    records
 }
 
 /// Groups (host, text) rows by their text. Each group becomes one row that lists all its hosts. The
@@ -355,7 +368,7 @@ pub fn grouped(rows: impl IntoIterator<Item = (String, String)>) -> Vec<(String,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::deploy::{DeployRecord, key};
+    use crate::deploy::key;
     use quorate_base::store::Entry;
 
     fn deploys(count: u64) -> Deploys {
@@ -466,6 +479,22 @@ mod tests {
         for was_online in [false, true] {
             let states = states_since(&hosts(was_online), &hosts(false), &deploys(2), None);
             assert_eq!(states[&h1].is_bad(), was_online, "{states:?}");
+        }
+    }
+
+    #[test]
+    fn record_follows_a_host_that_fails_and_recovers() {
+        let mut all = deploys(1);
+        for (state, failed, recovered) in [
+            (HostState::Converged(Some(1), None), 0, 0),
+            (HostState::WentOffline, 1, 0),
+            (HostState::Busy(None), 1, 0),
+            (HostState::Converged(Some(1), None), 1, 1),
+            (HostState::WentOffline, 1, 0),
+        ] {
+            all = all.with(outcomes(&[(HostName::parse("h1").unwrap(), state)].into(), &all));
+            let record = all.get(1).unwrap();
+            assert_eq!((record.failed.len(), record.recovered.len()), (failed, recovered));
         }
     }
 

@@ -62,10 +62,13 @@ pub struct DeployRecord {
     /// Some hosts on which the deploy has failed.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub failed: BTreeSet<String>,
-    /// The step of `--steps` that the deploy has reached; for display only.
+    /// The hosts among `failed` that have converged on this deploy later.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub recovered: BTreeSet<String>,
+    /// The step of `--steps` that the deploy has reached.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub step: Option<u32>,
-    /// The number of its steps; for display only.
+    /// The number of its steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<u32>,
     /// How many resources a host may undo for this deploy. Each site with the keys for undoing has
@@ -106,6 +109,19 @@ pub struct Checkout {
     /// Whether the directory has changes that are not committed.
     #[serde(default)]
     pub changed: bool,
+    /// The first line of the commit's message. Records of older versions lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subject: Option<String>,
+}
+
+impl Checkout {
+    /// The start of the commit's hash, and its subject.
+    pub fn title(&self) -> String {
+        match &self.subject {
+            Some(subject) => format!("{:.10} \"{subject}\"", self.commit),
+            None => format!("{:.10}", self.commit),
+        }
+    }
 }
 
 /// Who rolled a deploy back, and when.
@@ -159,6 +175,7 @@ impl DeployRecord {
             return_after: None,
             before: None,
             failed: BTreeSet::new(),
+            recovered: BTreeSet::new(),
             step: None,
             steps: None,
             allow_undo: None,
@@ -176,6 +193,11 @@ impl DeployRecord {
     pub fn return_limit(&self) -> Option<Duration> {
         let seconds = self.return_after.unwrap_or(RETURN_AFTER_SECONDS);
         (seconds > 0).then(|| Duration::from_secs(seconds.into()))
+    }
+
+    /// If `--steps` has not reached its last step: the current step, and the number of steps.
+    pub fn unfinished_step(&self) -> Option<(u32, u32)> {
+        self.step.zip(self.steps).filter(|(step, steps)| step < steps)
     }
 
     /// Whether the user has given both deploys the same files.
@@ -261,6 +283,12 @@ mod tests {
         assert_eq!((id_of(&deployer_key()), id_of(&format!("{}7", prefix()))), (None, None));
         assert_eq!(data_of(&data_key(42, 3)), Some((42, 3)));
         assert!(!data_key(42, 3).starts_with(&prefix()), "hosts watch only the records");
+    }
+
+    #[test]
+    fn stored_record_keeps_its_subject_and_recovered_hosts() {
+        let stored = include_bytes!("../../../../tests/compat/deploy-1-recovered.json");
+        assert_eq!(DeployRecord::decode(stored).unwrap().encode(), stored.trim_ascii());
     }
 
     #[test]

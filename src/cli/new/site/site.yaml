@@ -3,12 +3,12 @@ language: 3                       # must be the first key; every string is now a
 graph: site-00000000              # a host undoes only what a site with the same name has done
 gone: remove                      # undo a resource when it leaves the site
 rollback: undo                    # a rollback undoes the changes of its deploy
-undocmd: confirm                  # ask before a deploy or rollback runs an `undocmd`
+confirm: true                     # ask before a harmful change, such as stopping a service
 
 # Host names and patterns. A host can be in several groups.
 groups:
   web: ["*"]                      # every host for now; later, for example, ["web*"]
-  small: ["web07*", "test*"]
+  small: ["*"]                    # later, for example, [web07, "test*"]
 
 # Every variable, with its default. Templates read them by name.
 vars:

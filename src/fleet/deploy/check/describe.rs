@@ -40,7 +40,7 @@ fn text_of<'f>(fields: &'f Fields, name: &str) -> Option<&'f str> {
 
 /// What the undos of these resources of `part` destroy or stop. Only the host knows what was there
 /// before, so most texts have a condition.
-pub(super) fn harms(part: &Part, fates: &[ResourceChange]) -> BTreeMap<ResourceId, String> {
+pub(super) fn undo_effects(part: &Part, fates: &[ResourceChange]) -> BTreeMap<ResourceId, String> {
     let undone: BTreeSet<&ResourceId> = fates.iter().map(|fate| &fate.id).collect();
     let resources = part.program.iter().flat_map(|program| &program.resources);
     let mut harms = BTreeMap::new();
@@ -92,7 +92,7 @@ impl Checked {
         match what {
             // A command has only one part, so its undo is always whole.
             Difference::Undone { is_partial } if !is_partial || id.kind() == "exec" => {
-                self.harms.get(host)?.get(id).cloned()
+                self.undo_effects.get(host)?.get(id).cloned()
             }
             Difference::Added { .. } => {
                 harm_of_state(id, text_of(self.added_fields(host, id)?, "state")?)
@@ -125,6 +125,9 @@ impl Checked {
             Difference::Replaced(by) => ("-", format!("now managed as {}", id(by))),
             Difference::Refreshed(by) => ("~", format!("refreshed by {}", id(by))),
             Difference::Dropped => ("-", "no longer managed, but left in place".to_owned()),
+            Difference::Undone { .. } if let Some(why) = self.hold(host, &change.id) => {
+                ("-", format!("its undo will be held, because {why}"))
+            }
             Difference::Undone { is_partial: false } => ("-", "will be undone".to_owned()),
             Difference::Undone { is_partial: true } => {
                 ("-", "what it no longer declares will be undone".to_owned())

@@ -4,10 +4,12 @@
 mod commands;
 mod describe;
 mod gather;
+mod harms;
 mod parallel;
 mod parts;
 mod returns;
 mod rules;
+mod selectors;
 mod undos;
 mod warnings;
 
@@ -30,7 +32,7 @@ use quorate_base::ident::{HostName, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, UndoWhen};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::collectors::Forecasts;
-use quorate_exchange::deploy::consent::UndoCommand;
+use quorate_exchange::deploy::harm::{Harms, Inventory, NewAccess};
 use quorate_exchange::deploy::preview::{
     self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
 };
@@ -70,18 +72,23 @@ pub(crate) struct Checked {
     pub(crate) most_undone: Option<(usize, HostName)>,
     /// The resources of which each host undoes at least a part.
     pub(crate) undone: BTreeMap<HostName, Vec<ResourceId>>,
-    /// Whether a host gets a site with the keys for undoing.
+    /// The resources whose undo each host will hold instead, with the reason.
+    pub(crate) held: BTreeMap<HostName, BTreeMap<ResourceId, &'static str>>,
+    /// Whether a host gets a site with the keys for undoing, or with `confirm`.
     pub(crate) records: bool,
     /// Whether a host leaves a site that undoes anything.
     pub(crate) leaves_undoing_site: bool,
-    /// The `undocmd`s that the hosts run, sorted by host.
-    pub(crate) commands: Vec<UndoCommand>,
+    pub(crate) harms: Harms,
+    /// The hosts whose current or next site has `confirm: true`.
+    confirming: BTreeSet<HostName>,
+    /// The users and keys that each host gains, until the earlier deploys are searched for them.
+    new_access: BTreeMap<HostName, NewAccess>,
     /// The hosts that have an `undocmd`, and whose agents cannot hold such an undo.
     older_agents: Vec<HostName>,
-    /// The hosts whose site stops demanding consent.
-    unguarded: Vec<HostName>,
+    /// The hosts whose site stops demanding consent, with the key that it loses.
+    unguarded: BTreeMap<HostName, &'static str>,
     /// What the undo of a resource destroys or stops, in plain words.
-    harms: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
+    undo_effects: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
     inputs: Inputs,
 }
 
@@ -102,22 +109,38 @@ impl Checked {
         let drops_demand =
             old.undo.demands_consent && new.is_some_and(|it| !it.undo.demands_consent);
         if drops_demand && new.is_some_and(Part::may_run_undocmd) {
-            self.unguarded.push(host.clone());
+            self.unguarded.insert(host.clone(), "undocmd: confirm");
         }
         if is_older && old.may_run_undocmd() {
             self.older_agents.push(host.clone());
         }
-        if fates.is_empty() {
+
+        let mut due = Vec::new();
+        for fate in &fates {
+            // If it is unclear whether an agent holds an undo, the user must expect the worst.
+            let new = new.filter(|_| !is_rollback && !is_older);
+            if let Some(why) = new.and_then(|new| undos::hold(old, new, &fate.id)) {
+                self.held.entry(host.clone()).or_default().insert(fate.id.clone(), why);
+            } else {
+                due.push(fate.clone());
+            }
+        }
+        if due.is_empty() {
             return fates;
         }
 
-        if fates.len() > self.most_undone.as_ref().map_or(0, |(count, _)| *count) {
-            self.most_undone = Some((fates.len(), host.clone()));
+        if due.len() > self.most_undone.as_ref().map_or(0, |(count, _)| *count) {
+            self.most_undone = Some((due.len(), host.clone()));
         }
-        self.undone.insert(host.clone(), fates.iter().map(|it| it.id.clone()).collect());
-        self.commands.extend(commands::of(host, old, new, &fates));
-        self.harms.insert(host.clone(), describe::harms(old, &fates));
+        self.undone.insert(host.clone(), due.iter().map(|it| it.id.clone()).collect());
+        self.harms.commands.extend(commands::of(host, old, new, &due));
+        self.undo_effects.insert(host.clone(), describe::undo_effects(old, &due));
         fates
+    }
+
+    /// Why the host will hold the undo of this resource.
+    fn hold(&self, host: &HostName, id: &ResourceId) -> Option<&'static str> {
+        self.held.get(host)?.get(id).copied()
     }
 
     fn warn_about_consent(&mut self) {
@@ -128,10 +151,10 @@ impl Checked {
                 names(&self.older_agents)
             );
         }
-        if !self.unguarded.is_empty() {
+        let keys = self.unguarded.iter().map(|(host, key)| (host.to_string(), key.to_string()));
+        for (hosts, key) in grouped(keys) {
             self.warnings += &format!(
-                "warning: this removes `undocmd: confirm` from {}, so later deploys do not ask\n",
-                names(&self.unguarded)
+                "warning: this removes `{key}` from {hosts}, so later deploys do not ask\n"
             );
         }
     }
@@ -182,30 +205,36 @@ pub(crate) async fn check(
     let hosts: Vec<HostName> = follows.map(|(host, _)| host.clone()).collect();
     let switches = hosts.iter().map(|host| (host, switch(known, &change, host)));
     let switches: BTreeMap<&HostName, Switch> = switches.collect_map();
-    let needed = |(host, switch): (&&HostName, &Switch)| {
-        let gets_none = change.new.is_some_and(|(_, new)| new.directory.graph_file(host).is_none());
-        let records = |id: &u64| known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some());
-        // New rules meet old exports, and guards remember them.
-        let compares =
-            !matches!(change.depth, Depth::Mistakes | Depth::OneStep) || !known.exports.is_empty();
-        [switch.before.filter(|id| records(id) || gets_none || compares), switch.after]
-    };
-    let parts = |id: u64, directory, local| {
-        let users = switches.iter().filter(|switch| needed(*switch).contains(&Some(id)));
-        let users: Vec<&HostName> = users.map(|(host, _)| *host).collect();
-        (id, Parts::of(directory, local, &hosts, &users, known))
-    };
-    let new = change
-        .new
-        .map(|(id, source)| parts(id, source.directory.clone(), Some(source.path.as_path())));
+    let new = change.new.map(|(id, source)| {
+        let users = Vec::from_iter(hosts.iter().filter(|host| switches[host].after == Some(id)));
+        (id, Parts::of(source.directory.clone(), Some(&source.path), &hosts, &users, known))
+    });
+    // New rules meet old exports, and guards remember them.
+    let compares =
+        !matches!(change.depth, Depth::Mistakes | Depth::OneStep) || !known.exports.is_empty();
+    let mut users: BTreeMap<u64, Vec<&HostName>> = BTreeMap::new();
+    for (&host, switch) in &switches {
+        let needs_before = |id: &u64| {
+            compares
+                || known.deploys.get(*id).is_some_and(|it| it.allow_undo.is_some())
+                || new.as_ref().is_some_and(|(_, new)| needs_comparison(new, host, known))
+        };
+        let needed = [switch.before.filter(needs_before), switch.after];
+        for id in BTreeSet::from_iter(needed.into_iter().flatten()) {
+            users.entry(id).or_default().push(host);
+        }
+    }
+
     let mut deploys: BTreeMap<u64, Parts> = new.into_iter().collect_map();
     let (mut unreadable, mut damaged) = (String::new(), BTreeSet::new());
-    for id in switches.iter().flat_map(needed).flatten().collect::<BTreeSet<u64>>() {
+    for (id, users) in users {
         if deploys.contains_key(&id) {
             continue;
         }
         match read_directory(store, &known.deploys, id).await? {
-            Ok(directory) => deploys.extend([parts(id, directory, None)]),
+            Ok(directory) => {
+                deploys.insert(id, Parts::of(directory, None, &hosts, &users, known));
+            }
             Err(why) => {
                 unreadable += &format!("warning: cannot compare with deploy {id}: {why}\n");
                 damaged.insert(id);
@@ -215,9 +244,11 @@ pub(crate) async fn check(
     let mut checked = compare(known, &change, &switches, &deploys);
     checked.warnings.insert_str(0, &unreadable);
     checked.warn_about_consent();
-    if let Some((id, _)) = change.new.filter(|_| !checked.commands.is_empty()) {
+    checked.note_returning_access(store, known, &switches, change.new.is_none()).await?;
+    checked.note_reverted_commits(known, &change, &switches);
+    if let Some((id, _)) = change.new.filter(|_| !checked.undone.is_empty()) {
         let before = |host: &HostName| deploys.get(&switches[host].before?);
-        commands::blame_names(&mut checked.commands, before, &deploys[&id], known);
+        checked.blame_selectors(before, &deploys[&id], known);
     }
     let retired = retired_targets(known, change.after);
     if !retired.is_empty() {
@@ -228,6 +259,12 @@ pub(crate) async fn check(
         );
     }
     Ok(Checked { damaged, retired, ..checked })
+}
+
+/// Whether the deploy `new` can harm a host even if the host's current deploy undoes nothing.
+fn needs_comparison(new: &Parts, host: &HostName, known: &Known) -> bool {
+    let part = new.of_host(host);
+    part.is_none() || harms::with_declared(Inventory::default(), part, host, known).may_harm()
 }
 
 /// The decommissioned hosts that still run, and get another deploy.
@@ -317,6 +354,10 @@ fn compare(
         if let Some(new) = new.filter(|_| is_target) {
             forgotten.add(old, new);
         }
+        checked.note_confirm(&host, [before, after].map(|id| deploys.get(&id?)));
+        // A host that keeps its deploy can be harmed only by what it collects.
+        let own = if is_target { [old, new] } else { [None, None] };
+        checked.note_harms(&host, own, &fates, &preview, known);
         match (result, new) {
             (Ok(HostPreview { mut changes, problems: texts, added, .. }), part) => {
                 let part = part.filter(|_| is_target && change.new.is_some());
@@ -356,8 +397,10 @@ fn compare(
     }
     (checked.mistakes, checked.report) = found.report(Diagnostic::is_error);
     if let Some((id, source)) = change.new {
-        checked.records =
-            deploys[&id].sites.values().any(|it| it.needs().abilities.contains(&Ability::Undo));
+        checked.records = deploys[&id]
+            .sites
+            .values()
+            .any(|it| it.confirms() || it.needs().abilities.contains(&Ability::Undo));
         checked.warnings = found.report(|one| !one.is_error()).1;
         checked.warnings += &warnings::of(&deploys[&id], &source.private, known);
         checked.warnings += &forgotten.warnings();

@@ -66,6 +66,15 @@ pub(super) fn of(
     fates
 }
 
+/// Why a host that gets the deploy `after` holds the undo of a resource, as far as the files tell.
+pub(super) fn hold(before: &Part, after: &Part, id: &ResourceId) -> Option<&'static str> {
+    if before.program.as_ref()?.name != after.program.as_ref()?.name {
+        return Some("`graph` has another name");
+    }
+    let roles = &before.undo.resources.get(id)?.roles;
+    after.undo.is_emptied(roles).then_some("the file of a role is empty")
+}
+
 fn path_of<'a>(id: &'a ResourceId, field: Option<&'a Value>) -> &'a str {
     match field {
         Some(Value::Str(path)) => path,

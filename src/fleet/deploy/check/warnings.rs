@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::parts::{Part, Parts, paths_in};
+use super::selectors;
 use crate::fleet::deploy::source::{paths, shown_path};
 use crate::fleet::known::Known;
+use crate::fleet::select::Nearest;
 use quorate_base::ident::{HostName, counted, shown};
 use quorate_base::spec::{HostSelector, Value};
 use quorate_exchange::deploy::SITE_FILE;
@@ -16,8 +18,10 @@ use quorate_template::matching::ThisHost;
 /// Returns the warnings as lines for a terminal. `private` lists the files that other users cannot
 /// read on this machine.
 pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> String {
+    let hosts = selectors::all_hosts(known);
+    let unmatched = parts.sites.values().map(|site| selectors::warnings(site, &hosts));
     let graphs = parts.files.values();
-    let graphs = graphs.flat_map(|part| [unused_entries(part, known), exposed_secret(part)]);
+    let graphs = graphs.flat_map(|part| [unused_entries(part, &hosts), exposed_secret(part)]);
     let read = parts.sites.values().flat_map(|site| site.paths());
     let used = parts.origins.values().flatten().chain(read).map(String::as_str);
     let used: BTreeSet<&str> = used.chain([SEALED_FILE]).collect();
@@ -26,18 +30,15 @@ pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> St
     let files = [
         opened_files(parts, private),
         stored_secrets(parts, &unused, private),
-        unknown_hosts(parts, known),
+        unknown_recipients(parts, &hosts),
     ];
     let unused = unused.iter().map(|path| unused_graph(parts, path, known));
-    graphs.chain(files).chain(unused).flatten().collect()
+    graphs.chain(files).chain(unused).flatten().chain(unmatched).collect()
 }
 
 /// Warns about resources whose `hosts` field selects no known host. This is not a mistake, because
 /// a matching host may join later. But the cause is often a misspelt name or label.
-fn unused_entries(part: &Part, known: &Known) -> Option<String> {
-    let hosts: Vec<ThisHost> = (known.hosts.keys())
-        .map(|host| ThisHost { labels: known.site.labels(host), ..ThisHost::new(host.clone()) })
-        .collect();
+fn unused_entries(part: &Part, hosts: &[ThisHost]) -> Option<String> {
     let resources = part.program.as_ref()?.resources.iter();
     let mut unused = resources.filter(|one| !hosts.iter().any(|host| one.exists_on(host)));
     let first = unused.next()?;
@@ -46,34 +47,37 @@ fn unused_entries(part: &Part, known: &Known) -> Option<String> {
         count => format!(" and of {}", counted(count, "other resource")),
     };
     let (line, id) = (first.place(None).line, shown(&first.id.to_string()));
+    let nearest = Nearest::in_site(hosts, Vec::new());
+    let hint = first.hosts.as_ref().and_then(|selector| nearest.to_selector(selector));
     Some(format!(
-        "warning: {}:{line}: no host matches the `hosts` setting of {id}{others}; see `quorate \
-         host list`\n",
-        shown(&part.name)
+        "warning: {}:{line}: no host matches the `hosts` setting of {id}{others}; {}\n",
+        shown(&part.name),
+        hint.as_deref().unwrap_or("see `quorate host list`")
     ))
 }
 
-/// Warns about the names in the groups and in `export.to` of a site that no host has.
-fn unknown_hosts(parts: &Parts, known: &Known) -> Option<String> {
-    let groups = parts.sites.values().flat_map(|site| site.groups()).flat_map(|(_, names)| names);
+/// Warns about the names in `export.to` of a site that no host has.
+fn unknown_recipients(parts: &Parts, hosts: &[ThisHost]) -> Option<String> {
     let programs = parts.expanded.values().filter_map(|part| part.program.as_ref());
     let exports = programs.flat_map(|it| &it.resources).filter_map(|spec| spec.export.as_ref());
     let recipients = exports.flat_map(|export| match &export.terms.to {
         HostSelector::Names(names) => names.as_slice(),
         HostSelector::Labels(_) => &[],
     });
-    // A pattern is no host name. A host that is offline may be known only by its facts.
-    let is_unknown = |name: &&String| {
-        HostName::parse(name)
-            .is_ok_and(|it| !known.hosts.contains_key(&it) && !known.facts.contains_key(&it))
-    };
-    let names: BTreeSet<&String> = groups.chain(recipients).filter(is_unknown).collect();
-    (!names.is_empty()).then(|| {
-        format!(
-            "warning: a group or `export.to` names an unknown host: {}; see `quorate host list`\n",
-            paths(names)
-        )
-    })
+    let mut names: BTreeSet<&str> = recipients.map(String::as_str).collect();
+    // A pattern is no host name.
+    names.retain(|name| HostName::parse(name).is_ok_and(|it| hosts.iter().all(|me| me.host != it)));
+    // The members of groups get a warning of their own.
+    for (term, ..) in parts.sites.values().flat_map(|site| site.host_terms()) {
+        names.remove(term);
+    }
+
+    let hint = Nearest::in_site(hosts, Vec::new()).to_name(names.first()?);
+    Some(format!(
+        "warning: `export.to` names an unknown host: {}; {}\n",
+        paths(names),
+        hint.as_deref().unwrap_or("see `quorate host list`")
+    ))
 }
 
 /// Returns a warning for the first resource that uses `seal` to encrypt exported fields. In a

@@ -5,7 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use quorate_base::collections::CollectMap as _;
+use quorate_base::ident::shown_up_to;
 use quorate_exchange::deploy::Checkout;
+
+/// How many characters of a commit's subject a deploy records. Every host reads every record.
+const SUBJECT_MAX: usize = 72;
 
 /// What git's index says about a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -81,10 +85,12 @@ pub(crate) fn checkout(path: &Path) -> Option<Checkout> {
         let value = status.lines().find_map(|line| line.strip_prefix(key));
         value.filter(|value| *value != none).map(str::to_owned)
     };
+    let subject = git(folder, &["log", "-1", "--no-show-signature", "--format=%s"]);
     Some(Checkout {
         commit: header("# branch.oid ", "(initial)")?,
         branch: header("# branch.head ", "(detached)"),
         changed: status.lines().any(|line| !line.starts_with('#')),
+        subject: subject.filter(|it| !it.is_empty()).map(|it| shown_up_to(&it, SUBJECT_MAX)),
     })
 }
 

@@ -19,7 +19,7 @@ use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, counted, shown_up_to};
 use quorate_exchange::deploy::contents::{Gap, Unwanted};
 use quorate_exchange::deploy::{
-    BYTES_MAX, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
+    BYTES_MAX, Checkout, Directory, PATH_BYTES_MAX, SITE_FILE, SourceFile, check_limits,
 };
 use quorate_site::expand;
 
@@ -33,6 +33,8 @@ pub(crate) struct Source {
     pub(crate) private: BTreeSet<String>,
     /// The directory or the single file, as the user has named it.
     pub(crate) path: PathBuf,
+    /// The result of [`checkout`]. Git is slow, so only the commands that need it fill it in.
+    pub(crate) checkout: Option<Checkout>,
 }
 
 /// Why a private key is rejected.
@@ -86,7 +88,12 @@ pub(crate) fn read<'a>(
         let bytes = content(path).map_err(|why| unreadable(path, &why))?;
         let file = SourceFile { path: SITE_FILE.to_owned(), executable: false, bytes };
         let directory = Directory::new(vec![file]).map_err(failed)?;
-        return Ok(Source { directory, private: BTreeSet::new(), path: path.to_owned() });
+        return Ok(Source {
+            directory,
+            private: BTreeSet::new(),
+            path: path.to_owned(),
+            checkout: None,
+        });
     }
     let root = path.canonicalize().map_err(|why| unreadable(path, &why))?;
     let listing = Listing::of(root.clone(), hosts);
@@ -139,7 +146,12 @@ pub(crate) fn read<'a>(
         rejected.extend(keys.map(|file| (file.path.clone(), IS_KEY.to_owned())));
     }
     rejection(&rejected).map_or(Ok(()), Err)?;
-    Ok(Source { directory: Directory::new(files).map_err(failed)?, private, path: path.to_owned() })
+    Ok(Source {
+        directory: Directory::new(files).map_err(failed)?,
+        private,
+        path: path.to_owned(),
+        checkout: None,
+    })
 }
 
 /// Reads at most one byte more than a deploy may have. A pipe has no size to check beforehand.

@@ -1,0 +1,177 @@
+//! Gathers what [`quorate_exchange::deploy::harm`] needs for each host, and finds the commits that
+//! a change reverts.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::parts::{Part, Parts};
+use super::{Change, Checked, Switch};
+use crate::fleet::CommandError;
+use crate::fleet::deploy::source;
+use crate::fleet::known::{Known, read_directory};
+use quorate_base::ident::{HostName, ResourceId, shown};
+use quorate_base::store::Store;
+use quorate_exchange::deploy::consent::Demand;
+use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Inventory, NewAccess};
+use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
+
+/// The search for removed users and keys ends after this many expansions of earlier deploys.
+const EXPANSIONS_MAX: usize = 3000;
+/// It also ends after this many bytes of earlier deploys.
+const BYTES_MAX: u64 = 64 << 20;
+
+/// Adds the resources of a graph file that `host` applies itself.
+pub(super) fn with_declared(
+    mut inventory: Inventory,
+    part: Option<&Part>,
+    host: &HostName,
+    known: &Known,
+) -> Inventory {
+    let Some(program) = part.and_then(|part| part.program.as_ref()) else { return inventory };
+    let me = known.preview(host, |host| host.me.clone());
+    for spec in &program.resources {
+        let is_hidden = spec.export.as_ref().is_some_and(|export| export.hidden);
+        if !is_hidden && !spec.meta.noop && spec.exists_on(&me) {
+            inventory.add(&spec.id, &spec.fields);
+        }
+    }
+    inventory
+}
+
+impl Checked {
+    /// Notes whether the current or the next deploy of a host has `confirm: true`. Both count,
+    /// because an outdated copy of the site may lack the key.
+    pub(super) fn note_confirm(&mut self, host: &HostName, deploys: [Option<&Parts>; 2]) {
+        let [old, new] = deploys.map(|parts| {
+            let site = parts.and_then(|parts| parts.sites.get(parts.directory.graph_file(host)?));
+            site.is_some_and(|site| site.confirms())
+        });
+        if old || new {
+            self.confirming.insert(host.clone());
+        }
+        if old && !new && deploys[1].is_some() {
+            self.unguarded.insert(host.clone(), "confirm: true");
+        }
+    }
+
+    fn add_harm(&mut self, host: &HostName, effect: Effect, subject: String) {
+        let demand = self.confirming.contains(host).then_some(Demand::Site);
+        self.harms.changes.insert(HarmfulChange { effect, subject, host: host.clone(), demand });
+    }
+
+    /// Notes the harm to a host that changes from `old` to `new`, with these `fates`.
+    pub(super) fn note_harms(
+        &mut self,
+        host: &HostName,
+        [old, new]: [Option<&Part>; 2],
+        fates: &[ResourceChange],
+        preview: &Preview<'_>,
+        known: &Known,
+    ) {
+        let [before, after] = preview.collected_inventories(host);
+        let before = with_declared(before, old, host, known);
+        let after = with_declared(after, new, host, known);
+
+        let undone = fates.iter().filter(|fate| matches!(fate.what, Difference::Undone { .. }));
+        let undone: BTreeSet<&ResourceId> =
+            undone.map(|fate| &fate.id).filter(|id| self.hold(host, id).is_none()).collect();
+        for (effect, id) in before.effects(&after, &undone) {
+            self.add_harm(host, effect, id.to_string());
+        }
+
+        let policy = old.map(|old| old.undo.clone()).unwrap_or_default();
+        self.new_access.insert(host.clone(), NewAccess::between(&before, &policy, &after));
+    }
+
+    /// Looks for the new users and keys in the earlier deploys, the newest first.
+    pub(super) async fn note_returning_access(
+        &mut self,
+        store: &dyn Store,
+        known: &Known,
+        switches: &BTreeMap<&HostName, Switch>,
+        is_rollback: bool,
+    ) -> Result<(), CommandError> {
+        let mut searches = std::mem::take(&mut self.new_access);
+        let mut expansions = 0;
+        let mut bytes = 0_u64;
+        for (id, record) in known.deploys.active().rev() {
+            let mut hosts = Vec::new();
+            for (host, search) in &searches {
+                if search.is_open() && Some(id) < switches[host].before && record.is_for(host) {
+                    hosts.push(host.clone());
+                }
+            }
+            if hosts.is_empty() {
+                continue;
+            }
+            if expansions >= EXPANSIONS_MAX || bytes >= BYTES_MAX {
+                break;
+            }
+            expansions += hosts.len();
+            bytes = bytes.saturating_add(record.size);
+
+            let Ok(directory) = read_directory(store, &known.deploys, id).await? else { continue };
+            let parts = Parts::of(directory, None, &hosts, &Vec::from_iter(&hosts), known);
+            for host in &hosts {
+                if let Some((search, part)) = searches.get_mut(host).zip(parts.of_host(host)) {
+                    let earlier = with_declared(Inventory::default(), Some(part), host, known);
+                    search.compare(&earlier, &part.undo);
+                }
+            }
+        }
+
+        for (host, search) in searches {
+            for id in search.returning(is_rollback) {
+                self.add_harm(&host, Effect::RestoresAccess, id.to_string());
+            }
+        }
+        Ok(())
+    }
+
+    /// Notes each host that runs a commit which its next deploy lacks.
+    pub(super) fn note_reverted_commits(
+        &mut self,
+        known: &Known,
+        change: &Change<'_>,
+        switches: &BTreeMap<&HostName, Switch>,
+    ) {
+        let mut moves: BTreeMap<(u64, Option<u64>), Vec<&HostName>> = BTreeMap::new();
+        for (host, switch) in switches.iter().filter(|(_, switch)| switch.is_target) {
+            if let Some(before) = switch.before {
+                moves.entry((before, switch.after)).or_default().push(host);
+            }
+        }
+
+        for ((id, next), hosts) in moves {
+            let Some(record) = known.deploys.get(id) else { continue };
+            let Some(deployed) = &record.git else { continue };
+            let next = next.and_then(|next| change.after.get(next));
+            if next.is_some_and(|next| next.has_files_of(record)) {
+                continue;
+            }
+            let is_reverted = match change.new {
+                Some((_, new)) => new.checkout.as_ref().is_some_and(|own| {
+                    own.commit != deployed.commit && source::lacks(&new.path, &deployed.commit)
+                }),
+                None => {
+                    let earlier = next.and_then(|next| next.git.as_ref());
+                    earlier.is_none_or(|earlier| earlier.commit != deployed.commit)
+                }
+            };
+            if !is_reverted {
+                continue;
+            }
+
+            if change.new.is_some() {
+                self.warnings += &format!(
+                    "warning: {} created deploy {id} from commit {:.10}, which is not in your Git \
+                     checkout; to keep its changes, run `git pull` first\n",
+                    shown(&record.by),
+                    shown(&deployed.commit)
+                );
+            }
+            for host in hosts {
+                self.add_harm(host, Effect::RevertsCommit, format!("commit {}", deployed.title()));
+            }
+        }
+    }
+}

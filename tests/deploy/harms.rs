@@ -1,0 +1,138 @@
+//! Tests which harmful changes make a deploy or a rollback ask, warn or stop.
+
+use std::process::Command;
+
+use support::Said;
+
+use crate::deploy::cluster::Cluster;
+use crate::deploy::consent::advised_flag;
+use crate::deploy::sites::site;
+use crate::deploy::undoing::{deploy, on_h1, pair};
+
+const WARNS: &str = "gone: remove";
+const CONFIRMS: &str = "gone: remove\nconfirm: true";
+const FILE: &str = "file: [{name: 'HOME/f', content: x}]";
+
+/// h2 is offline, so its services, packages and users never touch this machine.
+fn with_offline_h2() -> Cluster {
+    let mut cluster = pair();
+    cluster.stop("h2");
+    cluster
+}
+
+fn git(cluster: &Cluster, words: &[&str]) {
+    let mut command = Command::new("git");
+    command.current_dir(cluster.directory()).env("GIT_CONFIG_GLOBAL", "/dev/null");
+    Said::run(command.args(["-c", "user.name=a", "-c", "user.email=a@b"]).args(words)).exits(0);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn stop_and_removal_ask_only_with_confirm() {
+    let cluster = with_offline_h2();
+    let server = "svc: [{name: shop, state: running, hosts: [h2]}], \
+                  pkg: [{name: shop, state: installed, hosts: [h2]}]";
+    let list = "stops     svc[shop] on h2\nremoves   pkg[shop] on h2\n";
+    let retired = server.replace("running", "stopped").replace("installed", "uninstalled");
+    deploy(&cluster, "", &retired, &[]).exits(0).says(list).says("write `confirm: true`");
+    let unrelated = deploy(&cluster, "", &format!("{retired}, {FILE}"), &[]).exits(0);
+    assert!(!unrelated.all().contains("stops"), "{unrelated:?}");
+
+    deploy(&cluster, CONFIRMS, server, &[]).exits(0);
+    cluster.ask(&["rollback", "--yes"]).exits(1).says(list).says("--yes does not confirm");
+    let refused = deploy(&cluster, WARNS, "", &["--json"]).exits(1).says("removes `confirm: true`");
+    assert_eq!(refused.json()["harms"][0]["effect"], "stops-service");
+    let plan = cluster.deploy(&["--dry-run", "--steps", "1,all"]).exits(0).says(list);
+    assert_eq!(cluster.stored()[0], [1, 2, 3]);
+    cluster.deploy(&[&advised_flag(&plan), "--steps", "1,all"]).exits(0);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn removed_user_returns_only_with_consent() {
+    let cluster = with_offline_h2();
+    let bob = "user: [{name: bob, state: exists, hosts: [h2]}]";
+    for resources in [bob, "", FILE] {
+        deploy(&cluster, CONFIRMS, resources, &[]).exits(0);
+    }
+
+    let line = "restores  the removed user[bob] on h2\n";
+    deploy(&cluster, CONFIRMS, bob, &[]).exits(1).says(line);
+    let refused = cluster.ask(&["rollback", "1"]).exits(1).says(line);
+    cluster.ask(&["rollback", "1", &advised_flag(&refused)]).exits(0);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn collected_stop_needs_consent() {
+    let cluster = with_offline_h2();
+    let rule =
+        "{rule: r, kind: svc, hosts: [h2], where: {host: h1}, allow: [power, unauthenticated]}";
+    let export = "svc: [{name: '@@shop', state: stopped, hosts: [h1]}]";
+    let said = deploy(&cluster, &format!("{CONFIRMS}\ncollect: [{rule}]"), export, &[]);
+    said.exits(1).says("stops     svc[shop] on h2\n");
+}
+
+#[test]
+#[ignore = "needs etcd, needs git"]
+fn deployed_commit_is_reverted_only_with_consent() {
+    if Command::new("git").arg("--version").output().is_err() {
+        return support::skip("this test needs `git`");
+    }
+    let cluster = pair();
+    let commit = |subject: &str, command: &str| {
+        site(&cluster, &format!("confirm: true\nresources: {{exec: [{{name: '{command}'}}]}}\n"));
+        git(&cluster, &["init"]);
+        git(&cluster, &["add", "."]);
+        git(&cluster, &["commit", "-m", subject]);
+    };
+    commit("First", "true 1");
+    cluster.deploy(&[]).exits(0);
+    commit("Second", "true 2");
+    cluster.deploy(&["--on", "h2"]).exits(0);
+    cluster.ask(&["list"]).says(" \"Second\")");
+
+    commit("Broken", "false");
+    cluster.deploy(&["--steps", "1,all"]).exits(6).says("deploy 3  rolled back");
+    cluster.ask(&["rollback"]).exits(1).says("\"Second\" on h2\n");
+    git(&cluster, &["checkout", "HEAD~2"]);
+    cluster.deploy(&["--on", "h1"]).exits(0);
+    let refused = cluster.deploy(&[]).exits(1).says("\"Second\" on h2\n").says("`git pull`");
+    cluster.deploy(&[&advised_flag(&refused)]).exits(0);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn new_selector_without_a_host_undoes_nothing_unasked() {
+    let cluster = pair();
+    on_h1(&cluster, &["host", "label", "h1", "role=proxy"]).exits(0);
+    let keys = "gone: remove\ngroups: {web: [h1], db: [h2], later: [mail1]}";
+    let on = |hosts: &str| FILE.replace("{name", &format!("{{hosts: {hosts}, name"));
+    deploy(&cluster, keys, &on("[h1]"), &[]).exits(0).says("`mail1` matches no host; see");
+
+    for (hosts, warning) in [
+        ("[hl]", "site.yaml:5: `hl` matches no host; did you mean `h1`?"),
+        ("[wbe]", "write `hosts: {groups: web}`"),
+        ("{labels: {role: porxy}}", "did you mean `{labels: {role: proxy}}`?"),
+        ("{groups: [web, db]}", "because `{groups: [web, db]}` matches no host"),
+        ("{groups: later}", "because `{groups: later}` matches no host"),
+    ] {
+        deploy(&cluster, keys, &on(hosts), &[]).exits(1).says(warning);
+    }
+    assert!(cluster.path("h1", "f").exists());
+    cluster.deploy(&[&advised_flag(&cluster.deploy(&["--dry-run"]))]).exits(0);
+    assert!(!cluster.path("h1", "f").exists());
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn site_with_another_name_announces_held_undos() {
+    let cluster = pair();
+    deploy(&cluster, WARNS, FILE, &[]).exits(0);
+    cluster.write("site.yaml", "language: 3\ngraph: other\ngone: remove\n");
+    cluster.deploy(&["--dry-run"]).says("its undo will be held, because `graph` has another name");
+
+    let said = cluster.deploy(&[]).exits(6).says("holds     on h1: the undo of file[");
+    assert!(!said.all().contains("undoes"), "{said:?}");
+    cluster.all_have("f", "x");
+}
