@@ -1,7 +1,7 @@
 language: 3
 graph: site
 gone: remove
-undocmd: confirm
+confirm: true
 resources:
   file:
   - {name: /tmp/motd, source: files/motd}
