@@ -13,6 +13,7 @@ pub mod collections;
 pub mod deadline;
 pub mod diag;
 pub mod disk;
+pub mod duration;
 pub mod events;
 pub mod facts;
 pub mod ident;

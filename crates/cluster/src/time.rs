@@ -23,6 +23,11 @@ pub fn date_to_minute(at: u64) -> String {
     in_utc(at, "%Y-%m-%d %H:%M UTC")
 }
 
+/// What every list says about an offline host: `last seen 2026-11-22 10:31 UTC`.
+pub fn last_seen(at: u64) -> String {
+    format!("last seen {}", date_to_minute(at))
+}
+
 /// A time beyond the end of the calendar is shown as that end, in the year 9999.
 fn in_utc(at: u64, format: &str) -> String {
     let time = i64::try_from(at).ok().and_then(|at| Timestamp::from_second(at).ok());
@@ -36,33 +41,6 @@ pub fn span(seconds: u64) -> String {
         120..7200 => format!("{} min", seconds / MINUTE),
         7200..172_800 => format!("{} h", seconds / HOUR),
         _ => format!("{} days", seconds / DAY),
-    }
-}
-
-/// Parses a duration such as `90s`, `30m`, `2h` or `1d`. A number without a unit means seconds. The
-/// maximum is one week.
-///
-/// # Errors
-/// The text is not a valid duration.
-pub fn parse_span(text: &str) -> Result<u64, String> {
-    let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-    let unit = match &text[digits.len()..] {
-        "" | "s" => 1,
-        "m" | "min" => MINUTE,
-        "h" => HOUR,
-        "d" => DAY,
-        other => {
-            return Err(format!(
-                "unknown unit of time `{other}`; use s, m, h or d, as in 90s or 2h"
-            ));
-        }
-    };
-    let count: u64 =
-        digits.parse().map_err(|_| "expected a number and a unit, as in 90s, 30m or 2h")?;
-    match count.checked_mul(unit) {
-        Some(seconds) if seconds <= LONGEST_ABSENCE => Ok(seconds),
-        _ => Err("the maximum is one week; for a longer absence, remove the host from the cluster"
-            .to_owned()),
     }
 }
 
@@ -101,18 +79,6 @@ mod tests {
             assert_eq!(date_to_minute(seconds), want);
         }
         assert!(date_to_minute(u64::MAX).ends_with("UTC"));
-    }
-
-    #[test]
-    fn spans_are_read_in_each_unit_and_bounded() {
-        for (text, seconds) in
-            [("90s", 90), ("90", 90), ("30m", 1800), ("2h", 7200), ("1d", 86_400)]
-        {
-            assert_eq!(parse_span(text), Ok(seconds));
-        }
-        for text in ["", "h", "2w", "8d", "99999999999999999999s", "-1h", "ü"] {
-            assert!(parse_span(text).is_err(), "{text}");
-        }
     }
 
     #[test]

@@ -14,26 +14,14 @@ pub enum Lifetime {
     For(u64),
 }
 
-/// The time units for a lifetime, largest first. Each entry holds the unit's suffix and its number
-/// of seconds.
-const UNITS: [(&str, u64); 4] = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
-
 /// Parses a duration such as `10m`: digits and one of `s`, `m`, `h` and `d`. Returns seconds.
 pub fn seconds(text: &str) -> Option<u64> {
-    let (count, unit) = UNITS.iter().find_map(|(unit, s)| Some((text.strip_suffix(unit)?, s)))?;
-    let digits = !count.is_empty() && count.bytes().all(|byte| byte.is_ascii_digit());
-    count.parse::<u64>().ok().filter(|_| digits)?.checked_mul(*unit)
+    duration(text).filter(|_| !text.ends_with("ms")).map(|time| time.as_secs())
 }
 
 /// Parses a duration as [`seconds`] does, but also accepts milliseconds, such as `300ms`.
 pub fn duration(text: &str) -> Option<Duration> {
-    match text.strip_suffix("ms") {
-        Some(digits) if !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit()) => {
-            digits.parse().ok().map(Duration::from_millis)
-        }
-        Some(_) => None,
-        None => seconds(text).map(Duration::from_secs),
-    }
+    crate::duration::parse(text).ok()
 }
 
 impl Lifetime {
@@ -77,9 +65,7 @@ impl fmt::Display for Lifetime {
             Lifetime::Session => f.write_str("session"),
             Lifetime::Permanent => f.write_str("permanent"),
             Lifetime::For(seconds) => {
-                let exact = UNITS.iter().find(|(_, unit)| seconds.is_multiple_of(*unit));
-                let (name, unit) = exact.unwrap_or(&("s", 1));
-                write!(f, "{}{name}", seconds / unit)
+                f.write_str(&crate::duration::format(Duration::from_secs(*seconds)))
             }
         }
     }
