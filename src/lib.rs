@@ -43,6 +43,7 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 pub mod agent;
 #[doc(hidden)]
 pub mod cli;
+mod colour;
 mod fleet;
 mod installation;
 #[doc(hidden)]

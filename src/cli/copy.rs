@@ -5,9 +5,11 @@ use std::io::IsTerminal as _;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts};
 use super::request::CommandError;
+use crate::colour::Palette;
 use quorate_exchange::questions::{CopyText, Query};
 
 const HELP: &str = "\
@@ -36,7 +38,7 @@ pub(super) struct Args {
     #[arg(long)]
     diff: bool,
     /// Print one JSON document with the keys `path` and `base64`
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     hosts: Hosts,
@@ -63,5 +65,7 @@ fn bytes(args: &Args) -> Result<Vec<u8>, CommandError> {
         return Ok(bytes);
     }
     let is_unsafe = |c: char| c.is_control() && !"\n\t".contains(c);
-    Ok(String::from_utf8_lossy(&bytes).replace("\r\n", "\n").replace(is_unsafe, "\u{fffd}").into())
+    let text = String::from_utf8_lossy(&bytes).replace("\r\n", "\n").replace(is_unsafe, "\u{fffd}");
+    let palette = if args.diff { Palette::stdout() } else { Palette::PLAIN };
+    Ok(text.split_inclusive('\n').map(|line| palette.unified_line(line)).collect::<String>().into())
 }

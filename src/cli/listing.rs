@@ -1,12 +1,13 @@
 //! The table of resources for `quorate status`, and the filter for its rows.
 
-use std::fmt::Write;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::request::table;
 use crate::agent::executor::outcome::describe;
+use crate::colour::{Palette, Tone};
 use crate::protocol::status::{ResourceStatus, State, Status};
 use quorate_resources::kind::Outcome;
 
@@ -67,19 +68,11 @@ pub(super) fn now_ms() -> u64 {
 /// Formats the resource table. The columns are state, time in that state, next retry, origin, id,
 /// and an error or other note.
 pub(super) fn render(status: &Status, filter: &Filter, now_ms: u64) -> String {
-    let mut rows = vec![["STATE", "SINCE", "RETRY", "FROM", "RESOURCE"].map(str::to_owned)];
-    let mut notes = vec![String::new()];
+    let mut rows = vec![["STATE", "SINCE", "RETRY", "FROM", "RESOURCE", ""].map(str::to_owned)];
     for resource in status.resources.iter().filter(|resource| filter.shows(resource)) {
         let ago = resource.since_ms.map(|then| span(now_ms.saturating_sub(then)));
         let retry = resource.next_retry_ms.map(|then| span(then.saturating_sub(now_ms)));
         let from = names(&resource.from);
-        rows.push([
-            replace_control_characters(&or_dash(&resource.state)),
-            ago.unwrap_or_else(|| "-".to_owned()),
-            retry.unwrap_or_else(|| "-".to_owned()),
-            if from.is_empty() { "local".to_owned() } else { from },
-            replace_control_characters(&or_dash(&resource.id)),
-        ]);
         let waits = names(&resource.blocked_by);
         let waits = (!waits.is_empty()).then(|| format!("waits for {waits}"));
         let outcome = match &resource.outcome {
@@ -91,18 +84,25 @@ pub(super) fn render(status: &Status, filter: &Filter, now_ms: u64) -> String {
         let message = [&resource.error, &resource.note, &resource.warning, &outcome];
         let message =
             message.into_iter().find_map(Option::as_deref).map(replace_control_characters);
-        notes.push(message.or(waits).unwrap_or_default());
+        let state = replace_control_characters(&or_dash(&resource.state));
+        rows.push([
+            Palette::stdout().paint(resource.state.known().map_or(Tone::Changed, tone), state),
+            ago.unwrap_or_else(|| "-".to_owned()),
+            retry.unwrap_or_else(|| "-".to_owned()),
+            if from.is_empty() { "local".to_owned() } else { from },
+            replace_control_characters(&or_dash(&resource.id)),
+            message.or(waits).unwrap_or_default(),
+        ]);
     }
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
-    let widths: [usize; 5] = std::array::from_fn(|column| width(column).unwrap_or(0));
-    let mut out = String::from("\n");
-    for (row, note) in rows.iter().zip(notes) {
-        let cells: Vec<String> =
-            row.iter().zip(widths).map(|(cell, width)| format!("{cell:<width$}")).collect();
-        // Writing to a string cannot fail.
-        let _written = writeln!(out, "{}", format!("{}  {note}", cells.join("  ")).trim_end());
+    format!("\n{}", table(&rows))
+}
+
+pub(super) fn tone(state: State) -> Tone {
+    match state {
+        State::Ok => Tone::Good,
+        State::Failed | State::Blocked => Tone::Bad,
+        _ => Tone::Changed,
     }
-    out
 }
 
 /// Formats a value of the status. Returns `-` if the agent did not send the value.
@@ -117,7 +117,7 @@ fn names(names: &[String]) -> String {
 
 /// Replaces control characters. Otherwise, text from another host could send escape sequences to
 /// the terminal or insert line breaks.
-fn replace_control_characters(text: &str) -> String {
+pub(super) fn replace_control_characters(text: &str) -> String {
     text.replace(char::is_control, "\u{fffd}")
 }
 

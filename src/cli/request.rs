@@ -9,6 +9,7 @@ use tokio::sync::watch;
 use crate::agent::exchange::read_all;
 use crate::agent::requests::site::SiteRequests;
 use crate::cli::connection::Connection;
+use crate::colour;
 pub(super) use crate::fleet::CommandError;
 use crate::fleet::connection::{Target, block_on};
 use crate::fleet::known::{Known, silent};
@@ -82,11 +83,14 @@ pub(super) fn print(text: &str) {
 
 /// Formats rows as a table with aligned columns. The last column is not padded.
 pub(super) fn table<const N: usize>(rows: &[[String; N]]) -> String {
-    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max();
+    let width = |column: usize| rows.iter().map(|row| colour::width(&row[column])).max();
     let widths: [usize; N] = std::array::from_fn(|column| width(column).unwrap_or_default());
     let mut text = String::new();
     for row in rows {
-        let cells = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}"));
+        let padded = |(cell, width): (&String, usize)| {
+            format!("{cell}{}", " ".repeat(width - colour::width(cell)))
+        };
+        let cells = row.iter().zip(widths).map(padded);
         text.push_str(cells.collect::<Vec<_>>().join("  ").trim_end());
         text.push('\n');
     }

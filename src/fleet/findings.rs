@@ -2,11 +2,11 @@
 //! affects.
 
 use std::collections::HashMap;
-use std::io::IsTerminal as _;
 use std::sync::Arc;
 
 use serde::Serialize;
 
+use crate::colour::Palette;
 use quorate_base::diag::{Diagnostic, Sources};
 use quorate_base::ident::HostName;
 use quorate_base::spec::Value;
@@ -44,7 +44,7 @@ pub(crate) struct Findings {
 
 /// Whether messages on standard error should have colours.
 pub(crate) fn has_colour() -> bool {
-    std::io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none()
+    Palette::stderr().has_colour()
 }
 
 impl Finding {

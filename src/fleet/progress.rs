@@ -6,6 +6,7 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
+use crate::colour::{Palette, Tone};
 use super::ask::plain_up_to;
 use super::{CommandError, EXIT_INTERRUPTED};
 use crate::stderr::tell;
@@ -21,6 +22,11 @@ const LINE_MAX: usize = 256 << 10;
 /// A line about a host or a step, safe for a terminal.
 pub(crate) fn line(subject: impl Display, text: &str) -> String {
     format!("{:8}  {}\n", subject.to_string(), plain_up_to(&text.replace('\t', "    "), LINE_MAX))
+}
+
+/// Such a line with a result, for standard output.
+pub(crate) fn result_line(subject: impl Display, tone: Tone, text: &str) -> String {
+    Palette::stdout().paint(tone, line(subject, text))
 }
 
 /// Prints such a line on standard error.

@@ -8,7 +8,12 @@ use quorate_base::ident::{counted, listed};
 
 /// Formats the report, with a final line break.
 pub fn render(report: &Report) -> String {
-    let mut out = Lines::default();
+    render_marked(report, &|line, _| line.to_owned())
+}
+
+/// Like [`render`]. `mark` gets each line about the quorum or a member, and whether that is well.
+pub fn render_marked(report: &Report, mark: &dyn Fn(&str, bool) -> String) -> String {
+    let mut out = Lines { text: String::new(), mark };
     let etcd = report.etcd.as_ref().map(|v| format!(", etcd {v}")).unwrap_or_default();
     if !report.host.is_empty() {
         out.fact("host", &format!("{} ({}{etcd})", report.host, report.role.as_str()));
@@ -28,17 +33,24 @@ pub fn render(report: &Report) -> String {
     out.text
 }
 
-#[derive(Default)]
-struct Lines {
+struct Lines<'a> {
     text: String,
+    mark: &'a dyn Fn(&str, bool) -> String,
 }
 
-impl Lines {
+impl Lines<'_> {
     fn line(&mut self, line: &str) {
+        self.judged_line(line, None);
+    }
+
+    fn judged_line(&mut self, line: &str, is_well: Option<bool>) {
         // Replace control characters. Otherwise, text from another host could send escape sequences
         // to the terminal or insert line breaks.
         let line = line.replace(char::is_control, "\u{fffd}");
-        self.text.push_str(line.trim_end());
+        match is_well {
+            Some(is_well) => self.text.push_str(&(self.mark)(line.trim_end(), is_well)),
+            None => self.text.push_str(line.trim_end()),
+        }
         self.text.push('\n');
     }
 
@@ -47,7 +59,7 @@ impl Lines {
     }
 }
 
-fn facts(out: &mut Lines, report: &Report, cluster: &Cluster) {
+fn facts(out: &mut Lines<'_>, report: &Report, cluster: &Cluster) {
     let created = cluster.created.map(|at| format!(", created {} ago", time::ago(at, report.at)));
     let epoch = cluster.epoch.filter(|n| *n > 0);
     let epoch = epoch.map(|n| format!(", recovered {n} time{}", if n == 1 { "" } else { "s" }));
@@ -58,7 +70,7 @@ fn facts(out: &mut Lines, report: &Report, cluster: &Cluster) {
         None => "desired number unknown".to_owned(),
     };
     out.fact("voters", &format!("{} of {} up, {desired}", cluster.up, cluster.voters));
-    out.fact("tolerance", &tolerance(cluster));
+    out.judged_line(&format!("tolerance  {}", tolerance(cluster)), Some(cluster.quorum));
     out.fact("leader", cluster.leader.as_deref().unwrap_or("none"));
     if let Some(decides) =
         cluster.decides.as_ref().filter(|one| Some(*one) != cluster.leader.as_ref())
@@ -95,14 +107,15 @@ fn tolerance(cluster: &Cluster) -> String {
 
 const HEAD: [&str; 8] = ["HOST", "ROLE", "STATE", "LAG", "ETCD", "DATA", "AGENT", "CLIENTS"];
 
-fn table(out: &mut Lines, report: &Report, cluster: &Cluster) {
+fn table(out: &mut Lines<'_>, report: &Report, cluster: &Cluster) {
     let mut rows = vec![HEAD.map(str::to_owned)];
     rows.extend(cluster.hosts.iter().map(|host| row(host, report, cluster)));
     let width = |n: usize| rows.iter().map(|row| row[n].chars().count()).max().unwrap_or_default();
     let widths: Vec<usize> = (0..HEAD.len()).map(width).collect();
-    for row in &rows {
+    let are_up = cluster.hosts.iter().map(|host| host.member.as_ref().map(|member| member.up));
+    for (row, is_up) in rows.iter().zip([None].into_iter().chain(are_up)) {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
-        out.line(&cells.collect::<Vec<_>>().join("  "));
+        out.judged_line(&cells.collect::<Vec<_>>().join("  "), is_up);
     }
 }
 
@@ -116,12 +129,13 @@ fn row(host: &HostReport, report: &Report, cluster: &Cluster) -> [String; 8] {
         if host.host.is_empty() { none() } else { host.host.clone() },
         Role::shown(host.role.map_or("-", Role::as_str)).to_owned(),
         state(host, report),
-        health.map_or_else(none, |one| one.lag.to_string()),
+        health.filter(|one| one.index > 0).map_or_else(none, |one| one.lag.to_string()),
         health
             .map(|one| one.version.clone())
+            .filter(|version| !version.is_empty())
             .or_else(|| agent.and_then(|one| one.etcd.clone()))
             .unwrap_or_else(none),
-        health.map_or_else(none, |one| bytes(one.db_bytes)),
+        health.filter(|one| one.db_bytes > 0).map_or_else(none, |one| bytes(one.db_bytes)),
         agent.map_or_else(
             || gone.to_owned(),
             |one| format!("{}, {}", one.version, time::ago(one.started, report.at)),
@@ -137,6 +151,7 @@ fn state(host: &HostReport, report: &Report) -> String {
         Some(one) if one.leader => "leads".to_owned(),
         Some(one) if one.up => "up".to_owned(),
         Some(one) if one.health.is_some() => "no leader".to_owned(),
+        Some(one) if one.since == 0 => "down".to_owned(),
         Some(one) => format!("down {}", time::ago(one.since, report.at)),
     }
 }
@@ -150,7 +165,7 @@ pub fn bytes(n: u64) -> String {
     }
 }
 
-fn waiting(out: &mut Lines, report: &Report, cluster: &Cluster) {
+fn waiting(out: &mut Lines<'_>, report: &Report, cluster: &Cluster) {
     match &cluster.pending {
         Some(ticket) => {
             let (doing, host) = (ticket.kind.doing(), &ticket.host);
@@ -164,6 +179,11 @@ fn waiting(out: &mut Lines, report: &Report, cluster: &Cluster) {
     for host in &cluster.hosts {
         for why in &host.why {
             out.fact("waiting", &format!("{}: {why}", host.host));
+        }
+    }
+    for (host, at) in &cluster.last_seen {
+        if cluster.hosts.iter().all(|listed| listed.host != *host) {
+            out.fact("offline", &format!("{host}: {}", time::last_seen(*at)));
         }
     }
 }
