@@ -5,6 +5,7 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use super::flags::CONNECTION;
 use crate::agent::Surroundings;
 use crate::fleet::connection::logins;
 use crate::protocol::socket::{self, Topic};
@@ -14,11 +15,12 @@ use quorate_resources::kind::process::environment::AGENT_VARIABLE;
 /// The flags that choose an agent.
 #[derive(clap::Args, Clone, Default)]
 pub(super) struct Which {
-    /// Select the agent with this host name
-    #[arg(long, env = "QUORATE_HOSTNAME", value_name = "NAME")]
+    /// If several agents run on this machine, talk to the one with this host name
+    #[arg(long, env = "QUORATE_HOSTNAME", value_name = "NAME", help_heading = CONNECTION)]
     hostname: Option<String>,
-    /// Select the agent with this state directory
+    /// Talk to the local agent with this state directory
     #[arg(long, visible_alias = "state-dir", env = "QUORATE_PREFIX", value_name = "DIR")]
+    #[arg(help_heading = CONNECTION)]
     prefix: Option<PathBuf>,
 }
 
@@ -93,12 +95,20 @@ impl Which {
         if let Some(Ok(found)) = starter().map(|folder| ask(&folder, topic)) {
             return Ok(found);
         }
-        let mut answers: Vec<(PathBuf, String)> = socket_dirs(&around)
-            .into_iter()
-            .filter_map(|folder| Some((folder.clone(), socket::ask(&folder, topic).ok()?)))
-            .collect();
+
+        let mut answers = Vec::new();
+        let mut busy = None;
+        for folder in socket_dirs(&around) {
+            match socket::ask(&folder, topic) {
+                Ok(answer) => answers.push((folder, answer)),
+                Err(why) if why.kind() == ErrorKind::TimedOut => {
+                    busy = Some(no_answer(&folder, &why));
+                }
+                Err(_) => {}
+            }
+        }
         match answers.len() {
-            0 => Err(no_agent()),
+            0 => Err(busy.unwrap_or_else(no_agent)),
             1 => Ok(answers.remove(0)),
             n => {
                 let names: Vec<String> =
@@ -153,7 +163,9 @@ fn ask(folder: &Path, topic: Topic) -> Result<(PathBuf, String), String> {
 pub(super) fn no_answer(folder: &Path, error: &io::Error) -> String {
     let why = match error.kind() {
         ErrorKind::NotFound if !folder.exists() => {
-            "the directory does not exist; check --prefix or --hostname".to_owned()
+            "the directory does not exist; check --prefix or --hostname, which choose an agent on \
+             this machine. Other hosts are selected with --on"
+                .to_owned()
         }
         // If an agent was killed, its socket remains and refuses connections.
         ErrorKind::NotFound | ErrorKind::ConnectionRefused => {

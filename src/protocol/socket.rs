@@ -14,7 +14,7 @@
 //! - `{"query":QUERY}` answers a [`Query`].
 //! - `{"events":{"selection":…,"with_status":…}}` returns a `Listing` now and after each event.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -35,6 +35,8 @@ const REPLY_BYTES_MAX: u64 = 64 << 20;
 
 /// The time limit for a client to send its request, and for the agent to answer.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+
+const BUSY: &str = "the agent is busy, starting or stopping; try again in a moment";
 
 /// The topics that a client can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -168,8 +170,13 @@ pub(crate) fn exchange(
     stream.set_read_timeout(Some(patience))?;
     stream.write_all(question.as_bytes())?;
     let mut reply = String::new();
-    stream.take(REPLY_BYTES_MAX).read_to_string(&mut reply)?;
-    Ok(reply)
+    let unanswered = || std::io::Error::new(ErrorKind::TimedOut, BUSY);
+    match stream.take(REPLY_BYTES_MAX).read_to_string(&mut reply) {
+        // The agent closes the connection if its loop has no time for the request.
+        Ok(0) => Err(unanswered()),
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Err(unanswered()),
+        read => read.map(|_| reply),
+    }
 }
 
 /// Calls `act` with a short path to the socket, through `/proc/self/fd`. The real path may be too
@@ -180,4 +187,25 @@ pub(crate) fn with_short_name<T>(
 ) -> std::io::Result<T> {
     let opened = std::fs::File::open(folder)?;
     act(&PathBuf::from(format!("/proc/self/fd/{}/{NAME}", opened.as_raw_fd())))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::{BufRead as _, BufReader};
+    use std::os::unix::net::UnixListener;
+
+    use super::*;
+
+    #[test]
+    fn agent_that_gives_no_answer_is_called_busy() {
+        let folder = tempfile::tempdir().unwrap();
+        let listener = with_short_name(folder.path(), |name| UnixListener::bind(name)).unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| BufReader::new(listener.accept().unwrap().0).lines().next());
+            assert_eq!(ask_query(folder.path(), Query::Status).unwrap_err().to_string(), BUSY);
+        });
+
+        let late = exchange(folder.path(), "\n", Duration::from_millis(1));
+        assert_eq!(late.unwrap_err().to_string(), BUSY);
+    }
 }
