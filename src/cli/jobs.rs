@@ -6,11 +6,13 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
+use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{CommandError, print};
 use crate::cli::connection::Connection;
+use crate::colour::Tone;
 use crate::fleet::connection::{block_on, operator};
-use crate::fleet::progress::{interruptible, line, say};
+use crate::fleet::progress::{interruptible, line, result_line, say};
 use crate::fleet::roll::gate::Gate;
 use crate::fleet::roll::link::{Link, SshHost};
 use crate::fleet::roll::{Roll, Row, Stage, revive};
@@ -27,7 +29,8 @@ use quorate_exchange::jobs::{
 
 const NOTES: &str = "\
 A host runs a job at most once, and records it in `quorate events`. Only hosts that receive \
-deploys take jobs. After a failure or Ctrl-C, started jobs finish, and no other host starts.
+deploys take jobs. After a failure or Ctrl-C, started jobs finish, and no other host starts. \
+`quorate cancel` also stops a running command.
 
 With --json, each entry of `hosts` has `host`, `text`, `result` and a `state`: `done`, `failed`, \
 `skipped`, `started` or `not-started`.
@@ -48,6 +51,7 @@ Examples:
   quorate exec --on all --serial all -- uptime
   quorate exec --on role=web --converge -- systemctl restart shop
   quorate exec --on db1 --user postgres -- sh -c 'psql -l | wc -l'
+  quorate exec --on db1 --force -- df -h
 
 The command gets no shell and no input. A host returns the last 64 KiB of each output stream.";
 
@@ -75,32 +79,32 @@ With both a package and --etcd, all hosts get quorate first, and --json has the 
 /// The flags that all jobs share.
 #[derive(clap::Args)]
 struct Manner {
-    /// The hosts: `all`, names, patterns such as web*, LABEL=VALUE, or group:NAME
-    #[arg(long, value_name = "HOST", value_delimiter = ',', required = true)]
+    #[arg(shared = Flag::On, required = true)]
     on: Vec<String>,
     /// How many hosts work at once: a number, a percentage or `all`
     #[arg(long, value_name = "HOSTS", default_value = "1", value_parser = parse_serial)]
     serial: Step,
-    /// Leave out hosts that are offline, paused, too old or unwilling
+    /// Leave out hosts that are offline, paused or too old, or that run their own graph file
     #[arg(long)]
     skip_unavailable: bool,
     /// Print the results of this job, and go on with the hosts that have not started it
     #[arg(long, value_name = "ID", conflicts_with = "dry_run")]
     resume: Option<JobId>,
     /// Only print the order of the hosts
-    #[arg(long)]
+    #[arg(shared = Flag::DryRun)]
     dry_run: bool,
     /// How long to wait for a healthy cluster, and for each host to return and converge
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    wait: u32,
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = flags::seconds(0..))]
+    wait: Duration,
     /// How long the cluster must have been healthy before a host may go down
-    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
-    pause: u32,
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
+    #[arg(value_parser = flags::seconds(0..))]
+    pause: Duration,
     /// Go on even if that interrupts a cluster of one or two voters
     #[arg(long)]
     allow_gap: bool,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     connection: Connection,
@@ -121,12 +125,17 @@ pub(super) struct Exec {
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Kill the command and its children after this time
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    #[arg(value_parser = clap::value_parser!(u32).range(1..))]
-    timeout: u32,
+    #[arg(long, value_name = "DURATION", default_value = "5m")]
+    #[arg(value_parser = flags::seconds(1..))]
+    timeout: Duration,
     /// Go on with the other hosts after a failure
     #[arg(long)]
     keep_going: bool,
+    /// Run the command even on a host that is paused, or whose disk is full
+    ///
+    /// The pause continues. A host with a full disk remembers the job only until its next reboot.
+    #[arg(long)]
+    force: bool,
     /// Protect the quorum as a reboot does, and wait until each host has converged
     #[arg(long)]
     converge: bool,
@@ -171,6 +180,7 @@ pub(super) struct Upgrade {
 #[derive(Default)]
 struct Work<'a> {
     is_ungated: bool,
+    force: bool,
     keep_going: bool,
     package: Option<Package>,
     servers: &'a [Destination],
@@ -181,9 +191,14 @@ pub(super) fn exec(args: &Exec) -> CommandResult {
     let task = Task::Command {
         words: args.words.clone(),
         user: args.user.clone(),
-        timeout_seconds: args.timeout.into(),
+        timeout_seconds: args.timeout.as_secs(),
     };
-    let work = Work { is_ungated: !args.converge, keep_going: args.keep_going, ..Work::default() };
+    let work = Work {
+        is_ungated: !args.converge,
+        force: args.force,
+        keep_going: args.keep_going,
+        ..Work::default()
+    };
     args.manner.run_all(Ok(vec![(task, work)]))
 }
 
@@ -280,7 +295,7 @@ impl Manner {
                 "the command has more than {limit} KiB; deploy a script"
             )));
         }
-        let job = Job { v: VERSION, id: self.job_id()?, by: operator(), task };
+        let job = Job { v: VERSION, id: self.job_id()?, by: operator(), task, force: work.force };
         let logins = work.log_in(&job.task, self.skip_unavailable);
         let mut ssh = interruptible("nothing was started", logins).await?;
         let down = ssh.extract_if(.., |_, host| host.is_down).collect_map();
@@ -313,7 +328,7 @@ impl Manner {
     ) -> Result<(), CommandError> {
         for (name, host) in down {
             rows.insert(name.clone(), Row::new(Stage::Started, "may have started"));
-            let row = revive(name, host, job, Duration::from_secs(self.wait.into())).await;
+            let row = revive(name, host, job, self.wait).await;
             self.print_row(name, &row);
             let has_failed = row.state == Stage::Failed;
             rows.insert(name.clone(), row);
@@ -342,7 +357,7 @@ impl Manner {
             ssh.keys().cloned().collect()
         };
         let gate = Gate {
-            pause: Duration::from_secs(self.pause.into()),
+            pause: self.pause,
             allow_gap: self.allow_gap,
             members_first: job.task.is_upgrade(),
             own: HostName::parse(&access.host).ok(),
@@ -360,7 +375,7 @@ impl Manner {
                 Step::All => hosts.len(),
             }
             .max(1),
-            wait: Duration::from_secs(self.wait.into()),
+            wait: self.wait,
             is_resumed: self.resume.is_some(),
             keep_going: work.keep_going,
             skip_unavailable: self.skip_unavailable,
@@ -415,6 +430,9 @@ impl Manner {
                 print(&line(hosts.join(" "), &format!("{text}, {next}")));
             }
         }
+        if matches!(job.task, Task::Command { .. }) && !hosts_in(Stage::Started).is_empty() {
+            say("job", &format!("to stop the command, run `quorate cancel {}`", job.id));
+        }
 
         let entry = |(host, row): (&HostName, &Row)| {
             let mut entry = json!(row);
@@ -465,7 +483,12 @@ fn names(hosts: &[HostName]) -> Vec<&str> {
 
 /// Output is indented, so that it cannot pass for the result of another host.
 fn render(host: &HostName, row: &Row) -> String {
-    let mut text = line(host, &row.text);
+    let tone = match row.state {
+        Stage::Done => Tone::Good,
+        Stage::Failed => Tone::Bad,
+        _ => Tone::Changed,
+    };
+    let mut text = result_line(host, tone, &row.text);
     let Some(Outcome { stdout, stderr, stdout_cut, stderr_cut, background, .. }) = &row.result
     else {
         return text;

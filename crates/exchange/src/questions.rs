@@ -78,6 +78,10 @@ pub enum Query {
     },
     /// Return the task of a job, or nothing if the host does not have the job.
     JobTask(JobId),
+    /// Stop a job or keep it from starting, and return a [`crate::jobs::Cancellation`].
+    CancelJob { id: JobId, by: String },
+    /// Answer now and after each change, for as long as the question is in the store.
+    Follow(Feed),
     /// Carry out a request that the socket takes too. Only a voter answers.
     ForDeployer {
         /// The line for the socket.
@@ -120,6 +124,16 @@ pub enum Query {
     /// Check the files of the running graph, and return a list of [`Difference`] with their lines.
     /// Only the socket takes this.
     Lines,
+}
+
+/// What an operator follows on other hosts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Feed {
+    /// Each answer is a status, without the reports of other hosts.
+    Status,
+    /// Each answer lists further events. A restarted agent begins again with the selection.
+    Events(Selection),
 }
 
 /// Which drain of the whole host is meant. Only the socket takes those of a reboot.

@@ -7,11 +7,12 @@ use std::os::unix::process::ExitStatusExt as _;
 use std::process::Stdio;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::{Gid, Pid, Uid, User, initgroups, setresgid, setresuid};
 use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio::process::{Child, Command};
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use quorate_exchange::jobs::{End, Outcome};
 
@@ -20,10 +21,11 @@ const TAIL_BYTES: usize = 64 << 10;
 /// How long output is read after a command has ended. Its children may keep the pipes open.
 const DRAIN: Duration = Duration::from_millis(200);
 
+/// Runs a command until it ends, or until `stop` says why it must be killed.
 pub(super) async fn execute(
     words: &[String],
     user: Option<&str>,
-    limit: Duration,
+    stop: impl Future<Output = End>,
 ) -> io::Result<Outcome> {
     let (program, arguments) = words.split_first().ok_or(io::ErrorKind::InvalidInput)?;
     let account = match user {
@@ -48,7 +50,7 @@ pub(super) async fn execute(
         let hint = if is_line { "; a command gets no shell, so write -- sh -c 'LINE'" } else { "" };
         io::Error::other(format!("cannot run {program}: {why}{hint}"))
     })?;
-    capture(child, limit).await
+    capture_until(child, stop).await
 }
 
 /// Starts a process with the user's IDs and groups. `Command::uid` would drop the groups, so this
@@ -70,30 +72,40 @@ pub(super) fn spawn(command: &mut Command) -> io::Result<Child> {
 }
 
 /// Waits for a process from [`spawn`]. At the limit, kills its process group.
-pub(super) async fn capture(mut child: Child, limit: Duration) -> io::Result<Outcome> {
+pub(super) async fn capture(child: Child, limit: Duration) -> io::Result<Outcome> {
+    capture_until(child, sleep(limit).map(|()| End::TimedOut)).await
+}
+
+async fn capture_until(mut child: Child, stop: impl Future<Output = End>) -> io::Result<Outcome> {
     let pipes = child.stdout.take().zip(child.stderr.take());
     let (mut stdout, mut stderr) = pipes.ok_or(io::ErrorKind::BrokenPipe)?;
     let [mut output, mut errors] = [Tail::default(), Tail::default()];
     let (waited, is_open) = {
         let both = futures_util::future::join(output.read(&mut stdout), errors.read(&mut stderr));
         let mut reading = std::pin::pin!(both);
-        let mut waiting = std::pin::pin!(timeout(limit, child.wait()));
+        let mut waiting = std::pin::pin!(async {
+            tokio::select! {
+                status = child.wait() => Ok(status),
+                end = stop => Err(end),
+            }
+        });
         tokio::select! {
             _ = &mut reading => (waiting.await, false),
             waited = &mut waiting => (waited, timeout(DRAIN, reading).await.is_err()),
         }
     };
-    let end = match waited.ok().transpose()? {
-        Some(status) => {
+    let background = is_open && waited.is_ok();
+    let end = match waited {
+        Ok(status) => {
+            let status = status?;
             status.code().map_or(End::Signal(status.signal().unwrap_or_default()), End::Exit)
         }
-        None => End::TimedOut,
+        Err(end) => end,
     };
 
     if let Some(running) = child.id() {
         killpg(Pid::from_raw(running.cast_signed()), Signal::SIGKILL).ok();
     }
-    let background = is_open && end != End::TimedOut;
     if background {
         discard(stdout.into_owned_fd()?)?;
         discard(stderr.into_owned_fd()?)?;

@@ -4,6 +4,7 @@
 
 mod command;
 mod folder;
+mod memory;
 pub(crate) mod process;
 mod reboot;
 mod removal;
@@ -25,15 +26,18 @@ use quorate_base::ident::{HostName, shown};
 use quorate_base::secrets;
 use quorate_base::store::{Store, StoreError};
 use quorate_base::task;
+use quorate_cluster::is_disk_full;
 use quorate_cluster::tls::token::digest;
 use quorate_exchange::exchange::convergence::Pause;
 use quorate_exchange::jobs::{
-    COMMAND_BYTES_MAX, Job, JobId, JobState, PACKAGE_BYTES_MAX, SealedJob, Task,
+    COMMAND_BYTES_MAX, Cancellation, End, Job, JobId, JobState, PACKAGE_BYTES_MAX, SealedJob, Task,
 };
 use quorate_exchange::questions;
 
 /// A command that ends within this time needs no second question for its result.
 const QUICK: Duration = Duration::from_secs(1);
+/// How long a cancelled command may take to end.
+const CANCEL_LIMIT: Duration = Duration::from_secs(8);
 /// How often a host asks again for a piece of a package. The upload may have left etcd busy.
 const RETRIES: usize = 5;
 
@@ -42,10 +46,14 @@ const RETRIES: usize = 5;
 pub(super) enum Refusal {
     #[error("it runs its own graph file, so deployers have no power over it")]
     OwnFile,
-    #[error("its agent runs with --noop")]
+    #[error("its agent runs with --dry-run")]
     Noop,
-    #[error("it is {0}")]
+    #[error("it is {0}; only `quorate exec --force` runs there")]
     Paused(Pause),
+    #[error("its disk is full; only `quorate exec --force` runs there")]
+    DiskFull,
+    #[error("cannot cancel the job: {0}")]
+    NotCancelled(io::Error),
     #[error("the job is too new, too long, or not sealed for the key of this host")]
     Unreadable,
     #[error("the package has not arrived whole")]
@@ -108,7 +116,9 @@ impl Jobs {
         if folder.state() != JobState::Absent {
             return Ok(());
         }
-        self.pause.borrow().clone().map_or(Ok(()), |pause| Err(Refusal::Paused(pause)))?;
+        if let Some(pause) = self.pause.borrow().clone().filter(|_| !job.force) {
+            return Err(Refusal::Paused(pause));
+        }
         let package = self.package(job).await?;
         let claim = {
             let folder = folder.clone();
@@ -118,7 +128,10 @@ impl Jobs {
                 folder.claim(&job, &package)
             }
         };
-        let claimed = task::spawn_blocking(claim).await.map_err(io::Error::other)??;
+        let claimed = match task::spawn_blocking(claim).await.map_err(io::Error::other)? {
+            Err(error) if is_disk_full(&error) && !job.force => return Err(Refusal::DiskFull),
+            claimed => claimed?,
+        };
         let Some(lock) = claimed else { return Ok(()) };
         // The claim comes first. So a job that is absent after its question has gone never starts.
         let started = match self.store.keys(&(questions::prefix() + question)).await {
@@ -127,7 +140,7 @@ impl Jobs {
             Err(error) => Err(error.into()),
         };
         started.inspect_err(|_| folder.withdraw())?;
-        record(job, Action::Started, "started");
+        record(job, Action::Started, if job.force { "started with --force" } else { "started" });
         record_end(folder);
         Ok(())
     }
@@ -148,6 +161,38 @@ impl Jobs {
             }
         }
         (digest(&bytes) == sha256).then_some(bytes).ok_or(Refusal::Damaged)
+    }
+
+    /// Kills the command of a job. A job that has not started here never will.
+    pub(super) async fn cancel(&self, id: &JobId, by: &str) -> Result<Cancellation, Refusal> {
+        self.obeys_deployers()?;
+        let by = shown(by);
+        let folder = JobFolder::new(&self.state_dir, id);
+        let prevent = {
+            let folder = folder.clone();
+            let outcome = End::cancelled(&by).into();
+            move || folder.prevent(&outcome)
+        };
+        let prevented = task::spawn_blocking(prevent).await.map_err(io::Error::other).flatten();
+        if prevented.map_err(Refusal::NotCancelled)? {
+            let text = format!("{id} was cancelled by {by}, and will not start here");
+            journal::record(Event::new(Kind::Job, Action::Refused, id, text));
+            return Ok(Cancellation::Prevented);
+        }
+        if folder.state() != JobState::Running {
+            return Ok(Cancellation::Ended);
+        }
+
+        let _pipe = match process::cancel(&folder, &by).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Cancellation::Running);
+            }
+            opened => opened.map_err(Refusal::NotCancelled)?,
+        };
+        match self.wait(id, CANCEL_LIMIT).await {
+            JobState::Running => Err(Refusal::NotCancelled(io::ErrorKind::TimedOut.into())),
+            _ => Ok(Cancellation::Stopped),
+        }
     }
 
     /// Waits at most `limit` for the end of a job.

@@ -5,6 +5,8 @@ use std::io;
 use std::process::Stdio;
 use std::time::Duration;
 
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::unix::pipe;
 use tokio::process::Command;
 
 use super::{JobFolder, command, reboot, removal, upgrade};
@@ -43,9 +45,18 @@ pub(crate) async fn run(folder: &JobFolder) -> io::Result<()> {
     let job = folder.job().ok_or(io::ErrorKind::InvalidData)?;
     let ended =
         |end: Result<End, installation::Error>| end.map(Outcome::from).map_err(io::Error::other);
+    let mut is_killed = false;
     let outcome = match &job.task {
         Task::Command { words, user, timeout_seconds } => {
-            command::execute(words, user.as_deref(), Duration::from_secs(*timeout_seconds)).await
+            let stop = async {
+                let end = tokio::select! {
+                    () = tokio::time::sleep(Duration::from_secs(*timeout_seconds)) => End::TimedOut,
+                    Ok(by) = canceller(folder) => End::cancelled(&by),
+                };
+                is_killed = true;
+                end
+            };
+            command::execute(words, user.as_deref(), stop).await
         }
         Task::Remove { uninstall } => ended(removal::remove(&folder.state_dir, *uninstall).await),
         _ if !controls_systemd() => Err(io::Error::other("its agent needs root and systemd")),
@@ -56,9 +67,23 @@ pub(crate) async fn run(folder: &JobFolder) -> io::Result<()> {
     };
     let outcome = outcome.unwrap_or_else(|error| End::Failed(error.to_string()).into());
     let written = folder.finish(&outcome);
-    if outcome.end == End::TimedOut && controls_systemd() {
+    if is_killed && controls_systemd() {
         let scope = scope(folder, &std::process::id().to_string());
         Command::new("systemctl").args(["kill", "--signal=KILL", &scope]).status().await?;
     }
     written
+}
+
+/// Tells the process of a job to kill its command. Keep the result until the job has ended: a
+/// process that is still starting finds the message only while the pipe is open.
+pub(super) async fn cancel(folder: &JobFolder, by: &str) -> io::Result<pipe::Sender> {
+    let mut pipe = pipe::OpenOptions::new().read_write(true).open_sender(folder.cancel_pipe())?;
+    pipe.write_all(format!("{by}\n").as_bytes()).await?;
+    Ok(pipe)
+}
+
+/// Waits for [`cancel`], and returns the name of the operator.
+async fn canceller(folder: &JobFolder) -> io::Result<String> {
+    let pipe = pipe::OpenOptions::new().read_write(true).open_receiver(folder.cancel_pipe())?;
+    BufReader::new(pipe).lines().next_line().await?.ok_or(io::ErrorKind::UnexpectedEof.into())
 }

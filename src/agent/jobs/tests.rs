@@ -2,7 +2,7 @@
 
 use super::*;
 use quorate_base::store::memory::MemoryStore;
-use quorate_exchange::jobs::{End, Outcome, VERSION};
+use quorate_exchange::jobs::{Outcome, VERSION};
 
 /// The jobs of a host that takes any job.
 fn jobs(state_dir: &Path) -> Jobs {
@@ -17,7 +17,7 @@ fn jobs(state_dir: &Path) -> Jobs {
 }
 
 fn job(task: Task) -> Job {
-    Job { v: VERSION, id: JobId::new(0, 1), by: "ann".into(), task }
+    Job { v: VERSION, id: JobId::new(0, 1), by: "ann".into(), task, force: false }
 }
 
 fn command() -> Task {
@@ -82,4 +82,12 @@ async fn secret_in_the_output_of_a_job_is_hidden() {
 
     let state = jobs(state.path()).wait(&job.id, Duration::ZERO).await;
     assert_eq!(state, JobState::Ended(with_output("***")));
+}
+
+#[tokio::test]
+async fn started_upgrade_is_not_cancelled() {
+    let state = tempfile::tempdir().unwrap();
+    let job = job(Task::Version("1".into()));
+    let _lock = JobFolder::new(state.path(), &job.id).claim(&job, &[]).unwrap();
+    assert_eq!(jobs(state.path()).cancel(&job.id, "bob").await.unwrap(), Cancellation::Running);
 }

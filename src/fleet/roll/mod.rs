@@ -198,10 +198,11 @@ impl Roll<'_> {
             Task::Etcd(_) => Ability::Removal,
             _ => Ability::Jobs,
         };
+        let pauses = self.obstructing_pauses(&known).await;
         let mut keys = BTreeMap::new();
         let mut unavailable = Vec::new();
         for host in &self.hosts(Stage::NotStarted) {
-            let pause = || Some(known.hosts.get(host)?.status()?.paused.as_ref()?.to_string());
+            let pause = || pauses.get(host).cloned();
             if self.link.ssh.contains_key(host) {
                 unavailable.extend(pause().map(|why| (host.clone(), why)));
                 continue;
@@ -226,6 +227,39 @@ impl Roll<'_> {
             self.finish(host, Row::new(Stage::Skipped, format!("skipped: {why}")));
         }
         Ok(keys)
+    }
+
+    /// The hosts whose pause keeps the job away, each with a sentence for the user.
+    async fn obstructing_pauses(
+        &self,
+        known: &Known,
+    ) -> BTreeMap<HostName, String> {
+        let mut pauses = BTreeMap::new();
+        for (name, host) in known.among(&self.hosts(Stage::NotStarted)) {
+            let Some(pause) = host.status().and_then(|status| status.paused.as_ref()) else {
+                continue;
+            };
+            let why = match (&self.job.task, known.obstacle_to(Ability::Force, &name)) {
+                (_, None) if self.job.force => continue,
+                (_, Some(why)) if self.job.force => format!("{pause}, and {why}"),
+                (Task::Command { .. }, None) => {
+                    format!("{pause}; to run the command anyway, pass --force")
+                }
+                _ => pause.to_string(),
+            };
+            pauses.insert(name, why);
+        }
+
+        // Just after `quorate resume`, the report in the store can still show the pause. It counts
+        // only if the host cannot be asked.
+        let reachable = pauses.keys().filter(|host| known.job_obstacle(host).is_none());
+        let statuses = self.link.statuses(&reachable.cloned().collect::<Vec<_>>()).await;
+        for (host, status) in statuses.unwrap_or_default() {
+            if status.is_ok_and(|status| status.paused.is_none()) {
+                pauses.remove(&host);
+            }
+        }
+        pauses
     }
 
     /// Collects the results of the hosts that an earlier command has started. Returns those whose
@@ -315,7 +349,7 @@ impl Roll<'_> {
                 let batch = match next.await {
                     Ok(Next::Start(batch)) => batch,
                     Ok(Next::Calming) => {
-                        let why = "until the cluster has been healthy for --pause seconds";
+                        let why = "until the cluster has been healthy for the time in --pause";
                         return Ok(Look::Healthy(why.to_owned()));
                     }
                     Ok(Next::Closed(why)) => return Ok(Look::Unhealthy(why)),
@@ -403,6 +437,9 @@ impl Roll<'_> {
 
     fn note(&mut self, host: HostName, state: Result<JobState, NoAnswer>) {
         let row = match state {
+            Ok(JobState::Absent) if self.job.force => {
+                Row::new(Stage::Failed, "has not started the job in time, or has rebooted since")
+            }
             Ok(JobState::Absent) => Row::new(Stage::Failed, "has not started the job in time"),
             Ok(JobState::Running) => Row::new(Stage::Started, "started"),
             Err(_) if self.rows[&host].state == Stage::Started => return,

@@ -85,6 +85,9 @@ pub struct Job {
     pub by: String,
     /// The work.
     pub task: Task,
+    /// Whether it starts despite a pause or a full disk. An older agent ignores this.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub force: bool,
 }
 
 /// What a job does.
@@ -185,6 +188,11 @@ pub enum End {
 }
 
 impl End {
+    /// The end of a job that an operator has cancelled. Older versions can read it.
+    pub fn cancelled(by: &str) -> End {
+        End::Failed(format!("cancelled by {by}"))
+    }
+
     /// Whether further hosts may follow.
     pub fn is_success(&self) -> bool {
         matches!(self, End::Exit(0) | End::Rebooted | End::Upgraded(_) | End::NotNeeded)
@@ -258,6 +266,20 @@ pub enum JobState {
     Ended(Outcome),
 }
 
+/// What a host has done about a job that an operator cancels.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Cancellation {
+    /// It was running, and is over now.
+    Stopped,
+    /// It had not started, and never will.
+    Prevented,
+    /// It was over before.
+    Ended,
+    /// It cannot be stopped. Half a reboot or upgrade would be worse than a whole one.
+    Running,
+}
+
 /// A job that only its hosts can read. All hosts can read questions.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SealedJob {
@@ -308,7 +330,7 @@ mod tests {
     fn only_its_hosts_can_open_a_job() {
         let [own, other] = [1, 2].map(|seed| PrivateKey::new([seed; 32].into()));
         let task = Task::Reboot { if_needed: false };
-        let job = Job { v: VERSION, id: JobId::new(0, 0), by: "ann".into(), task };
+        let job = Job { v: VERSION, id: JobId::new(0, 0), by: "ann".into(), task, force: false };
         let sealed = job.seal(&other, &[("h1".to_owned(), own.public())].into()).unwrap();
         assert_eq!(sealed.open("h1", &other), None);
         assert_eq!(sealed.open("h1", &own), Some(job));
