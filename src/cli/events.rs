@@ -1,26 +1,32 @@
 //! `quorate events` lists what has happened on hosts.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::time::Duration;
 
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::cluster::parse_duration;
+use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
-use super::remote::{self, Hosts, plain};
+use super::remote::{self, Answers, Hosts, plain};
 use super::request::CommandError;
+use crate::colour::{Palette, Tone};
+use crate::fleet::UNEXPECTED_ANSWER;
+use crate::fleet::ask::NoAnswer;
+use crate::fleet::subscription::Update;
 use crate::protocol::socket;
 use crate::stderr::tell;
 use quorate_base::collections::OrderBy as _;
 use quorate_base::events::{Event, Listing, Selection, word};
 use quorate_base::ident::{HostName, counted};
 use quorate_cluster::time;
-use quorate_exchange::questions::Query;
+use quorate_exchange::questions::{Feed, Query};
 
 const HELP: &str = "\
 Examples:
   quorate events                       list the events of this host
-  quorate events --follow              keep printing new events
+  quorate events --follow --on all     keep printing the new events of all hosts
   quorate events --failed --on all     list the failures of all hosts
   quorate events --drift --since 1h --on role=web
                                        list what others have changed on these hosts
@@ -51,8 +57,8 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// Keep printing new events of the local agent, until ctrl-c
-    #[arg(long, short, conflicts_with = "on")]
+    /// Keep printing new events, until ctrl-c
+    #[arg(long, short)]
     follow: bool,
     /// List failed resources and deploys
     #[arg(long)]
@@ -61,16 +67,16 @@ pub(super) struct Args {
     #[arg(long)]
     drift: bool,
     /// List only the events of this much time, such as 90s, 1h or 2d
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = flags::seconds(1..))]
     since: Option<Duration>,
     /// List only the events after the one with this number
     #[arg(long, value_name = "N")]
     after: Option<u64>,
     /// Print one line of JSON for each event
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     /// Add the lines of `quorate status --json --watch`, each after the events that it reflects
-    #[arg(long, requires_all = ["follow", "json"])]
+    #[arg(long, requires_all = ["follow", "json"], conflicts_with = "on")]
     with_status: bool,
     #[command(flatten)]
     hosts: Hosts,
@@ -80,6 +86,9 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> CommandResult {
     let Args { after, failed, drift, .. } = *args;
     let selection = Selection { after, seconds: args.since.map(|it| it.as_secs()), failed, drift };
+    if args.follow && !args.hosts.on.is_empty() {
+        return follow_hosts(args, selection);
+    }
     if args.follow {
         return follow(args, selection).map(Completed::text);
     }
@@ -93,6 +102,54 @@ pub(super) fn run(args: &Args) -> CommandResult {
     let silent = remote::unanswered(&answers);
     tell(&silent);
     Ok(Completed::default().failed_if(!silent.is_empty()))
+}
+
+/// Prints the events of other hosts, and says on standard error when a host falls silent.
+fn follow_hosts(args: &Args, selection: Selection) -> CommandResult {
+    let mut positions: BTreeMap<HostName, Position> = BTreeMap::new();
+    let mut before = Answers::new();
+    args.hosts.follow(Feed::Events(selection), &mut |Update { answers, mut hosts }| {
+        let mut listings = Vec::new();
+        for (host, answer) in &answers {
+            let Ok(mut listing) = Listing::deserialize(answer) else {
+                hosts.insert(host.clone(), Err(NoAnswer::Failed(UNEXPECTED_ANSWER.to_owned())));
+                continue;
+            };
+            positions.entry(host.clone()).or_default().keep_new(&mut listing);
+            listings.push((Some(host), listing));
+        }
+        // With all hosts, the column of their names keeps its width.
+        listings.extend(hosts.keys().map(|host| (Some(host), Listing::default())));
+        let text = args.render(&listings);
+
+        let changed =
+            hosts.iter().filter(|(host, now)| before.get(*host).unwrap_or(&Ok(())) != *now);
+        tell(remote::lines(changed.map(|(host, state)| match state {
+            Ok(()) => (host, "answers again".to_owned()),
+            Err(why) => (host, why.describe().1),
+        })));
+        before = hosts;
+        super::write_stdout(&text)
+    })
+}
+
+/// How far the events of one host have been printed.
+#[derive(Default)]
+struct Position {
+    n: u64,
+    at_ms: u64,
+}
+
+impl Position {
+    /// Drops the events that a host repeats after an interruption. The number alone cannot tell,
+    /// because an agent that was killed, or has a full disk, uses numbers again.
+    fn keep_new(&mut self, listing: &mut Listing) {
+        listing.events.retain(|event| event.n > self.n || event.at_ms > self.at_ms);
+        for event in &listing.events {
+            self.n = event.n;
+            self.at_ms = self.at_ms.max(event.at_ms);
+        }
+    }
 }
 
 /// Prints events until the agent stops. Ctrl-C simply ends the process.
@@ -129,7 +186,7 @@ impl Args {
         let line = |host: Option<&HostName>, mut json: Value, time: String, text: String| {
             let name = host.map_or("", HostName::as_str);
             if !self.json {
-                return format!("{time:23}  {name:width$}{}\n", plain(&text));
+                return format!("{time:23}  {name:width$}{text}\n");
             }
             host.iter().for_each(|_| json["host"] = name.into());
             format!("{json}\n")
@@ -165,5 +222,31 @@ fn sentence(event: &Event) -> String {
         event.cause.iter().map(word).chain(event.copy.map(|n| format!("old content in copy {n}")));
     let notes = notes.collect::<Vec<_>>().join(", ");
     let notes = if notes.is_empty() { notes } else { format!(" ({notes})") };
-    format!("{:8}  {}{notes}", word(&event.kind), event.text)
+    let text = plain(&format!("{:8}  {}{notes}", word(&event.kind), event.text));
+    if event.is_failure() {
+        Palette::stdout().paint(Tone::Bad, text)
+    } else if event.is_drift() {
+        Palette::stdout().paint(Tone::Changed, text)
+    } else {
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn repeated_events_are_dropped_but_reused_numbers_are_not() {
+        let mut position = Position::default();
+        let mut new_times = |events: &[(u64, u64)]| -> Vec<u64> {
+            let events = events.iter().map(|&(n, at_ms)| Event { n, at_ms, ..Event::default() });
+            let mut listing = Listing { events: events.collect(), ..Listing::default() };
+            position.keep_new(&mut listing);
+            listing.events.iter().map(|event| event.at_ms).collect()
+        };
+        assert_eq!(new_times(&[(1, 10), (2, 20)]), [10, 20]);
+        assert_eq!(new_times(&[(1, 10), (2, 20), (3, 15)]), [15]);
+        assert_eq!(new_times(&[(1, 10), (2, 30)]), [30]);
+    }
 }

@@ -1,36 +1,42 @@
 //! The flag `--on`: chooses the hosts for a question, and formats their answers.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::flags::{self, Flag, Shared as _};
+use super::outcome::{CommandResult, Completed};
 use super::request::CommandError;
 use crate::cli::connection::Connection;
+use crate::colour::Palette;
+use crate::fleet::EXIT_INTERRUPTED;
 pub(super) use crate::fleet::ask::{Answers, plain};
 use crate::fleet::ask::{Asking, NoAnswer, obstacle};
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::known::Known;
+use crate::fleet::progress::interruptible;
 use crate::fleet::select::select;
+use crate::fleet::subscription::{Subscription, Update};
 use crate::protocol::socket;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::deploy::progress::{KnownHost, grouped};
-use quorate_exchange::questions::Query;
+use quorate_exchange::questions::{Feed, Query};
 
 /// The flags that choose the hosts of a command.
 #[derive(clap::Args)]
 pub(super) struct Hosts {
-    /// Ask these hosts instead of the local agent: `all`, names, patterns such as web*,
-    /// LABEL=VALUE, or group:NAME
-    #[arg(long, value_name = "HOST", value_delimiter = ',')]
+    /// Ask these hosts instead of the local agent
+    #[arg(shared = Flag::On)]
     pub(super) on: Vec<String>,
     /// How long to wait for the answers of other hosts
-    #[arg(long, value_name = "SECONDS", default_value_t = 5)]
-    #[arg(value_parser = clap::value_parser!(u64).range(1..=3600))]
-    wait: u64,
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
+    #[arg(value_parser = flags::seconds(1..=3600))]
+    wait: Duration,
     #[command(flatten)]
     connection: Connection,
 }
@@ -41,7 +47,7 @@ pub(super) fn lines<'a>(texts: impl IntoIterator<Item = (&'a HostName, String)>)
     rows.iter().map(|(hosts, text)| format!("{hosts:8}  {text}\n")).collect()
 }
 
-/// Like [`lines`], for several lines of each host.
+/// Like [`lines`], for several lines of each host. The lines of a diff get their colours.
 pub(super) fn blocks<'a>(blocks: impl IntoIterator<Item = (&'a HostName, Vec<String>)>) -> String {
     let joined = |lines: Vec<String>| lines.iter().map(|line| plain(line) + "\n").collect();
     let mut text = String::new();
@@ -50,6 +56,7 @@ pub(super) fn blocks<'a>(blocks: impl IntoIterator<Item = (&'a HostName, Vec<Str
     {
         let width = hosts.len().clamp(8, 30);
         for line in block.lines() {
+            let line = Palette::stdout().unified_line(line);
             text += &format!("{:width$}  {line}\n", std::mem::take(&mut hosts));
         }
     }
@@ -61,10 +68,22 @@ pub(super) fn unanswered<T>(answers: &Answers<T>) -> String {
     lines(answers.iter().filter_map(|(host, it)| Some((host, it.as_ref().err()?.describe().1))))
 }
 
+/// Notes when each offline host was last seen.
+pub(super) fn add_last_seen<T>(known: &Known, answers: &mut Answers<T>) {
+    for (host, answer) in answers {
+        if let Err(NoAnswer::Offline(last_seen)) = answer {
+            *last_seen = known.last_seen.get(host).copied();
+        }
+    }
+}
+
 /// The entry of each host for `--json`. An answer is under `key`.
 pub(super) fn entries<T: serde::Serialize>(answers: &Answers<T>, key: &str) -> Value {
     let entry = |(host, answer): (&HostName, &Result<T, NoAnswer>)| match answer {
         Ok(answer) => json!({"host": host.as_str(), "state": "answered", key: answer}),
+        Err(NoAnswer::Offline(Some(at))) => {
+            json!({"host": host.as_str(), "state": "offline", "text": "offline", "last_seen": at})
+        }
         Err(why) => {
             let (state, text) = why.describe();
             json!({"host": host.as_str(), "state": state, "text": text})
@@ -132,7 +151,36 @@ impl Hosts {
             ) {
                 connected.announce();
             }
-            Ok((known, ask(&connected, &hosts, query, None, Duration::from_secs(self.wait)).await?))
+            let mut answers = ask(&connected, &hosts, query, None, self.wait).await?;
+            add_last_seen(&known, &mut answers);
+            Ok((known, answers))
+        })
+    }
+
+    /// Passes each update of the hosts of `--on` to `show`, until Ctrl-C or a closed pipe.
+    pub(super) fn follow(
+        &self,
+        feed: Feed,
+        show: &mut dyn FnMut(Update) -> io::Result<()>,
+    ) -> CommandResult {
+        block_on(async {
+            let store = self.connection.open().await?.store;
+            let mut subscription = Subscription::open(store, &self.on, feed, self.wait).await?;
+            let show_all = async {
+                loop {
+                    match show(subscription.next().await) {
+                        Err(why) if why.kind() == io::ErrorKind::BrokenPipe => return Ok(()),
+                        shown => shown.map_err(CommandError::of("write the output"))?,
+                    }
+                }
+            };
+            let ended = interruptible("nothing was changed", show_all).await;
+
+            subscription.close().await;
+            match ended {
+                Err(error) if error.code != EXIT_INTERRUPTED => Err(error),
+                _ => Ok(Completed::default()),
+            }
         })
     }
 }

@@ -1,15 +1,16 @@
 //! `quorate status` shows what the agent of this host is doing.
 
 use std::collections::BTreeMap;
-use std::fmt::Write as _;
 
 use serde_json::Value;
 
-use super::listing::{self, Filter, or_dash};
+use super::flags::{Flag, Shared as _};
+use super::listing::{self, Filter, or_dash, replace_control_characters};
 use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Answers, Hosts, plain};
 use super::request::{CommandError, table};
 use super::watch;
+use crate::colour::{Palette, Tone};
 use crate::fleet::known::Known;
 use crate::protocol::socket::{self, Topic};
 use crate::protocol::status::{
@@ -30,9 +31,15 @@ Examples:
   quorate status --json --watch  print one line of JSON after each change
   quorate status --on all        show one line for each host, and their errors
   quorate status --on web1       show the whole state of another host
+  quorate status --on all --watch
+                                 follow all hosts, also while they restart
+
+CONVERGED is `no` while a host is working, and `failed` if it is idle with failed or blocked \
+resources.
 
 With --on, the JSON output has the key `hosts`. Each entry has `host`, `state` and either `status` \
-or `text`. `state` is `answered`, `offline`, `too-old`, `own-file`, `late` or `error`.
+or `text`. `state` is `answered`, `offline`, `too-old`, `own-file`, `late` or `error`. An offline \
+host has `last_seen`, in Unix seconds, if that is known.
 
 Main keys of the JSON output:
   host, role:  name of this host, and its role in the cluster
@@ -71,7 +78,7 @@ Exit codes:
   1  the graph file was rejected, or undos wait for `quorate undo`
   2  invalid command line
 
-With --watch, the command exits with 0 after ctrl-c, and with 1 if the agent stops.";
+With --watch, the command exits with 0 after ctrl-c, and with 1 if the local agent stops.";
 
 /// The maximum number of reasons to show for a host that has not converged.
 const MAX_OBSTACLES: usize = 3;
@@ -80,11 +87,10 @@ const MAX_OBSTACLES: usize = 3;
 #[derive(clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     /// Print the status again after each change, until ctrl-c
-    #[arg(long, short, conflicts_with = "on")]
+    #[arg(long, short)]
     watch: bool,
     /// Also list all resources
     #[arg(long)]
@@ -124,6 +130,9 @@ pub(super) fn run(args: &Args) -> CommandResult {
     let filter = Filter { pattern: args.resource.clone(), failed: args.failed };
     let view = View { json: args.json, wide: args.wide || filter.is_set(), filter };
     if !args.hosts.on.is_empty() {
+        if args.watch {
+            return watch::run_on(&args.hosts, &view);
+        }
         let (known, answers) = args.hosts.survey(&Query::Status)?;
         return Ok(of_hosts(known, answers, &view));
     }
@@ -140,9 +149,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
 }
 
 fn is_bad(status: &Status) -> bool {
-    status.graph.error.is_some()
-        || status.health == Health::Degraded
-        || status.resources.iter().any(ResourceStatus::is_failed_or_blocked)
+    status.graph.error.is_some() || status.health == Health::Degraded || has_failures(status)
 }
 
 /// Completes the answers. If each host read the reports of all hosts, the work would be quadratic.
@@ -159,27 +166,28 @@ fn add_reports(known: Known, answers: &mut Answers<Value>) {
 
 /// Prints the answers of other hosts.
 fn of_hosts(known: Known, mut answers: Answers<Value>, view: &View) -> Completed {
-    let is_detailed = view.json || view.wide || answers.len() == 1;
-    if is_detailed {
+    if view.is_detailed(&answers) {
         add_reports(known, &mut answers);
     }
-    let status = |(host, answer): (&HostName, &Result<Value, _>)| {
-        Some((host.clone(), Status::from_json(answer.as_ref().ok()?)))
+    let is_well = |answer: &Result<Value, _>| {
+        answer.as_ref().is_ok_and(|document| !is_bad(&Status::from_json(document)))
     };
-    let answered: Vec<(HostName, Status)> = answers.iter().filter_map(status).collect();
-    let text = if view.json {
-        answers.values_mut().flatten().for_each(|document| view.filter.apply(document));
-        format!("{}\n", serde_json::json!({"v": 1, "hosts": remote::entries(&answers, "status")}))
-    } else if is_detailed || answered.is_empty() {
-        let show = |document: &Value| view.show(&Answer::new(document.clone()), listing::now_ms());
-        let shown: Vec<String> = answers.values().flatten().map(show).collect();
-        shown.join("\n") + &remote::unanswered(&answers)
-    } else {
-        overview(&answered) + &remote::unanswered(&answers)
+    Completed::text(view.show_hosts(&answers, listing::now_ms()))
+        .failed_if(!answers.values().all(is_well))
+}
+
+fn has_failures(status: &Status) -> bool {
+    status.resources.iter().any(ResourceStatus::is_failed_or_blocked)
+}
+
+/// In the status, `converged` only means idle. A plain "yes" would hide the failures of the host.
+fn convergence(status: &Status, if_failed: &str) -> String {
+    let (tone, text) = match status.converged {
+        false => (Tone::Changed, "no"),
+        true if has_failures(status) => (Tone::Bad, if_failed),
+        true => (Tone::Good, "yes"),
     };
-    let is_well =
-        answered.len() == answers.len() && answered.iter().all(|(_, status)| !is_bad(status));
-    Completed::text(text).failed_if(!is_well)
+    Palette::stdout().paint(tone, text)
 }
 
 /// A table with one row for each host, and each distinct problem with its hosts.
@@ -189,12 +197,11 @@ fn overview(answered: &[(HostName, Status)]) -> String {
     for (host, status) in answered {
         let deploy = status.deploy.as_ref().and_then(|deploy| deploy.id);
         let deploy = deploy.map_or_else(|| "-".to_owned(), |id| id.to_string());
-        let converged = if status.converged { "yes" } else { "no" }.to_owned();
         rows.push([
             host.to_string(),
             plain(&or_dash(&Role::shown(&status.role.to_string()))),
             deploy,
-            converged,
+            convergence(status, "failed"),
             summary(status),
         ]);
         let others = status.graph.error.iter().chain(&status.graph.stale).chain(&status.messages);
@@ -221,6 +228,31 @@ fn pause_line(status: &Status) -> Option<String> {
 }
 
 impl View {
+    fn is_detailed(&self, answers: &Answers<Value>) -> bool {
+        self.json || self.wide || answers.len() == 1
+    }
+
+    /// Formats the answers of other hosts.
+    pub(super) fn show_hosts(&self, answers: &Answers<Value>, now_ms: u64) -> String {
+        if self.json {
+            let mut answers = answers.clone();
+            answers.values_mut().flatten().for_each(|document| self.filter.apply(document));
+            let hosts = remote::entries(&answers, "status");
+            return format!("{}\n", serde_json::json!({"v": 1, "hosts": hosts}));
+        }
+
+        let answered = if self.is_detailed(answers) || answers.values().all(Result::is_err) {
+            let show = |document: &Value| self.show(&Answer::new(document.clone()), now_ms);
+            answers.values().flatten().map(show).collect::<Vec<_>>().join("\n")
+        } else {
+            let status = |(host, answer): (&HostName, &Result<Value, _>)| {
+                Some((host.clone(), Status::from_json(answer.as_ref().ok()?)))
+            };
+            overview(&answers.iter().filter_map(status).collect::<Vec<_>>())
+        };
+        answered + &Palette::stdout().paint(Tone::Bad, remote::unanswered(answers))
+    }
+
     /// Formats a status, with a final line break.
     pub(super) fn show(&self, answer: &Answer, now_ms: u64) -> String {
         if self.json {
@@ -236,26 +268,38 @@ impl View {
     }
 }
 
+/// Lines with a key and a value.
+#[derive(Default)]
+struct Lines(String);
+
+impl Lines {
+    fn add(&mut self, key: &str, value: String) {
+        self.add_painted(key, replace_control_characters(&value));
+    }
+
+    fn highlight(&mut self, key: &str, tone: Tone, value: String) {
+        self.add_painted(key, Palette::stdout().paint(tone, replace_control_characters(&value)));
+    }
+
+    /// `value` must have no text from the agent, which could control the terminal.
+    fn add_painted(&mut self, key: &str, value: String) {
+        self.0 += &format!("{key:<10} {value}\n");
+    }
+}
+
 /// Formats a status for users, with one fact per line.
 fn render(status: &Status) -> String {
-    let mut out = String::new();
-    let mut line = |key: &str, value: String| {
-        // Replace control characters. Otherwise, text from another host could send escape sequences
-        // to the terminal or insert line breaks.
-        let value = value.replace(char::is_control, "\u{fffd}");
-        // Writing to a string cannot fail.
-        let _written = writeln!(out, "{key:<10} {value}");
-    };
-    line("host", or_dash(&status.host));
+    let mut out = Lines::default();
+    out.add("host", or_dash(&status.host));
     let reason = status.reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
-    line("role", format!("{}{reason}", or_dash(&Role::shown(&status.role.to_string()))));
+    out.add("role", format!("{}{reason}", or_dash(&Role::shown(&status.role.to_string()))));
     if let Some(cluster) = &status.cluster {
-        line("cluster", cluster_line(cluster));
+        out.add("cluster", cluster_line(cluster));
         for member in &cluster.members {
-            line("member", member_line(member));
+            out.add("member", member_line(member));
         }
         if let Some(note) = &cluster.note {
-            line("note", note.clone());
+            out.add("note", note.clone());
         }
     }
     let graph = &status.graph;
@@ -265,33 +309,37 @@ fn render(status: &Status) -> String {
         (None, Some(id)) => format!(" from deploy {id}"),
         (None, None) => String::new(),
     };
-    line("graph", format!("{}{file}", graph.name.as_deref().unwrap_or("-")));
+    out.add("graph", format!("{}{file}", graph.name.as_deref().unwrap_or("-")));
     if let Some(error) = &graph.error {
-        line("", format!("graph file rejected, the previous graph keeps running: {error}"));
+        out.highlight(
+            "",
+            Tone::Bad,
+            format!("graph file rejected, the previous graph keeps running: {error}"),
+        );
     } else if let Some(rejected) = deploy.and_then(|deploy| deploy.rejected.as_ref()) {
-        line("", format!("deploy {} rejected: {}", rejected.id, rejected.why));
+        out.highlight("", Tone::Bad, format!("deploy {} rejected: {}", rejected.id, rejected.why));
     }
     for why in &graph.stale {
-        line("", format!("not updated: {why}"));
+        out.add("", format!("not updated: {why}"));
     }
     let deploys = deploys(status);
     if !deploys.is_empty() {
-        line("deploys", deploys);
+        out.add("deploys", deploys);
     }
     if let Some(state @ (StoreState::Syncing | StoreState::Stale)) = status.store.state.known() {
         let state = state.as_str();
-        line("store", format!("{state}: exports of other hosts may be missing or outdated"));
+        out.add("store", format!("{state}: exports of other hosts may be missing or outdated"));
     }
-    pause_line(status).into_iter().for_each(|text| line("paused", text));
-    line("resources", summary(status));
+    pause_line(status).into_iter().for_each(|text| out.highlight("paused", Tone::Changed, text));
+    out.add_painted("resources", summary(status));
     for ResourceStatus { id, state, error, .. } in &status.resources {
         let Some(error) = error else { continue };
-        line("", format!("{id} {state}: {error}"));
+        out.highlight("", Tone::Bad, format!("{id} {state}: {error}"));
     }
-    warnings(status).for_each(|text| line("", text));
+    warnings(status).for_each(|text| out.add("", text));
     for ResourceStatus { id, changed_back, .. } in &status.resources {
         let Some(times) = changed_back else { continue };
-        line(
+        out.add(
             "",
             format!(
                 "{id} had to be corrected {times} times in a row: something else keeps changing it"
@@ -299,20 +347,20 @@ fn render(status: &Status) -> String {
         );
     }
     for resource in status.resources.iter().filter(|it| !it.in_loop.is_empty()) {
-        line("", crate::protocol::status::loop_message(&resource.id, &resource.in_loop));
+        out.add("", crate::protocol::status::loop_message(&resource.id, &resource.in_loop));
     }
     for resource in status.resources_in(State::Blocked) {
-        line("", format!("{} waits for {}", resource.id, resource.blocked_by.join(", ")));
+        out.add("", format!("{} waits for {}", resource.id, resource.blocked_by.join(", ")));
     }
     if status.drift > 0 {
         let differ = counted(status.drift, "resource");
-        line("drift", format!("{differ} left unchanged; see `quorate status --wide`"));
+        out.add("drift", format!("{differ} left unchanged; see `quorate status --wide`"));
     }
     if status.exports > 0 || status.collected > 0 {
-        line("exchange", format!("{} exported, {} collected", status.exports, status.collected));
+        out.add("exchange", format!("{} exported, {} collected", status.exports, status.collected));
     }
     for message in &status.messages {
-        line("", message.clone());
+        out.add("", message.clone());
     }
     if status.health == Health::Degraded {
         let what = match status.held {
@@ -322,11 +370,11 @@ fn render(status: &Status) -> String {
             1 => "1 export not applied or not published".to_owned(),
             n => format!("{n} exports not applied or not published"),
         };
-        line("health", format!("degraded: {what}"));
+        out.highlight("health", Tone::Bad, format!("degraded: {what}"));
     }
-    line("converged", if status.converged { "yes" } else { "no" }.to_owned());
-    convergence_obstacles(status).into_iter().for_each(|what| line("", what));
-    out
+    out.add_painted("converged", convergence(status, "yes, but with failures"));
+    convergence_obstacles(status).into_iter().for_each(|what| out.add("", what));
+    out.0
 }
 
 /// Lists which hosts run which deploy, newest deploy first. For example, `3: h1 h2, 2: h3` means
@@ -391,7 +439,7 @@ fn summary(status: &Status) -> String {
         .into_iter()
         .map(|state| (status.resources_in(state).count(), state))
         .filter(|(n, _)| *n > 0)
-        .map(|(n, state)| format!("{n} {state}"))
+        .map(|(n, state)| Palette::stdout().paint(listing::tone(state), format!("{n} {state}")))
         .collect();
     if parts.is_empty() { "none".to_owned() } else { parts.join(", ") }
 }
@@ -418,8 +466,16 @@ mod tests {
             shown,
             "host       h1\nrole       standalone\ngraph      site from /x.yaml\n\
              resources  1 ok, 1 failed\n           \
-             file[/a/b] failed: the directory /a/ does not exist\nconverged  yes\n"
+             file[/a/b] failed: the directory /a/ does not exist\n\
+             converged  yes, but with failures\n"
         );
+    }
+
+    #[test]
+    fn idle_host_with_a_failure_is_not_listed_as_converged() {
+        let status = json!({"converged": true, "resources": [{"state": "failed"}]});
+        let shown = overview(&[(HostName::parse("h1").unwrap(), Status::from_json(&status))]);
+        assert!(shown.ends_with("  failed     1 failed\n"), "{shown}");
     }
 
     #[test]

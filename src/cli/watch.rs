@@ -1,7 +1,7 @@
 //! `quorate status --watch` shows each status that the agent sends. It does not poll: the agent
 //! sends a new status after each change.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{IsTerminal, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -13,10 +13,12 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::listing::now_ms;
 use super::outcome::{CommandResult, Completed};
+use super::remote::{Answers, Hosts};
 use super::status::{Answer, View};
 use crate::fleet::CommandError;
 use crate::protocol::socket::{self, Topic};
 use crate::stderr::tell;
+use quorate_exchange::questions::Feed;
 
 /// The maximum number of bytes in one status. The agent sends each status as one line of JSON. The
 /// limit is enough for several hundred thousand resources.
@@ -47,6 +49,31 @@ pub(super) fn run(folder: &Path, view: &View) -> CommandResult {
     }
 }
 
+/// Shows the statuses of other hosts after each change, until ctrl-c.
+pub(super) fn run_on(hosts: &Hosts, view: &View) -> CommandResult {
+    let mut screen = Screen::new(view);
+    let mut newest = BTreeMap::new();
+    let mut shown = Answers::new();
+    hosts.follow(Feed::Status, &mut |update| {
+        newest.extend(update.answers);
+        let mut statuses = Answers::new();
+        for (host, state) in update.hosts {
+            let status = state.map(|()| newest.get(&host).cloned().unwrap_or_default());
+            statuses.insert(host, status);
+        }
+        if statuses == shown {
+            return Ok(());
+        }
+
+        shown = statuses;
+        // The lines of a detailed status do not name their host, so they cannot stand alone.
+        if view.wide && shown.len() > 1 {
+            screen.shown.clear();
+        }
+        screen.print(&|now_ms| view.show_hosts(&shown, now_ms))
+    })
+}
+
 /// Why `quorate status --watch` stops following the agent.
 enum StreamEnd {
     Interrupted,
@@ -59,6 +86,7 @@ async fn follow(folder: &Path, view: &View) -> std::io::Result<StreamEnd> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut lines = Lines::new(ask(folder)?)?;
     let mut screen = Screen::new(view);
+    let mut last = None;
     let mut ages = tokio::time::interval(AGE_INTERVAL);
     loop {
         tokio::select! {
@@ -68,12 +96,15 @@ async fn follow(folder: &Path, view: &View) -> std::io::Result<StreamEnd> {
                     if let Some(why) = line.get("error").and_then(Value::as_str) {
                         return Ok(StreamEnd::Rejected(why.to_owned()));
                     }
-                    screen.take(Answer::new(line))?;
+                    last = Some(Answer::new(line));
                 }
             },
             _ = interrupt.recv() => return Ok(StreamEnd::Interrupted),
             _ = terminate.recv() => return Ok(StreamEnd::Interrupted),
-            _ = ages.tick(), if screen.has_ages() => screen.draw()?,
+            _ = ages.tick(), if screen.has_ages() => {}
+        }
+        if let Some(status) = &last {
+            screen.print(&|now_ms| view.show(status, now_ms))?;
         }
     }
 }
@@ -114,28 +145,22 @@ impl Lines {
 struct Screen<'a> {
     view: &'a View,
     terminal: bool,
-    last: Option<Answer>,
     shown: BTreeSet<String>,
 }
 
 impl<'a> Screen<'a> {
     fn new(view: &'a View) -> Self {
         let terminal = !view.json && std::io::stdout().is_terminal();
-        Screen { view, terminal, last: None, shown: BTreeSet::new() }
+        Screen { view, terminal, shown: BTreeSet::new() }
     }
 
     fn has_ages(&self) -> bool {
         self.terminal && self.view.wide
     }
 
-    fn take(&mut self, status: Answer) -> std::io::Result<()> {
-        self.last = Some(status);
-        self.draw()
-    }
-
-    fn draw(&mut self) -> std::io::Result<()> {
-        let Some(status) = &self.last else { return Ok(()) };
-        let text = self.view.show(status, now_ms());
+    /// `render` gets the time from which ages are counted.
+    fn print(&mut self, render: &dyn Fn(u64) -> String) -> std::io::Result<()> {
+        let text = render(now_ms());
         let out = if self.terminal {
             let rows = terminal_size::terminal_size().map_or(DEFAULT_ROWS, |(_, height)| height.0);
             redraw(&text, usize::from(rows))
@@ -144,7 +169,7 @@ impl<'a> Screen<'a> {
         } else {
             // Compare the lines without their elapsed times. Otherwise, a line would be printed
             // again whenever its time changes, say from `5s` to `6s`.
-            new_lines(&text, &self.view.show(status, 0), &mut self.shown)
+            new_lines(&text, &render(0), &mut self.shown)
         };
         super::write_stdout(&out)?;
         std::io::stdout().flush()

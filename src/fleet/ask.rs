@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
@@ -14,9 +15,11 @@ use super::lock::Lock;
 use crate::stderr::tell;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, shown_up_to};
+use quorate_base::seal::PrivateKey;
 use quorate_base::secrets::new_key;
 use quorate_base::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn};
 use quorate_cluster::runtime::sign;
+use quorate_cluster::time;
 use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::PIECE_BYTES;
 use quorate_exchange::deploy::progress::KnownHost;
@@ -32,7 +35,8 @@ const TEXT_MAX: usize = 2_000;
 /// Why a host has no answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NoAnswer {
-    Offline,
+    /// With the time at which the host was last seen, if that is known.
+    Offline(Option<u64>),
     TooOld,
     /// The host runs its own graph file, without the flag that allows questions.
     Unwilling,
@@ -48,7 +52,10 @@ impl NoAnswer {
     /// The name of the state in JSON, and a sentence.
     pub(crate) fn describe(&self) -> (&'static str, String) {
         let (state, text) = match self {
-            NoAnswer::Offline => ("offline", "offline"),
+            NoAnswer::Offline(None) => ("offline", "offline"),
+            NoAnswer::Offline(Some(at)) => {
+                return ("offline", format!("offline, {}", time::last_seen(*at)));
+            }
             NoAnswer::TooOld => ("too-old", "too old to answer; upgrade its agent"),
             NoAnswer::Unwilling => {
                 ("own-file", "runs its own graph file; start its agent with --answer-questions")
@@ -73,10 +80,10 @@ pub(super) fn plain_up_to(text: &str, limit: usize) -> String {
 /// Why a host is not asked at all.
 pub(crate) fn obstacle(host: &KnownHost) -> Option<NoAnswer> {
     match host.record.as_ref().map(|record| &record.answers) {
-        _ if !host.online => Some(NoAnswer::Offline),
+        _ if !host.online => Some(NoAnswer::Offline(None)),
         Some(None) => Some(NoAnswer::TooOld),
         Some(Some(answers)) if *answers == Willingness::No => Some(NoAnswer::Unwilling),
-        // An agent that has just started, or runs with --noop, has not said whether it answers.
+        // An agent that has just started, or runs with --dry-run, has not said whether it answers.
         _ => None,
     }
 }
@@ -119,29 +126,21 @@ impl<'a> Asking<'a> {
         Ok(answers)
     }
 
-    /// The part of [`Self::ask`] that need not be compiled for each type of answer.
-    async fn for_each_reply(
+    /// Returns the key that opens the answers, and the question as the store holds it.
+    pub(super) fn question(
         &self,
         hosts: &[HostName],
         query: &Query,
-        take: &mut dyn FnMut(&HostName, Result<Value, String>),
-    ) -> Result<(), CommandError> {
-        let Asking { store, limit, data, lock, shows_progress, signer } = *self;
-        let id = uuid::Uuid::new_v4().simple().to_string();
-        let mut open =
-            hosts.iter().map(|host| (questions::answer_key(host, &id), host)).collect_map();
-        if open.is_empty() {
-            return Ok(());
-        }
+    ) -> Result<(Arc<PrivateKey>, Vec<u8>), CommandError> {
         let key = new_key().ok_or_else(|| CommandError::failed("cannot get random numbers"))?;
         let question = Question {
             v: 1,
-            hosts: open.values().map(ToString::to_string).collect(),
+            hosts: hosts.iter().map(ToString::to_string).collect(),
             key: key.public().to_string(),
-            seconds: limit.as_secs().max(1),
+            seconds: self.limit.as_secs().max(1),
             query: json!(query),
             reads_reports: true,
-            signature: signer.and_then(|signer| sign(signer, &key.public().to_string())),
+            signature: self.signer.and_then(|signer| sign(signer, &key.public().to_string())),
         };
         let value = json!(question).to_string().into_bytes();
         if value.len() > QUESTION_BYTES_MAX {
@@ -149,6 +148,24 @@ impl<'a> Asking<'a> {
                 "too many hosts for one question; select fewer with --on",
             ));
         }
+        Ok((key, value))
+    }
+
+    /// The part of [`Self::ask`] that need not be compiled for each type of answer.
+    async fn for_each_reply(
+        &self,
+        hosts: &[HostName],
+        query: &Query,
+        take: &mut dyn FnMut(&HostName, Result<Value, String>),
+    ) -> Result<(), CommandError> {
+        let Asking { store, limit, data, lock, shows_progress, .. } = *self;
+        let id = uuid::Uuid::new_v4().simple().to_string();
+        let mut open =
+            hosts.iter().map(|host| (questions::answer_key(host, &id), host)).collect_map();
+        if open.is_empty() {
+            return Ok(());
+        }
+        let (key, value) = self.question(hosts, query)?;
         let lease = match lock {
             Some(lock) => lock.lease,
             None => store.grant(limit + SPARE).await.map_err(silent)?,
@@ -204,11 +221,11 @@ pub(super) async fn check_right(store: &dyn Store) -> Result<(), CommandError> {
     store.txn(Txn { when: Vec::new(), then }).await.map(drop).map_err(refusal)
 }
 
-fn unreadable() -> String {
+pub(super) fn unreadable() -> String {
     super::UNEXPECTED_ANSWER.to_owned()
 }
 
-fn refusal(error: StoreError) -> CommandError {
+pub(super) fn refusal(error: StoreError) -> CommandError {
     match error {
         StoreError::Refused(Rejection::PermissionDenied(_)) => CommandError::failed(
             "only those who may deploy may ask other hosts; run this on a voter, or with a token \

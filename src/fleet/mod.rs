@@ -1,6 +1,7 @@
 //! The work of the commands that act on other hosts. `cli` adds the arguments and the output.
 
 pub(crate) mod ask;
+pub(crate) mod backup;
 pub(crate) mod connection;
 mod copy;
 pub(crate) mod deploy;
@@ -19,6 +20,7 @@ pub(crate) mod roll;
 pub(crate) mod select;
 pub(crate) mod setup;
 pub(crate) mod ssh;
+pub(crate) mod subscription;
 pub(crate) mod summary;
 pub(crate) mod voter;
 

@@ -1,6 +1,7 @@
 //! Answers client requests. Clients can ask for the agent's status and metrics. They can also
 //! change host labels, the policy and other site data.
 
+mod feed;
 mod lending;
 pub mod metrics;
 pub(super) mod operator;

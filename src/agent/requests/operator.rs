@@ -51,6 +51,8 @@ pub(in crate::agent) struct Answerer {
     pub(super) controls: mpsc::Sender<Control>,
     pub(super) state_dir: Arc<Path>,
     pub(super) settings: super::site::SiteRequests,
+    /// Signals that the status may have changed.
+    pub(super) changes: watch::Receiver<u64>,
 }
 
 impl Answerer {
@@ -95,6 +97,8 @@ impl Answerer {
             Query::StartJob(_)
             | Query::Job { .. }
             | Query::JobTask(_)
+            | Query::CancelJob { .. }
+            | Query::Follow(_)
             | Query::ForDeployer { .. }
             | Query::HostToken { .. }
             | Query::Label { .. } => Err("this question must come through the store".to_owned()),

@@ -1,6 +1,6 @@
 //! Answers the questions that operators put into the store; see [`quorate_exchange::questions`].
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,7 +8,9 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
+use tokio_util::task::AbortOnDropHandle;
 
+use super::feed::FeedWriter;
 use super::lending::{self, Ruling};
 use super::operator::Answerer;
 use crate::agent::jobs::{JobFolder, Jobs};
@@ -29,22 +31,24 @@ use quorate_exchange::exchange::requests::{Answer, Request};
 use quorate_exchange::questions::{self, Query, Question, Reply};
 
 /// An answer stays in the store for this time. The asker watches, so it needs much less.
-const LEASE: Duration = Duration::from_secs(10);
+pub(super) const LEASE: Duration = Duration::from_secs(10);
 /// A host answers at most this many questions in [`LEASE`]. That bounds its share of the store.
 const RATE: usize = 50;
 /// How many questions a host works on at once. It ignores further ones.
 const AT_ONCE: usize = 8;
+/// How many operators can follow a host at once. Each costs a write after every change.
+const FEEDS_MAX: usize = 16;
 /// How many questions a host remembers, so that it repeats none after it has lost its connection.
 const REMEMBERED: usize = 200;
 /// The time limit for an answer, whatever the asker has said.
 const LONGEST: Duration = Duration::from_secs(3600);
 const TOO_OLD: &str = "its agent is too old for this question; upgrade it";
 
-struct Remote {
-    store: Arc<dyn Store>,
-    host: HostName,
-    answerer: Answerer,
-    key: Arc<PrivateKey>,
+pub(super) struct Remote {
+    pub(super) store: Arc<dyn Store>,
+    pub(super) host: HostName,
+    pub(super) answerer: Answerer,
+    pub(super) key: Arc<PrivateKey>,
     jobs: Jobs,
     claim: watch::Receiver<Option<NameClaim>>,
     /// Allows one dry run at a time.
@@ -80,20 +84,28 @@ async fn listen(remote: &Arc<Remote>) {
     let mut events = follow_quietly(remote.store.clone(), &questions::prefix());
     let places = Arc::new(Semaphore::new(AT_ONCE));
     let (mut since, mut count) = (Instant::now(), 0);
+    // A feed runs for as long as the key of its question exists.
+    let mut feeds: BTreeMap<String, AbortOnDropHandle<()>> = BTreeMap::new();
     let mut taken = VecDeque::new();
     while let Some(event) = events.recv().await {
         let (changes, may_be_answered) = match event {
-            FollowEvent::Reset(all) => (all.entries.into_iter().map(Change::Put).collect(), true),
+            FollowEvent::Reset(all) => {
+                feeds.retain(|key, _| all.entries.iter().any(|entry| entry.key == *key));
+                (all.entries.into_iter().map(Change::Put).collect(), true)
+            }
             FollowEvent::Changes(batch) => (batch.changes, false),
             FollowEvent::Lost(_) => continue,
         };
         for change in changes {
+            if let Change::Delete { key } = &change {
+                feeds.remove(key);
+            }
             // Without a lease, a question would be answered again after each restart.
             let Change::Put(Entry { key, value, lease: Some(_), .. }) = change else { continue };
             let Some((id, question)) = Question::for_host(&remote.host, &key, &value) else {
                 continue;
             };
-            if taken.contains(&id) {
+            if taken.contains(&id) || feeds.contains_key(&key) {
                 continue;
             }
             taken.push_front(id.clone());
@@ -104,6 +116,13 @@ async fn listen(remote: &Arc<Remote>) {
             count += 1;
             let place = places.clone().try_acquire_owned().ok().filter(|_| count <= RATE);
             let (Some(place), remote) = (place, remote.clone()) else { continue };
+            if let Ok(Query::Follow(feed)) = Query::deserialize(&question.query)
+                && feeds.len() < FEEDS_MAX
+                && let Some(writer) = FeedWriter::new(remote.clone(), &id, &question)
+            {
+                feeds.insert(key, AbortOnDropHandle::new(task::spawn(writer.run(feed))));
+                continue;
+            }
             task::spawn(async move {
                 if let Err(error) = remote.serve(&id, question, may_be_answered).await {
                     tracing::warn!(%error, "cannot answer the question of an operator");
@@ -213,6 +232,12 @@ impl Remote {
             }
             Query::Job { id, seconds } => {
                 return Ok(json!(self.jobs.wait(id, Duration::from_secs(*seconds)).await));
+            }
+            Query::CancelJob { id, by } => {
+                return Ok(json!(self.jobs.cancel(id, by).await.map_err(|why| why.to_string())?));
+            }
+            Query::Follow(_) => {
+                return Err(format!("{FEEDS_MAX} commands already follow it; stop one of them"));
             }
             Query::JobTask(id) => {
                 return Ok(json!(

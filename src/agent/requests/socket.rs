@@ -95,6 +95,7 @@ impl Socket {
             controls: to_loop,
             state_dir: folder.into(),
             settings: site.clone(),
+            changes: changes.clone(),
         };
         let server = SocketServer {
             answerer: answerer.clone(),
