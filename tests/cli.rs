@@ -1,6 +1,8 @@
 //! Runs the built program and checks its output and exit codes. These tests do not call quorate's
 //! library crate.
 
+mod daily;
+
 use std::path::Path;
 use std::process::{Command, Output};
 
@@ -89,14 +91,12 @@ fn help_lists_commands_examples_and_exit_codes() {
 }
 
 #[test]
-fn short_help_has_every_command_in_45_lines() {
+fn short_and_long_help_have_the_same_groups() {
     let short = stdout(&quorate(&["-h"]));
     assert!(short.lines().count() <= 45 && short.lines().all(|line| line.len() <= 80), "{short}");
     let long = stdout(&quorate(&["--help"]));
-    let rows = long.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names: Vec<&str> = rows.map_while(|row| row.get(2..)?.split(' ').next()).collect();
-    let is_missing = |name: &&str| !name.is_empty() && !short.contains(&format!("\n  {name} "));
-    assert_eq!(names.into_iter().filter(is_missing).collect::<Vec<_>>(), ["help"]);
+    let (_, groups) = short.split_once("\n\n").unwrap();
+    assert!(groups.starts_with("Every day:\n  check ") && long.contains(groups), "{long}");
 }
 
 #[test]
@@ -121,9 +121,11 @@ Next steps:
   # see where a value comes from
   quorate explain DIR web07 vars.workers
   # apply the site once; it writes only below /tmp/quorate-demo
-  quorate run --tmp-prefix --converged-timeout 0 yaml DIR/site.yaml
+  quorate apply --local DIR
   # with a cluster, see what a deploy would change
-  quorate deploy plan DIR
+  quorate plan DIR
+
+Inside that directory, `check`, `plan`, `apply` and `deploy` need no path.
 ";
     assert_eq!(
         (made.status.code(), stdout(&made).replace(&site, "DIR")),
@@ -203,7 +205,7 @@ fn every_run_flag_has_an_environment_variable() {
         "converger-timeout",
         "converged-exit",
         "max-runtime",
-        "noop",
+        "dry-run",
         "durable",
         "no-watch",
         "log-format",
@@ -221,7 +223,7 @@ fn wrong_usage_exits_with_2_and_a_suggestion() {
         (&["run", "--hostnam", "h1", "yaml", "x"][..], "--hostname"),
         (&["chekc", "x"], "check"),
         (&["run", "--ideal-cluster-size", "many", "yaml", "x"], "many"),
-        (&["check"], "FILE"),
+        (&["check"], "no site.yaml"),
     ] {
         let output = quorate(args);
         assert_eq!(output.status.code(), Some(2), "{args:?}");

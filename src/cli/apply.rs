@@ -1,23 +1,27 @@
-//! `quorate apply` applies a site once, over ssh, on hosts without an agent.
+//! `quorate apply` applies a site once, to this machine or over ssh, without a lasting agent.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use super::check;
 use super::cluster::token::parse_label;
+use super::flags::{self, Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
 use super::request::{CommandError, print};
+use crate::agent::{self, Settings};
+use crate::colour::Tone;
 use crate::fleet::connection::block_on;
 use crate::fleet::deploy::source::{self, Source};
 use crate::fleet::once;
-use crate::fleet::progress::{interruptible, line};
+use crate::fleet::progress::{interruptible, result_line};
 use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::stderr::tell;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::Facts;
-use quorate_base::ident::HostName;
+use quorate_base::ident::{HostName, shown};
 use quorate_base::secrets::age;
 use quorate_cluster::tls::Secret;
 use quorate_exchange::questions::Decision;
@@ -25,13 +29,16 @@ use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
 Examples:
-  quorate apply site/ ssh://admin@db9            apply the site once
-  quorate apply --noop site/ ssh://admin@db9     only show what would change
+  quorate apply --local                    apply the site in this directory to this machine
+  quorate apply --local --dry-run --diff   only show what would change
+  quorate apply site/ ssh://admin@db9      apply a site to a server
   quorate apply --hostname db9 --label role=db site/ ssh://10.0.0.9
 
-The command installs no service. The host keeps its state in /var/lib/quorate, and a copy of this \
-program in /var/cache/quorate. It gets only its own secrets. If the connection ends, running \
-resources finish, and no others start.
+The command installs no service, so nothing repairs the host afterwards. For the hosts of a \
+cluster, the usual command is `quorate deploy`.
+
+A server keeps its state in /var/lib/quorate, and a copy of this program in /var/cache/quorate. It \
+gets only its own secrets. If the connection ends, running resources finish, and no others start.
 
 Exit codes (with several hosts, the highest counts):
   0    done
@@ -46,21 +53,26 @@ Exit codes (with several hosts, the highest counts):
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// The directory of the site, or a single graph file
-    site: PathBuf,
+    /// The directory of the site, or a single graph file [default: the current directory]
+    site: Option<PathBuf>,
     /// The servers, as ssh://HOST or ssh://USER@HOST:PORT
-    #[arg(required = true, value_name = "SERVER")]
+    #[arg(value_name = "SERVER")]
     servers: Vec<Destination>,
-    /// Only show what would change
-    #[arg(long)]
-    noop: bool,
+    /// Apply the site to this machine, as the current user
+    #[arg(long, conflicts_with = "package")]
+    local: bool,
+    /// With --local: the state directory [default: as for `quorate run`]
+    #[arg(long, alias = "state-dir", env = "QUORATE_PREFIX", value_name = "DIR")]
+    prefix: Option<PathBuf>,
+    #[arg(shared = Flag::DryRun, alias = "noop")]
+    dry_run: bool,
     /// Also show the lines that files would lose and gain
-    #[arg(long, requires = "noop")]
+    #[arg(long, requires = "dry_run")]
     diff: bool,
     /// Give each host this label
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
-    /// Name of the host in the site [default: the HOST of its URL]
+    /// Name of the host in the site [default: the HOST of its URL, or the name of this machine]
     #[arg(long, value_name = "NAME", value_parser = HostName::parse)]
     hostname: Option<HostName>,
     /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
@@ -70,10 +82,10 @@ pub(super) struct Args {
     #[arg(long)]
     alone: bool,
     /// Run the undos that a host holds
-    #[arg(long, conflicts_with_all = ["noop", "forget_undos"])]
+    #[arg(long, conflicts_with_all = ["dry_run", "forget_undos"])]
     apply_undos: bool,
     /// Drop the undos that a host holds, and leave everything in place
-    #[arg(long, conflicts_with = "noop")]
+    #[arg(long, conflicts_with = "dry_run")]
     forget_undos: bool,
     /// Apply even if a resource uses an empty submodule, a pointer file or the like
     #[arg(long)]
@@ -82,16 +94,35 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
     /// How long a host may take
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    wait: u32,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = flags::seconds(0..))]
+    wait: Duration,
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> CommandResult {
-    block_on(interruptible("running resources finish, and no others start", args.apply_all()))
+    let mut site = args.site.as_deref();
+    let mut servers = args.servers.clone();
+    if let Some(url) = site.and_then(Path::to_str).filter(|word| word.starts_with("ssh://")) {
+        let invalid = |why| CommandError::usage(format!("{}: {why}", shown(url)));
+        servers.insert(0, url.parse::<Destination>().map_err(invalid)?);
+        site = None;
+    }
+
+    match (args.local, servers.is_empty()) {
+        (true, true) => args.apply_here(&flags::site(site)?),
+        (false, false) => {
+            let then = "running resources finish, and no others start";
+            block_on(interruptible(then, args.apply_all(&flags::site(site)?, &servers)))
+        }
+        (true, false) => Err(CommandError::usage("pass either --local or servers, not both")),
+        (false, true) => Err(CommandError::usage(
+            "no host was named; name a server as ssh://HOST, or pass --local to apply the site to \
+             this machine. For the hosts of a cluster, use `quorate deploy`",
+        )),
+    }
 }
 
 impl Args {
@@ -104,30 +135,111 @@ impl Args {
         })
     }
 
-    async fn apply_all(&self) -> CommandResult {
-        if self.servers.len() > 1 && self.hostname.is_some() {
+    async fn apply_all(&self, site: &Path, servers: &[Destination]) -> CommandResult {
+        if servers.len() > 1 && self.hostname.is_some() {
             return Err(CommandError::usage("--hostname fits only one server"));
         }
         let names: Vec<_> =
-            self.servers.iter().map(|server| self.name(server)).collect::<Result<_, _>>()?;
-        let mut notes = String::new();
-        let source = source::read(&self.site, names.iter(), self.allow_incomplete, &mut notes);
-        tell(notes);
-        let source = source?;
-        self.age_identity.iter().try_for_each(|identity| source.must_lack(identity))?;
+            servers.iter().map(|server| self.name(server)).collect::<Result<_, _>>()?;
+        let source = self.read(site, &names)?;
         let package = Package::read(self.package.as_deref())?;
-        let show = |summary: &Summary| {
-            if !self.json {
-                print(&line(&summary.host, &summary.text))
-            }
-        };
         let apply =
             async |session: &Session| self.apply(session, &package.program(), &source).await;
-        let hosts = ssh::on_each(&self.servers, &package, show, apply).await;
+        let hosts = ssh::on_each(servers, &package, |summary| self.show(summary), apply).await;
+        Ok(self.conclude(&hosts))
+    }
+
+    fn apply_here(&self, site: &Path) -> CommandResult {
+        let of_variable = || std::env::var("QUORATE_HOSTNAME").ok().filter(|it| !it.is_empty());
+        let given = self.hostname.as_ref().map(HostName::to_string).or_else(of_variable);
+        let name = super::run::host_name(given.as_deref()).map_err(CommandError::usage)?;
+        let source = self.read(site, std::slice::from_ref(&name))?;
+        let host = self.checked_host(site, &name, agent::facts::read())?;
+
+        let absolute = |path: &Path| {
+            std::path::absolute(path).map_err(CommandError::of("find the current directory"))
+        };
+        let settings = Settings {
+            host: name.clone(),
+            named: given.is_some(),
+            variables: Vec::new(),
+            prefix: self.prefix.as_deref().map(absolute).transpose()?,
+            tmp_prefix: false,
+            input: agent::Input::Yaml(absolute(&check::graph_file(site, Some(&name)))?),
+            puppet: Default::default(),
+            rules: None,
+            age_identity: self.age_identity.as_deref().map(absolute).transpose()?,
+            secrets: self.secrets(&source, &host)?,
+            labels: host.me.labels,
+            noop_kinds: Vec::new(),
+            follow: false,
+            noop: self.dry_run,
+            answer_questions: false,
+            durable: false,
+            sema: None,
+            converged: None,
+            max_runtime: Some(self.wait).filter(|limit| !limit.is_zero()),
+            cluster: None,
+            leave_on_int: false,
+            leave_on_term: false,
+            withdraw: false,
+            metrics: None,
+        };
+
+        let ended = once::run_here(settings, self.undos(), self.diff);
+        let summary = Summary { host: name.to_string(), ..ended.unwrap_or_else(Summary::from) };
+        self.show(&summary);
+        Ok(self.conclude(&[summary]))
+    }
+
+    fn read(&self, site: &Path, names: &[HostName]) -> Result<Source, CommandError> {
+        let mut notes = String::new();
+        let source = source::read(site, names.iter(), self.allow_incomplete, &mut notes);
+        // A local run reads the files in place, so it leaves none out.
+        if !self.local || source.is_err() {
+            tell(notes);
+        }
+        let source = source?;
+        self.age_identity.iter().try_for_each(|identity| source.must_lack(identity))?;
+        Ok(source)
+    }
+
+    /// Fails unless the site can be applied to this host alone.
+    fn checked_host(
+        &self,
+        site: &Path,
+        name: &HostName,
+        facts: Facts,
+    ) -> Result<Listed, CommandError> {
+        let labels = self.label.iter().cloned().collect_map();
+        let host = Listed { me: ThisHost { labels, ..ThisHost::new(name.clone()) }, facts };
+        if !program_of(site, &host)?.collect.is_empty() && !self.alone {
+            return Err(CommandError::failed(
+                "a collect rule would see no other host, and could empty a list of them; pass \
+                 --alone to allow that",
+            ));
+        }
+        Ok(host)
+    }
+
+    fn undos(&self) -> Option<Decision> {
+        self.apply_undos
+            .then_some(Decision::Apply)
+            .or(self.forget_undos.then_some(Decision::Forget))
+    }
+
+    fn show(&self, summary: &Summary) {
+        if !self.json {
+            let tone = if summary.code == 0 { Tone::Good } else { Tone::Bad };
+            print(&result_line(&summary.host, tone, &summary.text));
+        }
+    }
+
+    fn conclude(&self, hosts: &[Summary]) -> Completed {
         let code = hosts.iter().map(|summary| summary.code).max().unwrap_or_default();
         let document =
             self.json.then(|| format!("{}\n", serde_json::json!({"v": 1, "hosts": hosts})));
-        Ok(Completed::text(document.unwrap_or_default()).with_code(code))
+        Completed::text(document.unwrap_or_default()).with_code(code)
     }
 
     async fn apply(
@@ -138,27 +250,15 @@ impl Args {
     ) -> Result<Summary, CommandError> {
         let name = self.name(&session.destination)?;
         let facts = Facts::from_json(&session.json(&[program, "facts"], Input::None).await?);
-        let me = ThisHost {
-            labels: self.label.iter().cloned().collect_map(),
-            ..ThisHost::new(name.clone())
-        };
-        let host = Listed { me, facts };
-        if !program_of(&self.site, &host)?.collect.is_empty() && !self.alone {
-            return Err(CommandError::failed(
-                "a collect rule would see no other host, and could empty a list of them; pass \
-                 --alone to allow that",
-            ));
-        }
-        let undos = self
-            .apply_undos
-            .then_some(Decision::Apply)
-            .or(self.forget_undos.then_some(Decision::Forget));
+        let host = self.checked_host(&source.path, &name, facts)?;
         let secrets = self.secrets(source, &host)?;
-        let input = once::input(&source.directory, host.me.labels, secrets, (undos, self.diff));
-        let wait = self.wait.to_string();
+        let input =
+            once::input(&source.directory, host.me.labels, secrets, (self.undos(), self.diff));
+        let wait = self.wait.as_secs().to_string();
         let mut words =
             vec![program, "run", "stdin", "--hostname", name.as_str(), "--max-runtime", &wait];
-        words.extend(self.noop.then_some("--noop"));
+        // The program from --package may know only this spelling.
+        words.extend(self.dry_run.then_some("--noop"));
         session.json(&words, Input::Open(&input)).await
     }
 
@@ -183,7 +283,7 @@ impl Args {
 
 /// Returns what a host gets from a site, and prints the findings.
 pub(super) fn program_of(
-    site: &std::path::Path,
+    site: &Path,
     Listed { me, facts }: &Listed,
 ) -> Result<quorate_resources::graph::Program, CommandError> {
     let file = check::graph_file(site, Some(&me.host));

@@ -1,11 +1,11 @@
-//! The far end of `quorate apply`: a standalone agent that reads its site from standard input, and
-//! ends when it has converged.
+//! The agent of `quorate apply`. It is standalone, and ends when it has converged. At the far end
+//! of ssh, it reads its site from standard input.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,17 +13,18 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
 
-use super::CommandError;
 use super::ask::plain;
 use super::ssh::CACHE;
 use super::summary::Summary;
-use crate::agent::{self, Input, Settings};
+use super::{CommandError, EXIT_INTERRUPTED};
+use crate::agent::{self, Input, Settings, Surroundings};
+use crate::colour::{Palette, Tone};
 use crate::installation;
 use crate::protocol::status::Status;
 use crate::protocol::{EXIT_PARTIAL, EXIT_TIME, socket};
 use crate::stderr::tell;
 use quorate_base::events::{Action, Listing, Selection};
-use quorate_base::ident::counted;
+use quorate_base::ident::{HostName, counted};
 use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::{Directory, SITE_FILE};
 use quorate_exchange::questions::{Decision, Difference, Query};
@@ -85,24 +86,7 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
     std::env::set_current_dir("/").map_err(CommandError::of("enter /"))?;
     let mut state_dir = installation::state_dir(&settings.host);
     let lock = File::open(CACHE).map_err(CommandError::of(format!("open {CACHE}")))?;
-    let obstacle = match installation::identity(&state_dir) {
-        Some(identity) if identity.is_of_cluster() => {
-            Some("this host is in a cluster; use `quorate deploy`".to_owned())
-        }
-        _ if lock.try_lock().is_err() || socket::connect(&state_dir).is_ok() => {
-            Some("an agent runs there; wait for it, or run `systemctl stop quorate`".to_owned())
-        }
-        Some(identity)
-            if identity.required_name().is_some_and(|it| it != settings.host.as_str()) =>
-        {
-            Some(format!(
-                "its state belongs to the host {0}; pass --hostname {0}",
-                identity.hostname
-            ))
-        }
-        _ => None,
-    };
-    obstacle.map_or(Ok(()), |why| Err(CommandError::refused(why)))?;
+    refuse_if_managed(&state_dir, &settings.host, lock.try_lock().is_err())?;
     // A dry run must not give the machine a name.
     let trial =
         tempfile::tempdir_in(CACHE).map_err(CommandError::of(format!("write to {CACHE}")))?;
@@ -112,15 +96,74 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
     let root = Path::new(CACHE).join("site");
     unpack(&directory, &root).map_err(CommandError::of("write the site"))?;
     let input = Input::Yaml(root.join(directory.graph_file(&settings.host).unwrap_or(SITE_FILE)));
-    let settings = Settings {
-        input,
-        labels,
-        secrets,
-        prefix: Some(state_dir.clone()),
-        follow: false,
-        ..settings
-    };
+    std::thread::spawn(|| {
+        drop(io::copy(&mut io::stdin(), &mut io::sink()));
+        stop();
+    });
+    let ended = converge(Settings { input, labels, secrets, ..settings }, state_dir, undos, diff);
+    drop(fs::remove_dir_all(root));
+    ended.map_err(|error| CommandError { code: error.code.max(1), ..error })
+}
 
+/// Applies a site to this machine. The paths in `settings` must be absolute.
+pub(crate) fn run_here(
+    settings: Settings,
+    undos: Option<Decision>,
+    diff: bool,
+) -> Result<Summary, CommandError> {
+    let around = Surroundings::read();
+    let of_service = installation::state_dir(&settings.host);
+    let mut state_dir = match &settings.prefix {
+        Some(prefix) => prefix.clone(),
+        None if around.root && installation::identity(&of_service).is_some() => of_service,
+        None => around.state_dir(&settings.host),
+    };
+    refuse_if_managed(&state_dir, &settings.host, false)?;
+
+    // A dry run must not give the machine a name.
+    let trial = tempfile::tempdir().map_err(CommandError::of("create a temporary directory"))?;
+    if settings.noop && installation::identity(&state_dir).is_none() {
+        state_dir = trial.path().join("state");
+    }
+
+    installation::use_umask_of_service();
+    std::env::set_current_dir("/").map_err(CommandError::of("enter /"))?;
+    converge(settings, state_dir, undos, diff).map_err(|error| match error.code {
+        0 => CommandError { code: EXIT_INTERRUPTED, sentence: "interrupted".to_owned() },
+        _ => error,
+    })
+}
+
+/// Fails if a cluster or another agent is in charge of the host.
+fn refuse_if_managed(
+    state_dir: &Path,
+    host: &HostName,
+    is_locked: bool,
+) -> Result<(), CommandError> {
+    let why = match installation::identity(state_dir) {
+        Some(identity) if identity.is_of_cluster() => {
+            "this host is in a cluster; use `quorate deploy`".to_owned()
+        }
+        _ if is_locked || socket::connect(state_dir).is_ok() => {
+            "an agent runs there; wait for it, or run `systemctl stop quorate`".to_owned()
+        }
+        Some(identity) if identity.required_name().is_some_and(|it| it != host.as_str()) => {
+            format!("its state belongs to the host {0}; pass --hostname {0}", identity.hostname)
+        }
+        _ => return Ok(()),
+    };
+    Err(CommandError::refused(why))
+}
+
+/// Runs the agent until it has converged, and prints what it does. If a signal stops the agent
+/// before that, the error has the code 0.
+fn converge(
+    settings: Settings,
+    state_dir: PathBuf,
+    undos: Option<Decision>,
+    diff: bool,
+) -> Result<Summary, CommandError> {
+    let settings = Settings { prefix: Some(state_dir.clone()), follow: false, ..settings };
     let (sender, result) = mpsc::channel();
     let start_ms = UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     let noop = settings.noop;
@@ -128,24 +171,20 @@ pub(crate) fn run(settings: Settings) -> Result<Summary, CommandError> {
         if let Ok(Some(mut summary)) = observe(&state_dir, start_ms, noop, undos) {
             if diff {
                 summary.lines = changed_lines(&state_dir);
-                summary.lines.iter().for_each(|line| tell(plain(line) + "\n"));
+                for line in &summary.lines {
+                    tell(Palette::stderr().unified_line(&plain(line)) + "\n");
+                }
             }
             drop(sender.send(summary));
             stop();
         }
     });
-    std::thread::spawn(|| {
-        drop(io::copy(&mut io::stdin(), &mut io::sink()));
-        stop();
-    });
+
     let code = agent::run(settings);
-    drop(fs::remove_dir_all(root));
     match result.try_recv() {
         _ if code == EXIT_TIME => Err(CommandError::late("not converged within --wait")),
         Ok(summary) => Ok(summary),
-        Err(_) => {
-            Err(CommandError { code: code.max(1), sentence: "the agent has stopped early".into() })
-        }
+        Err(_) => Err(CommandError { code, sentence: "the agent has stopped early".into() }),
     }
 }
 
@@ -187,7 +226,8 @@ fn observe(
         let line = line?;
         let Listing { events, .. } = serde_json::from_str(&line)?;
         for event in events.into_iter().filter(|event| u128::from(event.at_ms) >= start_ms) {
-            tell(plain(&event.text) + "\n");
+            let tone = if event.is_failure() { Tone::Bad } else { Tone::Changed };
+            tell(Palette::stderr().paint(tone, plain(&event.text)) + "\n");
             let change = if noop { Action::WouldChange } else { Action::Changed };
             if event.action == change || event.action == Action::Undone {
                 changed.insert(event.subject);

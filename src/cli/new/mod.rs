@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::request::CommandError;
 use super::schema::Subject;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use quorate_base::ident::shown_up_to;
 use quorate_exchange::deploy::SITE_FILE;
@@ -25,6 +26,9 @@ const GRAPH: &str = "graph: site-00000000";
 
 const SCHEMAS: [(&str, Subject); 2] =
     [("schema/site.json", Subject::Site), ("schema/role.json", Subject::Role)];
+
+const IN_THE_DIRECTORY: &str =
+    "Inside that directory, `check`, `plan`, `apply` and `deploy` need no path.";
 
 const HELP: &str = "\
 Examples:
@@ -46,8 +50,7 @@ Exit codes:
 pub(super) struct Args {
     /// Where to write the site: a new or empty directory
     directory: PathBuf,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -66,7 +69,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
     let steps = steps.map(|(purpose, command)| format!("  # {purpose}\n  {command}\n"));
     let directory = word(&args.directory);
     Ok(Completed::text(format!(
-        "created a site in {directory}:\n{files}\nNext steps:\n{}",
+        "created a site in {directory}:\n{files}\nNext steps:\n{}\n{IN_THE_DIRECTORY}\n",
         steps.concat()
     )))
 }
@@ -99,15 +102,15 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
 
 /// Commands to try, each after its purpose.
 fn next_steps(directory: &Path) -> [(&'static str, String); 4] {
-    let (site, file) = (word(directory), word(&directory.join(SITE_FILE)));
+    let site = word(directory);
     [
         ("list all mistakes, after each edit", format!("quorate check {site}")),
         ("see where a value comes from", format!("quorate explain {site} web07 vars.workers")),
         (
             "apply the site once; it writes only below /tmp/quorate-demo",
-            format!("quorate run --tmp-prefix --converged-timeout 0 yaml {file}"),
+            format!("quorate apply --local {site}"),
         ),
-        ("with a cluster, see what a deploy would change", format!("quorate deploy plan {site}")),
+        ("with a cluster, see what a deploy would change", format!("quorate plan {site}")),
     ]
 }
 
