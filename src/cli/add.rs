@@ -189,7 +189,7 @@ impl Args {
             }
         }
 
-        let mut waiting = Waiting::new(Duration::from_secs(self.host.wait.into()));
+        let mut waiting = Waiting::new(self.host.wait);
         while has_started && is_down(connected).await {
             if !waiting.again("the cluster has no quorum yet").await {
                 return Err(CommandError::failed(

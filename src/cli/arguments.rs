@@ -14,16 +14,28 @@ use clap::builder::{BoolishValueParser, OsStringValueParser, Resettable, TypedVa
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, ArgAction, ArgMatches, Command, CommandFactory, Error, FromArgMatches};
 
+use super::overruled::{self, Overruled};
+use super::{overview, tips};
+use crate::fleet::progress::warn;
+
 /// Parses a command line, including values from environment variables.
 pub(super) fn parse<T: CommandFactory + FromArgMatches>(args: &[OsString]) -> Result<T, Error> {
-    let mut command = prepare(T::command());
+    let mut command = overview::with_groups(prepare(T::command()));
     let matches = match command.try_get_matches_from_mut(args) {
         Ok(matches) => matches,
         Err(refusal) => match with_front_end(&mut command, args, &refusal) {
             Some(matches) => matches,
-            None => return Err(with_tip(args, name_variables(&command, args, refusal))),
+            None => return Err(tips::add(&command, args, name_variables(&command, args, refusal))),
         },
     };
+
+    match overruled::find(&command, &matches) {
+        Some(Overruled::Refusal(why)) => {
+            return Err(Error::raw(ErrorKind::ArgumentConflict, why + "\n"));
+        }
+        Some(Overruled::Warning(text)) => warn(&text),
+        None => {}
+    }
     T::from_arg_matches(&matches).map_err(|refusal| refusal.format(&mut command))
 }
 
@@ -89,36 +101,6 @@ fn with_front_end(command: &mut Command, args: &[OsString], refusal: &Error) -> 
         args.insert(at, "yaml".into());
         command.try_get_matches_from_mut(args).ok()
     })
-}
-
-/// Adds a tip if the user typed a word that other tools use, such as `--dry-run`. The tip replaces
-/// clap's suggestions, which only look for a similar spelling.
-fn with_tip(args: &[OsString], mut refusal: Error) -> Error {
-    if refusal.kind() == ErrorKind::MissingRequiredArgument
-        && args.get(1).is_some_and(|first| first == "apply")
-    {
-        let tip = "to apply a file on this host, use `quorate run yaml FILE`";
-        refusal.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-    }
-    let unknown = match refusal.kind() {
-        ErrorKind::UnknownArgument => refusal.get(ContextKind::InvalidArg),
-        ErrorKind::InvalidSubcommand => refusal.get(ContextKind::InvalidSubcommand),
-        _ => None,
-    };
-    let Some(ContextValue::String(word)) = unknown else { return refusal };
-    let tip = match (args.get(1).and_then(|first| first.to_str()), word.as_str()) {
-        (Some("run"), "--dry-run" | "--check") => "to only show what would change, use --noop",
-        (Some("run"), "--once" | "--onetime") => {
-            "to apply the file once and exit, use --converged-timeout 0"
-        }
-        _ => return refusal,
-    };
-    // The usage line also shows the option that clap has suggested.
-    refusal.remove(ContextKind::Usage);
-    refusal.remove(ContextKind::SuggestedArg);
-    refusal.remove(ContextKind::SuggestedSubcommand);
-    refusal.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
-    refusal
 }
 
 /// Rewrites an error if the invalid value came from an environment variable. The error then names
@@ -200,6 +182,11 @@ mod tests {
             ("status NAME /x", "--state-dir", "--prefix"),
             ("run NAME http://h1:2380 yaml f", "--peer-urls", "--server-urls"),
             ("cluster recover --addresses-changed NAME x", "--peer-urls", "--server-urls"),
+            ("apply NAME site/ ssh://h1", "--noop", "--dry-run"),
+            ("deploy rollback NAME", "--plan", "--dry-run"),
+            ("cluster size 3 NAME 9", "--timeout", "--wait"),
+            ("cluster roll NAME 9", "--timeout", "--wait"),
+            ("cluster recover --lost-quorum NAME 9", "--timeout", "--wait"),
             ("cluster NAME h2 2h", "maintenance", "away"),
             ("cluster NAME --dry-run", "rolling-restart", "roll"),
         ] {
@@ -217,20 +204,6 @@ mod tests {
             assert!(typed(word), "{word}");
         }
         assert!(!typed("--prefixes") && !typed("--tmp-prefix") && !typed("prefix"));
-    }
-
-    #[test]
-    fn words_of_other_tools_get_the_right_tip() {
-        for (line, tip) in [
-            ("quorate run --dry-run yaml f", "use --noop"),
-            ("quorate run yaml f --check", "use --noop"),
-            ("quorate run --once yaml f", "use --converged-timeout 0"),
-            ("quorate apply f", "use `quorate run yaml FILE`"),
-        ] {
-            let args: Vec<OsString> = line.split(' ').map(OsString::from).collect();
-            let said = parse::<super::super::Cli>(&args).err().expect(line).to_string();
-            assert!(said.contains(tip) && said.matches("tip:").count() == 1, "{said}");
-        }
     }
 
     #[test]

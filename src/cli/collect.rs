@@ -9,6 +9,7 @@ use std::sync::Arc;
 use clap::Subcommand;
 
 use super::agents::Which;
+use super::flags::{Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
 use super::remote::Hosts;
@@ -115,10 +116,9 @@ struct ExplainArgs {
     #[arg(long, value_name = "FILE", requires = "on")]
     graph: Option<PathBuf>,
     /// Show what the rules would collect on HOST, using its name and labels
-    #[arg(long, alias = "host", value_name = "HOST")]
+    #[arg(shared = Flag::OnOne, alias = "host")]
     on: Option<String>,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     connection: Connection,

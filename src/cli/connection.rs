@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use super::agents::Which;
+use super::flags::CONNECTION;
 use crate::fleet::CommandError;
 use crate::fleet::connection::portable::PortableLogin;
 use crate::fleet::connection::{Connected, Login, Target, block_on, parse_name};
@@ -18,27 +19,29 @@ pub(super) struct Connection {
     pub(super) which: Which,
     /// Name of a cluster that this machine remembers; needed if there are several. With --seeds,
     /// gives the cluster this name [default: the host in --seeds]
-    #[arg(long, value_name = "NAME", value_parser = parse_name)]
+    #[arg(long, value_name = "NAME", value_parser = parse_name, help_heading = CONNECTION)]
     cluster: Option<String>,
     /// Client URLs of the cluster, if no agent runs on this machine. They are remembered together
     /// with a certificate
-    #[arg(long, value_name = "URL", value_delimiter = ',')]
+    #[arg(long, value_name = "URL", value_delimiter = ',', help_heading = CONNECTION)]
     seeds: Vec<String>,
     /// File with a token from `quorate cluster token --deployer` or `--reader`. This machine needs
     /// it only the first time, to get its certificate
     #[arg(long, value_name = "FILE", requires = "seeds", conflicts_with = "cert_file")]
+    #[arg(help_heading = CONNECTION)]
     token_file: Option<PathBuf>,
     /// Port on which the cluster issues certificates [default: the port in --seeds plus 2]
-    #[arg(long, value_name = "PORT", requires = "seeds")]
+    #[arg(long, value_name = "PORT", requires = "seeds", help_heading = CONNECTION)]
     pub(super) join_port: Option<u16>,
     /// Client certificate for the connection to the cluster
     #[arg(long, value_name = "FILE", requires = "seeds", requires = "key_file")]
+    #[arg(help_heading = CONNECTION)]
     cert_file: Option<PathBuf>,
     /// Private key of the client certificate
-    #[arg(long, value_name = "FILE", requires = "cert_file")]
+    #[arg(long, value_name = "FILE", requires = "cert_file", help_heading = CONNECTION)]
     key_file: Option<PathBuf>,
     /// CA certificate for verifying the cluster's certificates
-    #[arg(long, value_name = "FILE", requires = "seeds")]
+    #[arg(long, value_name = "FILE", requires = "seeds", help_heading = CONNECTION)]
     trusted_ca_file: Option<PathBuf>,
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::cluster::parse_duration;
+use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts, plain};
 use crate::fleet::connection::operator;
@@ -40,8 +40,7 @@ host, and keeps a copy of each edited file.";
 /// The flags that the three commands share.
 #[derive(clap::Args)]
 pub(super) struct Common {
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     hosts: Hosts,
@@ -71,7 +70,7 @@ pub(super) struct Resume {
 #[command(after_help = format!("{PAUSE}\n\n{EXIT_CODES}"))]
 pub(super) struct Pause {
     /// How long, such as 90s, 30m, 2h or 1d; at most 30d
-    #[arg(value_name = "TIME", value_parser = parse_duration)]
+    #[arg(value_name = "DURATION", value_parser = flags::seconds(1..=30 * flags::DAY_SECONDS))]
     time: Duration,
     /// The reason, which `quorate status` and `quorate deploy` show. Every host can read it
     #[arg(long, short, value_name = "TEXT")]

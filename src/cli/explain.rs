@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use super::agents::Which;
 use super::check;
+use super::flags::{Flag, Shared as _};
 use super::inventory::{self, Listed};
 use super::outcome::{CommandResult, Completed};
 use super::request::{CommandError, document};
@@ -53,8 +54,7 @@ pub(super) struct Args {
     /// Give the host this label
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     which: Which,

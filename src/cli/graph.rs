@@ -7,6 +7,7 @@ use clap::ValueEnum;
 
 use super::agents::Which;
 use super::check;
+use super::flags::{Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
 use crate::fleet::CommandError;
@@ -22,7 +23,7 @@ Examples:
                                write an image
   quorate graph site.yaml --format mermaid
                                print a diagram for a Markdown page or a wiki
-  quorate graph --format json  print the graph of the running agent
+  quorate graph --json         print the graph of the running agent
 
 Solid lines are edges that you declared. Dashed lines are edges that quorate adds automatically. \
 Edges that send a refresh have the label `notify`. A dotted outline marks a resource that this \
@@ -74,6 +75,8 @@ pub(super) struct Args {
     /// Output format
     #[arg(long, short, value_name = "FORMAT", default_value = "text")]
     format: Format,
+    #[arg(shared = Flag::Json, conflicts_with = "format")]
+    json: bool,
     #[command(flatten)]
     which: Which,
     #[command(flatten)]
@@ -90,7 +93,8 @@ enum Format {
     Mermaid,
     /// SVG image
     Svg,
-    /// One JSON document
+    /// The older spelling of --json
+    #[value(hide = true)]
     Json,
 }
 
@@ -100,7 +104,8 @@ pub(super) fn run(args: &Args) -> CommandResult {
         Some(file) => of_file(file, args)?,
         None => running(&args.which).map_err(CommandError::failed)?,
     };
-    let text = match args.format {
+    let format = if args.json { Format::Json } else { args.format };
+    let text = match format {
         Format::Text => picture::text(&picture),
         Format::Dot => picture::dot(&picture),
         Format::Mermaid => picture::mermaid(&picture),

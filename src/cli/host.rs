@@ -5,13 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Subcommand;
 
+use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{CommandError, EXIT_CODES, document, read, request_change, table};
 use super::{add, jobs, remove};
 use crate::cli::connection::Connection;
+use crate::colour::{Palette, Tone};
 use crate::stderr::tell;
 use quorate_base::collections::CollectMap as _;
 use quorate_cluster::leader::eligible::check_vote_label;
+use quorate_cluster::time;
 use quorate_exchange::exchange::records::record::shown;
 use quorate_exchange::exchange::requests::{Answer, HostRow, Request};
 use quorate_template::matching::Globs;
@@ -54,11 +57,13 @@ const LIST_HELP: &str = "\
 Examples:
   quorate host list --json
 
-STATE is `present` if the host's agent is connected to the store, and `gone` otherwise. A host \
-that was taken out of service is shown as `decommissioned`. After an agent has stopped, its host \
-stays `present` for up to a minute. A stopped host disappears from the list if it has no labels \
-and no exports. Decommissioned hosts are always listed. In the JSON output, each host has the keys \
-`host`, `present`, `decommissioned`, `labels`, `exports` and `sealable`. The key `sealable` is \
+STATE is `present` if the host's agent is connected to the store, and `offline` otherwise, with \
+the time when the cluster last saw it. A host that was taken out of service is shown as \
+`decommissioned`.
+
+In the JSON output, each host has the keys `host`, `present`, `decommissioned`, `labels`, \
+`exports` and `sealable`. `present` stays true for up to a minute after an agent has stopped. An \
+offline host has `last_seen`, in seconds since 1970, if that time is known. The key `sealable` is \
 true if the host can receive encrypted exports. If the host's agent has stored its facts, the host \
 also has the keys `facts` and `language`, the newest language of graph files that the agent knows.";
 
@@ -66,7 +71,7 @@ also has the keys `facts` and `language`, the newest language of graph files tha
 enum Verb {
     /// Set up servers over ssh, and add them to the cluster
     Add(Box<add::Args>),
-    /// Take a host out of the cluster, and stop its service
+    /// Take a host out of the cluster, and stop its service; the usual way to remove a host
     Remove(Box<remove::Args>),
     /// Reboot hosts in turn, without losing the quorum
     Reboot(Box<jobs::Reboot>),
@@ -75,8 +80,7 @@ enum Verb {
     /// List all hosts with their labels
     #[command(after_help = format!("{LIST_HELP}\n\n{EXIT_CODES}"))]
     List {
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -94,13 +98,12 @@ enum Verb {
         /// More hosts, and then the labels: KEY=VALUE sets a label, KEY- removes it
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
     },
-    /// Take a host out of service
+    /// Ignore a host's exports, and take away its vote; the usual command is `host remove`
     #[command(after_help = format!(
         "Examples:\n  quorate host decommission web9\n  quorate host decommission web9 \
          --undo\n\nOther hosts no longer collect the exports of a decommissioned host, even while \
@@ -118,8 +121,7 @@ enum Verb {
         /// Put the host back into service
         #[arg(long)]
         undo: bool,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -236,17 +238,24 @@ fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {
 fn render_table(hosts: &[HostRow]) -> String {
     let mut rows = vec![["HOST", "STATE", "EXPORTS", "SEAL", "LABELS"].map(str::to_owned)];
     for one in hosts {
-        let state = match (one.decommissioned, one.present) {
-            (true, _) => "decommissioned",
-            (false, true) => "present",
-            (false, false) => "gone",
+        let state = match one.last_seen {
+            _ if one.decommissioned => "decommissioned".to_owned(),
+            Some(at) => format!("offline, {}", time::last_seen(at)),
+            None if one.present => "present".to_owned(),
+            None => "offline".to_owned(),
         };
         let labels: Vec<String> =
             one.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let labels = if labels.is_empty() { "-".to_owned() } else { labels.join(" ") };
         let seal = if one.sealable { "key" } else { "-" };
         let exports = one.exports.to_string();
-        rows.push([one.host.as_str(), state, &exports, seal, &labels].map(shown));
+        let tone = match one.last_seen {
+            _ if one.decommissioned => Tone::Changed,
+            None if one.present => Tone::Good,
+            _ => Tone::Bad,
+        };
+        let state = Palette::stdout().paint(tone, state);
+        rows.push([shown(&one.host), state, exports, seal.to_owned(), shown(&labels)]);
     }
     table(&rows)
 }

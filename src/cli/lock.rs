@@ -3,6 +3,7 @@
 use clap::Subcommand;
 
 use super::connection::Connection;
+use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{CommandError, EXIT_CODES, document, read, request_change, table};
 use quorate_base::ident::shown;
@@ -45,8 +46,7 @@ enum Verb {
     /// Show which host holds each lock, and which hosts wait
     #[command(after_help = format!("{LIST_HELP}\n\n{EXIT_CODES}"))]
     List {
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -56,8 +56,7 @@ enum Verb {
     Release {
         /// The host that holds the locks
         host: String,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,

@@ -17,6 +17,7 @@ mod add;
 mod agents;
 mod apply;
 mod arguments;
+mod cancel;
 mod check;
 mod cluster;
 mod collect;
@@ -28,6 +29,7 @@ mod deploy;
 mod events;
 mod explain;
 mod exports;
+mod flags;
 mod graph;
 mod hidden;
 mod host;
@@ -43,6 +45,7 @@ mod mcl;
 mod mgmt;
 mod new;
 mod outcome;
+mod overruled;
 mod overview;
 mod puppet;
 mod remote;
@@ -54,6 +57,7 @@ mod setup;
 mod state;
 mod status;
 mod test;
+mod tips;
 mod tls;
 mod undo;
 mod variables;
@@ -67,39 +71,22 @@ pub const EXIT_USAGE: u8 = 2;
 const EXAMPLES: &str = "\
 Examples:
   quorate new site/                     write a small site to start from
-  quorate run yaml site.yaml            apply a graph and keep it applied
-  quorate run --noop yaml site.yaml     only show what would change
-  quorate run lang site.mcl             keep a program in mcl applied
-  quorate run puppet site.pp            keep Puppet's code applied
-  quorate check site.yaml               list all mistakes in a file
-  quorate explain site/ web07 vars.workers
-                                        show how a variable gets its value
+  quorate check                         list the mistakes of the site in this directory
+  quorate plan --diff                   show what a deploy would change
+  quorate apply --local                 apply the site once to this machine
+  quorate deploy --on group:web         deploy it to some hosts of the cluster
+  quorate status --on all --watch       follow the state of all hosts
+  quorate events --since 1h --on all    list what has happened on them
+  quorate deploy rollback               return to the previous deploy
+  quorate exec --on all -- uptime       run a command on each host
   quorate host add --init ssh://h1 ssh://h2 ssh://h3
                                         turn three servers into a cluster
-  quorate exec --on all -- uptime       run a command on each host
-  quorate run --hostname h1 --ideal-cluster-size 3 yaml site.yaml
-                                        create a cluster
-  quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
-      --client-urls http://127.0.0.1:2381 \\
-      --server-urls http://127.0.0.1:2382 yaml site.yaml
-                                        let a second agent join the cluster
-  quorate run --client-urls https://h1:2379 \\
-      --server-urls https://h1:2380 yaml site.yaml
-                                        create a cluster with TLS
-  quorate cluster token                 create a join token for one host
-  quorate run --seeds https://h1:2379 --token TOKEN \\
-      --client-urls https://h2:2379 --server-urls https://h2:2380 yaml site.yaml
-                                        join the cluster from another host
-  quorate status                        show what this host's agent is doing
-  quorate status --watch                show the status again after each change
-  quorate status --on all               show the state of all hosts
-  quorate events --since 1h --on all    list what has happened on them
   quorate cluster status                show hosts, members and pending changes
-  quorate collect explain               explain which exports this host collects
-  quorate exports list                  list the exports of all hosts
-  quorate host label web1 role=web      label web1, so that rules can select it
-  quorate graph site.yaml --format svg  draw a graph
-  quorate schema --output quorate.json  write the JSON Schema of graph files
+  quorate run yaml site.yaml            keep a file applied, without a cluster
+
+These flags mean the same in every command that has them: --on selects hosts, --dry-run only \
+shows what would happen, --yes answers a question in advance, and --json prints for programs. \
+Write durations with a unit, as in `--wait 5m`.
 
 Exit codes:
   0    done
@@ -123,24 +110,28 @@ struct Cli {
 enum Command {
     /// Write a small site to start from
     New(new::Args),
-    /// Apply a graph and keep it applied
+    /// Run the agent, which keeps a site or a graph applied
     Run(Box<run::Args>),
     /// List all mistakes in a graph file or a site, without running it
     Check(check::Args),
+    /// Show what a deploy would change on each host
+    Plan(Box<deploy::Plan>),
     /// Show where a variable or a resource of a site comes from
     Explain(explain::Args),
     /// Try a site on hosts in containers
     Test(Box<test::Args>),
-    /// Apply a site once over ssh, on hosts without an agent
+    /// Apply a site once, to this machine or over ssh, without an agent
     Apply(Box<apply::Args>),
-    /// Create a cluster on this server
+    /// Install the service and create a cluster; usually via `host add`
     Init(setup::Init),
-    /// Add this server to a cluster
+    /// Install the service and join a cluster; usually via `host add`
     Join(setup::Join),
     /// Let this machine command a cluster, without an agent
     Login(setup::Login),
     /// Run a command on hosts
     Exec(Box<jobs::Exec>),
+    /// Stop a job of `exec`, `host reboot` or `host upgrade`
+    Cancel(Box<cancel::Args>),
     /// Show what the agents of this or other hosts are doing
     Status(Box<status::Args>),
     /// List what has changed or failed, and why
@@ -149,7 +140,7 @@ enum Command {
     Copy(Box<copy::Args>),
     /// Run the failed resources again
     Retry(Box<control::Retry>),
-    /// List the undos that a host holds, and decide about them
+    /// Decide about held undos; to undo a deploy, use `deploy rollback`
     Undo(Box<undo::Args>),
     /// Make the agent report drift for a while, without repairing it
     Pause(Box<control::Pause>),
@@ -167,7 +158,7 @@ enum Command {
     Exports(exports::Args),
     /// Add, list, label, reboot, upgrade and remove hosts
     Host(Box<host::Args>),
-    /// Deploy a directory to the hosts of a cluster
+    /// Deploy a site to a cluster; the usual way to change hosts
     Deploy(Box<deploy::Args>),
     /// Draw the graph of a file or of the running agent
     Graph(graph::Args),
@@ -222,6 +213,7 @@ fn dispatch(args: Vec<OsString>) -> CommandResult {
         Command::New(args) => new::run(&args),
         Command::Run(one) => run::run(*one, arguments::variables(&args)),
         Command::Check(args) => check::run(&args),
+        Command::Plan(args) => deploy::run_plan(*args),
         Command::Explain(args) => explain::run(&args),
         Command::Test(args) => test::run(&args),
         Command::Apply(args) => apply::run(&args),
@@ -229,6 +221,7 @@ fn dispatch(args: Vec<OsString>) -> CommandResult {
         Command::Join(args) => setup::join(&args),
         Command::Login(args) => setup::login(&args),
         Command::Exec(args) => jobs::exec(&args),
+        Command::Cancel(args) => cancel::run(&args),
         Command::Facts => Completed::json(&crate::agent::facts::read().to_json()),
         Command::Status(args) => status::run(&args),
         Command::Events(args) => events::run(&args),

@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::time::Duration;
 
 use super::connection::Connection;
+use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{document, print};
 use crate::fleet::connection::block_on;
@@ -43,17 +44,16 @@ pub(super) struct Args {
     /// Also remove what `host add` has installed
     #[arg(long)]
     uninstall: bool,
-    /// Do not ask
-    #[arg(long, short)]
+    #[arg(shared = Flag::Yes)]
     yes: bool,
     /// Only show the steps
-    #[arg(long)]
+    #[arg(shared = Flag::DryRun)]
     dry_run: bool,
     /// How long to wait for each step
-    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
-    wait: u32,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(long, value_name = "DURATION", default_value = "10m")]
+    #[arg(value_parser = flags::seconds(0..))]
+    wait: Duration,
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     connection: Connection,
@@ -79,8 +79,7 @@ impl Args {
     async fn remove(&self) -> CommandResult {
         let connected = self.connection.open().await?;
         connected.announce();
-        let wait = Duration::from_secs(self.wait.into());
-        let removal = Removal::prepare(&self.host, self.uninstall, wait, connected).await?;
+        let removal = Removal::prepare(&self.host, self.uninstall, self.wait, connected).await?;
         let (host, steps) = (&removal.host, removal.steps());
         let mut json = serde_json::json!({"v": 1, "host": host.as_str(), "steps": steps});
         let numbered = numbered(&steps);

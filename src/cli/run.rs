@@ -6,15 +6,20 @@ use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
 
+use super::flags::{self, Flag, Shared as _};
 use super::logging::{self, LogFormat};
 use super::outcome::{CommandResult, Completed};
 use crate::agent::{self, ClusterSettings, Converged, Input, MetricsSettings, Settings};
 use crate::fleet::{CommandError, once};
+use quorate_base::duration::DurationError;
 use quorate_base::ident::HostName;
 use quorate_cluster::records::timers::Timers;
 use quorate_exchange::deploy::SITE_FILE;
 
 const HELP: &str = "\
+On servers, `quorate host add` sets up a service that runs this command. To apply a site only \
+once, the usual command is `quorate apply --local`.
+
 The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, --client-urls or \
 --server-urls. Otherwise, it runs standalone and keeps its store in memory.
 
@@ -27,6 +32,11 @@ QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent
 
 Examples:
   quorate run yaml site.yaml
+  quorate run --hostname h1 --ideal-cluster-size 3 empty
+                                                   create a cluster
+  quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
+      --client-urls http://127.0.0.1:2381 \\
+      --server-urls http://127.0.0.1:2382 empty    let a second agent join it
   quorate run --collect rules.yaml yaml site.yaml  add rules from a second file
   quorate run --log-format json yaml site.yaml 2> agent.log
   quorate run --prometheus-listen 127.0.0.1:9233 yaml site.yaml
@@ -152,10 +162,10 @@ pub(super) struct Args {
     #[arg(long, global = true, env = "QUORATE_IDEAL_CLUSTER_SIZE", value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=7), help_heading = "Cluster")]
     ideal_cluster_size: Option<u16>,
-    /// Seconds until an unreachable voter counts as dead and can be replaced [default: 60]
-    #[arg(long, global = true, env = "QUORATE_DEAD_AFTER", value_name = "SECONDS",
-        value_parser = clap::value_parser!(u64).range(1..=86_400), help_heading = "Cluster")]
-    dead_after: Option<u64>,
+    /// Time until an unreachable voter counts as dead and can be replaced [default: 1m]
+    #[arg(long, global = true, env = "QUORATE_DEAD_AFTER", value_name = "DURATION",
+        value_parser = flags::seconds(1..=flags::DAY_SECONDS), help_heading = "Cluster")]
+    dead_after: Option<Duration>,
     /// Minimum number of voters [default: 1]
     ///
     /// The cluster never shrinks below this number by itself. Set this option on the host that
@@ -209,25 +219,27 @@ pub(super) struct Args {
     #[arg(long, global = true, env = "QUORATE_ETCD_QUOTA", value_name = "MIB",
         value_parser = clap::value_parser!(u64).range(4..=8_192), help_heading = "Cluster")]
     etcd_quota: Option<u64>,
-    /// Heartbeat interval of etcd in milliseconds; must match on all hosts [default: a tenth of
+    /// Heartbeat interval of etcd, such as 20ms; must match on all hosts [default: a tenth of
     /// --etcd-election]
     #[arg(
         long,
         global = true,
         env = "QUORATE_ETCD_HEARTBEAT",
-        value_name = "MS",
+        value_name = "DURATION",
+        value_parser = flags::parse_millis,
         help_heading = "Cluster"
     )]
     etcd_heartbeat: Option<u32>,
-    /// Election timeout of etcd in milliseconds; must match on all hosts [default: 1000]
+    /// Election timeout of etcd, such as 200ms; must match on all hosts [default: 1s]
     ///
-    /// If the voters get no heartbeat for this long, they elect another leader. A value of 200
+    /// If the voters get no heartbeat for this long, they elect another leader. A value of 200ms
     /// works well for hosts in the same data centre.
     #[arg(
         long,
         global = true,
         env = "QUORATE_ETCD_ELECTION",
-        value_name = "MS",
+        value_name = "DURATION",
+        value_parser = flags::parse_millis,
         help_heading = "Cluster"
     )]
     etcd_election: Option<u32>,
@@ -251,13 +263,14 @@ pub(super) struct Args {
     #[command(flatten)]
     mgmt: super::mgmt::Args,
 
-    /// Exit when nothing has changed for this many seconds
+    /// Exit when nothing has changed for this long
     #[arg(
         long,
         short = 't',
         global = true,
         env = "QUORATE_CONVERGED_TIMEOUT",
-        value_name = "SECONDS",
+        value_name = "DURATION",
+        value_parser = parse_idle_seconds,
         allow_negative_numbers = true,
         conflicts_with = "converger_timeout",
         help_heading = "When to exit"
@@ -271,13 +284,14 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout_no_exit: bool,
-    /// If nothing changes for this many seconds, log that the host has converged. The agent keeps
+    /// If nothing changes for this long, log that the host has converged. The agent keeps
     /// running
     #[arg(
         long,
         global = true,
         env = "QUORATE_CONVERGER_TIMEOUT",
-        value_name = "SECONDS",
+        value_name = "DURATION",
+        value_parser = parse_idle_seconds,
         allow_negative_numbers = true,
         help_heading = "When to exit"
     )]
@@ -286,20 +300,25 @@ pub(super) struct Args {
     /// only with --converger-timeout, not with the similarly named --converged-timeout
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
-    /// Exit with code 4 after this many seconds
+    /// Exit with code 4 after this time
     #[arg(
         long,
         global = true,
         env = "QUORATE_MAX_RUNTIME",
-        value_name = "SECONDS",
+        value_name = "DURATION",
+        value_parser = flags::seconds(0..),
         help_heading = "When to exit"
     )]
-    max_runtime: Option<u64>,
+    max_runtime: Option<Duration>,
 
     /// Only log what would change
-    #[arg(long, global = true, env = "QUORATE_NOOP", help_heading = "Behaviour")]
+    #[arg(shared = Flag::DryRun, global = true, env = "QUORATE_DRY_RUN")]
+    #[arg(help_heading = "Behaviour")]
+    dry_run: bool,
+    /// The older spelling of --dry-run. An alias could not have a variable of its own
+    #[arg(long, global = true, env = "QUORATE_NOOP", hide = true)]
     noop: bool,
-    /// Like --noop for these kinds; `quorate test` uses it
+    /// Like --dry-run for these kinds; `quorate test` uses it
     #[arg(long, global = true, env = "QUORATE_NOOP_KINDS", value_delimiter = ',', hide = true)]
     noop_kinds: Vec<String>,
     /// With a graph file: let those who may deploy use `quorate status --on`, `events`, `copy`,
@@ -384,8 +403,7 @@ enum FrontEnd {
         /// A manifest, or an environment: a directory with manifests/
         path: PathBuf,
     },
-    /// Run without a local graph file. In a cluster, the agent then gets its graph from
-    /// `quorate deploy`
+    /// Apply what `quorate deploy` sends; the usual mode for the hosts of a cluster
     Empty,
     /// Apply the site that `quorate apply` sends
     #[command(hide = true)]
@@ -447,7 +465,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
         no_server: args.no_server,
         no_rejoin: args.no_rejoin,
         insecure_network,
-        dead_after: args.dead_after.map(Duration::from_secs),
+        dead_after: args.dead_after,
         tls: args.tls.into(),
     });
     let converged = match (args.converged_timeout, args.converger_timeout) {
@@ -479,7 +497,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
         rules: args.collect,
         age_identity: args.age_identity,
         follow,
-        noop: args.noop,
+        noop: args.dry_run || args.noop,
         noop_kinds: args.noop_kinds,
         secrets: Default::default(),
         labels: Default::default(),
@@ -487,7 +505,7 @@ fn settings(args: Args, variables: Vec<(String, String)>) -> Result<Settings, St
         durable: args.durable,
         sema: args.sema.filter(|n| *n > 0).map(|n| u32::try_from(n).unwrap_or(u32::MAX)),
         converged,
-        max_runtime: args.max_runtime.filter(|&s| s > 0).map(Duration::from_secs),
+        max_runtime: args.max_runtime.filter(|limit| !limit.is_zero()),
         cluster,
         leave_on_int: args.on_int == OnSignal::Leave,
         leave_on_term: args.on_term == OnSignal::Leave,
@@ -508,6 +526,14 @@ impl Args {
     }
 }
 
+/// Reads a duration, or the negative number that turns a convergence timeout off.
+fn parse_idle_seconds(text: &str) -> Result<i64, DurationError> {
+    match text.parse() {
+        Ok(seconds @ ..=0) => Ok(seconds),
+        _ => flags::parse_seconds(text).map(i64::from),
+    }
+}
+
 /// Converts a convergence timeout in seconds to [`Converged`] settings. A negative value disables
 /// the timeout, as in the mgmt tool.
 fn converged(seconds: i64, exit: bool) -> Option<Converged> {
@@ -515,7 +541,7 @@ fn converged(seconds: i64, exit: bool) -> Option<Converged> {
     Some(Converged { after: Duration::from_secs(seconds), exit })
 }
 
-fn host_name(given: Option<&str>) -> Result<HostName, String> {
+pub(super) fn host_name(given: Option<&str>) -> Result<HostName, String> {
     if let Some(name) = given {
         return HostName::parse(name).map_err(|why| format!("--hostname {name}: {why}"));
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::CommandError;
 use crate::fleet::ask::plain;
@@ -28,7 +29,7 @@ changes nothing on a host that is well, and otherwise mends what it can.
 
 Exit codes:
   0    the cluster sees the host; a warning says if it cannot be a voter
-  1    the host has not got in; its service is as before
+  1    the host could not join the cluster; its service is unchanged
   2    invalid command line
   3    a port is in use, or the host has its own graph or another cluster
   6    the host is in the cluster, but its deploy has not succeeded
@@ -80,17 +81,17 @@ pub(super) struct HostFlags {
     #[arg(long, value_name = "FILE")]
     pub(super) etcd: Option<PathBuf>,
     /// How long to wait for the cluster, and for the deploy
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    pub(super) wait: u32,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(long, value_name = "DURATION", default_value = "5m")]
+    #[arg(value_parser = flags::seconds(0..))]
+    pub(super) wait: Duration,
+    #[arg(shared = Flag::Json)]
     pub(super) json: bool,
 }
 
 impl HostFlags {
     /// The same flags for a command on another machine, without `--etcd`.
     pub(super) fn words(&self) -> Vec<String> {
-        let mut words = vec![format!("--wait={}", self.wait)];
+        let mut words = vec![format!("--wait={}", self.wait.as_secs())];
         words.extend(self.address.map(|address| format!("--address={address}")));
         words.extend(self.hostname.iter().map(|name| format!("--hostname={name}")));
         words.extend(self.zone.iter().map(|zone| format!("--zone={zone}")));
@@ -105,7 +106,7 @@ impl HostFlags {
             zone: self.zone.clone(),
             etcd: self.etcd.clone(),
             keep_graph: self.keep_graph,
-            wait: Duration::from_secs(self.wait.into()),
+            wait: self.wait,
             ..Setup::default()
         }
     }
@@ -177,8 +178,7 @@ pub(super) struct Login {
     /// Name of the cluster on this machine [default: the host of its first seed]
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     cluster: Option<String>,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

@@ -3,6 +3,7 @@
 use clap::Subcommand;
 
 use super::agents::Which;
+use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use crate::fleet::CommandError;
 use quorate_cluster::StartError;
@@ -50,8 +51,7 @@ struct Reset {
     new_identity: bool,
     #[command(flatten)]
     which: Which,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

@@ -14,6 +14,7 @@ use serde_json::json;
 
 use super::apply::program_of;
 use super::cluster::token::parse_label;
+use super::flags::{Flag, Shared as _};
 use super::inventory::{self, Listed};
 use super::outcome::CommandResult;
 use super::request::CommandError;
@@ -55,6 +56,9 @@ pub(super) struct Args {
     /// Allow containers with systemd. The site's commands could control this machine from there
     #[arg(long, required = true)]
     allow_systemd: bool,
+    /// Let the nodes change their own addresses, routes and firewalls
+    #[arg(long)]
+    allow_net_admin: bool,
     /// A host to test, with its labels
     #[arg(long, value_name = "NAME[,KEY=VALUE...]", value_parser = parse_host)]
     #[arg(required_unless_present = "hosts")]
@@ -81,8 +85,7 @@ pub(super) struct Args {
     /// Also write the results as JUnit XML
     #[arg(long, value_name = "FILE")]
     junit: Option<String>,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -225,6 +228,7 @@ impl Args {
         let beside = Some(agent.with_file_name("quorate-book")).filter(|path| path.exists());
         let mut command = Command::new(beside.unwrap_or("quorate-book".into()));
         command.arg("site").args(self.allow_systemd.then_some("--allow-systemd"));
+        command.args(self.allow_net_admin.then_some("--allow-net-admin"));
         let why = command
             .arg("--agent")
             .arg(agent)

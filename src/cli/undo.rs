@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::json;
 
+use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::remote::{self, Hosts, plain};
 use quorate_exchange::questions::{Decision, Query, WaitingUndo};
@@ -35,8 +36,7 @@ pub(super) struct Args {
     /// Drop the listed undos, and leave the host as it is
     #[arg(long)]
     forget: bool,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     hosts: Hosts,

@@ -6,17 +6,18 @@
 //! host's state (`state/`), its graph (`site.yaml`) or newest deploy (`site/`), and command output
 //! (`out/`).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::Command;
 
 use nix::sys::signal::Signal;
+use quorate_base::duration::{self, Unit};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
 use support::etcd::etcd;
 use support::host::Trace;
-use support::{Agent, Site, StatusExt, quorate};
+use support::{Agent, PROGRAM, Said, Site, StatusExt};
 
 /// The client and peer URLs for the agent under test. They must match the URLs in the archived
 /// state directories.
@@ -324,46 +325,99 @@ fn missing(at: &str, old: &Value, new: &Value, wrong: &mut Vec<String>) {
 
 #[test]
 #[ignore = "needs xz"]
-fn released_commands_flags_and_variables_exist() {
+fn released_flags_parse_and_keep_their_meaning() {
     if !has_xz() {
         return support::skip("some tests need xz");
     }
     let stored = |archive| unpack(archive).read("out/help.txt").expect("the stored help");
     let old = [FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER, WITH_CLIENT, WITH_ARCHIVE].map(stored);
-    let mut commands: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    let mut commands: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     for section in old.iter().flat_map(|help| help.split("## quorate").skip(1)) {
         let (command, text) = section.split_once('\n').expect("a heading");
-        commands.entry(command.trim()).or_default().extend(offered(text));
+        commands.entry(command.trim()).or_default().extend(flags_in(text));
     }
     assert!(commands.len() > 40, "{}", commands.len());
-    for (command, offers) in commands {
-        let mut words: Vec<&str> = command.split_whitespace().collect();
-        words.push("--help");
-        let now = quorate(&words).exits(0).out;
-        let now = offered(&now);
-        let gone: Vec<_> = offers.difference(&now).collect();
-        assert!(gone.is_empty(), "quorate {command} lacks {gone:?}");
+
+    for (command, flags) in commands {
+        // The program reads each flag and its value before it gets to --help.
+        let mut words: Vec<String> = command.split_whitespace().map(str::to_owned).collect();
+        words.extend(flags.iter().map(|(flag, entry)| with_sample_value(flag, entry)));
+        let said = Said::run(PROGRAM.command().args(words).arg("--help")).exits(0);
+        assert_eq!(said.err, "", "quorate {command} warns");
+
+        let now = flags_in(&said.out);
+        for (flag, old) in &flags {
+            let renamed = RENAMED.iter().find(|(old, _)| old == flag).map(|(_, new)| *new);
+            let new = now.get(flag).or_else(|| now.get(renamed?));
+            let new = new.unwrap_or_else(|| panic!("quorate {command} lacks {flag}"));
+            assert_same_meaning(flag, old, new);
+        }
     }
 }
 
-/// The flags, variables and subcommands in a help text. The examples in the text are skipped.
-fn offered(help: &str) -> BTreeSet<&str> {
-    let text = help.split("Examples:").next().unwrap_or(help);
-    let mut found = BTreeSet::new();
-    let mut of_commands = false;
-    for line in text.lines() {
-        if !line.starts_with(' ') {
-            of_commands = line == "Commands:";
+/// Flags that the help now shows under another name.
+const RENAMED: [(&str, &str); 5] = [
+    ("--allow-undocmd", "--confirm"),
+    ("--days", "--ttl"),
+    ("--noop", "--dry-run"),
+    ("--plan", "--dry-run"),
+    ("--timeout", "--wait"),
+];
+
+/// Each flag of a help text, with its whole entry on one line.
+fn flags_in(help: &str) -> BTreeMap<String, String> {
+    let mut entries: Vec<Vec<&str>> = vec![Vec::new()];
+    for line in help.lines().take_while(|line| *line != "Examples:") {
+        if line.starts_with("  -") || line.starts_with("      --") {
+            entries.push(Vec::new());
         }
-        if of_commands && line.starts_with("  ") && !line.starts_with("   ") {
-            found.extend(line.split_whitespace().next());
-        }
-        let words = line.split(|c: char| !(c.is_ascii_alphanumeric() || "-_".contains(c)));
-        found.extend(words.filter(|word| {
-            word.len() > 2 && (word.starts_with("--") || word.starts_with("QUORATE_"))
-        }));
+        entries.last_mut().expect("an entry").extend(line.split_whitespace());
     }
-    found
+
+    let named = |words: &Vec<&str>| {
+        let flag = words.iter().find(|word| word.starts_with("--"))?;
+        let prints_and_exits = ["-h,", "-V,"].contains(&words[0]);
+        (!prints_and_exits).then(|| ((*flag).to_owned(), words.join(" ")))
+    };
+    entries[1..].iter().filter_map(named).collect()
+}
+
+fn between<'a>(entry: &'a str, start: &str, end: char) -> Option<&'a str> {
+    entry.split_once(start)?.1.split(end).next()
+}
+
+fn with_sample_value(flag: &str, entry: &str) -> String {
+    let value = match between(entry, &format!("{flag} <"), '>') {
+        None => return flag.to_owned(),
+        Some("TIME") => "5m",
+        Some("IP" | "ADDR" | "ADDRESS") => "127.0.0.1",
+        Some("ID") => "5151000000aa",
+        Some("KEY=VALUE" | "NAME=FILE") => "a=b",
+        Some("FORMAT") => "json",
+        Some("WHAT") => "stay",
+        Some("FILES") => "graph",
+        Some(_) => "5",
+    };
+    format!("{flag}={value}")
+}
+
+/// Compares the short form, the alias, the variable and the default time of a flag.
+fn assert_same_meaning(flag: &str, old: &str, new: &str) {
+    assert_eq!(old[..2], new[..2], "{old}");
+    // `each_spelling_of_a_dry_run_changes_nothing` covers the variable that the help hides.
+    let variable = between(old, "[env: ", ']').filter(|_| flag != "--noop");
+    for name in variable.into_iter().chain(between(old, "[alias: ", ']')) {
+        assert!(new.contains(name), "{new} lacks {name}");
+    }
+
+    let unit = match between(old, &format!("{flag} <"), '>') {
+        Some("SECONDS" | "TIME") => Unit::Second,
+        Some("MS") => Unit::Millisecond,
+        _ if flag == "--days" => Unit::Day,
+        _ => return,
+    };
+    let default = |entry| between(entry, "[default: ", ']').map(|it| duration::parse_or(it, unit));
+    assert_eq!(default(old), default(new), "{new}");
 }
 
 /// A sample program that uses quorate as a library. It was written for the API at commit 1ad41e5,

@@ -4,7 +4,7 @@
 //! The publisher compares the store with the desired exports, makes one change, and waits until the
 //! watch reports that change. This loop also repairs keys that other clients have changed.
 //!
-//! The publisher publishes nothing while another agent uses this host name. With `--noop`, it
+//! The publisher publishes nothing while another agent uses this host name. With `--dry-run`, it
 //! writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -896,7 +896,7 @@ fn name_in_use(host: &HostName, by: &Rival) -> String {
 
 fn noop_message(verb: &str, count: usize) -> Option<String> {
     (count > 0)
-        .then(|| format!("without --noop, the agent would {verb} {}", counted(count, "export")))
+        .then(|| format!("without --dry-run, the agent would {verb} {}", counted(count, "export")))
 }
 
 /// The event for a write to the record of an export. It has the name, never the content.

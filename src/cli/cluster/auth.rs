@@ -7,6 +7,7 @@ use clap::Subcommand;
 
 use super::{EXIT_CODES, issue};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
 use quorate_cluster::time;
@@ -58,7 +59,7 @@ enum Verb {
         #[command(flatten)]
         ask: Ask,
     },
-    /// Print a login that lasts, for a CI job
+    /// Create long-lived credentials for a CI job, and print them
     Issue(issue::Args),
     /// Revoke the login of a laptop or a CI job, and the logins that it has created
     #[command(after_help = format!(
@@ -77,8 +78,7 @@ enum Verb {
 
 #[derive(clap::Args)]
 struct Ask {
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     connection: Connection,

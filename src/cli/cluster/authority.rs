@@ -8,6 +8,7 @@ use super::roll::{self, Pace};
 use super::{CommandError, EXIT_CODES, ask, ask_in, unexpected};
 use crate::cli::agents::Which;
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::recipient::Recipient;
 use crate::protocol::EXIT_TIME;
@@ -47,8 +48,7 @@ enum Verb {
     Status {
         #[command(flatten)]
         connection: Connection,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
     },
     /// Replace the CA while the cluster is running
@@ -58,8 +58,7 @@ enum Verb {
         pace: Pace,
         #[command(flatten)]
         which: Which,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
     },
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use super::follow::{self, Waited};
 use super::{CommandError, EXIT_CODES, ask, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::print_early;
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::document;
@@ -47,7 +48,8 @@ Examples:
   quorate cluster remove h3 --force --dry-run
                                      only print the plan for a forced removal
 
-If a spare is available, the cluster replaces a dead voter automatically, without this command.";
+If a spare is available, the cluster replaces a dead voter automatically, without this command. \
+To retire a host for good, the usual command is `quorate host remove`.";
 
 /// The options that `size`, `leave` and `remove` share.
 #[derive(clap::Args)]
@@ -55,15 +57,14 @@ pub(super) struct Wait {
     /// Do not wait until the change is done
     #[arg(long)]
     no_wait: bool,
-    /// How long to wait for the change, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "60",
-        value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    timeout: u64,
+    /// How long to wait for the change
+    #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
+    wait: Duration,
     /// Only print the plan
-    #[arg(long)]
+    #[arg(shared = Flag::DryRun)]
     dry_run: bool,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -117,8 +118,7 @@ pub(super) struct MoveLeader {
     host: String,
     #[command(flatten)]
     connection: Connection,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -133,13 +133,12 @@ pub(super) struct MoveLeader {
 pub(super) struct Away {
     /// The host
     host: String,
-    /// Maximum downtime, for example 90s, 30m, 2h or 1d; 0 cancels the announcement
-    #[arg(value_parser = time::parse_span)]
-    duration: u64,
+    /// Maximum downtime, for example 90s, 30m, 2h or 1d, up to 7d; 0 cancels the announcement
+    #[arg(value_parser = flags::seconds(0..=time::LONGEST_ABSENCE))]
+    duration: Duration,
     #[command(flatten)]
     connection: Connection,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -223,7 +222,7 @@ pub(super) fn move_leader(args: &MoveLeader) -> CommandResult {
 
 /// `cluster away`
 pub(super) fn away(args: &Away) -> CommandResult {
-    let request = Request::Away { host: args.host.clone(), seconds: args.duration };
+    let request = Request::Away { host: args.host.clone(), seconds: args.duration.as_secs() };
     request_and_print(&args.connection, &request, args.json)
 }
 
@@ -278,7 +277,7 @@ fn wait_for<'a>(
     wait: &Wait,
     wanted: impl Fn(&Report) -> bool,
 ) -> Result<Waited<'a>, CommandError> {
-    follow::until(recipient, Duration::from_secs(wait.timeout), !wait.json, wanted)
+    follow::until(recipient, wait.wait, !wait.json, wanted)
 }
 
 fn print_done(wait: &Wait, planned: &Planned, what: &str) -> CommandResult {

@@ -1,6 +1,7 @@
 //! `quorate cluster use` chooses among the clusters that this machine remembers.
 
 use super::EXIT_CODES;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::{choose, parse_name};
 
@@ -17,8 +18,7 @@ pub(super) struct Args {
     /// The name from `quorate login`
     #[arg(value_parser = parse_name)]
     name: String,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use super::EXIT_CODES;
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
 use quorate_exchange::exchange::requests::Request;
@@ -24,8 +25,7 @@ pub(super) struct Args {
     host: String,
     #[command(flatten)]
     connection: Connection,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::{CommandError, EXIT_CODES, ask, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use quorate_cluster::leader::explanation::{self, Explanation};
 use quorate_cluster::requests::{Answer, Request};
@@ -28,8 +29,7 @@ pub(super) struct Args {
     file: Option<PathBuf>,
     #[command(flatten)]
     connection: Connection,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

@@ -2,6 +2,7 @@
 
 use super::{EXIT_CODES, ask, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use quorate_cluster::records::keys::HistoryRecord;
 use quorate_cluster::requests::{Answer, Request};
@@ -21,8 +22,7 @@ pub(super) struct Args {
     limit: usize,
     #[command(flatten)]
     connection: Connection,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

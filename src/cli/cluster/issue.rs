@@ -1,7 +1,10 @@
 //! `quorate cluster auth issue` makes a login for a CI job.
 
+use std::time::Duration;
+
 use super::{CommandError, EXIT_CODES, token};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::ask::plain;
 use crate::fleet::connection::block_on;
@@ -26,7 +29,6 @@ replaced, pass --seeds. A login also ends with the one that has issued it, and w
 
 /// How long the token lasts that this command itself uses.
 const TOKEN_SECONDS: u64 = 60;
-const DAY_SECONDS: u64 = 24 * 3600;
 
 /// Arguments of `cluster auth issue`.
 #[derive(clap::Args)]
@@ -38,12 +40,15 @@ pub(super) struct Args {
     /// The login may read and plan, but change nothing
     #[arg(long)]
     reader: bool,
-    /// How many days the login lasts
-    #[arg(long, value_name = "N", default_value_t = 365)]
+    /// How long the login is valid
+    #[arg(long, value_name = "DURATION", default_value = "365d")]
+    #[arg(value_parser = flags::seconds(flags::DAY_SECONDS..=3650 * flags::DAY_SECONDS))]
+    ttl: Duration,
+    /// The older spelling of --ttl
+    #[arg(long, hide = true, conflicts_with = "ttl")]
     #[arg(value_parser = clap::value_parser!(u64).range(1..=3650))]
-    days: u64,
-    /// Print one JSON document
-    #[arg(long)]
+    days: Option<u64>,
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     connection: Connection,
@@ -54,7 +59,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
     let (seeds, deployer) = block_on(async {
         let connected = args.connection.open().await?;
         connected.announce();
-        let lasts = Some(args.days * DAY_SECONDS);
+        let lasts = Some(args.days.map_or(args.ttl.as_secs(), |days| days * flags::DAY_SECONDS));
         let terms = LoginTerms {
             seconds: TOKEN_SECONDS,
             uses: 1,

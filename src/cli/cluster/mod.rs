@@ -28,8 +28,6 @@ mod status;
 pub(super) mod token;
 mod verify;
 
-pub(super) use self::token::parse_lifetime as parse_duration;
-
 const EXIT_CODES: &str = "\
 Exit codes:
   0  done
@@ -77,9 +75,9 @@ enum Verb {
     Status(status::Args),
     /// Show or set the desired number of voters
     Size(change::Size),
-    /// Make a running host leave the cluster
+    /// Make a running host leave until its next start; the usual command is `host remove`
     Leave(change::Leave),
-    /// Remove a dead host from the cluster
+    /// Take away a dead host's vote; the usual command is `host remove`
     Remove(change::Remove),
     /// Make another voter the leader
     MoveLeader(change::MoveLeader),
@@ -91,7 +89,7 @@ enum Verb {
     Roll(roll::Args),
     /// Save, list, verify and restore snapshots of the store
     Snapshot(snapshot::Args),
-    /// Restore a whole cluster from a snapshot, over ssh
+    /// Restore a whole cluster from a snapshot, over ssh; the usual way to restore
     Restore(restore::Args),
     /// Recover the cluster from a permanent loss of quorum
     Recover(recover::Args),
@@ -107,7 +105,7 @@ enum Verb {
     Token(token::Args),
     /// Show or replace the CA that issues the cluster's certificates
     Authority(authority::Args),
-    /// Lock out a host: revoke its certificate, remove it from the voters and ignore its exports
+    /// Lock out a lost or stolen host; for any other, the usual command is `host remove`
     Expel(expel::Args),
     /// Choose the cluster for later commands, if this machine remembers several
     Use(choose::Args),

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::{CommandError, EXIT_CODES, ask_in};
 use crate::cli::agents::Which;
+use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::block_on;
 use crate::fleet::progress::{say, warn};
@@ -37,7 +38,7 @@ etcd data is copied to archive/ in the state directory. If a lost host comes bac
 normally rejoins by itself. This does not work if you recover from a snapshot, or if this host is \
 a learner. In these cases, the output shows how to make the other hosts rejoin. If this host's \
 agent is running, the command restarts it. Before it does so for a snapshot, it rehearses the \
-restore on a copy.";
+restore on a copy. The usual command for restoring a snapshot is `quorate cluster restore`.";
 
 /// How often to check whether the agent has restarted. The command has to poll, because no event
 /// reports a restart.
@@ -85,17 +86,16 @@ struct Wanted {
 /// The options that all recoveries share.
 #[derive(clap::Args)]
 pub(super) struct Patience {
-    /// How long to wait for the agent to restart, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "60",
-        value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    timeout: u64,
+    /// How long to wait for the agent to restart
+    #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "1m")]
+    #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
+    wait: Duration,
     /// Stop the agent without first trying the snapshot on a copy
     #[arg(long)]
     no_rehearsal: bool,
     #[command(flatten)]
     which: Which,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -180,7 +180,7 @@ fn recover_through_agent(
         rehearse_in_agent(folder, file)?;
     }
     // A large restore is no late restart. It repeats the rehearsal, and also reads the old data.
-    let seconds = patience.timeout + 3 * began.elapsed().as_secs();
+    let seconds = patience.wait.as_secs() + 3 * began.elapsed().as_secs();
 
     let request = uuid::Uuid::new_v4().to_string();
     ask_in(folder, &Request::Recover { request: request.clone(), recovery })?;

@@ -2,6 +2,7 @@
 
 use super::EXIT_CODES;
 use crate::cli::agents::Which;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::state::reset;
 use quorate_cluster::runtime::state_folder::reset::Keep;
@@ -25,8 +26,7 @@ const KEEP: Keep = Keep { identity: true, others: true };
 pub(super) struct Args {
     #[command(flatten)]
     which: Which,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

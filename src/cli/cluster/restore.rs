@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde_json::json;
 
 use super::CommandError;
+use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
 use crate::fleet::EXIT_HOSTS;
@@ -55,10 +56,9 @@ pub(super) struct Args {
     #[arg(required = true, value_name = "SERVER")]
     servers: Vec<Destination>,
     /// Only check, and show the steps
-    #[arg(long)]
+    #[arg(shared = Flag::DryRun)]
     dry_run: bool,
-    /// Do not ask
-    #[arg(long, short)]
+    #[arg(shared = Flag::Yes)]
     yes: bool,
     /// Stop before the old hosts accept the restored data, so that you can deploy first
     #[arg(long)]
@@ -91,10 +91,10 @@ pub(super) struct Args {
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
     /// How long to wait for each step
-    #[arg(long, value_name = "SECONDS", default_value_t = 300)]
-    wait: u32,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(long, value_name = "DURATION", default_value = "5m")]
+    #[arg(value_parser = flags::seconds(0..))]
+    wait: Duration,
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -116,7 +116,7 @@ impl Args {
                 force: self.force,
                 no_rehearsal: self.no_rehearsal,
             },
-            wait: Duration::from_secs(self.wait.into()),
+            wait: self.wait,
         })
     }
 

@@ -6,6 +6,7 @@ use tokio::runtime::Handle;
 
 use super::{CommandError, EXIT_CODES, plain, tell_line};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::block_on;
 use crate::fleet::lock;
@@ -22,21 +23,21 @@ Examples:
 
 First, the command restarts every agent whose etcd is not working. The other agents follow one at \
 a time, and the leader's agent comes last. Before it restarts a healthy agent, the command waits \
-until all members are up and in sync. The members must stay that way for the number of seconds in \
+until all members are up and in sync. The members must stay that way for the duration of \
 --pause. The command also waits until the cluster can lose one voter and still keep its quorum. \
 Each agent restarts in place, so it keeps its process ID and its arguments.";
 
 /// The timing and safety options of a rolling restart.
 #[derive(clap::Args, Clone, Copy)]
 pub(super) struct Pace {
-    /// Before each restart, wait until all hosts have been healthy for this many seconds
-    #[arg(long, value_name = "SECONDS", default_value = "5",
-        value_parser = clap::value_parser!(u64).range(0..=3600))]
-    pause: u64,
-    /// How long to wait for each agent to restart, in seconds
-    #[arg(long, value_name = "SECONDS", default_value = "120",
-        value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    timeout: u64,
+    /// Before each restart, wait until all hosts have been healthy for this long
+    #[arg(long, value_name = "DURATION", default_value = "5s")]
+    #[arg(value_parser = flags::seconds(0..=3600))]
+    pause: Duration,
+    /// How long to wait for each agent to restart
+    #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "2m")]
+    #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
+    wait: Duration,
     /// Restart even if this interrupts writes
     #[arg(long)]
     allow_gap: bool,
@@ -45,14 +46,14 @@ pub(super) struct Pace {
 impl Pace {
     /// How long to wait for one host.
     pub(super) fn timeout(&self) -> Duration {
-        Duration::from_secs(self.timeout)
+        self.wait
     }
 
     fn restart<'a>(&self, recipient: &'a Recipient, quiet: bool) -> Restart<'a> {
         Restart {
             recipient,
             tell: if quiet { &|_| () } else { &tell_line },
-            pause: Duration::from_secs(self.pause),
+            pause: self.pause,
             timeout: self.timeout(),
             allow_gap: self.allow_gap,
         }
@@ -66,12 +67,11 @@ pub(super) struct Args {
     #[command(flatten)]
     pace: Pace,
     /// Only print the order of the restarts
-    #[arg(long)]
+    #[arg(shared = Flag::DryRun)]
     dry_run: bool,
     #[command(flatten)]
     connection: Connection,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

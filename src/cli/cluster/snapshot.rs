@@ -1,4 +1,4 @@
-//! `quorate cluster snapshot` saves, lists, verifies and restores snapshots.
+//! `quorate cluster snapshot` saves, fetches, lists, verifies and restores snapshots.
 
 use std::path::PathBuf;
 
@@ -7,7 +7,12 @@ use clap::Subcommand;
 use super::recover::{self, Patience};
 use super::{CommandError, EXIT_CODES, ask_in, unexpected, verify};
 use crate::cli::agents::Which;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
+use crate::fleet::backup;
+use crate::fleet::connection::block_on;
+use crate::fleet::progress::interruptible;
+use crate::fleet::ssh::Destination;
 use quorate_cluster::etcd::snapshot::{ASKED, Snapshot};
 use quorate_cluster::recovery::Recovery;
 use quorate_cluster::report::text::bytes;
@@ -18,6 +23,8 @@ use quorate_cluster::time;
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster snapshot save  save the whole store to a file
+  quorate cluster snapshot fetch ssh://admin@h1 backup.db
+                                 save it on a voter, and copy it here
   quorate cluster snapshot list  check and list the snapshots of this host
   quorate cluster snapshot verify FILE
                                  rehearse a restore on a copy
@@ -45,12 +52,14 @@ pub(super) struct Args {
 enum Verb {
     /// Save a snapshot
     Save(Common),
+    /// Save a snapshot on a voter, and copy it to this machine over ssh
+    Fetch(Fetch),
     /// List the snapshots of this host
     List(Common),
     /// Prove that a snapshot can be restored, by a rehearsal on a copy
     #[command(visible_alias = "rehearse")]
     Verify(verify::Args),
-    /// Create a new cluster from a snapshot (same as `recover --snapshot`)
+    /// Restore a snapshot on this host alone; the usual command is `cluster restore`
     Restore(Restore),
 }
 
@@ -58,8 +67,18 @@ enum Verb {
 struct Common {
     #[command(flatten)]
     which: Which,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
+    json: bool,
+}
+
+#[derive(clap::Args)]
+struct Fetch {
+    /// A voter, on which you can become root
+    #[arg(value_name = "ssh://[USER@]HOST")]
+    server: Destination,
+    /// The file to write. An older file stays until the new one is complete
+    file: PathBuf,
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -75,6 +94,10 @@ struct Restore {
 pub(super) fn run(args: &Args) -> CommandResult {
     match &args.verb {
         Verb::Save(args) => save(args),
+        Verb::Fetch(args) => {
+            let work = backup::fetch(&args.server, &args.file);
+            show(&block_on(interruptible("no file was written", work))?, args.json)
+        }
         Verb::List(args) => list(args),
         Verb::Verify(args) => verify::run(args),
         Verb::Restore(args) => {
@@ -89,8 +112,12 @@ fn save(args: &Common) -> CommandResult {
     let Answer::Saved(saved) = ask_in(&folder, &Request::SnapshotSave)? else {
         return Err(unexpected());
     };
-    match args.json {
-        true => Completed::json(&saved),
+    show(&saved, args.json)
+}
+
+fn show(saved: &Snapshot, json: bool) -> CommandResult {
+    match json {
+        true => Completed::json(saved),
         false => Ok(Completed::text(format!("{} ({})\n", saved.file, bytes(saved.bytes)))),
     }
 }

@@ -2,8 +2,10 @@
 
 use super::{ask_in, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request;
+use crate::colour::{Palette, Tone};
 use crate::fleet::connection::{Target, block_on};
 use quorate_cluster::report::{Report, text};
 use quorate_cluster::requests::{Answer, Request};
@@ -40,6 +42,7 @@ Keys of `cluster`:
   readable:  true if the store answers
   note:      a remark about the state of the cluster
   hosts:     one entry for each host
+  last_seen: when each offline host was last seen
 
 Keys of a host:
   host, role:    name of the host, and its role in the cluster
@@ -50,7 +53,7 @@ Keys of a host:
   agent.pid:     process ID of the agent
   member.id:     ID of the etcd member
   member.up:     true if the member answers and knows a leader
-  member.since:  when the member last went up or down
+  member.since:  when the member last went up or down; 0 if unknown
   member.leader: true if the member is the leader
   member.client: client URLs of the member
   member.peer:   peer URLs of the member
@@ -62,7 +65,7 @@ Keys of `member.health`:
   index:         index of the last entry in the Raft log
   applied:       index of the last entry that the member has applied
   lag:           how many entries the member is behind
-  db_bytes:      size of the database
+  db_bytes:      size of the database; 0 if unknown
   db_used_bytes: how much of the database is in use
 
 Later versions of quorate may add keys, but will not remove any.
@@ -79,8 +82,7 @@ Exit codes:
 pub(super) struct Args {
     #[command(flatten)]
     connection: Connection,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -98,11 +100,18 @@ pub(super) fn run(args: &Args) -> CommandResult {
             store_access::report(access).await.ok_or_else(|| request::CommandError::failed(silent))
         })?,
     };
-    let output =
-        if args.json { Completed::json(&report)? } else { Completed::text(text::render(&report)) };
+    let output = if args.json {
+        Completed::json(&report)?
+    } else {
+        Completed::text(text::render_marked(&report, &paint))
+    };
     Ok(output.failed_if(!well(&report)))
 }
 
 fn well(report: &Report) -> bool {
     report.cluster.as_ref().is_some_and(|cluster| cluster.quorum)
+}
+
+fn paint(line: &str, is_well: bool) -> String {
+    Palette::stdout().paint(if is_well { Tone::Good } else { Tone::Bad }, line)
 }

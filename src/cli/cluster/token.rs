@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use super::{CommandError, EXIT_CODES, ask_in, unexpected};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::{Connected, Target, block_on};
 use crate::fleet::voter;
@@ -51,8 +52,9 @@ pub(super) struct Args {
     /// Append the addresses of the voters, for `quorate join` and `quorate login`
     #[arg(long)]
     with_seeds: bool,
-    /// How long the token is valid, for example 10m, 1h or 2d
-    #[arg(long, value_name = "TIME", default_value = "1h", value_parser = parse_lifetime)]
+    /// How long the token is valid, for example 10m, 1h or 2d; at most 30d
+    #[arg(long, value_name = "DURATION", default_value = "1h")]
+    #[arg(value_parser = flags::seconds(1..=30 * flags::DAY_SECONDS))]
     ttl: Duration,
     /// How many hosts can use the token
     #[arg(long, value_name = "N", default_value_t = 1,
@@ -73,8 +75,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
     #[arg(conflicts_with_all = ["deployer", "reader"])]
     label: Vec<(String, String)>,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 
@@ -206,38 +207,4 @@ fn parse_shared_address(text: &str) -> Result<String, String> {
         return Ok(text.to_owned());
     }
     Url::parse("--shared", text, 1).map(|url| url.host).map_err(|why| why.to_string())
-}
-
-/// Parses a token lifetime such as `90s`. The limit is 30 days, which is enough for any host to
-/// join.
-pub(in crate::cli) fn parse_lifetime(text: &str) -> Result<Duration, String> {
-    let bad = || "expected a number with a unit (s, m, h or d), such as 90s or 1h".to_owned();
-    let (number, unit) = text.split_at_checked(text.len().saturating_sub(1)).ok_or_else(bad)?;
-    let unit = match unit {
-        "s" => 1,
-        "m" => 60,
-        "h" => 3600,
-        "d" => 24 * 3600,
-        _ => return Err(bad()),
-    };
-    let seconds = number.parse::<u64>().ok().and_then(|n| n.checked_mul(unit)).ok_or_else(bad)?;
-    match seconds {
-        1..=2_592_000 => Ok(Duration::from_secs(seconds)),
-        _ => Err("must be between 1s and 30d".into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn token_lifetime_needs_a_unit_and_has_a_limit() {
-        for (text, want) in [("90s", 90), ("10m", 600), ("1h", 3600), ("2d", 172_800)] {
-            assert_eq!(parse_lifetime(text), Ok(Duration::from_secs(want)), "{text}");
-        }
-        for bad in ["", "h", "1", "1w", "0s", "31d", "-1h", "é", "99999999999999999999d"] {
-            assert!(parse_lifetime(bad).is_err(), "{bad}");
-        }
-    }
 }

@@ -6,6 +6,7 @@ use serde_json::json;
 
 use super::{CommandError, recover};
 use crate::cli::agents::Which;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::block_on;
 use crate::fleet::progress::{interruptible, line, say, warn};
@@ -51,8 +52,7 @@ pub(super) struct Args {
     etcd_quota: Option<u64>,
     #[command(flatten)]
     which: Which,
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
 }
 

@@ -8,6 +8,7 @@ use super::agents::Which;
 use super::listing::{now_ms, span};
 use super::request::{CommandError, EXIT_CODES, ask, document, table};
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use quorate_base::ident::counted;
 use quorate_exchange::exchange::records::record::{sealed_to, shown};
@@ -51,7 +52,7 @@ enum Verb {
         #[arg(long)]
         kind: Option<String>,
         /// Print the current exports and their fields as one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -66,8 +67,7 @@ enum Verb {
         /// Show only the exports of HOST
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,
@@ -80,8 +80,7 @@ enum Verb {
     Diff {
         /// Graph file
         file: PathBuf,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         which: Which,
@@ -101,10 +100,9 @@ enum Verb {
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
         /// Only show what would be removed
-        #[arg(long)]
+        #[arg(shared = Flag::DryRun)]
         dry_run: bool,
-        /// Print one JSON document
-        #[arg(long)]
+        #[arg(shared = Flag::Json)]
         json: bool,
         #[command(flatten)]
         connection: Connection,

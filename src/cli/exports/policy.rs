@@ -8,6 +8,7 @@ use clap::Subcommand;
 use super::counted;
 use crate::cli::check;
 use crate::cli::connection::Connection;
+use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::request::{CommandError, EXIT_CODES, document, read as read_site, request_change};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
@@ -78,8 +79,7 @@ enum Verb {
 
 #[derive(clap::Args)]
 struct Ask {
-    /// Print one JSON document
-    #[arg(long)]
+    #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]
     connection: Connection,

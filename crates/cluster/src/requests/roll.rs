@@ -49,7 +49,7 @@ pub fn may_begin(report: &Report, allow_gap: bool) -> Result<(), String> {
 }
 
 /// Selects the next step of a rolling restart. The parameter `calm` is true if the cluster has
-/// stayed healthy for `--pause` seconds.
+/// stayed healthy for the time in `--pause`.
 pub fn next(
     report: &Report,
     before: &BTreeMap<String, u64>,
@@ -80,7 +80,7 @@ pub fn next(
     match well(report, allow_gap) {
         Err(why) => NextRestart::Wait(why),
         Ok(()) if !calm => NextRestart::Wait(
-            "the cluster is healthy; waiting until it has stayed healthy for --pause seconds"
+            "the cluster is healthy; waiting until it has stayed healthy for --pause"
                 .into(),
         ),
         Ok(()) => NextRestart::Restart(first.host.clone()),
@@ -266,7 +266,7 @@ mod tests {
         assert_eq!(
             waits,
             NextRestart::Wait(
-                "the cluster is healthy; waiting until it has stayed healthy for --pause seconds"
+                "the cluster is healthy; waiting until it has stayed healthy for --pause"
                     .into()
             )
         );
