@@ -1,8 +1,10 @@
 //! Tests `validate` and `gone: remove` on one real agent.
 
+mod archives;
 mod gone;
 mod held;
 mod last;
+mod swap;
 mod tasks;
 mod validate;
 

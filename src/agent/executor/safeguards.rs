@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use quorate_resources::graph::{Graph, Origin, Vertex};
-use quorate_resources::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET};
+use quorate_resources::kind::ledger::{Deploy, Ledger, Newcomer, Replacement, SECRET, Swap};
 use quorate_resources::kind::validate::Sets;
 use quorate_resources::kind::{Recorder, Resource, VALIDATE};
 use quorate_resources::undo::{History, Owners, Replacements};
@@ -46,14 +46,12 @@ impl Safeguards {
 
     pub(super) fn recorder(&self, vertex: &Arc<Vertex>) -> Option<Arc<Recorder>> {
         self.records(vertex).then(|| {
-            let owners = self.owners.clone();
-            let vertex = vertex.clone();
             Arc::new(Recorder {
                 ledger: self.ledger.clone(),
                 deploy: self.deploy.clone(),
                 fields: vertex.fields.clone(),
                 made: Default::default(),
-                owner: Box::new(move |part| owners.of(&vertex, part)),
+                owner: self.owners.clone().describer(vertex.clone()),
             })
         })
     }
@@ -66,8 +64,16 @@ impl Safeguards {
     ) -> Option<Arc<dyn Resource>> {
         let validated = self.validated(vertex, resource);
         let Some(takeover) = self.replacements.get(&vertex.id) else { return validated };
+        let mut resource = validated.unwrap_or_else(|| resource.clone());
+        if let Some(predecessors) = takeover.predecessors.clone() {
+            resource = Arc::new(Swap { resource, predecessors });
+        }
+        if takeover.obstacles.is_empty() {
+            return Some(resource);
+        }
+
         Some(Arc::new(Replacement {
-            resource: validated.unwrap_or_else(|| resource.clone()),
+            resource,
             newcomer: Newcomer {
                 id: vertex.id.clone(),
                 fields: vertex.fields.clone(),

@@ -17,7 +17,7 @@ use super::account::access::Loss;
 use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
 use super::confine::ConfinedPath;
 use super::directory::{LINKS_MAX, OpenDirectory, led_to, link_at, missing};
-use super::ledger::{Effect, Job, Notes, Part, Verb, digest};
+use super::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
 use super::{Context, Outcome, Preview, Validation, Watch, line_end, lines};
 use quorate_base::disk::CHANGES;
 
@@ -115,6 +115,13 @@ pub(super) fn part(
     }
 
     let at = ConfinedPath { path: &target, within: cx.within.as_deref() };
+    let swapped = RefCell::new(None::<Swapped>);
+    let plan = |old: &[u8]| match &cx.replaces {
+        Some(edits) => {
+            Ok(swapped.borrow_mut().insert(edits.plan(path, old, &plan)?).change_of(old))
+        }
+        None => plan(old),
+    };
     let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
         let can_exist =
             || old.is_some() || (new.is_some() && path.parent().is_some_and(Path::exists));
@@ -130,7 +137,12 @@ pub(super) fn part(
             if new.is_some_and(|new| new.ends_with(b"\n")) && !line_end::missing(bytes).is_empty() {
                 notes.first("line", &Part::LineBreak, lines::of(bytes).last().map(digest));
             }
-            note(&mut notes, bytes, new);
+            match &*swapped.borrow() {
+                Some(Swapped { cleared, edit }) => {
+                    note(&mut notes, cleared, edit.as_ref().map(|edit| &*edit.content));
+                }
+                None => note(&mut notes, bytes, new),
+            }
             notes.save()?;
         }
         if cx.apply && new.is_some() {
@@ -173,7 +185,7 @@ pub(super) fn watches(path: &Path) -> Vec<Watch> {
 /// Undoes a part of the entry's file. `plan` gives the new content, or the effect without a change.
 pub(super) fn undo(
     job: &Job,
-    plan: impl Fn(&[u8]) -> Result<(Vec<u8>, Verb), Effect>,
+    plan: impl Fn(&[u8]) -> Result<Reverted, String>,
 ) -> Result<Effect, String> {
     let path = Path::new(&job.entry.claim.object);
     let target = behind_link(path).unwrap_or_else(|_| path.to_owned());
@@ -184,7 +196,7 @@ pub(super) fn undo(
     }
     let effect = RefCell::new(Effect::Nothing);
     let plan = |old: &[u8]| {
-        let mut planned = plan(old);
+        let mut planned = plan(old)?;
         if let Ok((new, _)) = &planned
             && job.locks_out(Loss::Content(path, new))?
         {

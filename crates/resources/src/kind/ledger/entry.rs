@@ -7,6 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use super::SharedOwner;
 use crate::kind::ARCHIVE;
 use crate::kind::file::snapshot::{DIRECTORY, LINK, MISSING};
 use quorate_base::collections::CollectMap as _;
@@ -51,6 +52,11 @@ impl Part {
 
     pub(crate) fn is_in_content(&self) -> bool {
         matches!(self, Part::LineBreak | Part::Section(_) | Part::Line(_) | Part::Setting(_))
+    }
+
+    /// Whether the part is a line or a setting itself, and not something around it.
+    pub(crate) fn is_edit(&self) -> bool {
+        matches!(self, Part::Line(_) | Part::Setting(_))
     }
 
     pub(crate) fn is_attribute(&self) -> bool {
@@ -114,10 +120,42 @@ pub struct Entry {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub inherited: bool,
     #[serde(flatten)]
-    pub owner: Owner,
+    pub owner: SharedOwner,
 }
 
 impl Entry {
+    /// A managed entry that has no number and no deploy yet.
+    pub fn new(kind: &str, claim: Claim, before: Json, owner: SharedOwner) -> Entry {
+        Entry {
+            n: 0,
+            kind: kind.to_owned(),
+            claim,
+            before,
+            written: Vec::new(),
+            deploy: None,
+            fate: Fate::Managed,
+            released: false,
+            directory: false,
+            doubt: None,
+            declared_by: None,
+            inherited: false,
+            owner,
+        }
+    }
+
+    pub fn is_due(&self) -> bool {
+        matches!(self.fate, Fate::Due(_))
+    }
+
+    pub fn is_done(&self) -> bool {
+        matches!(self.fate, Fate::Done { .. })
+    }
+
+    /// Whether the undo is held, or has not succeeded yet.
+    pub fn is_waiting(&self) -> bool {
+        matches!(self.fate, Fate::Held(_) | Fate::Due(_))
+    }
+
     pub(crate) fn before<T: DeserializeOwned>(&self) -> Result<T, String> {
         T::deserialize(&self.before).map_err(|_| {
             "its entry in the ledger is damaged; drop it with `quorate undo --forget`".to_owned()
@@ -132,6 +170,11 @@ impl Entry {
     /// Whether the entry says that the agent has created its object.
     pub(crate) fn is_creation(&self) -> bool {
         self.claim.aspect == Part::Existence && self.before == false
+    }
+
+    /// The directory with a final slash, if the entry stands for all files of an archive in it.
+    pub(crate) fn unpacked_into(&self) -> Option<&str> {
+        self.claim.object.strip_suffix('*').filter(|_| self.kind == ARCHIVE)
     }
 
     /// Whether the resource exists to manage such objects. A line creates a file only on its way.
@@ -275,10 +318,6 @@ pub struct Owner {
 }
 
 impl Owner {
-    pub fn id(&self) -> ResourceId {
-        Owner::parse(&self.resource)
-    }
-
     /// Reads `KIND[NAME]`.
     pub fn parse(resource: &str) -> ResourceId {
         let parts = resource.strip_suffix(']').and_then(|text| text.split_once('['));
@@ -288,10 +327,6 @@ impl Owner {
 
     pub fn undocmd(&self) -> Option<&str> {
         self.fields.get("undocmd")?.as_str()
-    }
-
-    pub(crate) fn fields(&self) -> Fields {
-        fields_of(&self.fields)
     }
 }
 

@@ -3,27 +3,28 @@
 //!
 //! Lines are appended. The file is written anew when entries end, so that no old value lingers.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use serde::{Deserialize, Serialize};
-use serde_json::Value as Json;
 use thiserror::Error;
 
+use super::format::{Line, LineReader, lines_of, push_line};
 use super::replacement::Asides;
 use super::{Basis, Claim, Entry, Fate, Report};
 use crate::kind::atomic_write::reason;
 use quorate_base::disk::RECORDS;
 use quorate_base::state_file::{Log, is_torn};
 
-const VERSION: u32 = 1;
 const FOLDER: &str = "undo";
 const FILE: &str = "ledger.jsonl";
 const CONTENT: &str = "content";
+/// How many entries a step settles under one lock. The agent's loop and other runs wait that long.
+const BATCH_ENTRIES: usize = 512;
 
 /// The entries by their numbers.
 pub type Entries = BTreeMap<u64, Entry>;
@@ -34,6 +35,19 @@ pub struct Revision {
     pub changed: Vec<Entry>,
     pub ended: Vec<u64>,
     pub basis: Option<Basis>,
+}
+
+/// The ledger at one moment.
+#[derive(Clone, Copy)]
+pub struct View<'a> {
+    pub entries: &'a Entries,
+    pub basis: Option<&'a Basis>,
+    /// Grows whenever an entry changes.
+    pub generation: u64,
+    /// How often the objects of each resource have come back, because a new one has failed.
+    pub returns: &'a BTreeMap<String, u32>,
+    /// The handle that new steps get. The ledger is locked for as long as the view exists.
+    pub for_steps: &'a Arc<Ledger>,
 }
 
 #[derive(Debug, Error)]
@@ -61,8 +75,9 @@ pub struct Ledger {
 #[derive(Default)]
 struct Book {
     entries: Entries,
-    /// The number of the open entry of each part.
-    open: HashMap<Claim, u64>,
+    /// The numbers of the open entries, each after the hash of its claim.
+    open: BTreeSet<(u64, u64)>,
+    generation: u64,
     newest: u64,
     basis: Option<Basis>,
     log: Log,
@@ -70,60 +85,59 @@ struct Book {
     done_before: BTreeSet<u64>,
 }
 
-#[derive(Serialize)]
-struct Line<T> {
-    v: u32,
-    #[serde(flatten)]
-    body: T,
-}
-
-fn push_line(bytes: &mut Vec<u8>, body: impl Serialize) {
-    serde_json::to_writer(&mut *bytes, &Line { v: VERSION, body }).expect("all keys are text");
-    bytes.push(b'\n');
-}
-
-fn lines_of<'a>(basis: Option<&Basis>, entries: impl IntoIterator<Item = &'a Entry>) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(1024);
-    entries.into_iter().for_each(|entry| push_line(&mut bytes, entry));
-    basis.into_iter().for_each(|basis| push_line(&mut bytes, basis));
-    bytes
+fn hash_of(claim: &Claim) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    claim.hash(&mut hasher);
+    hasher.finish()
 }
 
 impl Book {
     /// Returns `None` if the text is damaged. Its first line was synced, so that cannot be torn.
     fn parse(bytes: &[u8]) -> Option<Book> {
         let mut book = Book::default();
+        let mut reader = LineReader::default();
         for (number, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
             if is_torn(line) {
                 (number > 0).then_some(())?;
                 continue;
             }
-            let json = serde_json::from_slice(line).ok().filter(|it: &Json| it["v"] == VERSION)?;
-            match json.get("site") {
-                Some(_) => book.basis = Some(Basis::deserialize(json).ok()?),
-                None => book.put(Entry::deserialize(json).ok()?),
+            match reader.read(line)? {
+                Line::Basis(basis) => book.basis = Some(basis),
+                Line::Entry(entry) => book.put(entry),
             }
         }
-        let done = book.entries.values().filter(|entry| matches!(entry.fate, Fate::Done { .. }));
+        let done = book.entries.values().filter(|entry| entry.is_done());
         book.done_before = done.map(|entry| entry.n).collect();
         Some(book)
     }
 
+    fn open(&self, claim: &Claim) -> Option<&Entry> {
+        let hash = hash_of(claim);
+        let numbers = self.open.range((hash, 0)..=(hash, u64::MAX)).rev();
+        numbers.map(|(_, n)| &self.entries[n]).find(|entry| entry.claim == *claim)
+    }
+
     fn put(&mut self, entry: Entry) {
-        self.take(entry.n);
+        self.generation += 1;
         self.newest = self.newest.max(entry.n);
-        if entry.is_open() {
-            self.open.insert(entry.claim.clone(), entry.n);
+        let old = self.entries.get(&entry.n).filter(|old| old.is_open()).map(|old| &old.claim);
+        let new = entry.is_open().then_some(&entry.claim);
+        if old != new {
+            if let Some(old) = old {
+                self.open.remove(&(hash_of(old), entry.n));
+            }
+            self.open.extend(new.map(|new| (hash_of(new), entry.n)));
         }
         self.entries.insert(entry.n, entry);
     }
 
-    fn take(&mut self, n: u64) {
-        if let Some(old) = self.entries.remove(&n)
-            && self.open.get(&old.claim) == Some(&n)
-        {
-            self.open.remove(&old.claim);
+    fn take(&mut self, n: u64) -> Option<Entry> {
+        let old = self.entries.remove(&n)?;
+        self.generation += 1;
+        if old.is_open() {
+            self.open.remove(&(hash_of(&old.claim), n));
         }
+        Some(old)
     }
 
     /// Brings the file up to date. `lines` has the changes since the last call.
@@ -208,31 +222,55 @@ impl Ledger {
         self.lock().basis.clone()
     }
 
-    /// Whether an earlier agent has undone entry `n`.
-    pub(super) fn was_done_before(&self, n: u64) -> bool {
-        self.lock().done_before.contains(&n)
+    /// Whether the undo of one of these entries has changed something since the agent started.
+    pub(super) fn has_changed_any(&self, numbers: &[u64]) -> bool {
+        let book = self.lock();
+        let mut entries = numbers.iter().filter_map(|n| book.entries.get(n));
+        entries
+            .any(|it| it.fate == Fate::Done { changed: true } && !book.done_before.contains(&it.n))
     }
 
     /// The open entry of a part.
     pub(super) fn open(&self, claim: &Claim) -> Option<Entry> {
-        let book = self.lock();
-        book.entries.get(book.open.get(claim)?).cloned()
+        self.lock().open(claim).cloned()
     }
 
     /// Applies the changes that `decide` makes of the entries. They hold in memory even if the file
     /// cannot be written. A ledger that has never had an entry gets no file.
     pub fn revise(&self, decide: impl FnOnce(&Entries) -> Revision) -> Result<(), Unwritable> {
-        let mut book = self.lock();
-        let Revision { changed, ended, basis } = decide(&book.entries);
+        let book = self.lock();
+        let revision = decide(&book.entries);
+        self.save(book, revision)
+    }
+
+    /// Like [`Ledger::revise`], but `decide` sees more, and may leave the file alone.
+    pub fn decide(
+        self: &Arc<Self>,
+        decide: impl FnOnce(View<'_>) -> Option<Revision>,
+    ) -> Option<Result<(), Unwritable>> {
+        let book = self.lock();
+        let revision = decide(View {
+            entries: &book.entries,
+            basis: book.basis.as_ref(),
+            generation: book.generation,
+            returns: &self.asides.returns(),
+            for_steps: self,
+        })?;
+        Some(self.save(book, revision))
+    }
+
+    fn save(&self, mut book: MutexGuard<'_, Book>, revision: Revision) -> Result<(), Unwritable> {
+        let Revision { changed, mut ended, basis } = revision;
         let basis = basis.filter(|basis| book.basis.as_ref() != Some(basis));
         let lines = lines_of(basis.as_ref(), &changed);
         let needs_sync = !changed.is_empty();
         book.basis = basis.or(book.basis.take());
         changed.into_iter().for_each(|entry| book.put(entry));
-        for n in &ended {
-            book.take(*n);
+        if !ended.is_empty() {
             book.log = Log::default();
         }
+        // What the agent has created has no original to delete.
+        ended.retain(|n| book.take(*n).is_some_and(|entry| !entry.is_creation()));
         if book.newest == 0 {
             book.log = Log::default();
             return Ok(());
@@ -252,7 +290,7 @@ impl Ledger {
         let mut lines = Vec::with_capacity(1024);
         let mut replaced = Vec::new();
         for new in entries {
-            let old = book.open.get(&new.claim).and_then(|n| book.entries.get(n)).cloned();
+            let old = book.open(&new.claim).cloned();
             let entry = match &old {
                 // Another resource has seen the part first.
                 Some(_) if new.written.is_empty() => continue,
@@ -273,16 +311,23 @@ impl Ledger {
     }
 
     /// Notes what a step has done. If the write fails, the next revision repeats it.
+    ///
+    /// An entry stays if a resource has claimed it again meanwhile. That resource needs it for the
+    /// change that it makes next.
     pub(super) fn settle(&self, fates: Vec<(u64, Fate)>, reports: Vec<Report>) {
-        let mut book = self.lock();
-        let with_fate = |(n, fate)| Some(Entry { fate, ..book.entries.get(&n)?.clone() });
-        let entries: Vec<Entry> = fates.into_iter().filter_map(with_fate).collect();
-        let lines = lines_of(None, &entries);
-        for entry in entries {
-            book.done_before.remove(&entry.n);
-            book.put(entry);
+        for batch in fates.chunks(BATCH_ENTRIES) {
+            let mut book = self.lock();
+            let mut lines = Vec::new();
+            for &(n, fate) in batch {
+                if let Some(old) = book.entries.get(&n).filter(|old| old.fate != Fate::Managed) {
+                    let entry = Entry { fate, ..old.clone() };
+                    push_line(&mut lines, &entry);
+                    book.done_before.remove(&n);
+                    book.put(entry);
+                }
+            }
+            drop(book.write(&self.folder, &lines));
         }
-        drop(book.write(&self.folder, &lines));
         self.reports.lock().unwrap_or_else(PoisonError::into_inner).extend(reports);
     }
 

@@ -4,15 +4,20 @@
 //! The `file` keeps these entries. When no resource claims a part any more, a `step` hands the
 //! entry back to its kind's [`Undo`]. The module `crate::undo` decides when that happens,
 //! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
-//! the way of a new resource goes and returns in a `replacement`.
+//! the way of a new resource goes and returns in a `replacement`. An old line or setting gives
+//! way to a new one in a single write, the `swap`.
 
+mod effects;
 mod entry;
 mod file;
+mod format;
 mod needs;
 mod profile;
 mod recorder;
 mod replacement;
+mod shared_owner;
 mod step;
+mod swap;
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -22,15 +27,18 @@ use sha2::{Digest, Sha256};
 
 pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
-pub use self::file::{Entries, Ledger, Revision};
+pub use self::file::{Entries, Ledger, Revision, View};
 pub(crate) use self::needs::Needs;
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
-pub use self::recorder::Recorder;
+pub use self::recorder::{Describer, Recorder};
 pub(super) use self::recorder::{Notes, record, record_lasting};
 pub use self::replacement::Replacement;
 pub(crate) use self::replacement::{Hindrance, Obstacles};
+pub use self::shared_owner::SharedOwner;
 pub(crate) use self::step::{Refusal, Step};
 pub use self::step::{Report, SECRET, UNDO, Verdict};
+pub(super) use self::swap::Swapped;
+pub use self::swap::{OldEdits, Predecessors, Swap};
 use super::account::access::{self, Loss};
 use super::{Context, Kind, Outcome, Replaced, str_field};
 use quorate_base::ident::ResourceId;
@@ -92,7 +100,25 @@ pub trait Undo: Debug + Sync {
 
     /// Undoes one entry, unless this is a dry run.
     async fn undo(&self, job: &Job) -> Result<Effect, String>;
+
+    /// [`Undo::undo`] as a function that blocks. A step then undoes many entries on one thread.
+    fn blocking(&self) -> Option<BlockingUndo> {
+        None
+    }
+
+    /// The undo of a line or a setting in memory, if the resources of this kind can [`Swap`].
+    fn in_text(&self) -> Option<TextUndo> {
+        None
+    }
 }
+
+pub(super) type BlockingUndo = fn(&Job) -> Result<Effect, String>;
+
+/// The content of a file without an edit, or the effect of an undo that changes nothing.
+pub(super) type Reverted = Result<(Vec<u8>, Verb), Effect>;
+
+/// Fails if the entry is damaged.
+pub(super) type TextUndo = fn(&Entry, &[u8]) -> Result<Reverted, String>;
 
 /// A resource that may need the place of an old object.
 #[derive(Clone)]
@@ -123,6 +149,8 @@ pub enum Effect {
     /// The part is as it was before.
     Nothing,
     Undone(Verb),
+    /// Some paths of the part stay. Each text names one, and gives the reason.
+    Partly(Verb, Vec<String>),
     /// The part stays, for this reason.
     Kept(String),
     /// The undo could lock the administrators out, so it needs a confirmation.
@@ -186,10 +214,7 @@ impl Job {
     }
 
     /// Does blocking work on another thread.
-    pub(super) async fn blocking(
-        &self,
-        work: fn(&Job) -> Result<Effect, String>,
-    ) -> Result<Effect, String> {
+    pub(super) async fn blocking(&self, work: BlockingUndo) -> Result<Effect, String> {
         let job = self.clone();
         super::atomic_write::blocking(move || work(&job)).await
     }

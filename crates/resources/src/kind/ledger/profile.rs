@@ -1,5 +1,6 @@
 //! What a kind says about an undo, so that the plan can order it without knowing the kind.
 
+use std::collections::HashSet;
 use std::path::PathBuf;
 
 /// What an undo waits for, unless a rollback or an operator has asked for it.
@@ -39,8 +40,10 @@ pub enum Room {
     PortsUnasked,
     /// A place among the installed packages. Only the package manager knows the conflicts.
     Packages,
+    /// A place among the sources of packages. Two versions of one source cannot exist together.
+    Sources,
     Device(String),
-    /// The paths below this one.
+    /// The paths below this one. An old object also takes up the rooms of the directories above.
     Below(PathBuf),
     /// An argument of a command, which may name a table, a container or a path.
     Word(String),
@@ -70,12 +73,27 @@ impl Profile {
         Profile { concerns_access: true, ..Profile::waiting_for(Patience::Successor) }
     }
 
-    /// Adds the profile of another entry of the same resource.
-    pub(crate) fn add(&mut self, other: Profile) {
-        self.stage = self.stage.max(other.stage);
-        self.patience = self.patience.into_iter().chain(other.patience).min();
-        self.occupies.extend(other.occupies);
-        self.reads.extend(other.reads);
-        self.concerns_access |= other.concerns_access;
+    /// The profile of all entries of one resource. It has each room once.
+    pub(crate) fn of_all(profiles: impl Iterator<Item = Profile>) -> Profile {
+        let mut all = Profile::default();
+        let mut rooms = HashSet::new();
+        for mut one in profiles {
+            all.stage = all.stage.max(one.stage);
+            all.patience = all.patience.into_iter().chain(one.patience).min();
+            all.reads.extend(one.reads);
+            all.concerns_access |= one.concerns_access;
+
+            while let Some(room) = one.occupies.pop() {
+                if rooms.contains(&room) {
+                    continue;
+                }
+                if let Room::Below(path) = &room {
+                    one.occupies.extend(path.parent().map(|it| Room::Below(it.to_owned())));
+                }
+                all.occupies.push(room.clone());
+                rooms.insert(room);
+            }
+        }
+        all
     }
 }

@@ -8,10 +8,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use serde::Serialize;
 use serde_json::Value as Json;
 
-use super::{Claim, Deploy, Entry, Fate, Ledger, Owner, Part, Revision};
+use super::{Claim, Deploy, Entry, Ledger, Part, Revision, SharedOwner};
 use crate::kind::Context;
 use crate::kind::atomic_write::{await_changes, blocking};
 use quorate_base::spec::Fields;
+
+/// Describes a resource for the entry of one of its parts.
+pub type Describer = Box<dyn Fn(&Part) -> SharedOwner + Send + Sync>;
 
 /// The way of one run to the ledger. Only a resource that may have to be undone gets one.
 pub struct Recorder {
@@ -20,7 +23,7 @@ pub struct Recorder {
     /// The fields of the resource, as declared.
     pub fields: Fields,
     /// Describes the resource for a new entry.
-    pub owner: Box<dyn Fn(&Part) -> Owner + Send + Sync>,
+    pub owner: Describer,
     /// The entries that this run has made.
     pub made: Mutex<Vec<u64>>,
 }
@@ -88,20 +91,10 @@ impl Notes<'_> {
         if self.find(part).is_some() {
             return false;
         }
+        let claim = Claim::new(self.object, part.clone());
         let entry = Entry {
-            n: 0,
-            kind: kind.to_owned(),
-            claim: Claim::new(self.object, part.clone()),
-            before: serde_json::json!(before),
-            written: Vec::new(),
             deploy: self.recorder.deploy.clone(),
-            fate: Fate::Managed,
-            released: false,
-            directory: false,
-            doubt: None,
-            declared_by: None,
-            inherited: false,
-            owner: (self.recorder.owner)(part),
+            ..Entry::new(kind, claim, serde_json::json!(before), (self.recorder.owner)(part))
         };
         self.entries.push((entry, true));
         true

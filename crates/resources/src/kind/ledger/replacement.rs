@@ -1,7 +1,8 @@
 //! Runs a resource that may need the place of old objects. If it fails, they come back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
@@ -25,6 +26,8 @@ pub(crate) enum Hindrance {
     Certain,
     /// Their kind says whether they are in the way.
     Possible,
+    /// Like `Possible`, but one that has gone for another resource does not come back for this one.
+    Pairwise,
     /// They have gone for a resource that waits for this one.
     Indirect,
 }
@@ -51,6 +54,8 @@ pub struct Asides {
     /// No replacement runs while an old object goes or comes back.
     turn: RwLock<()>,
     paths: Mutex<BTreeMap<PathBuf, Aside>>,
+    /// The size of the content in `paths`.
+    bytes: AtomicUsize,
     /// How often the objects of each resource have come back.
     returns: Mutex<BTreeMap<String, u32>>,
 }
@@ -74,7 +79,9 @@ impl Asides {
 
     /// Forgets all, because no undo is left.
     pub fn clear(&self) {
-        locked(&self.paths).clear();
+        let mut paths = locked(&self.paths);
+        paths.clear();
+        self.bytes.store(0, Ordering::Relaxed);
         locked(&self.returns).clear();
     }
 
@@ -87,16 +94,25 @@ impl Asides {
             aside.entries.push(n);
             return;
         }
-        let held: usize = paths.values().map(|aside| aside.content.len()).sum();
-        if held + content.len() <= ASIDE_BYTES_MAX {
+        if self.bytes.load(Ordering::Relaxed) + content.len() <= ASIDE_BYTES_MAX {
+            self.bytes.fetch_add(content.len(), Ordering::Relaxed);
             let aside = Aside { before, content, left: after.token(), entries: vec![n] };
-            paths.insert(path.to_owned(), aside);
+            if let Some(old) = paths.insert(path.to_owned(), aside) {
+                self.bytes.fetch_sub(old.content.len(), Ordering::Relaxed);
+            }
         }
+    }
+
+    fn take(&self, path: &Path) -> Option<Aside> {
+        let mut paths = locked(&self.paths);
+        let aside = paths.remove(path)?;
+        self.bytes.fetch_sub(aside.content.len(), Ordering::Relaxed);
+        Some(aside)
     }
 
     /// Puts a path back unless others have changed it, and returns the entries of its undos.
     async fn put_back(&self, path: &Path) -> Result<Vec<u64>, String> {
-        let Some(aside) = locked(&self.paths).remove(path) else { return Ok(Vec::new()) };
+        let Some(aside) = self.take(path) else { return Ok(Vec::new()) };
         let path = path.to_owned();
         blocking(move || {
             let restore = || -> std::io::Result<Vec<u64>> {
@@ -137,12 +153,11 @@ impl Replacement {
         let mut found = Vec::new();
         for Obstacles { hindrance, steps } in &self.obstacles {
             for step in steps.iter() {
-                for entry in step.current().into_iter().filter(|it| matches!(it.fate, Fate::Due(_)))
-                {
+                for entry in step.due() {
                     let job = Job { entry, cx: cx.clone(), needs: step.needs.clone() };
                     let is_in_the_way = match (hindrance, super::of(&job.entry.kind)) {
                         (Hindrance::Certain, _) => true,
-                        (Hindrance::Possible, Some(undo)) => {
+                        (Hindrance::Possible | Hindrance::Pairwise, Some(undo)) => {
                             undo.is_in_the_way(&job, &self.newcomer, has_failed).await
                         }
                         _ => false,
@@ -181,7 +196,7 @@ impl Replacement {
             ledger: any.ledger.clone(),
         };
         let as_rollback = |entry| Entry { fate: Fate::Due(Reason::Rollback), ..entry };
-        let entries = step.current().into_iter().map(as_rollback).collect();
+        let entries = Box::new(step.current().into_iter().map(as_rollback));
         if step.undo_all(entries, cx).await.error.is_none() {
             recorder.retract();
         }
@@ -200,7 +215,7 @@ impl Replacement {
         let due = done.iter().map(|it| Entry { fate: Fate::Due(Reason::Gone), ..it.clone() });
         ledger.revise(|_| Revision { changed: due.collect(), ..Revision::default() })?;
 
-        let mut back = Vec::new();
+        let mut back = BTreeSet::new();
         for entry in done.iter().cloned() {
             if let Some(path) = entry.claim.path() {
                 back.extend(ledger.asides.put_back(path).await?);
@@ -208,32 +223,37 @@ impl Replacement {
             }
             let Some(kind) = crate::kind::find(&entry.kind) else { continue };
             let Some(fields) = kind.undo.and_then(|undo| undo.redo(&entry)) else { continue };
-            back.push(entry.n);
+            back.insert(entry.n);
             let cx = Context { refresh: false, recorder: None, ..cx.clone() };
             let job = Job { entry, cx, needs: step.needs.clone() };
             job.run_with(kind, fields, PUT_BACK).await?;
         }
 
         for entry in done.extract_if(.., |entry| back.contains(&entry.n)) {
-            *locked(&ledger.asides.returns).entry(entry.owner.resource).or_default() += 1;
+            *locked(&ledger.asides.returns).entry(entry.owner.resource.clone()).or_default() += 1;
         }
         ledger.revise(|_| Revision { changed: done, ..Revision::default() })?;
         Ok(!back.is_empty())
     }
 
-    /// Goes back to the old objects, and adds the result to the error.
-    async fn give_up(&self, mut why: String, cx: &Context) -> String {
-        let has_gone = |step: &&Arc<Step>| {
-            step.current().iter().any(|entry| matches!(entry.fate, Fate::Done { .. }))
-        };
-        let Some(any) = self.steps().find(has_gone) else { return why };
+    /// Goes back to the old objects, and adds the result to the error. This run has `removed` some.
+    async fn give_up(&self, mut why: String, removed: &[&Step], cx: &Context) -> String {
+        let is_removed = |step: &Step| removed.iter().any(|it| it.resource == step.resource);
+        let mut gone = Vec::new();
+        for Obstacles { hindrance, steps } in &self.obstacles {
+            let own = steps.iter().filter(|it| *hindrance != Hindrance::Pairwise || is_removed(it));
+            gone.extend(own.filter(|step| step.has_entry(Entry::is_done)));
+        }
+        let Some(any) = gone.first() else { return why };
+
+        // Each further attempt would interrupt the old object again.
+        cx.in_graph.forbid_retry();
         // A timeout of the new resource must not keep the old one away.
         let cx = &Context { cancel: Default::default(), ..cx.clone() };
         self.take_back(any, cx).await;
 
         let mut back = Vec::new();
-        let steps: Vec<_> = self.steps().collect();
-        for step in steps.into_iter().rev() {
+        for step in gone.into_iter().rev() {
             match Replacement::bring_back(step, cx).await {
                 Ok(true) => back.push(&step.resource),
                 Ok(false) => {}
@@ -267,7 +287,9 @@ impl Resource for Replacement {
 
     /// Each attempt causes events, and interrupts the old object. So no event repeats a failure.
     fn observe(&self) -> Option<u64> {
-        Some(0)
+        let is_pairwise = self.obstacles.iter().all(|it| it.hindrance == Hindrance::Pairwise);
+        // A new source is tried before the old one goes, so its failure causes no event.
+        if is_pairwise { self.resource.observe() } else { Some(0) }
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
@@ -275,7 +297,6 @@ impl Resource for Replacement {
             return run_apart(self.resource.clone(), cx.clone()).await;
         };
         let turn = &any.ledger.asides.turn;
-        cx.in_graph.forbid_retry();
 
         let shared = turn.read().await;
         let old = self.in_the_way(false, cx).await;
@@ -293,13 +314,13 @@ impl Resource for Replacement {
         }
 
         let _alone = turn.write().await;
-        let old = self.in_the_way(true, cx).await;
-        if !old.is_empty() && !cx.cancel.is_cancelled() {
-            result = self.run_without(&old, cx).await;
+        let more = self.in_the_way(true, cx).await;
+        if !more.is_empty() && !cx.cancel.is_cancelled() {
+            result = self.run_without(&more, cx).await;
         }
         match result {
             Ok(outcome) => Ok(outcome),
-            Err(why) => Err(self.give_up(why, cx).await),
+            Err(why) => Err(self.give_up(why, &[old, more].concat(), cx).await),
         }
     }
 }

@@ -1,12 +1,15 @@
 //! The resource `undo[KIND[NAME]]`: undoes the due entries of one resource, once.
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
 
-use super::{Effect, Entry, Fate, Hold, Job, Ledger, Needs, Part, Reason, Verb, replacement};
+use super::effects::Effects;
+use super::{
+    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, Part, Reason, replacement,
+};
 use crate::kind::account::access::ONE_AT_A_TIME;
 use crate::kind::atomic_write::{await_changes, blocking};
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
@@ -38,7 +41,7 @@ pub struct Step {
     pub(crate) ledger: Arc<Ledger>,
     pub resource: String,
     /// The numbers of its entries, in the order of their undos.
-    pub(crate) entries: Vec<u64>,
+    pub(crate) entries: Arc<[u64]>,
     pub(crate) needs: Arc<Needs>,
     /// Whether its paths make room for a resource, and so must be able to come back.
     pub(crate) may_return: bool,
@@ -53,25 +56,11 @@ impl std::fmt::Debug for Step {
     }
 }
 
-/// The effects of the entries of one step.
-#[derive(Default)]
-pub(super) struct Effects {
-    fates: Vec<(u64, Fate)>,
-    verbs: Vec<Verb>,
-    kept: Vec<String>,
-    is_held: bool,
-    /// The paths that may have changed.
-    paths: Vec<PathBuf>,
-    /// Whether an object without a path may have changed, such as a package.
-    has_run_tools: bool,
-    pub(super) error: Option<String>,
-}
+/// The parts of a file that stay if another part does. The old mode could open that one to others.
+const FOLLOW_CONTENT: [Part; 4] = [Part::Existence, Part::Owner, Part::Group, Part::Mode];
 
-/// Whether an entry stays if a part of its file does. The old mode could open that part to others.
-fn follows_content(entry: &Entry) -> bool {
-    let part = &entry.claim.aspect;
-    entry.claim.path().is_some() && (part.is_attribute() || *part == Part::Existence)
-}
+/// The entries that a step has yet to undo.
+pub(super) type Queue = Box<dyn Iterator<Item = Entry> + Send>;
 
 impl Step {
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
@@ -94,99 +83,154 @@ impl Step {
         Ok(effect)
     }
 
+    /// The undo of an entry as a function that blocks, unless [`Step::undo`] has more to do.
+    fn blocking_undo(&self, entry: &Entry) -> Option<BlockingUndo> {
+        let undo = super::of(&entry.kind)?;
+        undo.blocking().filter(|_| !self.may_return && !undo.profile(entry).concerns_access)
+    }
+
     /// Undoes the entries, and waits for the disk, because their fates are recorded next.
-    pub(super) async fn undo_all(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
-        let all = self.undo_each(entries, cx).await;
-        if !cx.apply || (all.paths.is_empty() && !all.has_run_tools) {
-            return all;
-        }
-        all.paths.iter().for_each(|path| CHANGES.places().add_entry(path));
-        let has_run_tools = all.has_run_tools;
-        let synced = blocking(move || {
-            if has_run_tools {
-                disk::sync_after_command();
-            }
-            await_changes()
-        });
-        match synced.await {
-            Ok(()) => all,
-            Err(why) => Effects { error: Some(why), ..Effects::default() },
-        }
+    pub(super) async fn undo_all(&self, entries: Queue, cx: &Context) -> Effects {
+        let all = self.undo_each(entries, cx).await.unwrap_or_else(Effects::failed);
+        if cx.apply { synced(all).await } else { all }
     }
 
-    async fn undo_each(&self, entries: Vec<Entry>, cx: &Context) -> Effects {
+    async fn undo_each(&self, mut entries: Queue, cx: &Context) -> Result<Effects, String> {
         let mut all = Effects::default();
-        let kept = || self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let cx = Context { refresh: false, recorder: None, ..cx.clone() };
-        for entry in entries {
+        let mut next = entries.next();
+        while let Some(entry) = next.take().filter(|_| all.error.is_none()) {
             let job = Job { entry, cx: cx.clone(), needs: self.needs.clone() };
-            let claim = &job.entry.claim;
-            let stays = follows_content(&job.entry) && kept().contains(&claim.object);
-            let effect = if all.is_held {
-                Ok(Effect::Held)
-            } else if stays {
-                Ok(Effect::Nothing)
-            } else {
-                self.undo(&job).await
-            };
-            // What is undone already may be the work of a killed agent.
-            if matches!(effect, Ok(Effect::Nothing | Effect::Undone(_))) {
-                match claim.path() {
-                    Some(path) => all.paths.push(path.to_owned()),
-                    None => all.has_run_tools = true,
-                }
+            if self.blocking_undo(&job.entry).is_some() {
+                let step = self.clone();
+                (next, entries, all) = blocking(move || {
+                    Ok((step.undo_series(job, &mut entries, &mut all), entries, all))
+                })
+                .await?;
+                continue;
             }
-            let fate = match effect {
-                Err(why) => return Effects { error: Some(why), ..all },
-                Ok(Effect::Nothing) => Fate::Done { changed: false },
-                Ok(Effect::Undone(verb)) => {
-                    all.verbs.extend(Some(verb).filter(|verb| !all.verbs.contains(verb)));
-                    Fate::Done { changed: true }
-                }
-                Ok(Effect::Kept(why)) => {
-                    kept().insert(claim.object.clone());
-                    all.fates.extend(self.staying_with(&job.entry));
-                    let is_named =
-                        claim.path().is_none_or(|it| it == Path::new(job.entry.owner.id().name()));
-                    all.kept.push(if is_named { why } else { format!("{}: {why}", claim.object) });
-                    Fate::Done { changed: false }
-                }
-                Ok(Effect::Held) => {
-                    all.is_held = true;
-                    Fate::Held(Hold::Lockout)
-                }
+
+            let effect = match self.foregone_effect(&job.entry, &all) {
+                Some(effect) => Ok(effect),
+                None => self.undo(&job).await,
             };
-            all.fates.push((job.entry.n, fate));
+            self.note(&job.entry, effect, &mut all);
+            next = entries.next();
         }
-        all
+        Ok(all)
     }
 
-    /// Ends the entries of other steps that stay because this one is kept. Those steps may only run
-    /// in a later graph, or after a restart.
-    fn staying_with(&self, kept: &Entry) -> Vec<(u64, Fate)> {
-        let stays = |entry: &&Entry| {
-            entry.claim.object == kept.claim.object
-                && follows_content(entry)
-                && matches!(entry.fate, Fate::Due(_))
-                && !self.entries.contains(&entry.n)
-        };
-        let ended = |entry: &Entry| (entry.n, Fate::Done { changed: false });
-        self.ledger.with(|all| all.values().filter(stays).map(ended).collect())
+    /// Undoes entries on this thread, and returns the first one that needs more. This blocks.
+    fn undo_series(&self, mut job: Job, rest: &mut Queue, all: &mut Effects) -> Option<Entry> {
+        while let Some(undo) = self.blocking_undo(&job.entry).filter(|_| all.error.is_none()) {
+            let effect = match self.foregone_effect(&job.entry, all) {
+                Some(effect) => Ok(effect),
+                None if job.cx.cancel.is_cancelled() => Err("the undo was interrupted".to_owned()),
+                None => undo(&job),
+            };
+            self.note(&job.entry, effect, all);
+            job.entry = rest.next()?;
+        }
+        Some(job.entry)
+    }
+
+    fn kept(&self) -> MutexGuard<'_, BTreeSet<String>> {
+        self.kept.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The effect of an entry, if the earlier ones have decided it.
+    fn foregone_effect(&self, entry: &Entry, earlier: &Effects) -> Option<Effect> {
+        if earlier.is_held {
+            return Some(Effect::Held);
+        }
+        let Claim { object, aspect } = &entry.claim;
+        (FOLLOW_CONTENT.contains(aspect) && self.kept().contains(object)).then_some(Effect::Nothing)
+    }
+
+    pub(super) fn note(&self, entry: &Entry, effect: Result<Effect, String>, all: &mut Effects) {
+        if matches!(effect, Ok(Effect::Kept(_))) && entry.claim.path().is_some() {
+            self.kept().insert(entry.claim.object.clone());
+            // The steps of the other parts may only run in a later graph, or after a restart.
+            for claim in Claim::all(&entry.claim.object, FOLLOW_CONTENT) {
+                if let Some(other) = self.ledger.open(&claim).filter(Entry::is_due)
+                    && other.owner.resource != self.resource
+                {
+                    all.fates.push((other.n, Fate::Done { changed: false }));
+                }
+            }
+        }
+        match effect {
+            Ok(effect) => all.add(entry, effect),
+            Err(why) => all.error = Some(why),
+        }
     }
 
     /// Says what the undo of these entries would do, such as `delete` or `keep: not empty`.
     pub async fn preview(&self, entries: Vec<Entry>, cx: &Context) -> String {
-        let all = self.undo_all(entries, &Context { apply: false, ..cx.clone() }).await;
-        let mut words: Vec<String> = all.verbs.iter().map(|[plan, _]| (*plan).to_owned()).collect();
-        words.extend(all.kept.iter().map(|why| format!("keep: {why}")));
-        words.extend(all.is_held.then(|| format!("hold: {}", Hold::Lockout)));
-        words.extend(all.error.map(|why| format!("fail: {why}")));
-        if words.is_empty() { "nothing to undo".to_owned() } else { words.join(", ") }
+        let cx = Context { apply: false, ..cx.clone() };
+        self.undo_all(Box::new(entries.into_iter()), &cx).await.plan()
+    }
+
+    /// Reads each entry only when its turn comes, because a new graph may claim it again.
+    pub(super) fn due(&self) -> Queue {
+        let Step { ledger, entries, .. } = self.clone();
+        Box::new((0..entries.len()).filter_map(move |at| {
+            ledger.with(|all| all.get(&entries[at]).filter(|entry| entry.is_due()).cloned())
+        }))
+    }
+
+    pub(super) fn has_entry(&self, is_wanted: fn(&Entry) -> bool) -> bool {
+        self.ledger.with(|all| self.entries.iter().filter_map(|n| all.get(n)).any(is_wanted))
+    }
+
+    /// Saves the refreshes that the step owes. The run may be that of a successor.
+    pub(super) async fn prepare_change(&self, cx: &Context) -> Result<(), String> {
+        let id = ResourceId::new(UNDO, self.resource.as_str());
+        let in_graph = InGraph { id, ..cx.in_graph.clone() };
+        Context { in_graph, ..cx.clone() }.prepare_change().await
+    }
+
+    /// Writes the results to the ledger, as soon as they are sure to stay.
+    pub(super) async fn settle(
+        &self,
+        fates: Vec<(u64, Fate)>,
+        verdicts: Vec<(Verdict, String)>,
+        cx: &Context,
+    ) -> Result<(), String> {
+        let report = |(verdict, text)| Report { resource: self.resource.clone(), verdict, text };
+        let reports = verdicts.into_iter().map(report).collect();
+        let ledger = self.ledger.clone();
+        let validation = cx.validation.clone();
+        blocking(move || {
+            match validation {
+                Some(validation) => validation.on_accept(move || ledger.settle(fates, reports)),
+                None => ledger.settle(fates, reports),
+            }
+            Ok(())
+        })
+        .await
     }
 
     pub(super) fn current(&self) -> Vec<Entry> {
         self.ledger.with(|all| self.entries.iter().filter_map(|n| all.get(n)).cloned().collect())
     }
+}
+
+/// Waits until the changes are on the disk.
+pub(super) async fn synced(mut all: Effects) -> Effects {
+    if all.paths.is_empty() && !all.has_run_tools {
+        return all;
+    }
+    let sync = blocking(move || {
+        for path in all.paths.drain(..) {
+            CHANGES.places().add_entry(&path);
+        }
+        if all.has_run_tools {
+            disk::sync_after_command();
+        }
+        await_changes().map(|()| all)
+    });
+    sync.await.unwrap_or_else(Effects::failed)
 }
 
 #[async_trait]
@@ -206,41 +250,25 @@ impl Resource for Step {
         if !cx.apply {
             return Ok(Outcome::WouldChange("reverted".to_owned()));
         }
-        let mut entries = self.current();
         // A replacement or a failed run has not refreshed the services. The refreshes of an
         // earlier agent are owed already, or have begun.
-        let had_changed = entries.iter().any(|entry| {
-            entry.fate == Fate::Done { changed: true } && !self.ledger.was_done_before(entry.n)
-        });
-        entries.retain(|entry| matches!(entry.fate, Fate::Due(_)));
-        let is_gone = entries.iter().any(|entry| entry.fate != Fate::Due(Reason::Rollback));
-        if !entries.is_empty() {
-            // The run may be that of a replacement.
-            let id = ResourceId::new(UNDO, self.resource.as_str());
-            let in_graph = InGraph { id, ..cx.in_graph.clone() };
-            Context { in_graph, ..cx.clone() }.prepare_change().await?;
+        let had_changed = self.ledger.has_changed_any(&self.entries);
+        let is_gone = self.has_entry(|it| it.is_due() && it.fate != Fate::Due(Reason::Rollback));
+        if self.has_entry(Entry::is_due) {
+            self.prepare_change(cx).await?;
         }
-        let all = self.undo_all(entries, cx).await;
-        let done = all.verbs.iter().map(|[_, done]| *done).collect::<Vec<_>>().join(", ");
-        let report = |verdict, text| Report { resource: self.resource.clone(), verdict, text };
-        let mut reports =
-            Vec::from_iter((!done.is_empty()).then(|| report(Verdict::Undone, done.clone())));
-        reports.extend(all.kept.into_iter().map(|why| report(Verdict::Kept, why)));
-        reports.extend(all.is_held.then(|| report(Verdict::Held, Hold::Lockout.to_string())));
-        if reports.is_empty() && is_gone && !had_changed && all.error.is_none() {
-            reports.push(report(Verdict::Kept, "it is as it was before".to_owned()));
+
+        let all = self.undo_all(self.due(), cx).await;
+        let done = all.done().or_else(|| had_changed.then(|| "reverted".to_owned()));
+        let mut verdicts = all.verdicts();
+        if verdicts.is_empty() && is_gone && !had_changed && all.error.is_none() {
+            verdicts.push((Verdict::Kept, "it is as it was before".to_owned()));
         }
-        let ledger = self.ledger.clone();
-        let settle = move || ledger.settle(all.fates, reports);
-        match &cx.validation {
-            Some(validation) => validation.on_accept(settle),
-            None => settle(),
-        }
+        self.settle(all.fates, verdicts, cx).await?;
+
         match all.error {
             Some(why) => Err(why),
-            None if !done.is_empty() => Ok(Outcome::Changed(done)),
-            None if had_changed => Ok(Outcome::Changed("reverted".to_owned())),
-            None => Ok(Outcome::Unchanged),
+            None => Ok(done.map_or(Outcome::Unchanged, Outcome::Changed)),
         }
     }
 }

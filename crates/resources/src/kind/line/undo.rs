@@ -8,8 +8,8 @@ use super::plan::{Search, Wanted};
 use super::spans::{self, Original};
 use crate::kind::fields::Reader;
 use crate::kind::ledger::{
-    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, Verb, digest,
-    profile_of_edit,
+    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Reverted, TextUndo, Undo,
+    digest, profile_of_edit,
 };
 use crate::kind::lines::{self, Removed};
 use crate::kind::setting::split_mark;
@@ -111,19 +111,23 @@ impl Undo for Lines {
         let is_break = job.entry.claim.aspect == Part::LineBreak;
         job.blocking(if is_break { undo_line_break } else { undo_line }).await
     }
+
+    fn in_text(&self) -> Option<TextUndo> {
+        Some(revert)
+    }
 }
 
 fn undo_line(job: &Job) -> Result<Effect, String> {
-    let before: Before = job.entry.before()?;
-    edit::undo(job, |old| {
-        let (mark, body) = split_mark(old);
-        let (new, verb) = undone(body, &before, &job.entry)?;
-        Ok(([mark, &new].concat(), verb))
-    })
+    edit::undo(job, |old| revert(&job.entry, old))
+}
+
+fn revert(entry: &Entry, text: &[u8]) -> Result<Reverted, String> {
+    let (mark, body) = split_mark(text);
+    Ok(undone(body, &entry.before()?, entry).map(|(new, verb)| ([mark, &new].concat(), verb)))
 }
 
 /// The content without the edit, or the effect of an undo that changes nothing.
-fn undone(old: &[u8], before: &Before, entry: &Entry) -> Result<(Vec<u8>, Verb), Effect> {
+fn undone(old: &[u8], before: &Before, entry: &Entry) -> Reverted {
     let mut lines = lines::of(old);
     let is_ours = |line: &&[u8]| entry.written.contains(&digest(line_end::without(line)));
     let is_similar = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
@@ -147,11 +151,7 @@ fn undone(old: &[u8], before: &Before, entry: &Entry) -> Result<(Vec<u8>, Verb),
     }
 }
 
-fn with_originals(
-    old: &[u8],
-    originals: &[Original],
-    written: &[String],
-) -> Result<(Vec<u8>, Verb), Effect> {
+fn with_originals(old: &[u8], originals: &[Original], written: &[String]) -> Reverted {
     let was_added = originals.iter().all(|original| original.text.0.is_empty());
     if let Some(new) = written.iter().rev().find_map(|token| spans::put_back(old, originals, token))
     {
@@ -172,7 +172,7 @@ fn undo_line_break(job: &Job) -> Result<Effect, String> {
     edit::undo(job, |old| {
         let open = line_end::without(old);
         let is_same = lines::of(open).last().is_some_and(|last| job.entry.before == digest(last));
-        (is_same && open != old).then(|| (open.to_vec(), REMOVE)).ok_or(Effect::Nothing)
+        Ok((is_same && open != old).then(|| (open.to_vec(), REMOVE)).ok_or(Effect::Nothing))
     })
 }
 

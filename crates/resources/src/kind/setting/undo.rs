@@ -9,8 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::{Address, Setting, ini, json, read, splice, split_mark, toml};
 use crate::kind::fields::Reader;
 use crate::kind::ledger::{
-    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Undo, Verb, digest,
-    profile_of_edit,
+    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Reverted, TextUndo,
+    Undo, digest, profile_of_edit,
 };
 use crate::kind::lines::{self, Removed};
 use crate::kind::{VALIDATE, edit, line_end};
@@ -19,8 +19,6 @@ use quorate_base::spec::Fields;
 
 const KIND: &str = "setting";
 const GAP: &str = "gap";
-
-type Plan = Result<(Vec<u8>, Verb), Effect>;
 
 /// The old state of a setting.
 #[derive(Serialize, Deserialize)]
@@ -124,7 +122,7 @@ impl Setting {
         notes.writes(&part, Some(&token(old, from)), &token(new, to));
     }
 
-    fn put_back(&self, text: &[u8], before: &Before, written: &[String]) -> Plan {
+    fn put_back(&self, text: &[u8], before: &Before, written: &[String]) -> Reverted {
         if let Err(why) = self.with(text, None).or_else(|_| self.with(text, Some(b"0"))) {
             return Err(Effect::Kept(why));
         }
@@ -188,7 +186,7 @@ fn object_in<'t>(text: &'t [u8], path: &[String]) -> Option<&'t str> {
     Some(&text[json::value_range(text, objects, key)?])
 }
 
-fn remove_section(file: &Path, text: &[u8], section: &Section, has_gap: bool) -> Plan {
+fn remove_section(file: &Path, text: &[u8], section: &Section, has_gap: bool) -> Reverted {
     let not_empty = || Effect::kept("its section is not empty");
     match section {
         Section::Object(path) => match (object_in(text, path), path.split_last()) {
@@ -248,16 +246,24 @@ impl Undo for Settings {
             if matches!(job.entry.claim.aspect, Part::Section(_)) {
                 let section = job.entry.before()?;
                 // In a dry run, the section still has its settings.
-                let plan =
-                    |text: &[u8]| remove_section(path, text, &section, job.entry.written == [GAP]);
+                let plan = |text: &[u8]| {
+                    Ok(remove_section(path, text, &section, job.entry.written == [GAP]))
+                };
                 return if job.cx.apply { edit::undo(job, plan) } else { Ok(Effect::Nothing) };
             }
-            let before: Before = job.entry.before()?;
-            let dialect =
-                ini::DIALECTS.iter().find(|it| before.dialect.as_deref() == Some(it.name));
-            let setting = Setting::at(path, before.address.clone(), dialect);
-            edit::undo(job, |text| setting.put_back(text, &before, &job.entry.written))
+            edit::undo(job, |text| revert(&job.entry, text))
         })
         .await
     }
+
+    fn in_text(&self) -> Option<TextUndo> {
+        Some(revert)
+    }
+}
+
+fn revert(entry: &Entry, text: &[u8]) -> Result<Reverted, String> {
+    let before: Before = entry.before()?;
+    let dialect = ini::DIALECTS.iter().find(|it| before.dialect.as_deref() == Some(it.name));
+    let setting = Setting::at(Path::new(&entry.claim.object), before.address.clone(), dialect);
+    Ok(setting.put_back(text, &before, &entry.written))
 }

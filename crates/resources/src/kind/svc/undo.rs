@@ -46,7 +46,7 @@ impl Svc {
         let (runs, is_enabled, file) = look(&self.tracker.name).await?.unwrap_or_default();
         // A new package enables its unit, and leaves the start to this resource.
         let has_new_package = || {
-            let before = (recorder.owner)(&Part::Existence).after;
+            let before = (recorder.owner)(&Part::Existence).after.clone();
             let mut before = before.iter().map(|resource| Owner::parse(resource));
             before.any(|id| {
                 id.kind() == pkg::KIND.name && recorder.has_created(&pkg::object(id.name()))

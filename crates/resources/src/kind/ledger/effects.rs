@@ -1,0 +1,119 @@
+//! Sums up what the undos of one step have done, for the ledger, the events and a dry run.
+
+use std::path::{Path, PathBuf};
+
+use super::{Effect, Entry, Fate, Hold, Verb, Verdict};
+use quorate_base::ident::counted;
+
+/// How many kept parts a step names. Those of an archive could displace all other events.
+const NAMED_MAX: usize = 100;
+
+#[derive(Default)]
+pub(super) struct Effects {
+    pub(super) fates: Vec<(u64, Fate)>,
+    verbs: Vec<Verb>,
+    kept: Vec<String>,
+    pub(super) is_held: bool,
+    /// The paths that may have changed.
+    pub(super) paths: Vec<PathBuf>,
+    /// Whether an object without a path may have changed, such as a package.
+    pub(super) has_run_tools: bool,
+    pub(super) error: Option<String>,
+}
+
+impl Effects {
+    pub(super) fn failed(why: String) -> Effects {
+        Effects { error: Some(why), ..Effects::default() }
+    }
+
+    pub(super) fn add(&mut self, entry: &Entry, effect: Effect) {
+        let claim = &entry.claim;
+        // What is undone already may be the work of a killed agent.
+        if matches!(effect, Effect::Nothing | Effect::Undone(_)) {
+            match claim.path() {
+                Some(path) => self.paths.push(path.to_owned()),
+                None => self.has_run_tools = true,
+            }
+        }
+
+        let fate = match effect {
+            Effect::Nothing => Fate::Done { changed: false },
+            Effect::Undone(verb) => {
+                if !self.verbs.contains(&verb) {
+                    self.verbs.push(verb);
+                }
+                Fate::Done { changed: true }
+            }
+            Effect::Partly(verb, kept) => {
+                self.kept.extend(kept);
+                return self.add(entry, Effect::Undone(verb));
+            }
+            Effect::Kept(why) => {
+                let is_named =
+                    claim.path().is_none_or(|it| it == Path::new(entry.owner.id().name()));
+                self.kept.push(if is_named { why } else { format!("{}: {why}", claim.object) });
+                Fate::Done { changed: false }
+            }
+            Effect::Held => {
+                self.is_held = true;
+                Fate::Held(Hold::Lockout)
+            }
+        };
+        self.fates.push((entry.n, fate));
+    }
+
+    fn reasons_to_keep(&self) -> impl Iterator<Item = String> {
+        let unnamed = self.kept.len().saturating_sub(NAMED_MAX);
+        let rest = (unnamed > 0).then(|| counted(unnamed, "more path"));
+        self.kept.iter().take(NAMED_MAX).cloned().chain(rest)
+    }
+
+    /// The changes in words, such as `deleted`.
+    pub(super) fn done(&self) -> Option<String> {
+        let words = Vec::from_iter(self.verbs.iter().map(|[_, done]| *done));
+        (!words.is_empty()).then(|| words.join(", "))
+    }
+
+    pub(super) fn verdicts(&self) -> Vec<(Verdict, String)> {
+        let mut all = Vec::from_iter(self.done().map(|done| (Verdict::Undone, done)));
+        all.extend(self.reasons_to_keep().map(|why| (Verdict::Kept, why)));
+        all.extend(self.is_held.then(|| (Verdict::Held, Hold::Lockout.to_string())));
+        all
+    }
+
+    /// The result of a dry run in words, such as `delete` or `keep: not empty`.
+    pub(super) fn plan(&self) -> String {
+        let mut words = Vec::from_iter(self.verbs.iter().map(|[plan, _]| (*plan).to_owned()));
+        words.extend(self.reasons_to_keep().map(|why| format!("keep: {why}")));
+        words.extend(self.is_held.then(|| format!("hold: {}", Hold::Lockout)));
+        words.extend(self.error.iter().map(|why| format!("fail: {why}")));
+        if words.is_empty() { "nothing to undo".to_owned() } else { words.join(", ") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kind::ledger::{Claim, Owner, Part};
+
+    fn entry() -> Entry {
+        Entry::new("file", Claim::new("/f", Part::Existence), false.into(), Owner::default().into())
+    }
+
+    #[test]
+    fn undo_that_would_lock_out_is_held_and_reported() {
+        let mut all = Effects::default();
+        all.add(&entry(), Effect::Held);
+        assert_eq!(all.fates, [(0, Fate::Held(Hold::Lockout))]);
+        assert_eq!(all.verdicts(), [(Verdict::Held, Hold::Lockout.to_string())]);
+    }
+
+    #[test]
+    fn many_kept_paths_are_counted() {
+        let mut all = Effects::default();
+        for _ in 0..NAMED_MAX + 2 {
+            all.add(&entry(), Effect::changed_by_others());
+        }
+        assert_eq!(all.verdicts()[NAMED_MAX..], [(Verdict::Kept, "2 more paths".to_owned())]);
+    }
+}

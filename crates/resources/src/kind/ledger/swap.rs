@@ -1,0 +1,243 @@
+//! Replaces old lines or settings by a new one in a single write.
+//!
+//! `validate` may reject a file with both values, and also a file with neither. So the run of the
+//! new edit undoes the old ones in memory, and plans its own change on the result. The command
+//! judges only the final content, and a rejection leaves the file and the ledger as they were.
+
+use std::cmp::Reverse;
+use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use async_trait::async_trait;
+
+use super::effects::Effects;
+use super::step::synced;
+use super::{Effect, Entry, Job, Reverted, Step};
+use crate::kind::account::access::{Loss, ONE_AT_A_TIME};
+use crate::kind::edit::{Edit, Plan};
+use crate::kind::validate::run_apart;
+use crate::kind::{Context, Hints, Outcome, Resource, Watch};
+use quorate_base::collections::OrderBy as _;
+
+/// How many possible predecessors an edit tries one by one. Each attempt runs `validate`.
+const SINGLE_ATTEMPTS_MAX: usize = 8;
+
+/// The undos of the old edits whose place a new one may take.
+#[derive(Clone, Default)]
+pub struct Predecessors {
+    /// The earlier declaration of the same resource.
+    pub certain: Option<Arc<Step>>,
+    /// The edits whose names have left the site. The new one may be any of them under a new name.
+    pub possible: Arc<[Arc<Step>]>,
+    /// Whether no other edit of the file has a new name.
+    pub is_sole_heir: bool,
+}
+
+struct OldEdit {
+    step: Arc<Step>,
+    job: Job,
+    is_certain: bool,
+}
+
+/// What one attempt of a [`Swap`] takes out of the file.
+pub struct OldEdits {
+    /// The newest first.
+    all: Arc<[OldEdit]>,
+    /// The positions of the possible predecessors that this attempt treats as certain.
+    chosen: Vec<usize>,
+    /// The effects of the last plan, by position.
+    effects: Mutex<Vec<(usize, Effect)>>,
+}
+
+/// The plan for one write.
+pub(in crate::kind) struct Swapped {
+    /// The content without the old edits. The ledger has this as what the new edit has found.
+    pub(in crate::kind) cleared: Vec<u8>,
+    /// The new edit, planned on `cleared`.
+    pub(in crate::kind) edit: Option<Edit>,
+}
+
+impl Swapped {
+    fn content(&self) -> &[u8] {
+        self.edit.as_ref().map_or(&self.cleared, |edit| &edit.content)
+    }
+
+    /// The whole change of a file that has this content.
+    pub(in crate::kind) fn change_of(&self, present: &[u8]) -> Option<Edit> {
+        let step = self.edit.as_ref().map_or("old value put back", |edit| edit.step);
+        (self.content() != present).then(|| Edit { content: self.content().to_vec(), step })
+    }
+}
+
+/// `None` for a damaged entry, whose own step reports that.
+fn reverted(entry: &Entry, text: &[u8]) -> Option<Reverted> {
+    super::of(&entry.kind)?.in_text()?(entry, text).ok()
+}
+
+/// Whether the new edit would overwrite the old one, or would turn out differently without it.
+fn overlaps(entry: &Entry, text: &[u8], plan: &dyn Fn(&[u8]) -> Plan) -> bool {
+    let undo = |text: &[u8]| Some(reverted(entry, text)?.ok()?.0);
+    let edit = |text: Vec<u8>| plan(&text).ok().flatten().map_or(text, |edit| edit.content);
+    undo(&edit(text.to_vec())) != undo(text).map(edit)
+}
+
+impl OldEdits {
+    fn effects(&self) -> MutexGuard<'_, Vec<(usize, Effect)>> {
+        self.effects.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Plans the undos and then the new edit, for a file with the content `present`. This blocks.
+    pub(in crate::kind) fn plan(
+        &self,
+        path: &Path,
+        present: &[u8],
+        plan: &dyn Fn(&[u8]) -> Plan,
+    ) -> Result<Swapped, String> {
+        let mut effects = self.effects();
+        effects.clear();
+        let mut cleared = present.to_vec();
+        for (at, OldEdit { job, is_certain, .. }) in self.all.iter().enumerate() {
+            if !is_certain && !self.chosen.contains(&at) && !overlaps(&job.entry, &cleared, plan) {
+                continue;
+            }
+            match reverted(&job.entry, &cleared) {
+                Some(Ok((content, verb))) => {
+                    cleared = content;
+                    effects.push((at, Effect::Undone(verb)));
+                }
+                Some(Err(effect)) => effects.push((at, effect)),
+                None => {}
+            }
+        }
+        let swapped = Swapped { edit: plan(&cleared)?, cleared };
+
+        let mut locks_out = false;
+        for (at, effect) in effects.iter_mut().filter(|it| matches!(it.1, Effect::Undone(_))) {
+            locks_out |= self.all[*at].job.locks_out(Loss::Content(path, swapped.content()))?;
+            if swapped.content() == present {
+                *effect = Effect::Nothing;
+            }
+        }
+        if locks_out {
+            // The old edits stay for their own steps, which hold them.
+            effects.clear();
+            return Ok(Swapped { edit: plan(present)?, cleared: present.to_vec() });
+        }
+        Ok(swapped)
+    }
+
+    /// Notes the undos in the ledger, now that the file is written.
+    async fn settle(&self, cx: &Context) -> Result<(), String> {
+        let effects = std::mem::take(&mut *self.effects());
+        for (at, effect) in effects {
+            let OldEdit { step, job, .. } = &self.all[at];
+            let mut all = Effects::default();
+            step.note(&job.entry, Ok(effect), &mut all);
+            let all = synced(all).await;
+            let verdicts = all.verdicts();
+            all.error.map_or(Ok(()), Err)?;
+            step.settle(all.fates, verdicts, cx).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Which of the possible predecessors each attempt takes out. They may belong to another heir, and
+/// must stay if that one is rejected. So only a sole heir starts with all of them.
+fn attempts(possible: Vec<usize>, is_sole_heir: bool) -> Vec<Vec<usize>> {
+    let mut all = vec![Vec::new()];
+    all.extend(possible.iter().take(SINGLE_ATTEMPTS_MAX).map(|at| vec![*at]));
+    if possible.len() > 1 {
+        all.push(possible);
+    }
+    if is_sole_heir {
+        all.rotate_right(1);
+    }
+    all
+}
+
+/// A line or a setting with the old edits that it replaces.
+pub struct Swap {
+    pub resource: Arc<dyn Resource>,
+    pub predecessors: Predecessors,
+}
+
+impl std::fmt::Debug for Swap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Swap")
+    }
+}
+
+impl Swap {
+    fn old_edits(&self, cx: &Context) -> Arc<[OldEdit]> {
+        let Predecessors { certain, possible, .. } = &self.predecessors;
+        let mut all = Vec::new();
+        for (at, step) in certain.iter().chain(possible.iter()).enumerate() {
+            for entry in step.due() {
+                if entry.claim.aspect.is_edit() && entry.claim.path() == self.resource.adds_to() {
+                    let job = Job { entry, cx: cx.clone(), needs: step.needs.clone() };
+                    all.push(OldEdit {
+                        step: step.clone(),
+                        job,
+                        is_certain: at == 0 && certain.is_some(),
+                    });
+                }
+            }
+        }
+        all.order_by_key(|old| Reverse(old.job.entry.n));
+        all.into()
+    }
+}
+
+#[async_trait]
+impl Resource for Swap {
+    fn watches(&self) -> Vec<Watch> {
+        self.resource.watches()
+    }
+
+    fn watches_vary(&self) -> bool {
+        self.resource.watches_vary()
+    }
+
+    fn hints(&self) -> Hints {
+        self.resource.hints()
+    }
+
+    fn adds_to(&self) -> Option<&Path> {
+        self.resource.adds_to()
+    }
+
+    fn observe(&self) -> Option<u64> {
+        self.resource.observe()
+    }
+
+    async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        let all = self.old_edits(cx);
+        if all.is_empty() || !cx.apply {
+            return run_apart(self.resource.clone(), cx.clone()).await;
+        }
+        let mut _turn = None;
+        if super::profile(&all[0].job.entry).concerns_access {
+            _turn = Some(ONE_AT_A_TIME.lock().await);
+        }
+        for old in all.iter() {
+            old.step.prepare_change(cx).await?;
+        }
+
+        // The new edits run in their written order, so the oldest predecessor is the likeliest.
+        let possible: Vec<_> = (0..all.len()).rev().filter(|at| !all[*at].is_certain).collect();
+        let mut error = String::new();
+        for chosen in attempts(possible.clone(), self.predecessors.is_sole_heir) {
+            let old = Arc::new(OldEdits { all: all.clone(), chosen, effects: Mutex::default() });
+            let attempt = Context { replaces: Some(old.clone()), ..cx.clone() };
+            match run_apart(self.resource.clone(), attempt).await {
+                Ok(outcome) => return old.settle(cx).await.map(|()| outcome),
+                Err(why) if cx.cancel.is_cancelled() => return Err(why),
+                // The other attempts may have failed only because of an old edit.
+                Err(why) if old.chosen == possible => error = why,
+                Err(_) => {}
+            }
+        }
+        Err(error)
+    }
+}
