@@ -134,3 +134,22 @@ fn resource_changes_nothing_without_its_entry() {
     has(&once(&site, &removing(FILE), 5), "file[f] failed: cannot write the ledger");
     assert_eq!(site.read("o/f").unwrap(), "vendor");
 }
+
+#[test]
+#[ignore = "needs root"]
+fn last_key_of_root_is_held() {
+    if !nix::unistd::geteuid().is_root() {
+        return support::skip("needs root");
+    }
+    let own_keys = std::fs::read_to_string("/root/.ssh/authorized_keys").unwrap_or_default();
+    if own_keys.lines().any(|line| !line.is_empty() && !line.contains("command=\"")) {
+        return support::skip_even_in_ci("root has other keys");
+    }
+
+    let site = with(&[]);
+    let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g";
+    let fields = format!("name: k, user: root, file: DIR/o/keys, content: {key}");
+    apply(&site, &format!("'ssh:authorized_key': [{{{fields}}}]"));
+    has(&apply(&site, ""), "undo held, because it would lock out root");
+    has(&site.read("o/keys").unwrap(), key);
+}

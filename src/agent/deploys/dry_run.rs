@@ -20,7 +20,7 @@ use crate::agent::graph_file::read::ParsedFile;
 use crate::agent::graph_file::site::SiteInputs;
 use crate::agent::puppet::exports_for;
 use crate::agent::secret_files::{paths_with_secret, sealing_hosts};
-use crate::agent::undo::{Preview, in_source, owners};
+use crate::agent::undo::{HostSite, Preview, owners};
 use quorate_base::collections::OrderBy as _;
 use quorate_base::diag::Diagnostic;
 use quorate_base::facts::Facts;
@@ -34,10 +34,10 @@ use quorate_exchange::exchange::collector::KnownExports;
 use quorate_exchange::questions::{Difference, WaitingUndo};
 use quorate_resources::engine::{RunId, VertexId, timeout_message};
 use quorate_resources::graph::{Graph, Vertex, ranks};
-use quorate_resources::kind::ledger::{Fate, Ledger, UNDO};
+use quorate_resources::kind::ledger::{Entry, Ledger, UNDO};
 use quorate_resources::kind::puppet::PUPPET;
 use quorate_resources::kind::{self, Context, Outcome, PathsInGraph, Previews, SentValues};
-use quorate_resources::undo::{self, Certainty, History, Situation};
+use quorate_resources::undo::{Conditions, History, Inputs, Supply, Undoer};
 use quorate_site::expand::OUTPUT;
 use quorate_site::expand::mcl::{Answers, Mode};
 use quorate_template::matching::ThisHost;
@@ -62,6 +62,7 @@ pub(in crate::agent) struct DryRun {
     pub(in crate::agent) unsettled: BTreeSet<ResourceId>,
     pub(in crate::agent) around: RunSurroundings,
     pub(in crate::agent) ledger: Arc<Ledger>,
+    pub(in crate::agent) history: Arc<History>,
     pub(in crate::agent) puppet: quorate_resources::kind::puppet::catalog::Installation,
 }
 
@@ -109,6 +110,7 @@ impl DryRun {
         directory: Directory,
         diff: Option<&PathBuf>,
     ) -> Result<Vec<Difference>, String> {
+        let sha256 = directory.sha256().to_owned();
         let prepared = reader.load(None, Some(directory)).await?;
         let (mut source, _) = prepared.loaded.map_err(|refused| refused.summary)?;
         let exports = read_all(&*self.around.store).await.map_err(|error| error.to_string())?;
@@ -168,7 +170,7 @@ impl DryRun {
             Comparer::new(&graph, with_secret, &self.around.state_dir, Some(site.clone()))
         });
         let differences = self.run(&graph, is_due, comparer).await.0;
-        Ok([uncompiled, differences, self.undos(graph, &source).await].concat())
+        Ok([uncompiled, differences, self.undos(graph, &source, &sha256).await].concat())
     }
 
     /// Runs the chosen resources, those that would follow them, and those that send values.
@@ -224,21 +226,21 @@ impl DryRun {
         (found, sent)
     }
 
-    /// What the undos would do that the graph causes.
-    async fn undos(&self, graph: Arc<Graph>, source: &ParsedFile) -> Vec<Difference> {
-        let mut entries = self.ledger.with(|all| {
-            let situation = Situation {
-                owners: &owners(graph.clone(), source),
-                history: &History { allowed: usize::MAX, ..History::default() },
-                certainty: if source.is_whole() { Certainty::Full } else { Certainty::None },
-                doubt: None,
-                deselected: &BTreeSet::new(),
-                running: &[],
-                in_source: &in_source(self.around.state_dir.clone()),
-            };
-            undo::plan(all, &situation).revision.changed
-        });
-        entries.retain(|entry| matches!(entry.fate, Fate::Due(_) | Fate::Held(_)));
+    /// What the undos would do if the site with this digest were the next deploy.
+    async fn undos(&self, graph: Arc<Graph>, source: &ParsedFile, sha256: &str) -> Vec<Difference> {
+        let site = HostSite { source, me: &self.me, state_dir: &self.around.state_dir };
+        let last = self.ledger.basis();
+        let conditions = Conditions {
+            supply: Supply::Deploys,
+            site: sha256.into(),
+            history: Arc::new(self.history.after_deploy(sha256, &self.running, last.as_ref())),
+            ..site.conditions()
+        };
+        let next = Inputs { owners: Arc::new(owners(graph.clone(), source)), conditions };
+        let plan = self.ledger.with(|all| Undoer::preview(all, last.as_ref(), &next, &site));
+
+        let mut entries = plan.revision.changed;
+        entries.retain(Entry::is_waiting);
         let preview =
             Preview { entries, ledger: self.ledger.clone(), graph, around: self.around.clone() };
         let difference = |WaitingUndo { resource, held, plan }| Difference {

@@ -126,7 +126,7 @@ impl Selection {
     }
 
     /// What the undos of `deploy` must know about the other deploys.
-    pub(super) fn history(&self, host: &HostName, deploy: Option<&RunningDeploy>) -> History {
+    pub fn history(&self, host: &HostName, deploy: Option<&RunningDeploy>) -> History {
         let id = deploy.map(|deploy| deploy.id);
         let notices = self.known.as_ref().map(|all| consent::notices(all, host, id, &self.revoked));
         let mut history = History {

@@ -92,6 +92,7 @@ impl Agent {
             me: self.desired.inputs().me.clone(),
             puppet: self.settings.puppet.clone(),
             ledger: self.executor.safeguards.ledger.clone(),
+            history: self.desired.source().history.clone(),
             facts: self.facts.borrow().clone(),
             answers: self.live.answers(),
             site: self.desired.inputs().site.clone(),

@@ -1,5 +1,6 @@
 //! Keeps an original that leaves the ledger without having come back.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -20,11 +21,11 @@ pub(in crate::agent) fn keep(
     copies: &mut Copies,
     state_dir: &Path,
 ) {
-    let mut saved = Vec::new();
+    let mut saved = BTreeSet::new();
     ended.retain(|n| {
         let Some(entry) = entries.get(n) else { return true };
         let Some(content) = unrestored_original(entry, state_dir) else { return true };
-        saved.push(*n);
+        saved.insert(*n);
         let path = &entry.claim.object;
         let warn = |error: &io::Error| tracing::warn!(%path, %error, "cannot keep the original");
         save(entry, content, copies, state_dir).inspect_err(warn).is_ok()

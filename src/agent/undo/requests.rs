@@ -31,7 +31,7 @@ impl Preview {
             let id = ResourceId::new(UNDO, step.resource.as_str());
             let cx = self.around.dry_context(&self.graph, &id, managed.clone());
             let held =
-                super::held(own.iter().copied()).into_values().next().map(|it| it.to_string());
+                undo::holds(own.iter().copied()).into_values().next().map(|it| it.to_string());
             let mut entries: Vec<Entry> = own.into_iter().cloned().collect();
             for entry in entries.iter_mut().filter(|it| matches!(it.fate, Fate::Held(_))) {
                 entry.fate = Fate::Due(Reason::Confirmed);

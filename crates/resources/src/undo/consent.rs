@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
-use super::Situation;
+use super::plan::Situation;
 use crate::kind::ledger::{self, Entry, Hold};
 use quorate_base::spec::Fields;
 

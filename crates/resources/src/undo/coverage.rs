@@ -23,6 +23,8 @@ pub struct Coverage<'a> {
     paths: BTreeMap<String, &'a ResourceId>,
     /// The copied directories, each with its sources.
     trees: HashMap<PathBuf, Vec<(PathBuf, &'a ResourceId)>>,
+    /// The directory of each archive, without a final slash.
+    archives: HashMap<&'a ResourceId, String>,
     /// The commands, by their `creates`.
     creators: HashMap<PathBuf, BTreeSet<&'a ResourceId>>,
     /// The fields of each resource, and whether it gets more of them later.
@@ -131,6 +133,9 @@ impl<'a> Coverage<'a> {
                 (Part::Existence, Some(_)) if !ledger::removes(fields) => {
                     self.paths.entry(claim.object.clone()).or_insert(id);
                 }
+                (Part::Field(name), Some(_)) if id.kind() == ARCHIVE && *name == id.to_string() => {
+                    self.archives.insert(id, claim.object.trim_end_matches('/').to_owned());
+                }
                 _ => {}
             }
             self.claims.entry(claim).or_default().insert(id);
@@ -163,14 +168,15 @@ impl<'a> Coverage<'a> {
             part if part.is_in_content() => by(&Claim::new(&claim.object, Part::Content)),
             _ => None,
         };
-        let in_tree = || claim.path()?.ancestors().find_map(|it| self.trees_of_catalog.get(it));
+        let in_tree = || {
+            let path = claim.path().filter(|_| !self.trees_of_catalog.is_empty())?;
+            path.ancestors().find_map(|it| self.trees_of_catalog.get(it))
+        };
         let by_catalog = || self.of_catalog.get(&claim.object).or_else(in_tree).copied();
         // Only the host knows the paths of an archive, so that keeps all that it has recorded.
         let by_archive = || {
-            let path = claim.path().filter(|_| owner.kind() == ARCHIVE)?;
-            let own =
-                |above: &Path| Claim::new(above.to_string_lossy(), Part::Field(owner.to_string()));
-            path.ancestors().skip(1).find_map(|above| by(&own(above)))
+            let (id, root) = self.archives.get_key_value(owner)?;
+            claim.object.strip_prefix(root.as_str())?.starts_with('/').then_some(*id)
         };
         if let Some(id) = by_archive()
             .or_else(|| by(claim))
@@ -185,6 +191,9 @@ impl<'a> Coverage<'a> {
             return Some(Cover::Below(id));
         }
 
+        if self.trees.is_empty() || matches!(claim.aspect, Part::Field(_)) {
+            return None;
+        }
         let path = claim.path()?;
         let trees = path.ancestors().skip(1).filter_map(|root| Some((root, self.trees.get(root)?)));
         let trees = trees.flat_map(|(root, all)| all.iter().map(move |tree| (root, tree)));

@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use crate::graph::{Graph, Origin, Vertex};
-use crate::kind::ledger::{self, Owner, Part};
+use crate::kind::ledger::{self, Describer, Owner, Part, SharedOwner};
 use crate::kind::{VALIDATE, WAITS};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{UndoPolicy, UndoWhen};
@@ -52,7 +52,7 @@ impl Owners {
     }
 
     /// Whether a rule gathers this owner's file, but has no content for it at the moment.
-    pub(super) fn awaits_exports(&self, owner: &Owner) -> bool {
+    pub(super) fn awaits_exports(&self, owner: &SharedOwner) -> bool {
         let gathered = &self.policy.gathered;
         !gathered.is_empty()
             && gathered.get(&owner.id()).is_some_and(|id| !self.graph.vertices.contains_key(id))
@@ -103,6 +103,17 @@ impl Owners {
             .collect()
     }
 
+    /// Describes a resource for the entries of one run, which share the result.
+    pub fn describer(self: Arc<Self>, vertex: Arc<Vertex>) -> Describer {
+        let of_frames = OnceLock::<SharedOwner>::new();
+        let of_others = OnceLock::new();
+        Box::new(move |part| {
+            let known = if part.is_frame() { &of_frames } else { &of_others };
+            known.get_or_init(|| self.of(&vertex, part).into()).clone()
+        })
+    }
+
+    /// The result depends on the part only through [`Part::is_frame`].
     pub fn of(&self, vertex: &Vertex, part: &Part) -> Owner {
         let Vertex { id, fields, .. } = vertex;
         let terms = self.policy.resources.get(id);

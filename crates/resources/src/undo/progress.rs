@@ -12,7 +12,16 @@ use quorate_base::ident::ResourceId;
 /// How many failed resources the ledger remembers.
 const FAILING_MAX: usize = 1000;
 
+/// What has become of the resources and steps of the running graph.
 #[derive(Clone, Debug, Default)]
+pub struct RunResults {
+    pub failed: BTreeSet<ResourceId>,
+    pub blocked: BTreeSet<ResourceId>,
+    /// The steps that have run, and that owe no refresh.
+    pub finished: BTreeSet<ResourceId>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// The resources that have come or changed, and have not succeeded since.
     pub changed: BTreeSet<ResourceId>,
@@ -49,12 +58,25 @@ impl Progress {
             && self.failing.get(&vertex.id.to_string()).is_some_and(|old| *old == digest(vertex))
     }
 
+    /// Notes a new graph, for which the earlier results no longer hold.
+    pub(super) fn take_graph(&mut self, old: &Graph, new: &Graph) {
+        let changed = new.vertices.iter().filter(|(id, it)| old.vertices.get(id) != Some(it));
+        self.changed.extend(changed.map(|(id, _)| id.clone()));
+        self.failed.clear();
+        self.blocked.clear();
+    }
+
     /// Finds the new resources among the changed ones. Call this before they run.
     pub fn find_new(&mut self, graph: &Graph, entries: &Entries) {
+        if self.changed.is_empty() {
+            return;
+        }
         let mut known = HashSet::new();
         for entry in entries.values().filter(|entry| entry.fate == Fate::Managed) {
             let id = entry.owner.id();
-            let Some(vertex) = graph.vertices.get(&id) else { continue };
+            let Some(vertex) = graph.vertices.get(&id).filter(|_| !known.contains(&id)) else {
+                continue;
+            };
             let is_own = match &entry.claim.aspect {
                 // A resource also claims the directories above its path, and a line its file.
                 Part::Existence => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use super::Work;
 use crate::graph::{Graph, Vertex};
-use crate::kind::ledger::{self, Entry, Ledger, Needs, Owner, Part, Step, UNDO};
+use crate::kind::ledger::{self, Entry, Ledger, Needs, Owner, Part, SharedOwner, Step, UNDO};
 use crate::kind::puppet::twin;
 use crate::kind::validate::set_of;
 use crate::kind::{VALIDATE, str_field};
@@ -57,13 +57,15 @@ pub fn steps<'e>(
     graph: &Graph,
     ledger: &Arc<Ledger>,
 ) -> Vec<(Step, Vec<&'e Entry>)> {
-    let created = entries.iter().filter(|entry| entry.is_creation());
+    let created = entries.iter().filter(|it| it.is_creation() || it.unpacked_into().is_some());
     let leaving = created.map(|entry| entry.claim.object.clone()).collect();
     let needs = Arc::new(Needs::new(leaving, services(graph)));
     let kept = Arc::default();
     let mut groups: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
     for (resource, entry) in assigned(entries) {
-        groups.entry(resource).or_default().push(entry);
+        let own = groups.entry(resource).or_default();
+        // The files of an archive may lie in any directory that has an entry of its own.
+        own.insert(if entry.unpacked_into().is_some() { 0 } else { own.len() }, entry);
     }
     let step = |(resource, own): (&str, Vec<&'e Entry>)| {
         let step = Step {
@@ -84,8 +86,10 @@ pub fn steps<'e>(
 pub(super) struct AtPath<'a> {
     /// In their order.
     pub(super) steps: Vec<&'a str>,
-    /// Whether only parts of the content are undone.
-    pub(super) has_only_edits: bool,
+    /// Whether a line or a setting is undone.
+    has_edits: bool,
+    /// Whether the whole content comes back.
+    has_content: bool,
     /// Whether a file or a link goes.
     is_no_directory: bool,
     /// Whether a directory is to take the place of a file, or the reverse.
@@ -96,6 +100,18 @@ pub(super) struct AtPath<'a> {
     pub(super) crossing: Vec<&'a Vertex>,
 }
 
+impl AtPath<'_> {
+    /// Whether only parts of the content are undone.
+    pub(super) fn has_only_edits(&self) -> bool {
+        self.has_edits && !self.has_content
+    }
+
+    /// Whether any resource needs the path.
+    pub(super) fn is_contested(&self) -> bool {
+        !self.resources.is_empty() || !self.crossing.is_empty()
+    }
+}
+
 pub(super) type Paths<'a> = BTreeMap<&'a Path, AtPath<'a>>;
 
 pub(super) fn paths<'a>(work: &Work<'a>) -> Paths<'a> {
@@ -103,11 +119,15 @@ pub(super) fn paths<'a>(work: &Work<'a>) -> Paths<'a> {
     let mut seen = HashSet::new();
     for (resource, entry) in assigned(work.due) {
         let Some(path) = entry.claim.path() else { continue };
-        let at = all.entry(path).or_insert(AtPath { has_only_edits: true, ..AtPath::default() });
-        at.has_only_edits &= entry.claim.aspect != Part::Content;
+        let at = all.entry(path).or_default();
+        at.has_edits |= entry.claim.aspect.is_edit();
+        at.has_content |= entry.claim.aspect == Part::Content;
         at.is_no_directory |= entry.is_no_directory();
         at.clashes |= work.clashing.contains(&entry.n);
-        at.steps.extend(seen.insert((path, resource)).then_some(resource));
+        if at.steps.first().is_none_or(|first| *first != resource && seen.insert((path, resource)))
+        {
+            at.steps.push(resource);
+        }
     }
 
     for vertex in work.owners.graph.vertices.values() {
@@ -136,7 +156,11 @@ pub(super) fn paths<'a>(work: &Work<'a>) -> Paths<'a> {
 }
 
 /// What these entries take away: the created paths, and the resources whose program goes or stops.
-pub(super) struct Going<'a>(HashSet<&'a str>);
+pub(super) struct Going<'a> {
+    names: HashSet<&'a str>,
+    /// The directories of archives.
+    unpacked: Vec<&'a str>,
+}
 
 impl<'a> Going<'a> {
     pub(super) fn of(entries: &[&'a Entry]) -> Self {
@@ -148,14 +172,19 @@ impl<'a> Going<'a> {
                 names.insert(entry.owner.resource.as_str());
             }
         }
-        Going(names)
+        Going {
+            names,
+            unpacked: entries.iter().filter_map(|entry| entry.unpacked_into()).collect(),
+        }
     }
 
     /// Whether a command has nothing left to work on after the undo of this resource.
     pub(super) fn makes_moot(&self, command: &str, owner: &Owner) -> bool {
         let words = command.split([' ', '=', '\'', '"']).map(|word| word.trim_end_matches('/'));
         let programs = owner.after.iter().chain(&owner.notifies).map(String::as_str);
-        words.chain(programs).any(|name| self.0.contains(name))
+        words.chain(programs).any(|name| {
+            self.names.contains(name) || self.unpacked.iter().any(|it| name.starts_with(it))
+        })
     }
 }
 
@@ -163,7 +192,7 @@ impl<'a> Going<'a> {
 /// that a rejection puts back both.
 pub(super) fn validations<'a>(
     base: &Graph,
-    owners: impl Iterator<Item = (&'a str, &'a Owner)>,
+    owners: impl Iterator<Item = (&'a str, &'a SharedOwner)>,
     paths: &Paths<'a>,
     going: &Going<'_>,
 ) -> BTreeMap<&'a str, Fields> {

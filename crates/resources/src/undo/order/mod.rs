@@ -2,6 +2,7 @@
 //!
 //! | File | Rule |
 //! |---|---|
+//! | `edits` | a judged line or setting replaces the old one in one write |
 //! | `way` | an old object that is in the way of a resource goes before it |
 //! | `sequence` | steps run against the order of their resources, and refresh what stays |
 //! | `waiting` | the old goes last, and a failure blocks only what it makes unsafe |
@@ -9,11 +10,13 @@
 //! No rule knows a kind by name. Each reads the [`Profile`] that the kind gives. An edge that would
 //! close a cycle is left out, so an earlier rule wins.
 
+mod edits;
 mod sequence;
 mod waiting;
 mod way;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::path::Path;
 use std::sync::Arc;
 
 use super::steps::{self, Going, Paths, id_of};
@@ -21,7 +24,8 @@ use super::{History, Owners, Progress};
 use crate::graph::{Graph, add_sets, add_unless_cyclic};
 use crate::kind;
 use crate::kind::ledger::{
-    self, Entries, Entry, Fate, Ledger, Obstacles, Owner, Profile, Reason, SECRET, Step, UNDO,
+    self, Entries, Entry, Fate, Ledger, Obstacles, Predecessors, Profile, Reason, SECRET,
+    SharedOwner, Step, UNDO,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -51,6 +55,14 @@ pub struct Arrangement {
     pub replacements: Replacements,
 }
 
+impl Arrangement {
+    /// The resources that their program may reject beside the old objects.
+    pub(super) fn successors(&self) -> BTreeSet<ResourceId> {
+        let judged = self.replacements.iter().filter(|(_, takeover)| takeover.is_judged);
+        judged.map(|(id, _)| id.clone()).collect()
+    }
+}
+
 /// The resources that may need the place of old objects.
 pub type Replacements = HashMap<ResourceId, Takeover>;
 
@@ -59,13 +71,17 @@ pub struct Takeover {
     pub obstacles: Vec<Obstacles>,
     /// See [`ledger::Newcomer::wants_ports`].
     pub wants_ports: bool,
+    /// Set if the resource runs as a [`ledger::Swap`].
+    pub predecessors: Option<Predecessors>,
+    /// See [`Arrangement::successors`].
+    is_judged: bool,
 }
 
 /// One step, and what the rules need to know about it.
 struct Placed<'a> {
     id: ResourceId,
     step: Step,
-    owner: &'a Owner,
+    owner: &'a SharedOwner,
     entries: Vec<&'a Entry>,
     profile: Profile,
     reason: Reason,
@@ -91,8 +107,7 @@ fn reason(entry: &Entry, history: &History) -> Reason {
 }
 
 fn placed<'a>(step: Step, entries: Vec<&'a Entry>, history: &History) -> Placed<'a> {
-    let mut profile = Profile::default();
-    entries.iter().for_each(|entry| profile.add(ledger::profile(entry)));
+    let profile = Profile::of_all(entries.iter().map(|entry| ledger::profile(entry)));
     let has = |wanted| entries.iter().any(|entry| reason(entry, history) == wanted);
     let reason = [Reason::Rollback, Reason::Confirmed].into_iter().find(|it| has(*it));
     let reason = reason.unwrap_or(Reason::Gone);
@@ -111,6 +126,10 @@ struct Order<'a> {
     replacements: Replacements,
     /// The edges that no failure lifts.
     firm: HashSet<(ResourceId, ResourceId)>,
+    /// The edges that only give an order, so that a failure lifts them.
+    loose: HashSet<(ResourceId, ResourceId)>,
+    /// The files whose new edits swap with the old ones.
+    swapped: HashSet<&'a Path>,
 }
 
 /// Adds the steps to the graph of a site.
@@ -120,20 +139,25 @@ pub fn arrange(work: &Work<'_>, ledger: &Arc<Ledger>) -> Arrangement {
     for (step, own) in steps::steps(work.due, base, ledger) {
         steps.insert(own[0].owner.resource.as_str(), placed(step, own, work.history));
     }
+    let paths = &steps::paths(work);
+    way::allow_returns(&mut steps, paths);
+
     let mut order = Order {
         work,
         base,
         steps: &steps,
-        paths: &steps::paths(work),
+        paths,
         going: Going::of(work.due),
         graph: base.clone(),
         replacements: Replacements::new(),
         firm: HashSet::new(),
+        loose: HashSet::new(),
+        swapped: HashSet::new(),
     };
     order.add_steps();
 
+    order.swap_edits();
     order.files_before_directories();
-    order.after_judged_successors();
     order.clear_paths();
     order.clear_rooms();
     order.guard_held_links();
@@ -146,7 +170,7 @@ pub fn arrange(work: &Work<'_>, ledger: &Arc<Ledger>) -> Arrangement {
     order.cover_indirect_obstacles();
 
     order.let_waiting_steps_stand_aside();
-    order.let_rollback_pass_failures();
+    order.lift_edges_from_failures();
     Arrangement { graph: order.graph, replacements: order.replacements }
 }
 
@@ -160,10 +184,11 @@ impl Order<'_> {
             let mut fields = own.or_else(|| placed.set_among(&sets)).unwrap_or_default();
             // The engine runs a step again only if its fields change.
             let returns = self.work.progress.returns.get(*resource);
-            fields.insert("entries", Value::Str(format!("{:?} {returns:?}", placed.step.entries)));
+            let numbers = placed.step.entries.iter().map(|n| Value::Int(n.cast_signed()));
+            fields.insert("entries", Value::List(numbers.collect()));
+            fields.extend(returns.map(|count| ("returns", Value::Int((*count).into()))));
             fields.extend(placed.owner.secret.then_some((SECRET, Value::Bool(true))));
-            let step = Step { may_return: self.may_return(placed), ..placed.step.clone() };
-            self.graph.add(placed.id.clone(), fields, Arc::new(step));
+            self.graph.add(placed.id.clone(), fields, Arc::new(placed.step.clone()));
         }
     }
 
@@ -175,7 +200,16 @@ impl Order<'_> {
         self.work.progress.new.contains(id)
     }
 
+    fn add_loose(&mut self, mut edges: Edges) {
+        edges.retain(|ends| !self.graph.edges.contains_key(ends));
+        self.loose.extend(edges.iter().cloned());
+        add_unless_cyclic(&mut self.graph, edges, false);
+    }
+
     fn add(&mut self, edges: Edges) {
+        for ends in &edges {
+            self.loose.remove(ends);
+        }
         add_unless_cyclic(&mut self.graph, edges, false);
     }
 

@@ -12,7 +12,9 @@ impl Placed<'_> {
     /// Whether the step gives files their old state, and deletes none that a program may need.
     fn restores_files(&self) -> bool {
         self.entries.iter().all(|entry| entry.claim.path().is_some())
-            && !self.entries.iter().any(|it| it.is_creation() && it.is_purpose_of_owner())
+            && !self.entries.iter().any(|it| {
+                it.unpacked_into().is_some() || (it.is_creation() && it.is_purpose_of_owner())
+            })
     }
 
     pub(super) fn ends_access(&self) -> bool {
@@ -21,9 +23,13 @@ impl Placed<'_> {
 
     /// Whether this step could not run again after the other one.
     fn needs(&self, other: &Placed<'_>) -> bool {
-        let mut paths = other.entries.iter().filter_map(|entry| entry.claim.path());
+        let paths = || other.entries.iter().filter_map(|entry| entry.claim.path());
         (self.profile.stage == Stage::Stop && other.profile.stage == Stage::Remove)
-            || paths.any(|path| self.profile.reads.iter().any(|read| path.starts_with(read)))
+            || self.profile.reads.iter().any(|read| {
+                let unpacked = other.entries[0].unpacked_into();
+                unpacked.is_some_and(|it| read.starts_with(it))
+                    || paths().any(|it| it.starts_with(read))
+            })
     }
 }
 

@@ -48,13 +48,13 @@ impl<'a> Order<'a> {
             let mut successors = Vec::from_iter(namesake.filter(|vertex| self.counts(vertex)));
             // The later steps of a path follow the first one.
             for path in placed.entries.iter().filter_map(|entry| entry.claim.path()) {
-                if seen.insert(path) {
+                if !self.swapped.contains(path) && seen.insert(path) {
                     successors.extend(self.replacers(&self.paths[path]));
                 }
             }
             for successor in successors {
                 // A successor that needs the place of the old one must at least be ready.
-                let follows = self.replacements.contains_key(&successor.id)
+                let follows = self.has_obstacles(&successor.id)
                     || self.graph.edges.contains_key(&(placed.id.clone(), successor.id.clone()));
                 let ready = predecessors.get(&successor.id).into_iter().flatten().copied();
                 let ready = ready.filter(|id| self.counts(&self.base.vertices[*id]));
@@ -169,14 +169,18 @@ impl<'a> Order<'a> {
         }
     }
 
-    /// In a rollback, most edges only give an order. They go when their start cannot succeed.
-    pub(super) fn let_rollback_pass_failures(&mut self) {
+    /// Some edges only give an order, and in a rollback most do. They go when their start cannot
+    /// succeed.
+    pub(super) fn lift_edges_from_failures(&mut self) {
+        if self.work.progress.failed.is_empty() {
+            return;
+        }
         let is_rollback = |id| self.step(id).is_some_and(Placed::is_rollback);
         let mut loose = HashSet::new();
         for (ends, edge) in &self.graph.edges {
             let (from, to) = ends;
             let is_firm = edge.notify || to.kind() == VALIDATE || self.firm.contains(ends);
-            if !is_firm && (is_rollback(from) || is_rollback(to)) {
+            if !is_firm && (self.loose.contains(ends) || is_rollback(from) || is_rollback(to)) {
                 loose.insert(ends.clone());
             }
         }

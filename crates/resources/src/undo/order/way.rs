@@ -3,29 +3,36 @@
 //! After such a return, the step waits for the resource instead. Each further run of the resource
 //! then removes the old object by itself.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 use super::{Edges, Order, Placed, backwards, forwards, id_of, reached};
 use crate::graph::{Origin, Vertex};
 use crate::kind::VALIDATE;
-use crate::kind::ledger::{self, Fate, Hindrance, Obstacles, Reason, Refusal, Room, Step};
+use crate::kind::ledger::{self, Fate, Hindrance, Obstacles, Reason, Refusal, Room};
 use crate::kind::validate::set_of;
-use crate::undo::steps::AtPath;
+use crate::undo::steps::{AtPath, Paths};
 use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
-/// Whether a command with `%s` judges the changes of a resource.
-fn is_judged(vertex: &Vertex) -> bool {
-    vertex.fields.contains_key(VALIDATE) && set_of(&vertex.fields).is_none()
+/// Marks the steps whose files make room for a resource, and so must be able to come back.
+pub(super) fn allow_returns(steps: &mut BTreeMap<&str, Placed<'_>>, paths: &Paths<'_>) {
+    let contested = paths.values().filter(|at| at.is_contested());
+    let in_the_way: HashSet<&str> = contested.flat_map(|at| &at.steps).copied().collect();
+    for (resource, placed) in steps {
+        placed.step.may_return = placed.reason == Reason::Gone
+            && (in_the_way.contains(resource) || placed.profile.occupies.contains(&Room::Sources));
+    }
 }
 
 impl Placed<'_> {
     /// The field `validate` of a set that refreshes the same service as this step. Its command may
     /// read the old file, so that goes and returns with the set.
     pub(super) fn set_among(&self, sets: &HashMap<String, &str>) -> Option<Fields> {
-        if self.ends_access() || self.entries.iter().any(|entry| entry.claim.path().is_none()) {
+        let has_only_files =
+            self.entries.iter().all(|it| it.claim.path().is_some() && it.unpacked_into().is_none());
+        if self.ends_access() || !has_only_files {
             return None;
         }
         let command = self.owner.notifies.iter().find_map(|target| sets.get(target))?;
@@ -49,34 +56,23 @@ impl<'a> Order<'a> {
     }
 
     /// Whether the resource takes the place of the steps at a path. A set has its own way back.
-    fn replaces(&self, vertex: &Vertex) -> bool {
+    pub(super) fn replaces(&self, vertex: &Vertex) -> bool {
         vertex.origin == Origin::Local
             && !vertex.is_of_catalog()
             && set_of(&vertex.fields).is_none()
             && !self.work.progress.is_old_failure(vertex)
     }
 
-    /// Whether this edit runs before the old ones in its file go, so that they stay if it is
-    /// rejected. No program then sees the file without both.
-    fn goes_first(&self, vertex: &Vertex, at: &AtPath<'_>) -> bool {
-        at.has_only_edits
-            && vertex.resource.adds_to().is_some()
-            && is_judged(vertex)
-            && self.is_new(&vertex.id)
-            && !self.work.progress.is_old_failure(vertex)
-            && at.steps.iter().all(|step| !self.steps[step].is_rollback())
-    }
-
     /// The resources for which the old objects at a path come back.
     pub(super) fn replacers(&self, at: &AtPath<'a>) -> Vec<&'a Vertex> {
-        let same = at.resources.iter().filter(|it| self.is_new(&it.id) && !self.goes_first(it, at));
+        let same =
+            at.resources.iter().filter(|it| self.is_new(&it.id) && !self.is_bystander(it, at));
         same.chain(&at.crossing).copied().filter(|vertex| self.replaces(vertex)).collect()
     }
 
-    pub(super) fn may_return(&self, placed: &Placed<'a>) -> bool {
-        let mut paths = placed.entries.iter().filter_map(|it| self.paths.get(it.claim.path()?));
-        placed.reason == Reason::Gone
-            && paths.any(|at| !at.resources.is_empty() || !at.crossing.is_empty())
+    /// Whether old objects go before a resource or during its run, and may come back.
+    pub(super) fn has_obstacles(&self, id: &ResourceId) -> bool {
+        self.replacements.get(id).is_some_and(|takeover| !takeover.obstacles.is_empty())
     }
 
     fn has_returned(&self, placed: &Placed<'_>) -> bool {
@@ -87,8 +83,7 @@ impl<'a> Order<'a> {
     /// Lets these resources remove and bring back the objects of these steps.
     fn hand_over(&mut self, steps: &[&Placed<'a>], to: &[ResourceId], hindrance: Hindrance) {
         let own = steps.iter().filter(|placed| placed.reason == Reason::Gone);
-        let step = |it: &&Placed<'a>| Step { may_return: self.may_return(it), ..it.step.clone() };
-        let steps: Arc<[_]> = own.map(step).map(Arc::new).collect();
+        let steps: Arc<[_]> = own.map(|placed| Arc::new(placed.step.clone())).collect();
         if steps.is_empty() {
             return;
         }
@@ -99,43 +94,63 @@ impl<'a> Order<'a> {
     }
 
     /// Orders the steps of one file, and a file before its directory.
+    ///
+    /// The undo of a line does not depend on that of another line. But the section, the mode and
+    /// the file itself stay for as long as any line does.
     pub(super) fn files_before_directories(&mut self) {
-        let mut pairs = BTreeSet::new();
+        let only_edits = |it: &Placed<'_>| it.entries.iter().all(|it| it.claim.aspect.is_edit());
+        let mut firm = BTreeSet::new();
+        let mut loose = Edges::new();
         for (path, at) in self.paths {
-            let above = path.ancestors().skip(1).find_map(|it| self.paths.get(it)?.steps.first());
-            pairs.extend(at.steps.iter().zip(at.steps.iter().skip(1).chain(above)));
+            // A successor that does not swap removes and brings back all old lines together.
+            let are_independent = at.has_only_edits()
+                && (self.swapped.contains(path) || self.replacers(at).is_empty());
+            let mut earlier = vec![at.steps[0]];
+            for (previous, step) in at.steps.iter().zip(&at.steps[1..]) {
+                if are_independent && only_edits(&self.steps[step]) {
+                    loose.push((id_of(previous), id_of(step)));
+                } else {
+                    firm.extend(earlier.drain(..).map(|from| (from, *step)));
+                }
+                earlier.push(step);
+            }
+            if let Some(above) = path.ancestors().skip(1).find_map(|it| self.paths.get(it)) {
+                firm.extend(earlier.into_iter().map(|from| (from, above.steps[0])));
+            }
         }
-        self.add_firm(pairs.into_iter().map(|(from, to)| (id_of(from), id_of(to))).collect());
-    }
-
-    pub(super) fn after_judged_successors(&mut self) {
-        let mut edges = Edges::new();
-        for at in self.paths.values() {
-            let first = at.resources.iter().filter(|vertex| self.goes_first(vertex, at));
-            edges.extend(first.map(|vertex| (vertex.id.clone(), id_of(at.steps[0]))));
-        }
-        self.add(edges);
+        self.add_firm(firm.into_iter().map(|(from, to)| (id_of(from), id_of(to))).collect());
+        self.add_loose(loose);
     }
 
     /// The resources that go on with a path must find it as it was.
     pub(super) fn clear_paths(&mut self) {
         let (mut waits, mut clears) = (Edges::new(), Edges::new());
-        for at in self.paths.values() {
+        let mut follows = Edges::new();
+        let mut handed_over = HashSet::new();
+        for (path, at) in self.paths {
+            if !at.is_contested() || self.swapped.contains(path) {
+                continue;
+            }
             let steps: Vec<&Placed<'a>> = at.steps.iter().map(|step| &self.steps[step]).collect();
             let replacers: Vec<_> = self.replacers(at).iter().map(|it| it.id.clone()).collect();
-            self.hand_over(&steps, &replacers, Hindrance::Certain);
+            // All paths of an old directory have the same steps and successors.
+            if handed_over.insert((&at.steps, replacers.clone())) {
+                self.hand_over(&steps, &replacers, Hindrance::Certain);
+            }
 
             if steps.iter().any(|placed| self.has_returned(placed)) {
                 waits.extend(replacers.into_iter().map(|id| (id, steps[0].id.clone())));
                 continue;
             }
             let last = &steps[steps.len() - 1].id;
-            let later = at.resources.iter().chain(&at.crossing);
-            let later = later.filter(|vertex| !self.goes_first(vertex, at));
-            clears.extend(later.map(|vertex| (last.clone(), vertex.id.clone())));
+            for vertex in at.resources.iter().chain(&at.crossing) {
+                let edges = if self.is_bystander(vertex, at) { &mut follows } else { &mut clears };
+                edges.push((last.clone(), vertex.id.clone()));
+            }
         }
         self.add(waits);
         self.add_firm(clears);
+        self.add_loose(follows);
     }
 
     /// The local resources that want each room that a step occupies.
@@ -147,8 +162,12 @@ impl<'a> Order<'a> {
         for vertex in self.base.vertices.values().filter(|it| it.origin == Origin::Local) {
             let Some(undo) = ledger::of(vertex.id.kind()) else { continue };
             for room in undo.wants(&vertex.id, &vertex.fields) {
-                // Any service may have got a port, but all else is needed only at first.
-                let is_wanted = room == Room::Ports || self.is_new(&vertex.id);
+                let is_wanted = match room {
+                    // Any service may have got a port.
+                    Room::Ports => true,
+                    Room::Sources => self.work.progress.changed.contains(&vertex.id),
+                    _ => self.is_new(&vertex.id),
+                };
                 let is_contested = matches!(room, Room::Ports | Room::PortsUnasked)
                     || occupied.contains_key(&room);
                 if is_wanted && is_contested {
@@ -189,6 +208,12 @@ impl<'a> Order<'a> {
                 Room::Ports | Room::Packages => {
                     self.hand_over(steps, &replacers, Hindrance::Possible)
                 }
+                Room::Sources => {
+                    self.hand_over(steps, &replacers, Hindrance::Pairwise);
+                    for id in &replacers {
+                        self.replacements.entry(id.clone()).or_default().is_judged = true;
+                    }
+                }
                 // Nothing can take back an `undocmd`.
                 Room::Word(_) => {}
                 _ => self.hand_over(steps, &replacers, Hindrance::Certain),
@@ -198,11 +223,16 @@ impl<'a> Order<'a> {
             for placed in steps {
                 if self.has_returned(placed) {
                     returned.push(placed.id.clone());
-                } else if *room != Room::Packages || placed.reason != Reason::Gone {
+                } else if !matches!(room, Room::Packages | Room::Sources)
+                    || placed.reason != Reason::Gone
+                {
                     first.push(placed.id.clone());
                 }
             }
-            let new = vertices.iter().map(|vertex| &vertex.id).filter(|id| self.is_new(id));
+            let new = vertices
+                .iter()
+                .map(|vertex| &vertex.id)
+                .filter(|id| *room != Room::Ports || self.is_new(id));
             let new: Vec<_> = new.cloned().collect();
             waits.extend(self.all_before(&replacers, &returned, &format!("successors {number}")));
             clears.extend(self.all_before(&first, &new, &format!("obstacles {number}")));
@@ -230,7 +260,7 @@ impl<'a> Order<'a> {
         let later = reached(forwards(&self.graph), old.iter().map(|placed| &placed.id));
         let mut between: Vec<ResourceId> = earlier.intersection(&later).cloned().collect();
         between.retain(|id| {
-            !self.replacements.contains_key(id)
+            !self.has_obstacles(id)
                 && self.base.vertices.get(id).is_some_and(|vertex| self.replaces(vertex))
         });
         self.hand_over(&old, &between, Hindrance::Indirect);

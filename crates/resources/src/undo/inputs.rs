@@ -1,0 +1,191 @@
+//! What the undos know about their host, and how far they trust it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::Arc;
+
+use super::consent::{self, Notice};
+use crate::graph::Graph;
+use crate::kind::ledger::{Basis, Deploy, Fate, Hold, Reason};
+use quorate_base::facts::Facts;
+use quorate_base::ident::ResourceId;
+
+/// An entry that only a rollback can undo ends after this many deploys. The store keeps as many.
+const DEPLOYS_KEPT: u64 = 50;
+
+/// What a host knows about its deploys.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct History {
+    pub running: Option<Deploy>,
+    /// The deploys that were rolled back, or that have cut this host off.
+    pub rolled_back: BTreeSet<Deploy>,
+    /// Those of them that were rolled back automatically.
+    pub failed: BTreeSet<Deploy>,
+    /// What the deploys and rollbacks have shown. `None` with a local graph file.
+    pub notices: Option<Vec<Notice>>,
+    /// Whether the host has started without its store. A newer deploy than the running one has then
+    /// not passed its trial.
+    pub is_fallback: bool,
+    /// The value of `--allow-undo`.
+    pub allowed: usize,
+}
+
+impl History {
+    pub(crate) fn is_rolled_back(&self, deploy: Option<&Deploy>) -> bool {
+        deploy.is_some_and(|it| self.rolled_back.contains(it)) || self.has_failed(deploy)
+    }
+
+    /// Whether a deploy was rolled back automatically.
+    pub(super) fn has_failed(&self, deploy: Option<&Deploy>) -> bool {
+        let is_newer =
+            |it: &Deploy| self.running.as_ref().is_some_and(|running| it.id > running.id);
+        deploy.is_some_and(|it| self.failed.contains(it) || (self.is_fallback && is_newer(it)))
+    }
+
+    /// Whether the host runs its deploy because a later one was rolled back.
+    pub fn has_returned(&self) -> bool {
+        let id = |deploy: &Deploy| deploy.id;
+        self.rolled_back.last().map(id) > self.running.as_ref().map(id)
+    }
+
+    /// Whether the host has gone back from the deploy `last` without a rollback.
+    pub fn has_lost(&self, last: Option<&Deploy>) -> bool {
+        last.map(|it| it.id) > self.running.as_ref().map(|it| it.id) && !self.is_rolled_back(last)
+    }
+
+    /// The history if a site with this digest were deployed next. Its user would see and allow all
+    /// that leaves the `running` graph, but nothing that has left earlier.
+    pub fn after_deploy(&self, sha256: &str, running: &Graph, last: Option<&Basis>) -> History {
+        let planned = last.and_then(|basis| basis.deploy.as_ref());
+        let known = self.running.iter().chain(&self.rolled_back).chain(planned);
+        let newest = known.map(|deploy| deploy.id).max().unwrap_or_default();
+
+        let mut confirmed = BTreeSet::new();
+        for vertex in running.vertices.values().filter(|it| it.fields.contains_key("undocmd")) {
+            confirmed.insert(consent::fingerprint(&vertex.fields));
+        }
+        let mut notices = self.notices.clone().unwrap_or_default();
+        notices.push(Notice { follows: 0..=newest, shown: Some(confirmed.clone()), confirmed });
+
+        History {
+            running: Some(Deploy::new(newest.saturating_add(1), sha256)),
+            notices: Some(notices),
+            is_fallback: false,
+            allowed: usize::MAX,
+            ..self.clone()
+        }
+    }
+
+    pub(super) fn may_roll_back(&self, deploy: Option<&Deploy>) -> bool {
+        let running = self.running.as_ref().map_or(0, |running| running.id);
+        deploy.is_some_and(|deploy| running.saturating_sub(deploy.id) <= DEPLOYS_KEPT)
+    }
+}
+
+/// How far a host can trust that a part without a claim is no longer wanted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Certainty {
+    /// A declaration has failed or waits, or the host is paused.
+    None,
+    /// The site is whole, but exports are missing, or a newer graph is rejected. A host that a
+    /// deploy has cut off is in this state, so a rollback goes ahead.
+    Rollback,
+    Full,
+}
+
+impl Certainty {
+    /// Whether an entry with this fate has a step in the graph.
+    pub fn admits(self, fate: Fate) -> bool {
+        match fate {
+            Fate::Done { .. } => true,
+            Fate::Due(Reason::Rollback) => self >= Certainty::Rollback,
+            Fate::Due(_) => self == Certainty::Full,
+            Fate::Managed | Fate::Left | Fate::Held(_) => false,
+        }
+    }
+}
+
+/// Where a host gets its graph from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Supply {
+    Deploys,
+    #[default]
+    File,
+    /// A file that has neither resources nor `language`. The package starts an agent with such a
+    /// file, also on the state of `quorate apply`.
+    EmptyFile,
+}
+
+/// All that a plan depends on, besides the graph and the ledger.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Conditions {
+    pub supply: Supply,
+    /// A digest of the site's files.
+    pub site: Arc<str>,
+    pub history: Arc<History>,
+    pub labels: BTreeMap<String, String>,
+    pub facts: Arc<Facts>,
+    /// Whether a declaration has failed or waits.
+    pub lacks_declarations: bool,
+    pub is_paused: bool,
+    /// Whether exports are missing, or a newer graph is rejected.
+    pub is_graph_outdated: bool,
+    /// The resources of earlier graphs that are still running.
+    pub old_runs: BTreeSet<ResourceId>,
+}
+
+impl Conditions {
+    pub fn certainty(&self) -> Certainty {
+        if self.lacks_declarations || self.is_paused {
+            Certainty::None
+        } else if self.is_graph_outdated || !self.old_runs.is_empty() {
+            Certainty::Rollback
+        } else {
+            Certainty::Full
+        }
+    }
+
+    /// The form in which the ledger remembers these conditions.
+    pub(super) fn basis(&self, last: Option<&Basis>) -> Basis {
+        Basis {
+            site: self.site.to_string(),
+            deploy: self.history.running.clone(),
+            labels: self.labels.clone(),
+            facts: self.facts.to_json(),
+            failing: last.map(|last| last.failing.clone()).unwrap_or_default(),
+        }
+    }
+
+    /// Why a resource may have left since the graph of `last`, apart from a change of the site.
+    pub(super) fn doubt(&self, last: &Basis, site_explains_all: bool) -> Option<Hold> {
+        match self.supply {
+            Supply::Deploys if self.history.has_lost(last.deploy.as_ref()) => {
+                Some(Hold::LostDeploy)
+            }
+            Supply::EmptyFile => Some(Hold::EmptyFile),
+            _ if site_explains_all => None,
+            _ if last.labels != self.labels => Some(Hold::Label),
+            _ => Some(Hold::Input),
+        }
+    }
+}
+
+/// The questions about the site that are too expensive to answer in advance.
+pub trait SiteQueries {
+    /// The resources that the site declares with the labels and facts of `last`, but not with those
+    /// of `now`. `None` if the site cannot be expanded with both.
+    fn deselected(&self, last: &Basis, now: &Basis) -> Option<BTreeSet<String>>;
+
+    /// What the source of a copied directory has at a relative path.
+    fn in_source(&self, source: &Path, below: &Path) -> InSource;
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum InSource {
+    /// The source is not deployed, so others may have changed it.
+    Unknown,
+    Nothing,
+    Found {
+        is_directory: bool,
+    },
+}

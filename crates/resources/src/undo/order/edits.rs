@@ -1,0 +1,111 @@
+//! A line or a setting with `validate` replaces the old one in one write.
+//!
+//! The run of the new edit undoes the old one. The old one's step follows, and is left with the
+//! refreshes and an empty section. No other edit of the file waits for that step.
+
+use std::sync::Arc;
+
+use super::{Edges, Order, Placed};
+use crate::graph::Vertex;
+use crate::kind::VALIDATE;
+use crate::kind::ledger::{self, Predecessors, Reason};
+use crate::kind::validate::set_of;
+use crate::undo::steps::AtPath;
+use quorate_base::spec::Fields;
+
+/// Whether a command with `%s` judges the changes of a resource.
+fn is_judged(fields: &Fields) -> bool {
+    fields.contains_key(VALIDATE) && set_of(fields).is_none()
+}
+
+fn is_edit(vertex: &Vertex) -> bool {
+    ledger::of(vertex.id.kind()).is_some_and(|undo| undo.in_text().is_some())
+}
+
+impl<'a> Order<'a> {
+    /// The step for the earlier declaration of a resource, if that has edited the same file.
+    fn earlier_self(&self, vertex: &Vertex) -> Option<&'a Placed<'a>> {
+        let placed = self.steps.get(vertex.id.to_string().as_str())?;
+        let path = vertex.resource.hints().path;
+        placed.entries.iter().any(|it| it.claim.path() == path.as_deref()).then_some(placed)
+    }
+
+    /// Whether a resource only shares its file with old edits, and replaces none of them.
+    pub(super) fn is_bystander(&self, vertex: &Vertex, at: &AtPath<'_>) -> bool {
+        let only_removes = || is_edit(vertex) && vertex.resource.adds_to().is_none();
+        at.has_only_edits()
+            && (!self.is_new(&vertex.id) || only_removes())
+            && self.earlier_self(vertex).is_none()
+    }
+
+    fn can_swap(&self, vertex: &Vertex) -> bool {
+        is_edit(vertex)
+            && vertex.resource.adds_to().is_some()
+            && self.replaces(vertex)
+            // An agent that was killed during `validate` has left an entry for the new value.
+            && (self.is_new(&vertex.id) || self.earlier_self(vertex).is_some())
+    }
+
+    pub(super) fn swap_edits(&mut self) {
+        let mut waits = Edges::new();
+        let mut follows = Edges::new();
+        for (path, at) in self.paths {
+            if !at.has_only_edits() || !at.crossing.is_empty() {
+                continue;
+            }
+            let (new, others): (Vec<&Vertex>, Vec<_>) =
+                at.resources.iter().copied().partition(|vertex| self.can_swap(vertex));
+            let old = Vec::from_iter(at.steps.iter().map(|step| &self.steps[step]));
+            let has_judge = new.iter().any(|vertex| is_judged(&vertex.fields))
+                || old.iter().any(|placed| is_judged(&placed.owner.fields()));
+            if new.is_empty() || !has_judge {
+                continue;
+            }
+
+            self.swapped.insert(path);
+            self.swap_in_file(&old, &new, &mut waits, &mut follows);
+            for vertex in others {
+                waits
+                    .extend(self.earlier_self(vertex).map(|it| (it.id.clone(), vertex.id.clone())));
+            }
+        }
+        self.add(waits);
+        self.add_loose(follows);
+    }
+
+    /// An old edit `waits` for the success of its successors, and only `follows` other new ones.
+    fn swap_in_file(
+        &mut self,
+        old: &[&Placed<'a>],
+        new: &[&Vertex],
+        waits: &mut Edges,
+        follows: &mut Edges,
+    ) {
+        // The orphans have no resource of their name any more, and the heirs have new names.
+        let mut orphans = old.to_vec();
+        orphans.retain(|placed| !self.base.vertices.contains_key(&placed.owner.id()));
+        let heirs = new.iter().filter(|vertex| self.earlier_self(vertex).is_none()).count();
+        let possible: Arc<[_]> = orphans.iter().map(|it| Arc::new(it.step.clone())).collect();
+
+        for vertex in new {
+            let own = self.earlier_self(vertex);
+            let is_heir = own.is_none();
+            let takeover = self.replacements.entry(vertex.id.clone()).or_default();
+            takeover.is_judged = true;
+            takeover.predecessors = Some(Predecessors {
+                certain: own.map(|placed| Arc::new(placed.step.clone())),
+                possible: possible.clone(),
+                is_sole_heir: is_heir && heirs == 1,
+            });
+
+            for placed in orphans.iter().chain(&own) {
+                let edge = (vertex.id.clone(), placed.id.clone());
+                if placed.reason == Reason::Gone && (is_heir || placed.owner.id() == vertex.id) {
+                    waits.push(edge);
+                } else {
+                    follows.push(edge);
+                }
+            }
+        }
+    }
+}

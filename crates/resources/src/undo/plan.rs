@@ -1,0 +1,327 @@
+//! Compares the ledger with the graph, and gives each entry its fate.
+
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use super::coverage::{Cover, Coverage};
+use super::{Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, consent};
+use crate::graph::{Origin, Vertex};
+use crate::kind::WAITS;
+use crate::kind::ledger::{
+    self, Basis, Claim, Entries, Entry, Fate, Hold, Part, Reason, Revision, SharedOwner,
+};
+use quorate_base::collections::CollectMap as _;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::{Fields, UndoWhen};
+
+/// What the fate of an entry depends on.
+pub(super) struct Situation<'a> {
+    pub(super) owners: &'a Owners,
+    pub(super) history: &'a History,
+    certainty: Certainty,
+    /// Why resources may have left, if a changed site is not the only cause.
+    doubt: Option<Hold>,
+    /// The resources that the site would still declare with the labels and facts of the last plan.
+    deselected: BTreeSet<String>,
+    old_runs: &'a BTreeSet<ResourceId>,
+    site: &'a dyn SiteQueries,
+}
+
+/// What a graph means for the ledger.
+#[derive(Default)]
+pub struct Plan {
+    pub revision: Revision,
+    /// Whether an undo waits for more certainty.
+    pub is_undecided: bool,
+    /// The entries whose undo waits for that, or is held.
+    pub held: Vec<u64>,
+    /// The entries of files at whose path a resource wants a directory, or the reverse.
+    pub clashing: BTreeSet<u64>,
+}
+
+/// `last` is what the ledger was last compared with.
+pub(super) fn plan(
+    entries: &Entries,
+    last: Option<&Basis>,
+    owners: &Owners,
+    conditions: &Conditions,
+    site: &dyn SiteQueries,
+) -> Plan {
+    let basis = conditions.basis(last);
+    let before = last.unwrap_or(&basis);
+    let is_new_site = before.site != basis.site;
+    let mut deselected = Some(BTreeSet::new());
+    if is_new_site && (before.labels != basis.labels || before.facts != basis.facts) {
+        deselected = site.deselected(before, &basis);
+    }
+    let site_explains_all = is_new_site && deselected.as_ref().is_some_and(BTreeSet::is_empty);
+
+    let now = Situation {
+        owners,
+        history: &conditions.history,
+        certainty: conditions.certainty(),
+        doubt: conditions.doubt(before, site_explains_all),
+        deselected: deselected.unwrap_or_default(),
+        old_runs: &conditions.old_runs,
+        site,
+    };
+    let mut plan = if entries.is_empty() { Plan::default() } else { fates(entries, &now) };
+    // An uncertain plan leaves entries open, and the next one must still see why they have left.
+    if last.is_none() || now.certainty == Certainty::Full {
+        plan.revision.basis = Some(basis);
+    }
+    plan
+}
+
+fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
+    let coverage = Coverage::of_graph(&now.owners.graph);
+    let recorded = LazyCell::new(|| {
+        let own = entries.values().filter(|entry| entry.fate == Fate::Managed);
+        own.map(|entry| entry.claim.object.as_str()).collect::<HashSet<_>>()
+    });
+    let mut plan = Plan::default();
+    let mut handovers = Handovers::default();
+    let mut gone = Vec::new();
+    let mut moved = HashSet::new();
+
+    for entry in entries.values() {
+        if entry.is_done() || now.owners.awaits_exports(&entry.owner) {
+            continue;
+        }
+        let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
+        if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
+            plan.clashing.insert(entry.n);
+        }
+
+        let next = match cover {
+            Some(cover) => claimed(entry, cover.id(), now, &mut handovers).map(|next| {
+                let released = entry.released || releases_content(entry, &cover, &coverage, now);
+                Entry { released, doubt: None, ..next }
+            }),
+            None => unclaimed(entry, now).map(|fate| plan.note_unclaimed(entry, fate, now)),
+        };
+        match next {
+            None => plan.revision.ended.push(entry.n),
+            Some(next) if next == *entry => {}
+            // Two commands have become one, whose `undocmd` must not run twice.
+            Some(next)
+                if next.claim != entry.claim
+                    && (recorded.contains(&*next.claim.object)
+                        || !moved.insert(next.claim.clone())) =>
+            {
+                plan.revision.ended.push(entry.n);
+            }
+            Some(next) if next.fate == Fate::Due(Reason::Gone) && acts(entry) => gone.push(next),
+            Some(next) => plan.revision.changed.push(next),
+        }
+    }
+
+    plan.add_gone(gone, now);
+    plan
+}
+
+impl Plan {
+    /// Notes what an entry without a claim waits for, and returns it with its new fate.
+    fn note_unclaimed(&mut self, entry: &Entry, fate: Fate, now: &Situation<'_>) -> Entry {
+        let waits = matches!(fate, Fate::Managed | Fate::Due(_)) && !now.certainty.admits(fate);
+        self.is_undecided |= waits;
+        if (waits && entry.owner.gone) || matches!(fate, Fate::Held(_)) {
+            self.held.push(entry.n);
+        }
+
+        let mut next = Entry { fate, ..entry.clone() };
+        if entry.fate == Fate::Managed && fate == Fate::Left {
+            next.doubt = now.doubt.filter(|it| matches!(it, Hold::Label | Hold::Input));
+        }
+        next
+    }
+
+    /// Adds the entries whose resources have just left the site, and holds those in doubt.
+    fn add_gone(&mut self, mut gone: Vec<Entry>, now: &Situation<'_>) {
+        let resources: BTreeSet<_> = gone.iter().map(|entry| &entry.owner.resource).collect();
+        let are_too_many = resources.len() > LIMIT.max(now.history.allowed);
+        for entry in &mut gone {
+            if let Some(hold) = hold_of_gone(entry, are_too_many, now) {
+                entry.fate = Fate::Held(hold);
+                self.held.push(entry.n);
+            }
+        }
+        self.revision.changed.append(&mut gone);
+    }
+}
+
+fn hold_of_gone(entry: &Entry, are_too_many: bool, now: &Situation<'_>) -> Option<Hold> {
+    if now.doubt.is_some() {
+        now.doubt
+    } else if entry.owner.graph != now.owners.graph.name {
+        Some(Hold::OtherGraph)
+    } else if now.owners.policy.is_emptied(&entry.owner.roles) {
+        Some(Hold::EmptyRole)
+    } else if are_too_many && !ledger::profile(entry).concerns_access {
+        Some(Hold::TooMany)
+    } else {
+        consent::hold(entry, now)
+    }
+}
+
+/// The resources with a held undo, each with the reason.
+pub fn holds<'e>(entries: impl IntoIterator<Item = &'e Entry>) -> BTreeMap<&'e str, Hold> {
+    let hold = |entry: &'e Entry| match entry.fate {
+        Fate::Held(hold) => Some((&*entry.owner.resource, hold)),
+        _ => None,
+    };
+    entries.into_iter().filter_map(hold).collect_map()
+}
+
+/// Whether a created file is still needed, although no resource decides its content any more.
+fn releases_content(
+    entry: &Entry,
+    cover: &Cover<'_>,
+    coverage: &Coverage<'_>,
+    now: &Situation<'_>,
+) -> bool {
+    if now.certainty == Certainty::None
+        || !entry.holds_content()
+        || matches!(cover, Cover::Copy { .. })
+    {
+        return false;
+    }
+    let content = Claim::new(&entry.claim.object, Part::Content);
+    coverage.find(&content, cover.id(), &Fields::new()).is_none()
+}
+
+/// The last change of an owner, for frames and for other parts. Consecutive entries mostly belong
+/// to one resource, which is then described only once.
+#[derive(Default)]
+struct Handovers([Option<(SharedOwner, SharedOwner)>; 2]);
+
+impl Handovers {
+    /// The owner of an entry that this resource claims.
+    fn next_owner(&mut self, entry: &Entry, vertex: &Vertex, owners: &Owners) -> SharedOwner {
+        let last = &mut self.0[usize::from(entry.claim.aspect.is_frame())];
+        if let Some((old, new)) = last
+            && *old == entry.owner
+            && new.id() == vertex.id
+        {
+            return new.clone();
+        }
+
+        let mut new = owners.of(vertex, &entry.claim.aspect);
+        new.removes &= entry.owner.removes;
+        // A rule that takes over a file only postpones the undo of the resource before it.
+        new.gone |= entry.owner.gone && vertex.origin != Origin::Local;
+        let new = if new == *entry.owner { entry.owner.clone() } else { new.into() };
+        *last = Some((entry.owner.clone(), new.clone()));
+        new
+    }
+}
+
+fn acts(entry: &Entry) -> bool {
+    ledger::of(&entry.kind).is_some_and(|undo| undo.acts(&entry.owner.fields()))
+}
+
+/// The resource that claims the part. `is_recorded` says whether a path has an entry.
+fn cover<'a>(
+    entry: &Entry,
+    coverage: &Coverage<'a>,
+    now: &Situation<'_>,
+    is_recorded: impl Fn(&str) -> bool,
+) -> Option<Cover<'a>> {
+    // A resource that has used a link goes on needing it. A new one wants a directory there.
+    let is_new = |(path, id): (&str, &ResourceId)| {
+        let vertex = &now.owners.graph.vertices[id];
+        now.owners.records(vertex, now.history.running.is_some()) && !is_recorded(path)
+    };
+    let cover = coverage.find(&entry.claim, &entry.owner.id(), &entry.owner.fields())?;
+    let has_left = match &cover {
+        Cover::Whole(_) => false,
+        Cover::Below(_) => entry.is_no_directory() && coverage.below(&entry.claim).all(is_new),
+        Cover::Copy { source, below, .. } => now.site.in_source(source, below) == InSource::Nothing,
+    };
+    (!has_left).then_some(cover)
+}
+
+/// Whether the agent has created a directory where the resource wants none, or the reverse.
+fn clashes(entry: &Entry, cover: &Cover<'_>, coverage: &Coverage<'_>, now: &Situation<'_>) -> bool {
+    let Some(has_directory) = entry.created_directory() else { return false };
+    match cover {
+        Cover::Below(_) => false,
+        Cover::Copy { source, below, .. } => {
+            now.site.in_source(source, below) == InSource::Found { is_directory: !has_directory }
+        }
+        Cover::Whole(id) => {
+            let vertex = &now.owners.graph.vertices[*id];
+            let hints = vertex.resource.hints();
+            let is_there = hints.path.as_deref() == entry.claim.path();
+            let writes_content =
+                || coverage.has(&Claim::new(&entry.claim.object, Part::Content), id);
+            let differs =
+                if has_directory { !hints.directory && writes_content() } else { hints.directory };
+            is_there && differs && !vertex.is_of_catalog() && !ledger::removes(&vertex.fields)
+        }
+    }
+}
+
+/// The entry of a part that the resource `id` claims, or `None` if it ends.
+fn claimed(
+    entry: &Entry,
+    id: &ResourceId,
+    now: &Situation<'_>,
+    handovers: &mut Handovers,
+) -> Option<Entry> {
+    let Situation { owners, history, .. } = now;
+    let vertex = owners.graph.vertices.get(id)?;
+    let is_rolled_back = history.is_rolled_back(entry.deploy.as_ref());
+    let may_roll_back = !is_rolled_back && history.may_roll_back(entry.deploy.as_ref());
+    // What a resource has removed must not come back when a later one leaves.
+    let is_over = entry.owner.removes
+        && !ledger::removes(&vertex.fields)
+        && !vertex.fields.contains_key(WAITS);
+    if entry.fate == Fate::Left || (is_over && !is_rolled_back) {
+        return may_roll_back.then(|| Entry { fate: Fate::Left, ..entry.clone() });
+    }
+    let deploy = if is_rolled_back { &history.running } else { &entry.deploy }.clone();
+    let mut next = Entry { fate: Fate::Managed, deploy, ..entry.clone() };
+    next.inherited |= is_rolled_back && entry.claim.aspect == Part::Result;
+    if !owners.is_declared(vertex) || vertex.fields.contains_key(WAITS) {
+        return Some(next);
+    }
+    next.owner = handovers.next_owner(entry, vertex, owners);
+    if next.owner.undocmd().is_some() {
+        next.declared_by = Some(history.running.as_ref().map_or(0, |running| running.id));
+    }
+    if entry.claim.aspect == Part::Result {
+        next.claim = ledger::of(id.kind())?.claims(id, &vertex.fields).pop()?;
+    }
+    let terms = owners.policy.resources.get(id);
+    terms.map_or(may_roll_back, |terms| terms.when != UndoWhen::Never).then_some(next)
+}
+
+/// The fate of an entry that no resource claims, or `None` if it ends.
+fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
+    let deploy = entry.deploy.as_ref();
+    let due = |reason| {
+        let hold = ledger::of(&entry.kind).and_then(|undo| undo.hold(entry));
+        Some(hold.map_or(Fate::Due(reason), Fate::Held))
+    };
+    let is_deselected =
+        entry.fate == Fate::Managed && now.deselected.contains(&entry.owner.resource);
+    match entry.fate {
+        fate if now.certainty == Certainty::None => Some(fate),
+        _ if now.owners.policy.forgets(&entry.owner.resource, &entry.owner.roles) => None,
+        fate if now.old_runs.contains(&entry.owner.id()) => Some(fate),
+        // No deploy has caused these, so no rollback changes them.
+        fate @ (Fate::Held(Hold::Label | Hold::Input | Hold::LostDeploy | Hold::NeverSucceeded)
+        | Fate::Due(Reason::Confirmed)) => Some(fate),
+        _ if now.history.is_rolled_back(deploy) && !is_deselected => match entry.doubt {
+            Some(hold) if acts(entry) => Some(Fate::Held(hold)),
+            _ if matches!(entry.fate, Fate::Due(_)) => due(Reason::Rollback),
+            _ => consent::hold(entry, now).map(Fate::Held).or_else(|| due(Reason::Rollback)),
+        },
+        Fate::Managed | Fate::Left if !entry.owner.gone => {
+            now.history.may_roll_back(deploy).then_some(Fate::Left)
+        }
+        Fate::Managed if now.certainty == Certainty::Full => due(Reason::Gone),
+        fate => Some(fate),
+    }
+}

@@ -1,0 +1,395 @@
+//! The state machine of a host's undos. The agent, its dry run and the simulation all use it.
+//!
+//! ```text
+//!  Graph, Changed ──────────────────────────────▶ plan ─▶ Save ─▶ Saved ─▶ Run
+//!  Idle, AtRest, Apply, Forget ─▶ Save ─▶ Saved ───▲
+//! ```
+//!
+//! - Runs write to the ledger from other threads. So the caller locks it for [`Undoer::step`] and
+//!   the resulting [`Effect::Save`] together, and sends [`Event::Saved`] before any other event.
+//! - A due undo enters the graph only after its fate is on the disk.
+//! - All that must survive a crash is in the ledger. A new `Undoer` goes on from there.
+//! - Each event passes over the entries a fixed number of times.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::plan::{Plan, holds, plan};
+use super::{
+    Arrangement, Certainty, Conditions, Owners, Progress, RunResults, SiteQueries, Work, arrange,
+    failing, revisions,
+};
+use crate::kind;
+use crate::kind::ledger::{Basis, Entries, Fate, Report, Revision, UNDO, Verdict, View};
+use quorate_base::ident::ResourceId;
+
+/// A graph without undos, and the conditions under which the host runs it.
+#[derive(Clone)]
+pub struct Inputs {
+    pub owners: Arc<Owners>,
+    pub conditions: Conditions,
+}
+
+pub enum Event {
+    /// The host has a new graph. These resources of the last one are `running`.
+    Graph { inputs: Inputs, running: Vec<ResourceId> },
+    /// The graph is the same, but [`Undoer::needs_plan`].
+    Changed(Inputs),
+    /// The engine has finished its work.
+    Idle(RunResults),
+    /// The engine is still idle after the effects of [`Event::Idle`].
+    AtRest,
+    /// An operator has seen the entries with these numbers, and wants them undone.
+    Apply(Vec<u64>),
+    /// An operator has seen the entries with these numbers, and wants their objects to stay.
+    Forget(Vec<u64>),
+    /// The answer to [`Effect::Save`]. The revision holds in memory even after an error.
+    Saved(Result<(), String>),
+    /// The agent ends. A step may have caused that by its refresh, which must not be repeated.
+    Stopping(RunResults),
+}
+
+pub enum Effect {
+    /// Revise the ledger. If a step returns this effect, it is the last one.
+    Save(Revision),
+    /// Run this graph, or with `None` the graph without undos.
+    Run(Option<Arrangement>),
+    /// Run these resources once more, so that they enter the ledger.
+    Record(BTreeSet<ResourceId>),
+    /// Run these resources and steps again, if they have run already.
+    Retry(BTreeSet<ResourceId>),
+    Report(Report),
+}
+
+/// What follows on [`Event::Saved`].
+#[derive(Default)]
+enum AfterSave {
+    #[default]
+    Nothing,
+    Plan,
+    Run(Plan),
+}
+
+#[derive(Default)]
+pub struct Undoer {
+    owners: Arc<Owners>,
+    /// `None` before the first plan.
+    conditions: Option<Conditions>,
+    is_plan_outdated: bool,
+    progress: Progress,
+    after_save: AfterSave,
+    /// The generation of the ledger from which the running steps come. `None` without steps.
+    arranged_at: Option<u64>,
+    /// The resources of the running graph that may fail beside the old objects that they replace.
+    successors: BTreeSet<ResourceId>,
+    /// The resources for the next [`Effect::Record`].
+    unrecorded: BTreeSet<ResourceId>,
+    /// Whether an operator has decided since the last [`Effect::Run`].
+    has_decision: bool,
+    /// Whether a new graph may have given an administrator another key.
+    may_lift_lockout: bool,
+    /// The entries that have got another try for that reason.
+    retried_lockouts: Vec<u64>,
+    is_undecided: bool,
+    held: usize,
+    save_error: Option<String>,
+}
+
+impl Undoer {
+    /// The plan that [`Undoer::step`] saves for these inputs. `last` is the basis of the ledger.
+    pub fn preview(
+        entries: &Entries,
+        last: Option<&Basis>,
+        next: &Inputs,
+        site: &dyn SiteQueries,
+    ) -> Plan {
+        plan(entries, last, &next.owners, &next.conditions, site)
+    }
+
+    pub fn step(&mut self, ledger: View<'_>, site: &dyn SiteQueries, event: Event) -> Vec<Effect> {
+        match event {
+            Event::Graph { mut inputs, running } => {
+                inputs.conditions.old_runs.extend(leaving(running, &inputs.owners, ledger.entries));
+                self.progress.take_graph(&self.owners.graph, &inputs.owners.graph);
+                self.may_lift_lockout = true;
+                self.take_inputs(inputs);
+                self.plan(ledger, site)
+            }
+            Event::Changed(inputs) => {
+                self.take_inputs(inputs);
+                self.plan(ledger, site)
+            }
+            Event::Idle(results) => self.take_results(ledger, results),
+            Event::AtRest => self.retry_lockouts(ledger.entries),
+            Event::Apply(shown) => {
+                let revision = revisions::confirm(ledger.entries, &shown, &self.progress.blocked);
+                vec![self.save_decision(revision)]
+            }
+            Event::Forget(shown) => self.forget(ledger.entries, &shown),
+            Event::Saved(result) => match std::mem::take(&mut self.after_save) {
+                // The next plan writes the ledger again, and reports if that fails.
+                AfterSave::Nothing => Vec::new(),
+                AfterSave::Plan => {
+                    self.save_error = result.err();
+                    self.plan(ledger, site)
+                }
+                AfterSave::Run(plan) => {
+                    self.save_error = result.err();
+                    self.run(ledger, &plan)
+                }
+            },
+            Event::Stopping(results) => {
+                let ended = revisions::finished(ledger.entries, &results);
+                vec![self.save(Revision { ended, ..Revision::default() }, AfterSave::Nothing)]
+            }
+        }
+    }
+
+    /// Notes a graph that the host runs without a plan: it has no ledger, or the same claims.
+    pub fn skip_plan(&mut self, owners: Arc<Owners>) {
+        self.owners = owners;
+    }
+
+    /// Whether the last plan was made under other conditions.
+    pub fn needs_plan(&self, conditions: &Conditions) -> bool {
+        self.is_plan_outdated || self.conditions.as_ref() != Some(conditions)
+    }
+
+    /// Asks for a new plan, which also repeats a failed write.
+    pub fn plan_again(&mut self) {
+        self.is_plan_outdated = true;
+    }
+
+    /// Whether [`Event::AtRest`] has any effect.
+    pub fn awaits_rest(&self) -> bool {
+        self.may_lift_lockout
+    }
+
+    /// Whether the running graph has undos.
+    pub fn has_steps(&self) -> bool {
+        self.arranged_at.is_some()
+    }
+
+    /// Whether a resource has left, and the host is not certain enough to undo it.
+    pub fn is_undecided(&self) -> bool {
+        self.is_undecided
+    }
+
+    /// How many resources have a held undo.
+    pub fn held(&self) -> usize {
+        self.held
+    }
+
+    /// Whether any undo runs, waits or is held.
+    pub fn has_work(&self) -> bool {
+        self.has_steps() || self.is_undecided || self.held > 0
+    }
+
+    /// Why the ledger cannot be written.
+    pub fn save_error(&self) -> Option<&str> {
+        self.save_error.as_deref()
+    }
+
+    fn take_inputs(&mut self, Inputs { owners, conditions }: Inputs) {
+        self.unrecorded = unrecorded(&self.owners, &owners, conditions.history.running.is_some());
+        self.owners = owners;
+        self.conditions = Some(conditions);
+        self.is_plan_outdated = false;
+    }
+
+    fn save(&mut self, revision: Revision, then: AfterSave) -> Effect {
+        self.after_save = then;
+        Effect::Save(revision)
+    }
+
+    fn plan(&mut self, ledger: View<'_>, site: &dyn SiteQueries) -> Vec<Effect> {
+        let Some(conditions) = &self.conditions else { return Vec::new() };
+        let mut plan = plan(ledger.entries, ledger.basis, &self.owners, conditions, site);
+        self.progress.failing = ledger.basis.map(|it| it.failing.clone()).unwrap_or_default();
+
+        let revision = std::mem::take(&mut plan.revision);
+        let mut effects = reports(ledger.entries, &revision);
+        effects.push(self.save(revision, AfterSave::Run(plan)));
+        effects
+    }
+
+    fn run(&mut self, ledger: View<'_>, plan: &Plan) -> Vec<Effect> {
+        self.is_undecided = plan.is_undecided;
+        self.held = holds(ledger.entries.values()).len();
+        let arrangement = self.arrange(ledger, plan);
+        self.arranged_at = arrangement.is_some().then_some(ledger.generation);
+
+        // A successor may have been rejected while the undo of the old object was not due yet.
+        let successors = arrangement.as_ref().map(Arrangement::successors).unwrap_or_default();
+        let mut retry = &successors - &self.successors;
+        if std::mem::take(&mut self.has_decision) {
+            let all = arrangement.iter().flat_map(|it| it.graph.vertices.keys());
+            retry.extend(all.filter(|id| id.kind() == UNDO).chain(&successors).cloned());
+        }
+        self.successors = successors;
+
+        let mut effects = vec![Effect::Run(arrangement)];
+        if !self.unrecorded.is_empty() {
+            effects.push(Effect::Record(std::mem::take(&mut self.unrecorded)));
+        }
+        if !retry.is_empty() {
+            effects.push(Effect::Retry(retry));
+        }
+        effects
+    }
+
+    fn arrange(&mut self, ledger: View<'_>, plan: &Plan) -> Option<Arrangement> {
+        let conditions = self.conditions.as_ref()?;
+        let certainty =
+            if self.save_error.is_some() { Certainty::None } else { conditions.certainty() };
+        let entries = ledger.entries;
+        let due = Vec::from_iter(entries.values().filter(|entry| certainty.admits(entry.fate)));
+        let held = plan.held.iter().filter_map(|n| entries.get(n));
+        let held = Vec::from_iter(held.filter(|entry| entry.is_link()));
+        if due.is_empty() && held.is_empty() {
+            return None;
+        }
+
+        self.progress.returns.clone_from(ledger.returns);
+        self.progress.find_new(&self.owners.graph, entries);
+        let work = Work {
+            owners: &self.owners,
+            history: &conditions.history,
+            progress: &self.progress,
+            entries,
+            due: &due,
+            held: &held,
+            clashing: &plan.clashing,
+        };
+        Some(arrange(&work, ledger.for_steps))
+    }
+
+    /// Notes what has failed, and clears away the finished steps.
+    fn take_results(&mut self, ledger: View<'_>, results: RunResults) -> Vec<Effect> {
+        let before = self.has_steps().then(|| self.progress.clone());
+        let basis = self.note_failures(ledger.basis, &results);
+        let mut revision = Revision { basis, ..Revision::default() };
+        if self.has_steps() {
+            let deploy = self.conditions.as_ref().and_then(|it| it.history.running.as_ref());
+            revision.ended = revisions::finished(ledger.entries, &results);
+            revision.changed =
+                revisions::protected_ways(ledger.entries, &self.retried_lockouts, deploy);
+        }
+        self.progress.settle(&self.owners.graph, results.failed, results.blocked);
+
+        // A step can wait for days. The repairs in that time must not cost a plan each.
+        let has_moved_on = before.is_some_and(|before| before != self.progress)
+            || self.arranged_at.is_some_and(|generation| generation != ledger.generation);
+        if has_moved_on || !revision.ended.is_empty() || !revision.changed.is_empty() {
+            vec![self.save(revision, AfterSave::Plan)]
+        } else if revision.basis.is_some() {
+            vec![self.save(revision, AfterSave::Nothing)]
+        } else {
+            Vec::new()
+        }
+    }
+
+    /// Returns a new basis if the failures that delay no later undo have changed.
+    fn note_failures(&mut self, basis: Option<&Basis>, results: &RunResults) -> Option<Basis> {
+        let bad = results.failed.iter().chain(&results.blocked);
+        let mut failing =
+            failing(bad.filter_map(|id| Some(&**self.owners.graph.vertices.get(id)?)));
+        // A failure that an undo waits for, or may come to wait for, does not grow old.
+        if self.has_steps() || self.is_undecided {
+            failing.retain(|id, digest| self.progress.failing.get(id) == Some(digest));
+        }
+        if failing == self.progress.failing {
+            return None;
+        }
+        self.progress.failing.clone_from(&failing);
+        Some(Basis { failing, ..basis?.clone() })
+    }
+
+    fn retry_lockouts(&mut self, entries: &Entries) -> Vec<Effect> {
+        if !std::mem::take(&mut self.may_lift_lockout) || self.held == 0 {
+            return Vec::new();
+        }
+        let revision = revisions::retry_lockouts(entries);
+        self.retried_lockouts = revision.changed.iter().map(|entry| entry.n).collect();
+        if revision.changed.is_empty() {
+            return Vec::new();
+        }
+        vec![self.save(revision, AfterSave::Plan)]
+    }
+
+    fn forget(&mut self, entries: &Entries, shown: &[u64]) -> Vec<Effect> {
+        let mut revision = Revision::default();
+        let mut resources = BTreeSet::new();
+        let mut effects = Vec::new();
+        for entry in shown.iter().filter_map(|n| entries.get(n)).filter(|it| it.is_waiting()) {
+            revision.ended.push(entry.n);
+            if resources.insert(&entry.owner.resource) {
+                effects.push(report(
+                    &entry.owner.resource,
+                    Verdict::Kept,
+                    "`quorate undo --forget`",
+                ));
+            }
+        }
+        effects.push(self.save_decision(revision));
+        effects
+    }
+
+    fn save_decision(&mut self, revision: Revision) -> Effect {
+        self.has_decision = true;
+        self.progress.blocked.clear();
+        self.save(revision, AfterSave::Plan)
+    }
+}
+
+/// Those of the running resources that have entries, but no place in the next graph.
+fn leaving(mut running: Vec<ResourceId>, next: &Owners, entries: &Entries) -> Vec<ResourceId> {
+    running.retain(|id| id.kind() != UNDO && !next.graph.vertices.contains_key(id));
+    if !running.is_empty() {
+        let managed = entries.values().filter(|entry| entry.fate == Fate::Managed);
+        let owners: BTreeSet<_> = managed.map(|entry| entry.owner.id()).collect();
+        running.retain(|id| owners.contains(id));
+    }
+    running
+}
+
+/// The unchanged resources that write to the ledger from now on.
+fn unrecorded(old: &Owners, new: &Owners, is_deployed: bool) -> BTreeSet<ResourceId> {
+    let mut all = BTreeSet::new();
+    if old.policy == new.policy {
+        return all;
+    }
+    for (id, vertex) in &old.graph.vertices {
+        if !old.records(vertex, is_deployed)
+            && new.records(vertex, is_deployed)
+            && new.graph.vertices.get(id) == Some(vertex)
+            && kind::find(id.kind()).is_some_and(|kind| kind.checks_first && kind.undo.is_some())
+        {
+            all.insert(id.clone());
+        }
+    }
+    all
+}
+
+fn report(resource: &str, verdict: Verdict, text: &str) -> Effect {
+    Effect::Report(Report { resource: resource.to_owned(), verdict, text: text.to_owned() })
+}
+
+/// Reports the new holds of a revision, and the content that stays.
+fn reports(entries: &Entries, revision: &Revision) -> Vec<Effect> {
+    let mut effects = Vec::new();
+    for (resource, hold) in holds(&revision.changed) {
+        effects.push(report(resource, Verdict::Held, &hold.to_string()));
+    }
+    for new in revision.changed.iter().filter(|entry| entry.released) {
+        let old = &entries[&new.n];
+        if !old.released && old.owner.gone {
+            let text = "its content stays, because a resource still needs the file";
+            effects.push(report(&old.owner.resource, Verdict::Kept, text));
+        }
+    }
+    effects
+}
+
+#[cfg(test)]
+mod tests;
