@@ -150,9 +150,11 @@ impl Engine {
                 written_order.push((from, to));
                 continue;
             }
-            let notify = edge.notify || self.slots[from].events_are_changes;
-            self.slots[from].successors.push(Successor { to, notify });
-            let gate = self.slots[from].gate;
+            let only_orders = edge.only_orders();
+            let notify = edge.notify || (self.slots[from].events_are_changes && !only_orders);
+            let successor = Successor { to, notify, only_orders };
+            self.slots[from].successors.push(successor);
+            let gate = successor.sees(self.slots[from].gate);
             self.slots[to].link_predecessor(from, gate, notify);
         }
         for at in 0..self.slots.len() {

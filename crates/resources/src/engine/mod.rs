@@ -41,7 +41,7 @@ pub use self::run_end::timeout_message;
 use self::run_end::{RemovedVertex, RunEnd};
 use self::timers::Timers;
 use self::turns::Turns;
-use self::vertex::{Successor, VertexState, Watch};
+use self::vertex::{VertexState, Watch};
 use self::view::Tally;
 pub use self::view::{Attempt, Blockage, Failure, Past, State, Summary, VertexView};
 use crate::graph::{Graph, Vertex};
@@ -301,9 +301,9 @@ impl Engine {
             }
             slot.gate = new;
             for k in 0..self.slots[at].successors.len() {
-                let Successor { to, notify } = self.slots[at].successors[k];
-                self.slots[to].predecessor_moved(old, new, notify);
-                self.mark(to);
+                let edge = self.slots[at].successors[k];
+                self.slots[edge.to].predecessor_moved(edge.sees(old), edge.sees(new), edge.notify);
+                self.mark(edge.to);
             }
         }
     }

@@ -37,6 +37,15 @@ pub(super) struct Successor {
     pub(super) to: usize,
     /// Whether the successor gets a refresh when the predecessor makes a change.
     pub(super) notify: bool,
+    /// Whether the successor runs even if the predecessor has failed.
+    pub(super) only_orders: bool,
+}
+
+impl Successor {
+    /// The gate of the predecessor, as it affects this successor.
+    pub(super) fn sees(self, gate: SuccessorGate) -> SuccessorGate {
+        if self.only_orders && gate == SuccessorGate::Blocked { SuccessorGate::Open } else { gate }
+    }
 }
 
 /// The state of one vertex of the running graph.

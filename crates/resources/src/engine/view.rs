@@ -195,6 +195,11 @@ impl Engine {
         let blocked = slot.state == State::Blocked;
         let bad = slot.predecessors.iter().map(|from| &self.slots[*from]);
         let bad = bad.filter(|from| blocked && from.gate == SuccessorGate::Blocked);
+        let bad = bad.filter(|from| {
+            // The successors are sorted, as the edges of the graph are.
+            let edge = from.successors.binary_search_by_key(&at, |edge| edge.to);
+            !edge.is_ok_and(|index| from.successors[index].only_orders)
+        });
         VertexView {
             id: &slot.id,
             state: slot.shown_state(),

@@ -7,6 +7,7 @@ use std::cell::LazyCell;
 use std::sync::Arc;
 
 use super::compile::{collected_vertex, local_vertex};
+use super::packages::is_package_file;
 use super::{Collected, Graph, Origin, ResourceSpec, Vertex};
 use crate::kind;
 
@@ -96,6 +97,7 @@ fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
         && before.fields.get(kind::VALIDATE) == after.fields.get(kind::VALIDATE)
         && before.edited_file() == after.edited_file()
         && before.meta.autoedge == after.meta.autoedge
+        && is_package_file(before) == is_package_file(after)
         && before.resource.hints() == after.resource.hints()
         && before.resource.relations() == after.resource.relations()
 }

@@ -86,6 +86,7 @@ fn compile_kinds(
     super::written_order::add(&mut compiled.graph, program.resources.iter().map(|spec| &spec.id));
     let between = sets::add_sets(&mut compiled.graph);
     let mistakes = sets::errors(program, &compiled.graph, &between);
+    super::packages::add(&mut compiled.graph);
     if mistakes.is_empty() { Ok((compiled, invalid)) } else { Err(mistakes) }
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::kind::{GraphView, Name, Resource, str_field};
+use crate::kind::{GraphView, Name, OtherPackageFile, Resource, str_field};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Meta, Receive};
 
@@ -15,6 +15,7 @@ pub mod catalog;
 mod compile;
 mod cycle;
 mod inputs;
+mod packages;
 mod program;
 mod rank;
 mod related;
@@ -238,6 +239,18 @@ impl GraphView for Graph {
                 visit(&path, &vertex.id, &vertex.fields);
             }
         }
+    }
+
+    fn fields_of(&self, id: &ResourceId) -> Option<&Fields> {
+        self.vertices.get(id).map(|vertex| &vertex.fields)
+    }
+
+    fn sources_before(&self, id: &ResourceId) -> Vec<&ResourceId> {
+        packages::sources_before(self, id)
+    }
+
+    fn package_files_beside(&self, id: &ResourceId) -> Vec<OtherPackageFile<'_>> {
+        packages::files_beside(self, id)
     }
 
     fn autogroup(&self, id: &ResourceId) -> bool {

@@ -10,7 +10,7 @@ use super::{Edge, EdgeOrigin, Graph, Origin, Vertex};
 use crate::kind;
 use quorate_base::ident::ResourceId;
 
-/// The name of such an edge. No other automatic edge has a name.
+/// The name of such an edge.
 const NAME: &str = "written order";
 
 type Successors<'g> = HashMap<&'g ResourceId, Vec<&'g ResourceId>>;
@@ -24,7 +24,7 @@ impl Edge {
 }
 
 impl Graph {
-    /// The ends of the edges along which a failure blocks.
+    /// The ends of the edges along which a resource waits, apart from the written order.
     #[doc(hidden)]
     pub fn dependencies(&self) -> impl Iterator<Item = (&ResourceId, &ResourceId)> {
         let edges = self.edges.iter().filter(|(_, edge)| !edge.is_written_order());

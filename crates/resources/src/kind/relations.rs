@@ -71,6 +71,14 @@ pub fn configuration_of(name: &str) -> Vec<PathBuf> {
     places.into_iter().map(|(directory, entry)| Path::new(directory).join(entry)).collect()
 }
 
+/// A `pkg` with `source` that may share the transaction of the running one.
+pub struct OtherPackageFile<'g> {
+    pub(crate) id: &'g ResourceId,
+    pub(crate) fields: &'g Fields,
+    /// The resources that must succeed before it, and that may not have done so yet.
+    pub(crate) prerequisites: Vec<&'g ResourceId>,
+}
+
 /// The questions that a running resource may ask about its graph.
 pub trait GraphView: Send + Sync {
     /// All names that the graph provides. Resources with `noop` provide nothing.
@@ -95,6 +103,18 @@ pub trait GraphView: Send + Sync {
     }
     /// Calls `visit` for each resource that manages a path, unless it has `noop`.
     fn each_path(&self, _visit: &mut dyn FnMut(&Path, &ResourceId, &Fields)) {}
+    /// The declared fields of the resource `id`.
+    fn fields_of(&self, _id: &ResourceId) -> Option<&Fields> {
+        None
+    }
+    /// The `repository` resources with an edge to the package `id`, unless they have `noop`.
+    fn sources_before(&self, _id: &ResourceId) -> Vec<&ResourceId> {
+        Vec::new()
+    }
+    /// The package files that may share a transaction with the package file `id`.
+    fn package_files_beside(&self, _id: &ResourceId) -> Vec<OtherPackageFile<'_>> {
+        Vec::new()
+    }
     /// The meta parameter `autogroup` of the resource `id`.
     fn autogroup(&self, id: &ResourceId) -> bool;
 }
