@@ -3,11 +3,14 @@
 //! A program that changes packages must outlive the agent, or a package would stay half installed.
 //! So it runs in its own session and systemd scope, and writes to a file instead of a pipe.
 
-use std::fs::{DirBuilder, File};
+use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read, Seek, SeekFrom};
-use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::{Command, Output, Stdio};
+
+use tempfile::TempDir;
+use tokio_util::sync::CancellationToken;
 
 use super::locks;
 use crate::kind::atomic_write::reason;
@@ -31,6 +34,13 @@ pub(super) struct Finished {
     pub(super) output: String,
 }
 
+impl From<Output> for Finished {
+    fn from(ended: Output) -> Self {
+        let output = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+        Finished { success: ended.status.success(), output }
+    }
+}
+
 fn command(program: &str) -> Command {
     let mut command = tokio::process::Command::new(program);
     environment::apply(&mut command);
@@ -41,9 +51,29 @@ fn command(program: &str) -> Command {
 /// Runs a program that changes no package, and returns all of its output.
 pub(super) fn query(program: &str, args: &[&str]) -> Result<Finished, String> {
     let ended = command(program).args(args).env("LC_ALL", "C").output();
-    let ended = ended.map_err(|error| not_started(program, &error))?;
-    let output = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
-    Ok(Finished { success: ended.status.success(), output })
+    ended.map(Finished::from).map_err(|error| not_started(program, &error))
+}
+
+/// Like [`query`], for a program that may wait for a server. Call it from a blocking task.
+pub(super) fn query_until(
+    program: &str,
+    args: &[String],
+    cancel: &CancellationToken,
+) -> io::Result<Finished> {
+    let mut command = tokio::process::Command::from(command(program));
+    command.args(args).env("LC_ALL", "C").kill_on_drop(true);
+
+    let ended =
+        tokio::runtime::Handle::current().block_on(cancel.run_until_cancelled(command.output()));
+    ended.ok_or_else(|| io::Error::other("the run was cancelled"))?.map(Finished::from)
+}
+
+/// A temporary directory that all can read, because apt downloads and verifies as its own user.
+/// `TMPDIR` may be private.
+pub(super) fn scratch_directory() -> io::Result<TempDir> {
+    let directory = TempDir::with_prefix_in("quorate-", "/tmp")?;
+    std::fs::set_permissions(directory.path(), Permissions::from_mode(0o755))?;
+    Ok(directory)
 }
 
 fn not_started(program: &str, error: &io::Error) -> String {

@@ -11,6 +11,8 @@ use super::goal::{Goal, Mark, State};
 use super::manager::{Failure, Manager, Offer, Simulation};
 use crate::kind::Watch;
 
+pub(super) mod sources;
+
 const SOURCES: &str = "/etc/yum.repos.d";
 
 /// One line for each package, with tabs between the fields.

@@ -79,6 +79,8 @@ pub(super) struct Goal {
     pub(super) hold: Option<bool>,
     pub(super) allow_downgrade: bool,
     pub(super) allow_untrusted: bool,
+    /// The goals that need the same transaction as this one.
+    pub(super) companions: Vec<Goal>,
 }
 
 impl Goal {

@@ -1,8 +1,8 @@
 //! Remembers that an update of the package lists has failed, so that it is repeated.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
 use tokio::sync::watch;
@@ -26,11 +26,27 @@ struct Failures {
 
 static FAILURES: LazyLock<watch::Sender<Failures>> = LazyLock::new(watch::Sender::default);
 
+/// Changes with each failed update.
+pub(super) static FAILED_UPDATES: LazyLock<watch::Sender<()>> =
+    LazyLock::new(watch::Sender::default);
+
+pub(super) fn failure_mark(state_dir: &Path) -> PathBuf {
+    state_dir.join("kinds/pkg/update-failed")
+}
+
+/// The time of the last update, if it has failed.
+pub(super) fn failed_at(state_dir: &Path) -> Option<SystemTime> {
+    failure_mark(state_dir).metadata().ok()?.modified().ok()
+}
+
 /// Notes the result of an update. The empty file `mark` exists from a failure to the next success.
 pub(super) fn note(mark: &Path, result: &Result<(), String>) {
     match result {
         Ok(()) => drop(std::fs::remove_file(mark)),
-        Err(_) => drop(write_state(mark, b"")),
+        Err(_) => {
+            drop(write_state(mark, b""));
+            FAILED_UPDATES.send_replace(());
+        }
     }
     FAILURES.send_modify(|failures| {
         let pause = FIRST_PAUSE * (1 << failures.in_a_row.min(DOUBLINGS_MAX));

@@ -9,7 +9,7 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use async_trait::async_trait;
 
 use self::goal::{Goal, State};
-use self::local::PackageFileError;
+use self::local::{PackageFile, PackageFileError};
 use super::atomic_write::blocking;
 use super::fields::{Reader, flag, mistake};
 use super::{
@@ -21,6 +21,7 @@ use quorate_base::spec::{Fields, Value};
 
 mod apt;
 mod command;
+mod companions;
 mod database;
 mod dnf;
 mod goal;
@@ -55,7 +56,10 @@ const FIELDS: &[FieldDef] = &[
          apt only",
     ),
     FieldDef::text("source", "a local `.deb` or `.rpm` file with this package"),
-    FieldDef::flag("allowdowngrade", "allow an older version to replace the installed one"),
+    FieldDef::flag(
+        "allowdowngrade",
+        "allow an older version to replace the installed one; the default with `source`",
+    ),
     FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
     FieldDef::flag("allownonfree", "has no effect; accepted for graphs of mgmt"),
     FieldDef::flag("allowunsupported", "has no effect; accepted for graphs of mgmt"),
@@ -110,8 +114,9 @@ fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
         file: local::read_source(&mut reader, &state),
         state,
         hold,
-        allow_downgrade: reader.flag("allowdowngrade"),
+        allow_downgrade: reader.flag_or("allowdowngrade", reader.text("source").is_some()),
         allow_untrusted: reader.flag("allowuntrusted"),
+        companions: Vec::new(),
     };
     let mut errors = reader.done(()).err().unwrap_or_default();
     if !goal::is_package_name(id.name()) {
@@ -222,10 +227,10 @@ impl Resource for Pkg {
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let Some(path) = &self.goal.file else { return self.converge(cx).await };
 
-        let goal = self.goal.clone();
+        let name = self.goal.name.clone();
         let file = path.clone();
-        match blocking(move || Ok(local::with_version(goal, &file))).await? {
-            Ok(goal) => Pkg::new(goal).converge(cx).await,
+        match blocking(move || Ok(PackageFile::read(&name, &file))).await? {
+            Ok(file) => self.install_file(&file, cx).await,
             Err(error @ PackageFileError::Unreadable(_)) if !cx.apply => {
                 Ok(Outcome::NotYet(format!("{path} {error}")))
             }
@@ -235,12 +240,54 @@ impl Resource for Pkg {
 }
 
 impl Pkg {
+    async fn install_file(&self, file: &PackageFile, cx: &Context) -> Result<Outcome, String> {
+        let pkg = Pkg::new(file.with_version(self.goal.clone()));
+        if !cx.apply {
+            return pkg.converge(cx).await;
+        }
+
+        companions::note_start(&pkg.goal);
+        let outcome = pkg.converge(cx).await?;
+        if companions::note_success(&pkg.goal.name) && outcome == Outcome::Unchanged {
+            return Ok(Outcome::Changed(format!("version {} installed", file.version)));
+        }
+        Ok(outcome)
+    }
+
+    /// The goal, with the package files that its transaction must include.
+    async fn with_companions(&self, apply: bool, cx: &Context) -> Result<Goal, String> {
+        let mut goal = self.goal.clone();
+        if goal.file.is_none() {
+            return Ok(goal);
+        }
+
+        let cx = cx.clone();
+        blocking(move || {
+            let manager = manager::of_host()?;
+            goal.companions = companions::find(&goal, &*manager.look()?, &cx);
+            goal.companions.retain(|other| manager.supports(other).is_ok());
+            if apply {
+                companions::announce(&goal.companions, manager, &cx)?;
+            }
+            Ok(goal)
+        })
+        .await
+    }
+
     async fn converge(&self, cx: &Context) -> Result<Outcome, String> {
         let manager = manager::of_host()?;
         manager.supports(&self.goal)?;
         let database = blocking(|| manager.look()).await?;
         let name = &self.goal.name;
-        undo::record(name, &database, cx).await?;
+        if let Some(source) = repository::awaited_by(&self.goal, &database, cx) {
+            return Err(format!(
+                "the first installation of {name} waits for {source}, which has not worked yet; \
+                 fix or remove that source"
+            ));
+        }
+
+        let before = companions::database_before(name);
+        undo::record(name, before.as_ref().unwrap_or(&database), cx).await?;
         if self.goal.hold == Some(true)
             && database.present(name).is_none()
             && let Some(provider) = database.provider(name, "*")
@@ -270,8 +317,9 @@ impl Pkg {
         if apply {
             cx.prepare_change().await?;
         }
+        let goal = self.with_companions(apply, cx).await?;
         let failed_changes = transaction::failed_changes();
-        let outcome = queue::submit(manager, &self.goal, apply, cx).await;
+        let outcome = queue::submit(manager, &goal, apply, cx).await;
         // The transaction of a cancelled run goes on, so its scripts may still fail.
         if transaction::failed_changes() != failed_changes || cx.cancel.is_cancelled() {
             cx.in_graph.forbid_retry();

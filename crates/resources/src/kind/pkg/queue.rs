@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use super::command::Session;
 use super::goal::Goal;
 use super::manager::Manager;
-use super::{locks, transaction};
+use super::{lists, locks, transaction};
 use crate::kind::{Context, Name, Outcome};
 use quorate_base::collections::OrderBy as _;
 
@@ -149,14 +149,21 @@ fn next_batch() -> Option<Vec<Request>> {
 }
 
 fn run_batch(manager: &dyn Manager, batch: &[Request]) -> Vec<Result<Outcome, String>> {
-    let goals: Vec<&Goal> = batch.iter().map(|request| &request.goal).collect();
+    let mut goals: Vec<&Goal> = batch.iter().map(|request| &request.goal).collect();
+    // Companions come last, so that the first results are those of the requests.
+    for companion in batch.iter().flat_map(|request| &request.goal.companions) {
+        if goals.iter().all(|goal| goal.name != companion.name) {
+            goals.push(companion);
+        }
+    }
+
     let units: BTreeSet<&String> = batch.iter().flat_map(|request| &request.units).collect();
     let results = match batch.first().filter(|request| request.apply) {
         None => transaction::preview(manager, &goals),
         Some(first) => {
             let session = Session {
                 log: first.state_dir.join("kinds/pkg/output.log"),
-                failed_update: first.state_dir.join("kinds/pkg/update-failed"),
+                failed_update: lists::failure_mark(&first.state_dir),
                 units: units.into_iter().cloned().collect(),
                 lock_files: manager.lock_files(),
                 is_wanted: &|| batch.iter().any(Request::is_wanted),

@@ -68,10 +68,32 @@ pub(super) fn review<'a>(
     {
         return Ok(Review { accepted: known, simulation, ..review });
     }
-    for goal in known {
-        match attempt(&[&review.accepted[..], &[goal]].concat()) {
+    for &goal in &known {
+        if review.accepted.contains(&goal) {
+            continue;
+        }
+        let mut together = review.accepted.clone();
+        together.extend(known.iter().filter(|other| {
+            !review.accepted.contains(other)
+                && goal.companions.iter().any(|it| it.name == other.name)
+        }));
+        together.push(goal);
+        let mut result = attempt(&together);
+
+        // If the goal fails without its companions too, the first error is nearer to the cause.
+        let alone = [&review.accepted[..], &[goal]].concat();
+        if result.is_err()
+            && alone.len() < together.len()
+            && let Ok(simulation) = attempt(&alone)
+        {
+            together = alone;
+            result = Ok(simulation);
+        }
+
+        match result {
             Ok(simulation) => {
-                review.accepted.push(goal);
+                review.rejected.retain(|name, _| together.iter().all(|it| it.name != *name));
+                review.accepted = together;
                 review.simulation = simulation;
             }
             Err(why) => drop(review.rejected.insert(&goal.name, Rejection::Refused(why))),

@@ -16,6 +16,7 @@ fn goal(name: &str, state: &str) -> Goal {
         hold: None,
         allow_downgrade: false,
         allow_untrusted: false,
+        companions: Vec::new(),
     }
 }
 

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::database::Database;
 use super::goal::{Goal, State};
 use super::manager::{self, Manager};
-use super::{KIND, Pkg};
+use super::{KIND, Pkg, repository};
 use crate::kind::account::access::{Loss, is_server};
 use crate::kind::atomic_write::blocking;
 use crate::kind::ledger::{
@@ -144,7 +144,10 @@ fn is_in_the_way(job: &Job, new: &Newcomer, has_failed: bool) -> Result<bool, St
     let id = job.entry.owner.id();
     let old = database.key(id.name());
     let Ok(goal) = super::read(&new.id, &new.fields) else { return Ok(false) };
-    if !job.entry.is_creation() || goal.is_met(&database) {
+    if !job.entry.is_creation()
+        || goal.is_met(&database)
+        || repository::awaited_by(&goal, &database, &job.cx).is_some()
+    {
         return Ok(false);
     }
 
@@ -172,6 +175,7 @@ fn removal(name: &str) -> Goal {
         hold: None,
         allow_downgrade: false,
         allow_untrusted: false,
+        companions: Vec::new(),
     }
 }
 
@@ -188,22 +192,19 @@ fn objection(going: &[String], job: &Job) -> Result<Option<Effect>, String> {
     Ok(locks_out.then_some(Effect::Held))
 }
 
-/// Removes a package. Other packages that need it may go first, if they are leaving too.
+/// Removes a package. Other packages that need it go with it, if they are leaving too.
 async fn remove(
     name: &str,
     manager: &'static dyn Manager,
     database: &Database,
     job: &Job,
 ) -> Result<Effect, String> {
-    let simulate = |name: &str| {
-        let goal = removal(name);
-        let dry_run = !job.cx.apply;
-        blocking(move || manager.simulate(&[&goal], dry_run))
-    };
     if VITAL.contains(&name) {
         return Ok(Effect::kept("the agent needs it"));
     }
-    let simulation = simulate(name).await?;
+    let alone = removal(name);
+    let dry_run = !job.cx.apply;
+    let simulation = blocking(move || manager.simulate(&[&alone], dry_run)).await?;
     let may_go = |other: &str| {
         other == name
             || (job.needs.is_leaving(&object(other))
@@ -228,18 +229,9 @@ async fn remove(
     if database.is_held(name) {
         return Ok(Effect::kept("it is on hold"));
     }
-    // The fewer packages go with one, the earlier it goes.
-    let mut order = Vec::new();
-    for other in simulation.removals.iter().filter(|other| database.key(other) != name) {
-        let with = simulate(other).await?.removals;
-        if with.iter().any(|it| database.key(it) == name) {
-            return Ok(Effect::Kept(format!("needed by {other}")));
-        }
-        order.push((with.len(), other.as_str()));
-    }
-    order.sort_unstable();
-    for name in order.into_iter().map(|(_, name)| name).chain([name]) {
-        job.effect(Pkg::new(removal(name)).run(&job.cx).await?, REMOVE)?;
-    }
+
+    let others = simulation.removals.iter().filter(|other| database.key(other) != name);
+    let goal = Goal { companions: others.map(|other| removal(other)).collect(), ..removal(name) };
+    job.effect(Pkg::new(goal).run(&job.cx).await?, REMOVE)?;
     Ok(Effect::Undone(REMOVE))
 }

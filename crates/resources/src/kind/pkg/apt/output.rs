@@ -56,9 +56,20 @@ pub(super) fn complaint(output: &str) -> String {
     excerpt([unmet, errors, last].into_iter().find(|lines| !lines.is_empty()).unwrap_or_default())
 }
 
+/// An update succeeds although a source lacks a component (a warning) or an architecture (a note).
+/// The second is normal on a host with several architectures, if the source has one of them.
+pub(super) fn skipped_index(output: &str, has_other_index: bool) -> Option<String> {
+    output.lines().find_map(|line| {
+        let (level, text) = line.split_once(": ")?;
+        let is_skipped = text.starts_with("Skipping acquire") && text.contains("Packages'");
+        (is_skipped && (level == "W" || !has_other_index)).then(|| excerpt([text]))
+    })
+}
+
 /// For a wrong key, apt's error only says "not signed". A warning names the key.
 fn error_in(line: &str) -> Option<&str> {
-    let key = ["Missing key ", "NO_PUBKEY ", "EXPKEYSIG "].iter().find_map(|word| line.find(word));
+    let starts = ["Missing key ", "Signing key ", "NO_PUBKEY ", "EXPKEYSIG "];
+    let key = starts.iter().find_map(|word| line.find(word));
     match key {
         Some(start) if line.starts_with("W: ") => Some(&line[start..]),
         _ => line.strip_prefix("E: "),

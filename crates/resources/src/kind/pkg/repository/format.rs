@@ -1,6 +1,12 @@
 //! The paths and the text of a package source, for apt and for dnf.
 
+use std::path::{Path, PathBuf};
+
+use crate::kind::Watch;
 use crate::kind::fields::Reader;
+use crate::kind::file::clean;
+use crate::kind::pkg::apt::sources::MAIN_LIST;
+use crate::kind::pkg::database::entries;
 
 const HEADING: &str = "# quorate manages this file.\n";
 
@@ -11,11 +17,69 @@ pub(super) enum Format {
 }
 
 impl Format {
-    pub(super) fn source_path(self, name: &str) -> String {
+    /// `None` if no package manager reads sources from this file.
+    pub(super) fn of_source(path: &Path) -> Option<Format> {
+        let format = match path.extension()?.to_str()? {
+            "list" | "sources" if is_name(path.file_name()?.to_str()?) => Format::Apt,
+            "repo" => Format::Dnf,
+            _ => return None,
+        };
+        (path.parent()? == format.directory() || path == Path::new(MAIN_LIST)).then_some(format)
+    }
+
+    pub(super) fn program(self) -> &'static str {
         match self {
-            Format::Apt => format!("/etc/apt/sources.list.d/{name}.sources"),
-            Format::Dnf => format!("/etc/yum.repos.d/{name}.repo"),
+            Format::Apt => "apt",
+            Format::Dnf => "dnf",
         }
+    }
+
+    fn directory(self) -> &'static Path {
+        Path::new(match self {
+            Format::Apt => "/etc/apt/sources.list.d",
+            Format::Dnf => "/etc/yum.repos.d",
+        })
+    }
+
+    /// All files of the host that have sources in this format.
+    pub(super) fn source_files(self) -> Vec<PathBuf> {
+        let mut files = entries(self.directory());
+        files.push(MAIN_LIST.into());
+        files.retain(|file| Format::of_source(file) == Some(self) && file.is_file());
+        files
+    }
+
+    pub(super) fn watches_of_sources(self) -> Vec<Watch> {
+        let mut watches = vec![Watch::Path { path: self.directory().into(), children: true }];
+        if self == Format::Apt {
+            watches.push(Watch::Path { path: Path::new(MAIN_LIST).into(), children: false });
+        }
+        watches
+    }
+
+    /// The paths that a source may need: proxies, passwords, trusted keys and a local mirror.
+    pub(super) fn inputs_of_trial(self, text: &str) -> Vec<PathBuf> {
+        let settings: &[&str] = match self {
+            Format::Apt => &[
+                "/etc/apt/apt.conf",
+                "/etc/apt/apt.conf.d",
+                "/etc/apt/auth.conf",
+                "/etc/apt/auth.conf.d",
+                "/etc/apt/trusted.gpg.d",
+            ],
+            Format::Dnf => &["/etc/dnf"],
+        };
+        let urls =
+            text.lines().find_map(|it| it.strip_prefix("URIs:").or(it.strip_prefix("baseurl=")));
+        let urls = urls.unwrap_or_default().split_whitespace();
+        let mirrors =
+            urls.filter_map(|url| url.strip_prefix("file:").or(url.strip_prefix("copy:")));
+        settings.iter().copied().chain(mirrors).map(|path| clean(path).into()).collect()
+    }
+
+    pub(super) fn source_path(self, name: &str) -> String {
+        let extension = if self == Format::Apt { "sources" } else { "repo" };
+        format!("{}/{name}.{extension}", self.directory().display())
     }
 
     pub(super) fn key_path(self, name: &str) -> String {

@@ -37,6 +37,25 @@ enum KeyOrigin {
     Url(Uri),
 }
 
+/// The content of a key's file, which has the declared digest and fingerprints.
+pub(super) struct Key {
+    pub(super) armored: String,
+    file: Vec<u8>,
+    keys: Vec<PublicKey>,
+}
+
+impl Key {
+    /// When its keys and subkeys expire, since 1970.
+    pub(super) fn expiries_ms(&self) -> Vec<u64> {
+        self.keys.iter().flat_map(PublicKey::expiries_ms).flatten().collect()
+    }
+
+    /// Whether all of its primary keys have expired.
+    pub(super) fn has_expired(&self, now_ms: u64) -> bool {
+        self.keys.iter().all(|key| matches!(key.expiries_ms()[..], [Some(at), ..] if at <= now_ms))
+    }
+}
+
 /// The declared key of a source.
 #[derive(Clone, Debug)]
 pub(super) struct SourceKey {
@@ -81,11 +100,14 @@ impl SourceKey {
         if let KeyOrigin::File(path) = &self.origin { Some(path) } else { None }
     }
 
-    /// The key as text. `None` if a dry run would have to download it. This blocks.
-    pub(super) fn armored(&self, cx: &Context) -> Result<Option<String>, KeyError> {
+    /// The key, unless it has yet to be downloaded. This blocks.
+    pub(super) fn known(&self, cx: &Context) -> Result<Option<Key>, KeyError> {
         match &self.origin {
             KeyOrigin::Text(text) => self.verified(text.as_bytes()).map(Some),
-            KeyOrigin::Url(url) => self.downloaded(url, cx),
+            KeyOrigin::Url(url) => {
+                let copy = std::fs::read(self.path_of_copy(url, cx)).unwrap_or_default();
+                Ok(self.verified(&copy).ok())
+            }
             KeyOrigin::File(path) => {
                 let mut bytes = Vec::new();
                 let read = directory::file(path)
@@ -96,26 +118,32 @@ impl SourceKey {
         }
     }
 
-    /// The state directory has a copy of the download. A refresh fetches the key again, because a
-    /// vendor can extend its life under the same fingerprint.
-    fn downloaded(&self, url: &Uri, cx: &Context) -> Result<Option<String>, KeyError> {
-        let version = digest(format!("{url} {}", self.fingerprints.join(",")));
-        let copy = state_file(&cx.state_dir, cx.in_graph.id()).with_added_extension(version);
-        let known = self.verified(&std::fs::read(&copy).unwrap_or_default()).ok();
-        if !cx.apply || (known.is_some() && !cx.refresh) {
-            return Ok(known);
-        }
-
+    /// `None` if the key has no URL. This blocks.
+    pub(super) fn download(&self, cx: &Context) -> Option<Result<Key, KeyError>> {
+        let KeyOrigin::Url(url) = &self.origin else { return None };
         let mut download =
             Capped { to: Vec::new(), room: KEY_BYTES_MAX, refusal: "it is larger than 1 MiB" };
-        receive(url, &mut download, &cx.cancel)?;
-        let armored = self.verified(&download.to)?;
-        write_state(&copy, &download.to).map_err(io::Error::other)?;
-        Ok(Some(armored))
+        let received = receive(url, &mut download, &cx.cancel).map_err(KeyError::from);
+        Some(received.and_then(|_| self.verified(&download.to)))
+    }
+
+    /// Keeps a copy of a downloaded key in the state directory, for repairs. This blocks.
+    pub(super) fn keep_download(&self, key: &Key, cx: &Context) -> Result<(), String> {
+        let KeyOrigin::Url(url) = &self.origin else { return Ok(()) };
+        let copy = self.path_of_copy(url, cx);
+        if std::fs::read(&copy).is_ok_and(|kept| kept == key.file) {
+            return Ok(());
+        }
+        write_state(&copy, &key.file)
+    }
+
+    fn path_of_copy(&self, url: &Uri, cx: &Context) -> PathBuf {
+        let version = digest(format!("{url} {}", self.fingerprints.join(",")));
+        state_file(&cx.state_dir, cx.in_graph.id()).with_added_extension(version)
     }
 
     /// Each key of the file could sign packages, so each one must be listed.
-    fn verified(&self, file: &[u8]) -> Result<String, KeyError> {
+    fn verified(&self, file: &[u8]) -> Result<Key, KeyError> {
         let keys = openpgp::parse(file)?;
         if self.sha256.as_ref().is_some_and(|wanted| *wanted != digest(file)) {
             return Err(KeyError::Digest(digest(file)));
@@ -125,7 +153,8 @@ impl SourceKey {
         if let Some(key) = unlisted.filter(|_| !self.fingerprints.is_empty()) {
             return Err(KeyError::Fingerprint(key.fingerprint.clone()));
         }
-        Ok(keys.iter().map(PublicKey::armored).collect())
+        let armored = keys.iter().map(PublicKey::armored).collect();
+        Ok(Key { armored, file: file.to_vec(), keys })
     }
 }
 

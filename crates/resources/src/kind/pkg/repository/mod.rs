@@ -1,28 +1,37 @@
 //! The kind `repository`: a package source for apt or dnf, with the key that signs it.
 //!
-//! The kind `file` writes, records and undoes both files.
+//! A `run` lets the package manager judge each change in a `trial`, and keeps a `record` of the
+//! version that has worked. The kind `file` writes and undoes both files.
 
+mod alarms;
 mod format;
 mod key;
 mod openpgp;
+mod record;
+mod run;
+mod trial;
+mod undo;
 
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
 use self::format::Format;
-use self::key::{KeyError, SourceKey};
-use super::apt::{Apt, sources};
+use self::key::SourceKey;
+pub(super) use self::record::awaited_by;
+use self::run::Run;
+use self::trial::SourceFile;
+pub(in crate::kind) use self::undo::is_in_the_way;
+use super::apt::Apt;
 use super::dnf::Dnf;
 use super::keys;
 use crate::kind::atomic_write::blocking;
 use crate::kind::fields::{Reader, with_state_absent};
-use crate::kind::ledger::{Claim, Effect, Job, Part, Undo};
 use crate::kind::obstacle::OTHER_WRITER;
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource, Watch,
-    edit, file,
+    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource,
+    Source, Watch, edit, file,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -40,7 +49,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`exists` (the default) or `absent`"),
 ];
 
-/// Sources change one at a time, so that the trial of each sees the others.
+/// Sources change one at a time, so that two of them cannot miss their conflict.
 static TURN: Mutex<()> = Mutex::new(());
 
 /// The kind `repository`.
@@ -53,7 +62,7 @@ pub(in crate::kind) static KIND: Kind = Kind {
     },
     flapping_cause: |_| Some(OTHER_WRITER),
     unblocks: true,
-    undo: Some(&Repositories),
+    undo: Some(&undo::Repositories),
     ..Kind::new("repository", Power::Powerful, FIELDS, build)
 };
 
@@ -121,6 +130,7 @@ impl Repository {
     }
 
     fn remove(&self, cx: &Context) -> Result<Outcome, String> {
+        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
         let fields = Fields::from([("state", Value::Str("absent".to_owned()))]);
         let mut steps = Vec::new();
         for path in self.paths() {
@@ -131,72 +141,48 @@ impl Repository {
         Ok(Outcome::of_steps(&steps, cx.apply))
     }
 
-    /// Asks only before a change. A trial that cannot run is no reason to leave the source out.
-    fn objection_of_apt(&self, text: &str) -> Option<String> {
-        let path = self.source_path();
-        if self.format != Format::Apt || std::fs::read_to_string(&path).is_ok_and(|old| old == text)
-        {
-            return None;
-        }
-        sources::objection(Path::new(&path), text).ok()?
+    /// The keys that others bring.
+    fn other_keys(&self) -> Vec<PathBuf> {
+        let mut keys = keys::named_in(self.text.as_deref().unwrap_or_default());
+        keys.retain(|key| Some(key) != self.second_path().as_ref());
+        keys.extend(self.key_file().map(Path::to_owned));
+        keys
     }
 
-    /// The key comes first, because a source without it makes every update fail.
-    fn write(&self, text: &str, cx: &Context) -> Result<Outcome, String> {
+    /// `None` if the source must be absent.
+    fn run_in<'a>(&'a self, cx: &'a Context) -> Option<Run<'a>> {
+        let text = self.text.as_ref()?;
+        let source = SourceFile { format: self.format, path: self.source_path().into(), text };
+        Some(Run { repository: self, source, cx })
+    }
+
+    fn converge(&self, cx: &Context) -> Result<Outcome, String> {
+        let Some(run) = self.run_in(cx) else { return self.remove(cx) };
         match self.format {
             Format::Apt if !Apt::is_used() => {
-                return Err("this host does not use apt; for dnf, remove `suites`".to_owned());
+                Err("this host does not use apt; for dnf, remove `suites`".to_owned())
             }
             Format::Dnf if !Dnf::is_used() => {
-                return Err("this host does not use dnf; for apt, add `suites`".to_owned());
+                Err("this host does not use dnf; for apt, add `suites`".to_owned())
             }
-            _ => {}
+            _ if cx.apply => run.apply(),
+            _ => run.preview(),
         }
-
-        if let Some(why) = self.objection_of_apt(text) {
-            let why = format!(
-                "apt could not read its sources with this one: {why}; if another file has the same \
-                 source, declare that file with `state: absent`, and run this resource after it"
-            );
-            return if cx.apply { Err(why) } else { Ok(Outcome::NotYet(why)) };
-        }
-
-        let mut steps = Vec::new();
-        if let Some((key, path)) = self.key.as_ref().zip(self.key_path()) {
-            match key.armored(cx) {
-                Ok(Some(armored)) => steps.extend(write_file("key", &path, &armored, cx)?),
-                Ok(None) => steps.push("key downloaded".to_owned()),
-                Err(error @ KeyError::Unreadable { .. }) if !cx.apply => {
-                    return Ok(Outcome::NotYet(error.to_string()));
-                }
-                Err(error) => return Err(error.to_string()),
-            }
-        }
-        steps.extend(write_file("source", &self.source_path(), text, cx)?);
-        Ok(Outcome::of_steps(&steps, cx.apply))
     }
-}
-
-/// Keeps a file that all can read, and describes its change.
-fn write_file(
-    subject: &str,
-    path: &str,
-    content: &str,
-    cx: &Context,
-) -> Result<Option<String>, String> {
-    let fields = Fields::from([
-        ("content", Value::Str(content.to_owned())),
-        ("mode", Value::Str("0644".to_owned())),
-        ("parents", Value::Bool(true)),
-    ]);
-    let has_changed = file::run_for(path, &fields, cx)? != Outcome::Unchanged;
-    Ok(has_changed.then(|| format!("{subject} written")))
 }
 
 #[async_trait]
 impl Resource for Repository {
     fn watches(&self) -> Vec<Watch> {
-        self.paths().iter().map(Path::new).chain(self.key_file()).flat_map(edit::watches).collect()
+        static ALARMS: LazyLock<Arc<dyn Source>> = LazyLock::new(|| Arc::new(alarms::Alarms));
+        let files = self.paths().into_iter().map(PathBuf::from).chain(self.other_keys());
+        let mut watches: Vec<Watch> = files.flat_map(|path| edit::watches(&path)).collect();
+        if self.text.is_some() {
+            // A package may add a source that conflicts with this one.
+            watches.extend(self.format.watches_of_sources());
+            watches.push(Watch::Source(ALARMS.clone()));
+        }
+        watches
     }
 
     fn hints(&self) -> Hints {
@@ -208,39 +194,15 @@ impl Resource for Repository {
     }
 
     fn relations(&self) -> Option<Relations> {
-        Some(Relations {
-            after: Vec::from_iter(self.key_file().map(Path::to_owned)),
-            package_keys: keys::named_in(self.text.as_ref()?),
-            ..Relations::default()
-        })
+        let text = self.text.as_ref()?;
+        let after = [self.other_keys(), self.format.inputs_of_trial(text)].concat();
+        Some(Relations { after, package_keys: keys::named_in(text), ..Relations::default() })
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let repository = self.clone();
         let cx = cx.clone();
-        blocking(move || {
-            let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-            match &repository.text {
-                Some(text) => repository.write(text, &cx),
-                None => repository.remove(&cx),
-            }
-        })
-        .await
-    }
-}
-
-#[derive(Debug)]
-struct Repositories;
-
-#[async_trait]
-impl Undo for Repositories {
-    fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
-        let claims = |path: &String| Claim::all(path, [Part::Existence, Part::Content, Part::Mode]);
-        Repository::of(id, fields).paths().iter().flat_map(claims).collect()
-    }
-
-    async fn undo(&self, job: &Job) -> Result<Effect, String> {
-        file::undo::Files.undo(job).await
+        blocking(move || repository.converge(&cx)).await
     }
 }
 

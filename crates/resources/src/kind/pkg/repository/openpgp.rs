@@ -1,4 +1,4 @@
-//! Splits a file of OpenPGP keys into its keys, and computes their fingerprints (RFC 9580).
+//! Splits a file of OpenPGP keys into its keys, and finds their fingerprints and expiry (RFC 9580).
 //!
 //! The package manager checks all signatures. It gets the keys as they were read here, so it
 //! cannot find a key in the file that this module has missed.
@@ -13,11 +13,17 @@ const END: &str = "-----END PGP PUBLIC KEY BLOCK-----";
 /// How many bytes one line of the armor encodes.
 const LINE_BYTES: usize = 48;
 
+const SIGNATURE_TAG: u8 = 2;
 const PUBLIC_KEY_TAG: u8 = 6;
+const SUBKEY_TAG: u8 = 14;
 /// Signatures, user IDs, subkeys and user attributes.
-const PART_TAGS: [u8; 4] = [2, 13, 14, 17];
+const PART_TAGS: [u8; 4] = [SIGNATURE_TAG, 13, SUBKEY_TAG, 17];
 /// Markers, local trust and padding.
 const IGNORED_TAGS: [u8; 3] = [10, 12, 21];
+
+const CREATION_SUBPACKET: u8 = 2;
+const KEY_LIFETIME_SUBPACKET: u8 = 9;
+const KEY_FLAGS_SUBPACKET: u8 = 27;
 
 #[derive(Debug, PartialEq, Eq, Error)]
 #[error("is not a public key of OpenPGP, as `gpg --export` writes it")]
@@ -38,6 +44,78 @@ impl PublicKey {
         let sum = BASE64_STANDARD.encode(&crc24(&self.packets).to_be_bytes()[1..]);
         format!("{BEGIN}\n\n{}={sum}\n{END}\n", String::from_iter(lines))
     }
+
+    /// When the primary key and then each subkey expires, since 1970. No signature is verified, so
+    /// this may only decide when to ask the package manager.
+    pub(super) fn expiries_ms(&self) -> Vec<Option<u64>> {
+        let mut keys: Vec<(u64, SelfSignature)> = Vec::new();
+        let mut rest = &self.packets[..];
+        while let Some(Packet { tag, whole, body }) = Packet::first_of(rest) {
+            rest = &rest[whole.len()..];
+            if tag == PUBLIC_KEY_TAG || tag == SUBKEY_TAG {
+                let created = body.get(1..).and_then(seconds).unwrap_or_default();
+                keys.push((created, SelfSignature::default()));
+            } else if tag == SIGNATURE_TAG
+                && let Some(signature) = SelfSignature::parse(body)
+                && let Some((_, newest)) = keys.last_mut()
+                && signature.created >= newest.created
+            {
+                *newest = signature;
+            }
+        }
+
+        // The key is still valid during its last second.
+        let expiry = |(created, newest): (u64, SelfSignature)| {
+            (newest.key_lifetime > 0).then_some((created + newest.key_lifetime + 1) * 1000)
+        };
+        keys.into_iter().map(expiry).collect()
+    }
+}
+
+/// The times that the owner of a key has signed, in seconds.
+#[derive(Default)]
+struct SelfSignature {
+    created: u64,
+    /// 0 if the key never expires.
+    key_lifetime: u64,
+}
+
+impl SelfSignature {
+    /// `None` for the certifications by others, which state neither a lifetime nor flags.
+    fn parse(body: &[u8]) -> Option<Self> {
+        let ([4, _, _, _, high, low, rest @ ..] | [6, _, _, _, 0, 0, high, low, rest @ ..]) = body
+        else {
+            return None;
+        };
+        let mut hashed = rest.get(..usize::from(u16::from_be_bytes([*high, *low])))?;
+
+        let mut signature = SelfSignature::default();
+        let mut is_by_owner = false;
+        while !hashed.is_empty() {
+            let (header, length) = match *hashed {
+                [length @ 0..=191, ..] => (1, u16::from(length)),
+                [high @ 192..=254, low, ..] => (2, u16::from_be_bytes([high - 192, low]) + 192),
+                [255, 0, 0, high, low, ..] => (5, u16::from_be_bytes([high, low])),
+                _ => return None,
+            };
+            let (subpacket, rest) = hashed[header..].split_at_checked(length.into())?;
+            hashed = rest;
+
+            // The highest bit of the type marks a subpacket as critical.
+            let (subpacket_type, value) = subpacket.split_first()?;
+            match subpacket_type & 0x7f {
+                CREATION_SUBPACKET => signature.created = seconds(value)?,
+                KEY_LIFETIME_SUBPACKET => signature.key_lifetime = seconds(value)?,
+                KEY_FLAGS_SUBPACKET => is_by_owner = true,
+                _ => {}
+            }
+        }
+        (is_by_owner || signature.key_lifetime > 0).then_some(signature)
+    }
+}
+
+fn seconds(bytes: &[u8]) -> Option<u64> {
+    Some(u32::from_be_bytes(*bytes.first_chunk()?).into())
 }
 
 /// Reads one or more keys, in binary or with armor.
@@ -157,6 +235,14 @@ mod tests {
         }
     }
 
+    /// The key has an old and a new self-signature, and two subkeys. GnuPG has printed the times.
+    #[test]
+    fn newest_self_signature_decides_the_expiry() {
+        let keys = parse(include_bytes!("extended.asc")).unwrap();
+        let after = |second: u64| Some((second + 1) * 1000);
+        assert_eq!(keys[0].expiries_ms(), [after(1_600_005_100), after(1_600_002_000), None]);
+    }
+
     #[test]
     fn mutated_key_is_refused_or_survives_its_armor() {
         for seed in 0..3000 {
@@ -166,6 +252,7 @@ mod tests {
                 file[dice.index(reach)] = dice.roll() as u8;
             }
             for key in parse(&file).unwrap_or_default() {
+                assert!(!key.expiries_ms().is_empty(), "seed {seed}");
                 assert_eq!(parse(key.armored().as_bytes()), Ok(vec![key]), "seed {seed}");
             }
         }

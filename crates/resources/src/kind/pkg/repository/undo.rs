@@ -1,0 +1,76 @@
+//! Decides whether a source that is leaving must make room for a new one.
+
+use std::path::Path;
+
+use async_trait::async_trait;
+
+use super::format::Format;
+use super::trial::{self, SourceFile, TrialError};
+use super::{KIND, Repository};
+use crate::kind::atomic_write::blocking;
+use crate::kind::ledger::{self, Claim, Effect, Job, Newcomer, Part, Room, Undo};
+use crate::kind::{Context, file, str_field};
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
+
+#[derive(Debug)]
+pub(super) struct Repositories;
+
+#[async_trait]
+impl Undo for Repositories {
+    fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
+        let claims = |path: &String| Claim::all(path, [Part::Existence, Part::Content, Part::Mode]);
+        Repository::of(id, fields).paths().iter().flat_map(claims).collect()
+    }
+
+    fn wants(&self, _: &ResourceId, fields: &Fields) -> Vec<Room> {
+        if ledger::removes(fields) { Vec::new() } else { vec![Room::Sources] }
+    }
+
+    async fn undo(&self, job: &Job) -> Result<Effect, String> {
+        file::undo::Files.undo(job).await
+    }
+}
+
+/// Whether the file of an entry must go for a new source, which is a `repository` or a `file`.
+/// Any other old source goes last, because an old package may have to come back from it.
+pub(in crate::kind) async fn is_in_the_way(job: &Job, new: &Newcomer, has_failed: bool) -> bool {
+    let has_content = job.entry.is_creation() || job.entry.claim.aspect == Part::Content;
+    if has_failed || !has_content {
+        return false;
+    }
+
+    let job = job.clone();
+    let new = new.clone();
+    let ask = move || must_go(job.entry.claim.path()?, &new, &job.cx);
+    blocking(move || Ok(ask())).await == Ok(Some(true))
+}
+
+fn must_go(old: &Path, new: &Newcomer, cx: &Context) -> Option<bool> {
+    if new.id.kind() == KIND.name {
+        let repository = Repository::of(&new.id, &new.fields);
+        let run = repository.run_in(cx)?;
+        return Some(hinders(old, &run.source, cx) && run.is_usable());
+    }
+
+    let path = file::KIND.build(&new.id, &new.fields).ok()?.hints().path?;
+    let text = match str_field(&new.fields, "content") {
+        Some(content) => content.to_owned(),
+        None => trial::read(str_field(&new.fields, "source")?)?,
+    };
+    Some(hinders(old, &SourceFile { format: Format::of_source(&path)?, path, text: &text }, cx))
+}
+
+fn hinders(old: &Path, new: &SourceFile<'_>, cx: &Context) -> bool {
+    if Format::of_source(old) != Some(new.format) || old == new.path {
+        return false;
+    }
+
+    // Unlike apt, dnf installs nothing while one of its sources is dead.
+    let is_dead = |text: String| {
+        let old = SourceFile { format: Format::Dnf, path: old.to_owned(), text: &text };
+        matches!(old.fetch(&cx.cancel), Err(TrialError::Refused { .. }))
+    };
+    new.conflict_with(old).is_some()
+        || (new.format == Format::Dnf && trial::read(old).is_some_and(is_dead))
+}
