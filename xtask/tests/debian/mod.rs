@@ -23,4 +23,5 @@ mod support;
 mod svc;
 mod system;
 mod undo;
+mod vendor;
 mod web_farm;

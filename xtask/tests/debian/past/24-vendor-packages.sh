@@ -13,6 +13,8 @@ done
 } >/srv/vendor/Packages
 installed() { test "$(dpkg-query --show --showformat "\${Version}" tool)" = "$1"; }
 
+fails 'tool waits for repository[vendor]' 'pkg: [{name: tool}]' 'repository: [{name: vendor, url: "file:/srv/typo", suites: ./}]'
+not test -e /etc/apt/sources.list.d/vendor.sources
 apply 'pkg: [{name: tool}]' 'repository: [{name: vendor, url: "file:/srv/vendor", suites: ./, options: {Trusted: "yes"}}]'
 installed 1
 fails Conflicting 'repository: [{name: twin, url: "file:/srv/vendor", suites: ./, options: {Trusted: "no"}}]'
@@ -20,7 +22,7 @@ not test -e /etc/apt/sources.list.d/twin.sources
 apply 'pkg: [{name: tool, source: /srv/vendor/2.deb}]' 'repository: [{name: vendor, state: absent}]'
 installed 2
 not test -e /etc/apt/sources.list.d/vendor.sources
-fails allowdowngrade 'pkg: [{name: tool, source: /srv/vendor/1.deb}]'
+fails allowdowngrade 'pkg: [{name: tool, source: /srv/vendor/1.deb, allowdowngrade: false}]'
 fails tool 'pkg: [{name: other, source: /srv/vendor/1.deb}]'
 installed 2
 
