@@ -162,7 +162,8 @@ fn mistakes_in_the_structure_are_named() {
         ),
         (
             "roles: [a]\n--- roles/a/role.yaml\nroles: [b]\n--- roles/b/role.yaml\nroles: [a]",
-            "roles/b/role.yaml:1:9: the role a uses itself: a uses b uses a; remove one of these uses",
+            "roles/b/role.yaml:1:9: the role a uses itself: a uses b uses a; remove one of \
+             these uses",
         ),
         (
             "resources: {noop: [{name: a, after: 'noop[b]'}, {name: b, after: 'noop[a]'}]}",
