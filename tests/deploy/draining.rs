@@ -258,3 +258,13 @@ fn mistakes_around_while_are_named() {
         assert!(found.iter().any(|it| it.message.contains(message)), "{export}: {found:?}");
     }
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn edited_probe_withdraws_its_export_before_its_timeout() {
+    let cluster = farm(SITE);
+    put(&cluster, "h2", "ready", "");
+    cluster.write("site.yaml", &SITE.replace("/ok',", "/ready', timeout: 86400,"));
+    cluster.deploy(&["--wait", "0"]);
+    loads(&cluster, "h2;");
+}

@@ -136,9 +136,12 @@ fn broken_holder_blocks_no_repair_and_can_be_released() {
 #[test]
 #[ignore = "needs etcd"]
 fn probe_for_the_next_version_does_not_bypass_the_lock() {
-    let cluster = stuck_farm();
+    let mut cluster = stuck_farm();
     site(&cluster, &SITE.replace("path: 'HOME/up'", "path: 'HOME/next'"));
     cluster.deploy(&["--on", "h3", "--wait", "0"]);
+    prints(&cluster, "h3", "status --json", r#""health":"unhealthy""#);
+    cluster.kill("h3");
+    cluster.start(&["h3"]);
     prints(&cluster, "h3", "status --json", r#""health":"unhealthy""#);
     shows(&cluster, "h3", "which h2 holds");
     cluster.gets("h3", "restarts", "");
@@ -300,4 +303,17 @@ fn invalid_name_of_a_lock_is_rejected() {
         let file = site.write("site.yaml", &graph);
         Said::run(support::PROGRAM.command().arg("check").arg(file)).exits(1).says(message);
     }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn host_in_maintenance_keeps_the_others_from_restarting() {
+    let cluster = farm();
+    run(&cluster, "h2", "pause 1h --drain").exits(0);
+    shows(&cluster, "h2", "holds the lock `web`");
+    drift(&cluster, "h3");
+    shows(&cluster, "h3", "which h2 holds");
+
+    run(&cluster, "h2", "resume").exits(0);
+    cluster.gets("h3", "restarts", "1");
 }

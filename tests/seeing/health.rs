@@ -54,6 +54,36 @@ fn unhealthy_probe_shows_everywhere_and_recovers() {
 }
 
 #[test]
+fn unhealthy_probe_stays_failed_when_the_agent_restarts() {
+    let site = Site::new();
+    site.write("up", "");
+    let mut agent = start(&site, "probe: [{name: p, path: DIR/up, every: 100ms, timeout: 86400}]");
+    fs::remove_file(site.path("up")).unwrap();
+    agent.until(|status| status.is(PROBE, State::Failed));
+    agent.kill();
+    let saved = site.read("state/probes.json").unwrap();
+    assert_eq!(saved, include_str!("../compat/probes-1.json").trim_end());
+
+    let agent = site.agent(&["yaml", "DIR/site.yaml"]);
+    agent.until(|status| status.is(PROBE, State::Failed));
+    site.ask(&["status"]).exits(1);
+    site.write("up", "");
+    agent.until(|status| status.is(PROBE, State::Ok));
+    assert_eq!(site.read("state/probes.json"), None);
+}
+
+#[test]
+fn recovery_after_a_restart_of_the_agent_needs_rise() {
+    let mut tally = Tally::new(3, 2);
+    tally.resume_unhealthy();
+    tally.pass();
+    assert_eq!(tally.health(), Health::Unknown);
+    tally.pass();
+    tally.fail(true);
+    assert_eq!(tally.health(), Health::Healthy);
+}
+
+#[test]
 fn checks_let_a_single_run_end() {
     let site = Site::new();
     write(&site, "probe: [{name: p, path: DIR, every: 100ms}]");

@@ -171,7 +171,10 @@ impl Agent {
         if let Some((round, collectors)) = self.gate.drain.answers.borrow_and_update().clone() {
             gate.hear(round, collectors);
         }
-        if self.has_settled() && !self.undos.is_undecided && self.executor.engine.bad() == 0 {
+        if self.has_settled()
+            && !self.undos.undoer.is_undecided()
+            && self.executor.engine.bad() == 0
+        {
             gate.forget_retired();
         }
         gate.step(self.executor.clock.start.elapsed(), &Host(self)).into_iter().for_each(record);

@@ -34,7 +34,7 @@ pub(super) struct Locks {
     /// The graph from which `services` and `all` were taken.
     generation: u64,
     services: BTreeMap<ResourceId, Service>,
-    new_probes: NewProbes,
+    pub(super) new_probes: NewProbes,
     all: Names,
     /// The locks whose resources must recover before a release. `None` means all, because the host
     /// reboots, or because an earlier agent has taken the locks.
@@ -136,9 +136,12 @@ impl Agent {
         for (subject, is_asking) in self.gate.machine.lock_demand() {
             let id = match subject {
                 Subject::Resource(id) if self.locks.services.contains_key(id) => Some(id),
-                Subject::Reboot => None,
-                _ => continue,
+                Subject::Reboot | Subject::Maintenance => None,
+                Subject::Resource(_) => continue,
             };
+            // An operator's drain does not wait for the locks. It takes them as soon as it can, so
+            // that no other host restarts while this one serves nobody.
+            let is_asking = is_asking || *subject == Subject::Maintenance;
             if self.locks.lacks(id) {
                 is_wanted |= is_asking && self.needs_lock(id);
                 continue;
@@ -172,10 +175,18 @@ impl Agent {
             locks.services.values_mut().for_each(|service| secrets::hide_in(&mut service.lock));
             locks.all = locks.services.values().map(|service| service.lock.clone()).collect();
         }
-        locks.new_probes.observe(
-            |id| self.executor.notes.health().of(id),
-            |id| self.executor.engine.state_of(id) == Some(State::Failed),
-        );
+
+        let board = self.executor.notes.health();
+        let engine = &self.executor.engine;
+        let awaits_restart = || {
+            let mut all = locks.services.keys().chain(self.gate.machine.services());
+            all.any(|service| engine.may_change_soon(service))
+        };
+        let has_failed_turn = |id: &ResourceId| {
+            engine.state_of(id) == Some(State::Failed)
+                || (board.is_refuted(id) && !awaits_restart())
+        };
+        locks.new_probes.observe(|id| board.of(id), has_failed_turn);
     }
 
     /// Whether a check shows that the running service does not work.

@@ -12,6 +12,7 @@ mod convergence;
 mod expansion;
 mod gate;
 mod locks;
+mod probe_memory;
 mod sealed_values;
 mod secret_content;
 pub(super) mod startup;
@@ -85,6 +86,7 @@ struct Agent {
     desired: Desired,
     undos: Undos,
     locks: Locks,
+    saved_probes: probe_memory::ProbeMemory,
     own_service: Arc<OwnService>,
     executor: Executor,
     gate: gate::Gating,
@@ -119,6 +121,7 @@ impl Agent {
     /// Handles events until the executor has stopped, or until the shutdown reaches the stage
     /// `Killed`.
     async fn run(&mut self) {
+        self.recall_probes();
         self.executor.set_paused(self.pause.ends.is_some()).await;
         if self.exchange.knows_site_within(self.desired.program(), SITE_PATIENCE).await {
             self.site_changed().await;
@@ -129,6 +132,7 @@ impl Agent {
         let mut rounds = 0;
         while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {
             self.save_locks().await;
+            self.save_probes().await;
             let due = self.next_due();
             // All branches are cancel-safe: an event that is not selected stays for the next round.
             let event = tokio::select! {
@@ -149,7 +153,8 @@ impl Agent {
                 Ok(()) = self.gate.drain.answers.changed() => LoopEvent::Collectors,
                 () = until(due) => LoopEvent::Due,
             };
-            let only_reads = matches!(event, LoopEvent::Request(_));
+            let only_reads =
+                matches!(event, LoopEvent::Request(_) | LoopEvent::Control(Control::OwnStatus(_)));
             self.handle(event).await;
             self.apply_desired().await;
             self.take_inputs().await;

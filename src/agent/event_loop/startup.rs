@@ -372,6 +372,7 @@ impl RunningAgent {
         executor.notes.set_own_restart(own_service.clone());
         let agent = Agent {
             locks: super::locks::Locks::recall(&state_dir),
+            saved_probes: Default::default(),
             own_service,
             gate: Gating::new(Drain::start(store.clone(), host.clone())),
             state_dir,

@@ -1,6 +1,6 @@
 //! Keeps a monitor running for each probe, service and job, and reports what they find.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -22,12 +22,16 @@ pub(super) struct Monitors {
     running: BTreeMap<ResourceId, Running>,
     /// The alarms that the events have reported, and since when they last.
     reported: BTreeMap<ResourceId, (Alarm, Timestamp)>,
+    /// The names of the probes that count as failed. This outlasts an edit, and the agent saves it.
+    failed_probes: BTreeSet<String>,
 }
 
 struct Running {
     fields: Fields,
     /// The values from `recv`, if the resource has that.
     received: Option<Fields>,
+    /// The probe had failed before this monitor began, and has not recovered.
+    has_inherited_failure: bool,
     task: JoinHandle<()>,
 }
 
@@ -52,6 +56,7 @@ impl Monitors {
             changes: board.subscribe(),
             running: BTreeMap::new(),
             reported: BTreeMap::new(),
+            failed_probes: BTreeSet::new(),
         }
     }
 
@@ -67,6 +72,10 @@ impl Monitors {
                 self.reported.remove(id);
             }
             stays
+        });
+        self.failed_probes.retain(|name| {
+            let probe = graph.vertices.get(&ResourceId::new("probe", name.as_str()));
+            probe.is_some_and(|probe| probe.resource.monitor().is_some())
         });
 
         for kind in MONITORED_KINDS {
@@ -92,9 +101,16 @@ impl Monitors {
         }
         let Some(monitor) = resource.monitor() else { return };
 
+        let has_inherited_failure = id.kind() == "probe" && self.failed_probes.contains(id.name());
         let mut link = self.board.add(id);
+        link.was_unhealthy = has_inherited_failure;
         let task = task::spawn(async move { monitor.monitor(&mut link).await });
-        let running = Running { fields: fields.clone(), received: received.cloned(), task };
+        let running = Running {
+            fields: fields.clone(),
+            received: received.cloned(),
+            has_inherited_failure,
+            task,
+        };
         self.running.insert(id.clone(), running);
         self.reported.remove(id);
     }
@@ -156,12 +172,34 @@ impl Executor {
             journal::record(events::Event::new(Kind::Resource, action, id, text));
         }
 
+        self.note_failed_probes();
         for id in recovered {
             let vertex = self.engine.vertices().find(|view| view.id.resource == id);
             if let Some(vertex) = vertex.map(|view| view.id.clone()) {
                 self.feed(Event::Touched(vertex)).await;
             }
         }
+    }
+
+    fn note_failed_probes(&mut self) {
+        let Monitors { board, running, reported, failed_probes, .. } = &mut self.monitors;
+        for (id, monitor) in running.iter_mut().filter(|(id, _)| id.kind() == "probe") {
+            if board.of(id) == Health::Healthy {
+                monitor.has_inherited_failure = false;
+                failed_probes.remove(id.name());
+            } else if reported.contains_key(id) || self.engine.state_of(id) == Some(State::Failed) {
+                failed_probes.insert(id.name().to_owned());
+            }
+        }
+    }
+
+    pub(in crate::agent) fn failed_probes(&self) -> &BTreeSet<String> {
+        &self.monitors.failed_probes
+    }
+
+    /// Takes the [`Self::failed_probes`] of an earlier agent. Call this before the first graph.
+    pub(in crate::agent) fn recall_failed_probes(&mut self, names: BTreeSet<String>) {
+        self.monitors.failed_probes = names;
     }
 
     /// Whether a run reports this problem if it lasts. Checks are expected to fail until a service
@@ -171,6 +209,9 @@ impl Executor {
         match alarm {
             Alarm::FailedJob { .. } => false,
             Alarm::CrashLoop => state == Some(State::Failed),
+            Alarm::FailedChecks if self.monitors.running[id].has_inherited_failure => {
+                state == Some(State::Failed)
+            }
             Alarm::FailedChecks => {
                 let edges = &self.running.graph.edges;
                 let is_service_busy = self.engine.running().any(|other| {

@@ -71,8 +71,10 @@ fn probes_after(
 /// hosts until they have restarted. If this counted as broken, they would all skip the lock.
 #[derive(Debug, Default)]
 pub struct NewProbes {
-    /// `None` before the first graph, whose probes count at once.
+    /// `None` before the first graph, whose probes count at once unless they are `recalled`.
     probes: Option<BTreeMap<ResourceId, Probe>>,
+    /// The names of the probes that were new when the agent stopped.
+    recalled: BTreeSet<String>,
 }
 
 #[derive(Debug)]
@@ -83,29 +85,40 @@ struct Probe {
 }
 
 impl NewProbes {
+    /// Goes on from the [`Self::names`] of an earlier agent.
+    pub fn recall(recalled: BTreeSet<String>) -> Self {
+        NewProbes { probes: None, recalled }
+    }
+
+    pub fn names(&self) -> BTreeSet<String> {
+        let Some(probes) = &self.probes else { return self.recalled.clone() };
+        probes.iter().filter(|(_, probe)| probe.is_new).map(|(id, _)| id.name().into()).collect()
+    }
+
     pub fn switch_to(&mut self, graph: &Graph) {
         let mut probes = BTreeMap::new();
         for Vertex { id, fields, .. } in of_kind(graph, "probe") {
             let old = self.probes.as_ref().and_then(|probes| probes.get(id));
             let was_unhealthy = old.is_some_and(|old| old.was_unhealthy);
             let is_new = match old {
+                _ if str_field(fields, "every").is_none() => false,
                 Some(old) => old.is_new || (old.fields != *fields && !was_unhealthy),
-                None => self.probes.is_some(),
+                None => self.probes.is_some() || self.recalled.contains(id.name()),
             };
             probes.insert(id.clone(), Probe { fields: fields.clone(), is_new, was_unhealthy });
         }
         self.probes = Some(probes);
     }
 
-    /// A probe counts once it has passed, or has had its turn after the resources before it.
+    /// A probe counts once it has passed, or has failed in its turn after the resources before it.
     pub fn observe(
         &mut self,
         health: impl Fn(&ResourceId) -> Health,
-        has_failed_run: impl Fn(&ResourceId) -> bool,
+        has_failed_turn: impl Fn(&ResourceId) -> bool,
     ) {
         for (id, probe) in self.probes.iter_mut().flatten() {
             let health = health(id);
-            if probe.is_new && (health == Health::Healthy || has_failed_run(id)) {
+            if probe.is_new && (health == Health::Healthy || has_failed_turn(id)) {
                 probe.is_new = false;
             }
             if health != Health::Unknown {

@@ -70,6 +70,8 @@ struct Entry {
     verdict: Verdict,
     /// Whether a check has passed that began after the last request.
     has_passed: bool,
+    /// Whether `fall` checks in a row have failed since the last request.
+    is_refuted: bool,
     requests: watch::Sender<Requests>,
 }
 
@@ -106,10 +108,16 @@ impl HealthBoard {
         self.lock().get(id).is_some_and(Entry::is_confirmed)
     }
 
+    /// Whether the checks after the last [`Self::recheck`] alone make the probe unhealthy.
+    pub fn is_refuted(&self, id: &ResourceId) -> bool {
+        self.lock().get(id).is_some_and(|entry| entry.is_refuted)
+    }
+
     /// Asks for a check now, as after a restart. The health stays as it is until then.
     pub fn recheck(&self, id: &ResourceId) {
         if let Some(entry) = self.lock().get_mut(id) {
             entry.has_passed = false;
+            entry.is_refuted = false;
             entry.requests.send_modify(|requests| requests.rechecks += 1);
         }
     }
@@ -132,7 +140,13 @@ impl HealthBoard {
         let entry = Entry::default();
         let requests = entry.requests.subscribe();
         self.lock().insert(id.clone(), entry);
-        MonitorLink { board: self.clone(), id: id.clone(), requests, seen: Requests::default() }
+        MonitorLink {
+            board: self.clone(),
+            id: id.clone(),
+            requests,
+            seen: Requests::default(),
+            was_unhealthy: false,
+        }
     }
 
     pub fn remove(&self, id: &ResourceId) {
@@ -152,6 +166,8 @@ pub struct MonitorLink {
     requests: watch::Receiver<Requests>,
     /// The requests at the beginning of the current check.
     seen: Requests,
+    /// The last verdict of the monitor that this one replaces.
+    pub was_unhealthy: bool,
 }
 
 impl MonitorLink {
@@ -165,6 +181,18 @@ impl MonitorLink {
     pub(super) async fn next_request(&mut self) {
         if self.requests.changed().await.is_err() {
             std::future::pending::<()>().await;
+        }
+    }
+
+    /// See [`HealthBoard::is_refuted`].
+    pub(super) fn report_refuted(&self, is_refuted: bool) {
+        let mut entries = self.board.lock();
+        let is_current = self.requests.has_changed().is_ok_and(|has_changed| !has_changed);
+        if let Some(entry) = entries.get_mut(&self.id).filter(|_| is_current)
+            && entry.is_refuted != is_refuted
+        {
+            entry.is_refuted = is_refuted;
+            self.board.changes.send_replace(());
         }
     }
 

@@ -17,6 +17,7 @@ pub struct Tally {
     fall: u32,
     rise: u32,
     health: Health,
+    was_unhealthy: bool,
     /// The results in a row.
     failures: u32,
     passes: u32,
@@ -24,7 +25,13 @@ pub struct Tally {
 
 impl Tally {
     pub fn new(fall: u32, rise: u32) -> Self {
-        Tally { fall, rise, health: Health::Unknown, failures: 0, passes: 0 }
+        Tally { fall, rise, health: Health::Unknown, was_unhealthy: false, failures: 0, passes: 0 }
+    }
+
+    /// Goes on from a probe that was unhealthy before an edit, or before the agent restarted. One
+    /// failure confirms that verdict, and a recovery still takes `rise` checks.
+    pub fn resume_unhealthy(&mut self) {
+        self.was_unhealthy = true;
     }
 
     pub fn health(&self) -> Health {
@@ -35,8 +42,10 @@ impl Tally {
     pub fn pass(&mut self) {
         self.failures = 0;
         self.passes = self.passes.saturating_add(1);
-        if self.health == Health::Unknown || self.passes >= self.rise {
+        let is_recovery = self.health == Health::Unhealthy || self.was_unhealthy;
+        if !is_recovery || self.passes >= self.rise {
             self.health = Health::Healthy;
+            self.was_unhealthy = false;
         }
     }
 
@@ -44,7 +53,7 @@ impl Tally {
     pub fn fail(&mut self, is_regular: bool) {
         self.passes = 0;
         self.failures = self.failures.saturating_add(is_regular.into());
-        if self.failures >= self.fall {
+        if self.failures >= self.fall || self.was_unhealthy {
             self.health = Health::Unhealthy;
         }
     }
