@@ -97,7 +97,8 @@ impl Probe {
         match self.target.reach(client, limit).await {
             reached if self.present => reached,
             Ok(()) => Err(Unready::StillThere),
-            Err(_) => Ok(()),
+            Err(why) if why.shows_absence() => Ok(()),
+            Err(why) => Err(why),
         }
     }
 
@@ -204,6 +205,43 @@ mod tests {
         assert!(planned.contains("status 503") && !planned.contains("hunter2"), "{planned}");
         assert_eq!(probe.run(&context()).await, Ok(Outcome::Unchanged));
         server.join().unwrap();
+    }
+
+    /// Why a probe with this field is not satisfied by a server that sends these bytes.
+    async fn objection(scheme: &str, field: (&str, &str), answer: &str) -> String {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("{scheme}://{}/", listener.local_addr().unwrap());
+        let answer = answer.to_owned();
+        let server = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            BufReader::new(&stream).fill_buf().unwrap();
+            stream.write_all(answer.as_bytes()).unwrap();
+            stream.shutdown(std::net::Shutdown::Write).unwrap();
+            stream
+        });
+
+        let probe = build(PROBE, "p", &[("url", &url), field]).unwrap();
+        let planned = would_change(probe.run(&Context { apply: false, ..context() }).await);
+        server.join().unwrap();
+        planned
+    }
+
+    #[tokio::test]
+    async fn health_check_fails_if_the_answer_breaks_off() {
+        let answer = "HTTP/1.1 200 X\r\nContent-Length: 100\r\n\r\nhalf";
+        assert!(objection("http", ("every", "1s"), answer).await.contains("breaks off"));
+    }
+
+    #[tokio::test]
+    async fn missing_text_in_a_long_answer_names_the_limit() {
+        let answer = format!("HTTP/1.0 200 X\r\n\r\n{}ready", " ".repeat(1 << 20));
+        assert!(objection("http", ("contains", "ready"), &answer).await.contains("first MiB"));
+    }
+
+    #[tokio::test]
+    async fn server_with_a_tls_error_is_not_absent() {
+        let answer = "HTTP/1.0 400 X\r\n\r\n";
+        assert!(objection("https", ("state", "absent"), answer).await.contains("certificate"));
     }
 
     #[test]

@@ -14,11 +14,13 @@ use ureq::http::Uri;
 use super::trust;
 use crate::kind::atomic_write::reason;
 use crate::kind::fields::Reader;
-use crate::kind::file::download::{client, parse_url, proxy_variable, request, server_of};
+use crate::kind::file::download::{
+    RequestError, client, parse_url, proxy_variable, request, server_of,
+};
 use quorate_base::ident::shown_up_to;
 use quorate_base::{secrets, task};
 
-/// How much of an answer is searched for `contains`.
+/// How much of an answer is read.
 const BODY_BYTES_MAX: u64 = 1 << 20;
 /// How many characters of an answer an error shows.
 const EXCERPT_MAX: usize = 200;
@@ -26,6 +28,8 @@ const EXCERPT_MAX: usize = 200;
 const START_BYTES_MAX: usize = 8192;
 /// A shorter value in a query is no secret, and to hide it would garble the answer.
 const TOKEN_BYTES_MIN: usize = 6;
+/// Lets a request end by its own time limit, since it knows at which step it has stalled.
+const FETCH_MARGIN: Duration = Duration::from_millis(20);
 
 /// Why an attempt has failed. No message quotes a URL, which may be secret.
 #[derive(Debug, Error)]
@@ -34,14 +38,31 @@ pub(super) enum Unready {
     Silent,
     #[error("{}", reason(.0))]
     Unreachable(#[from] std::io::Error),
+    #[error(transparent)]
+    Request(#[from] RequestError),
     #[error("{0}")]
-    Request(String),
+    UnusableCertificate(String),
+    #[error("its answer stalls or breaks off; for an endless answer, set `contains`")]
+    IncompleteAnswer,
+    #[error("the first MiB of its answer lacks the text in `contains`; use a shorter page")]
+    TextNotInStart,
     #[error("its answer lacks the text in `contains`{excerpt}")]
     OtherText { excerpt: String },
     #[error("{server} answered with status {status}{excerpt}")]
     OtherStatus { server: String, status: u16, excerpt: String },
     #[error("it is still there")]
     StillThere,
+}
+
+impl Unready {
+    /// Whether a probe with `state: absent` passes. A server with a bad certificate still runs.
+    pub(super) fn shows_absence(&self) -> bool {
+        match self {
+            Unready::Request(error) => !error.is_tls,
+            Unready::UnusableCertificate(_) | Unready::IncompleteAnswer => false,
+            _ => true,
+        }
+    }
 }
 
 /// The attempts of one wait share a client, because reading the certificates takes time.
@@ -67,6 +88,8 @@ pub(super) struct Page {
     statuses: Vec<u16>,
     contains: Option<String>,
     certificate: Option<PathBuf>,
+    /// A backend that sends its headers and then hangs is not healthy.
+    needs_whole_answer: bool,
 }
 
 impl fmt::Display for Target {
@@ -120,6 +143,7 @@ impl Target {
             }
             Ok(())
         };
+        let limit = if matches!(self, Target::Page(_)) { limit + FETCH_MARGIN } else { limit };
         tokio::time::timeout(limit, attempt).await.unwrap_or(Err(Unready::Silent))
     }
 }
@@ -154,20 +178,20 @@ impl Page {
         }
         let certificate = reader.absolute("certificate");
         let contains = reader.owned("contains");
-        Some(Page { url: url?, statuses: statuses?, contains, certificate })
+        let needs_whole_answer = reader.has("every");
+        Some(Page { url: url?, statuses: statuses?, contains, certificate, needs_whole_answer })
     }
 
     fn fetch(&self, usual: &LazyLock<Agent>, limit: Duration) -> Result<(), Unready> {
         let client = match &self.certificate {
             // The file is read each time, because it may have been renewed.
-            Some(path) => trust::client(path).map_err(Unready::Request)?,
+            Some(path) => trust::client(path).map_err(Unready::UnusableCertificate)?,
             None => Agent::clone(usual),
         };
         let is_wanted =
             |status| self.statuses.contains(&status) || (self.statuses.is_empty() && status < 300);
         let is_final = |status| is_wanted(status) || !(300..400).contains(&status);
-        let response =
-            request(&client, &self.url, Some(limit), is_final).map_err(Unready::Request)?;
+        let response = request(&client, &self.url, Some(limit), is_final)?;
         let status = response.status().as_u16();
         // An answer may be a stream that never ends.
         let mut reader = response.into_body().into_reader().take(BODY_BYTES_MAX);
@@ -182,12 +206,21 @@ impl Page {
             };
             return Err(Unready::OtherStatus { server, status, excerpt: self.excerpt(&start) });
         }
-        let Some(text) = &self.contains else { return Ok(()) };
+        let Some(text) = &self.contains else {
+            if self.needs_whole_answer && std::io::copy(&mut reader, &mut std::io::sink()).is_err()
+            {
+                return Err(Unready::IncompleteAnswer);
+            }
+            return Ok(());
+        };
 
         let mut window = Vec::new();
         let mut piece = [0; 8192];
         while memchr::memmem::find(&window, text.as_bytes()).is_none() {
             window.drain(..window.len().saturating_sub(text.len()));
+            if reader.limit() == 0 {
+                return Err(Unready::TextNotInStart);
+            }
             let count = reader.read(&mut piece)?;
             if count == 0 {
                 return Err(Unready::OtherText { excerpt: self.excerpt(&start) });
