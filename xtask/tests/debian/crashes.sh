@@ -1,5 +1,5 @@
 #!/bin/sh
-# Breaks a job and a service under a running agent. Both wait for the journal, which can lag behind their exit.
+# Breaks a job and a service under a running agent.
 set -eux
 
 soon() { timeout 90 sh -c "until $1; do sleep 0.2; done" || { quorate status; exit 1; }; }
@@ -11,7 +11,7 @@ cat >/root/app <<'END'
 trap 'exit 143' TERM
 sleep 3
 until [ -e /run/crash ]; do sleep 0.2; done
-echo no database; echo giving up; journalctl --sync; exit 7
+echo no database; echo giving up; exit 7
 END
 cat >/etc/systemd/system/app.service <<'END'
 [Unit]
@@ -24,13 +24,16 @@ cat >/etc/quorate/site.yaml <<'END'
 graph: site
 resources:
   svc: [{name: app, state: running}]
-  cron: [{name: dump, time: "2099-01-01", cmd: "echo disk full; journalctl --sync; test -e /run/room"}]
+  cron: [{name: dump, time: "2099-01-01", cmd: "echo disk full; test -e /run/room"}]
 END
 systemctl start quorate
 soon 'quorate status | grep "2 ok"'
 
 for count in 1 2; do
+    # The second time, the journal lags behind the job's exit.
+    [ "$count" = 1 ] || systemctl kill --signal STOP systemd-journald
     systemctl start dump || true
+    systemctl kill --signal CONT systemd-journald
     soon "quorate events --failed | grep -c 'dump.service exited with 1' | grep -x $count"
 done
 quorate status >/root/status

@@ -146,9 +146,17 @@ impl UnitName {
     }
 
     /// Reads more lines than an error shows, so that a secret with several lines is recognised.
+    ///
+    /// A busy journal may read a line only after the unit has stopped, and then knows the unit but
+    /// not the invocation. Such lines are found by the time of the start.
     async fn read_log(&self, invocation: Option<u128>) -> Option<String> {
-        const SCRIPT: &str = "id=${2:-$(systemctl $3 show --value -p InvocationID -- \"$1\")}; \
-            journalctl --sync; journalctl -q -ocat -n100 \"_SYSTEMD_INVOCATION_ID=$id\"";
+        const SCRIPT: &str = r#"
+            id=${2:-$(systemctl $3 show --value -p InvocationID -- "$1")}
+            journalctl --sync
+            journalctl -q -ocat -n100 "_SYSTEMD_INVOCATION_ID=$id" | grep -a . && exit
+            journalctl --sync
+            start=$(journalctl -q -oshort-unix "INVOCATION_ID=$id" | head -n1 | cut -d. -f1)
+            [ -z "$start" ] || journalctl -q -ocat -n100 --since "@$start" "_SYSTEMD_UNIT=$1""#;
         let id = invocation.map(|id| format!("{id:032x}")).unwrap_or_default();
         let mut command = tokio::process::Command::new("/bin/sh");
         command.args(["-c", SCRIPT, "sh", &self.to_string(), &id, self.scope.option()]);
