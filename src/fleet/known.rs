@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use super::CommandError;
+use crate::protocol::host_list::HostList;
+pub(crate) use crate::protocol::host_list::update_host;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::{self, Ability, Facts, FactsRecord, Needs};
 use quorate_base::ident::HostName;
@@ -15,8 +17,6 @@ use quorate_cluster::records::keys::{self as records, HostRecord, MemberRecord, 
 use quorate_exchange::deploy::accepted::AcceptedKeys;
 use quorate_exchange::deploy::progress::{self, HostState, KnownHost};
 use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy, fetch};
-use quorate_exchange::exchange::convergence::ConvergenceRecord;
-use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
 use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::site::policy;
@@ -32,6 +32,8 @@ pub(crate) struct Known {
     /// The entry with the [`AcceptedKeys`].
     pub(crate) accepted_keys: Option<Entry>,
     pub(crate) hosts: BTreeMap<HostName, KnownHost>,
+    /// When the offline hosts were last seen, in seconds since 1970, as far as that is known.
+    pub(crate) last_seen: BTreeMap<HostName, u64>,
     /// The decommissioned hosts whose agents still run. They are not in `hosts`.
     pub(crate) retired: BTreeMap<HostName, KnownHost>,
     /// The cluster's settings: host labels, decommissioned hosts and the export policy.
@@ -55,7 +57,7 @@ impl Known {
     /// Reads the deploys, the hosts, the site settings and the exports with one request.
     pub(crate) async fn read(store: &dyn Store) -> Result<Self, CommandError> {
         let site = [host_settings::prefix(), policy::key(), users::key()];
-        let hosts = [keys::convergence_prefix(), PerHost::Host.all(), records::members()];
+        let hosts = HostList::prefixes();
         // Read the hosts' states first and the deploys last. A host's state may mention a new
         // deploy. This order ensures that the list of deploys includes that new deploy.
         let last = [facts::prefix(), deploy::prefix()];
@@ -65,7 +67,7 @@ impl Known {
         let (site, auth_since) = site_of(site.map(|_| next()));
         let hosts = hosts.map(|_| next());
         let unenforced = unenforced(&hosts);
-        let mut hosts = hosts_of(hosts);
+        let HostList { mut hosts, last_seen } = HostList::new(hosts);
         let exchange = export_prefixes().map(|_| next());
         let [_, publishers, ..] = &exchange;
         let published = publishers.entries.iter().map(|it| it.revision).max().unwrap_or_default();
@@ -86,6 +88,7 @@ impl Known {
             records,
             accepted_keys,
             hosts,
+            last_seen,
             retired,
             site,
             exports,
@@ -188,7 +191,7 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> (Arc<Site>, Option<i64>) {
     (Arc::new(Site { proved, complete: true, ..records.grants() }), since)
 }
 
-fn unenforced([_, claims, members]: &[Snapshot; 3]) -> Vec<HostName> {
+fn unenforced([_, claims, members, _]: &[Snapshot; 4]) -> Vec<HostName> {
     let members = members.entries.iter().filter_map(|it| records::read::<MemberRecord>(&it.value));
     let members: BTreeSet<String> = members.map(|member| member.host).collect();
     let host = |claim: &Entry| {
@@ -197,36 +200,6 @@ fn unenforced([_, claims, members]: &[Snapshot; 3]) -> Vec<HostName> {
         HostName::parse(&name).ok().filter(|_| !version.enforces_permissions())
     };
     claims.entries.iter().filter_map(host).collect()
-}
-
-/// Returns every host that has reported its state, is online, or is an etcd member.
-fn hosts_of([reports, claims, members]: [Snapshot; 3]) -> BTreeMap<HostName, KnownHost> {
-    let mut hosts = BTreeMap::new();
-    for entry in reports.entries.iter().chain(&claims.entries) {
-        update_host(&mut hosts, &entry.key, Some(&entry.value));
-    }
-    for entry in members.entries {
-        let member = records::read::<MemberRecord>(&entry.value);
-        if let Some(host) = member.and_then(|member| HostName::parse(&member.host).ok()) {
-            hosts.entry(host).or_default();
-        }
-    }
-    hosts
-}
-
-/// Updates `hosts` after one key in the store has changed. The key either holds the convergence
-/// state of a host or marks the host as online. `value` is `None` if the key was deleted.
-pub(crate) fn update_host(
-    hosts: &mut BTreeMap<HostName, KnownHost>,
-    key: &str,
-    value: Option<&[u8]>,
-) {
-    if let Some(host) = keys::convergence_of(key) {
-        hosts.entry(host).or_default().record = value.and_then(ConvergenceRecord::decode);
-    } else if let Some(host) = PerHost::Host.host(key).and_then(|name| HostName::parse(&name).ok())
-    {
-        hosts.entry(host).or_default().online = value.is_some();
-    }
 }
 
 /// Reads the files of a deploy. The inner error says why they are missing or damaged.

@@ -1,6 +1,7 @@
 //! What the agent and the commands on its host agree on: the requests of its socket, its status and
 //! its exit codes. `questions` and `jobs` are the protocol with other hosts.
 
+pub(crate) mod host_list;
 pub mod socket;
 pub mod status;
 

@@ -60,7 +60,7 @@ fn deploy_to_one_host_leaves_the_others_unchanged() {
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("two"));
     cluster.kill("h2");
     cluster.until("h2 is offline", |states| states["h2"] == "offline");
-    cluster.ask(&["status"]).exits(0).says("h1 h3     converged on deploy 1\nh2        offline\n");
+    cluster.ask(&["status"]).exits(0).says("h1 h3     converged on deploy 1\nh2        offline");
     assert_eq!(others(&cluster), before);
     // Deploy the same directory again, now without `--on`. The command must reuse deploy 2 for the
     // other hosts, and must not create deploy 3.
@@ -113,4 +113,31 @@ fn rollback_waits_for_a_host_that_has_not_reported() {
     said.exits(6);
     cluster.all_converge();
     cluster.all_have("motd", "one");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn all_lists_say_when_an_offline_host_was_last_seen() {
+    let mut cluster = Cluster::before_second_deploy();
+    let state = cluster.host("h1").state();
+    let lists = ["host list", "deploy status", "cluster status", "status --on all"];
+    let says_last_seen = |list: &str| {
+        let mut command = support::PROGRAM.command();
+        let said = support::Said::run(command.args(list.split(' ')).arg("--prefix").arg(&state));
+        said.all().lines().any(|line| line.contains("h3") && line.contains("last seen 2"))
+    };
+
+    // The controller trusts a claim at once only if it has seen the host arrive.
+    cluster.stop("h3");
+    cluster.start(&["h3"]);
+    cluster.until("h3 is back", |states| states["h3"] == "converged");
+    cluster.stop("h3");
+    for list in lists {
+        support::wait_for(list, || says_last_seen(list).then_some(()));
+    }
+
+    cluster.start(&["h3"]);
+    for list in lists {
+        support::wait_for(list, || (!says_last_seen(list)).then_some(()));
+    }
 }

@@ -14,6 +14,7 @@ use tokio::time::timeout;
 
 use crate::agent::exchange::body_fetcher;
 use crate::agent::exchange::convergence::{Reports, read_reports};
+use crate::protocol::host_list::HostList;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::facts;
 use quorate_base::ident::{HostName, counted};
@@ -26,7 +27,7 @@ use quorate_cluster::tls::names;
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::requests::listing::{self, ListFilter, Row, StoredSite};
 use quorate_exchange::exchange::requests::{
-    Answer, AuthRow, AuthVerb, PATIENCE, PolicyView, Request, purge,
+    Answer, AuthRow, AuthVerb, HostRow, PATIENCE, PolicyView, Request, purge,
 };
 use quorate_exchange::exchange::site::policy::{self, Policy};
 use quorate_exchange::exchange::site::rights;
@@ -104,11 +105,7 @@ impl SiteRequests {
 
     async fn serve(&self, request: Request) -> Result<Answer, Refusal> {
         match request {
-            Request::Hosts => {
-                let mut rows = listing::hosts(&self.read(None, None).await?);
-                listing::add_facts(&mut rows, &self.store.range(&facts::prefix()).await?);
-                Ok(Answer::Hosts(rows))
-            }
+            Request::Hosts => self.list_hosts().await.map(Answer::Hosts),
             Request::Label { host, set, unset } => self.label(&host, &set, &unset).await,
             Request::Decommission { host, undo } => self.decommission(&host, undo).await,
             Request::Locks => {
@@ -129,6 +126,20 @@ impl SiteRequests {
             Request::Expel { host } => self.expel(&host).await,
             Request::Auth(verb) => self.auth(verb).await.map(Answer::Auth),
         }
+    }
+
+    async fn list_hosts(&self) -> Result<Vec<HostRow>, Refusal> {
+        let snapshots = self.store.ranges(&HostList::prefixes()).await?;
+        let HostList { hosts, last_seen } = HostList::new(snapshots.try_into().unwrap_or_default());
+        let known = Vec::from_iter(hosts.into_keys());
+
+        let mut rows = listing::hosts(&self.read(None, None).await?, &known);
+        listing::add_facts(&mut rows, &self.store.range(&facts::prefix()).await?);
+        for row in &mut rows {
+            let host = HostName::parse(&row.host).ok();
+            row.last_seen = host.and_then(|host| last_seen.get(&host).copied());
+        }
+        Ok(rows)
     }
 
     async fn read(&self, channel: Option<&str>, kind: Option<&str>) -> Result<StoredSite, Refusal> {
@@ -495,7 +506,7 @@ impl SiteRequests {
     ) -> Result<cluster::etcd::users::Grants, Refusal> {
         let parts = self.read(None, None).await?;
         let mut names = cluster.read_hosts().await.map_err(Refusal::Failed)?;
-        names.extend(listing::hosts(&parts).into_iter().map(|row| row.host));
+        names.extend(listing::hosts(&parts, &[]).into_iter().map(|row| row.host));
         let hosts = names.iter().filter_map(|name| HostName::parse(name).ok()).collect();
         let slots = rights::slots(&parts, &hosts, channels);
         Ok(slots.into_iter().map(|(host, slots)| (host.to_string(), slots)).collect_map())
@@ -504,7 +515,7 @@ impl SiteRequests {
     async fn purge(&self, from: Option<&str>, dry: bool) -> Result<Answer, Refusal> {
         let from = from.map(name).transpose()?;
         let parts = self.read(None, None).await?;
-        let hosts = listing::hosts(&parts);
+        let hosts = listing::hosts(&parts, &[]);
         let present = |host: &str| {
             hosts.iter().any(|one| one.host == host && one.present && !one.decommissioned)
         };

@@ -6,5 +6,6 @@ pub mod decide;
 pub mod eligible;
 pub mod explanation;
 pub mod plan;
+pub mod sightings;
 pub mod space;
 pub mod writes;

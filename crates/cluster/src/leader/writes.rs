@@ -5,10 +5,11 @@
 //! controller from writing.
 
 use super::explanation::Explanation;
+use super::sightings::Update;
 use crate::records::keys::{
     self, AwayRecord, ChangeRecord, ClusterRecord, ControllerRecord, EndpointsRecord,
-    HistoryRecord, HostRecord, LeaveRecord, MemberRecord, NominateRecord, OrderRecord, PerHost,
-    QuarantineRecord, SizeRecord, VolunteerRecord,
+    HistoryRecord, HostRecord, LastSeenRecord, LeaveRecord, MemberRecord, NominateRecord,
+    OrderRecord, PerHost, QuarantineRecord, SizeRecord, VolunteerRecord,
 };
 use quorate_base::store::{Compare, LeaseId, Op, Txn};
 
@@ -230,6 +231,19 @@ fn note(id: u64, record: &MemberRecord) -> Op {
 /// Records the public keys of members. Returns `None` if there is nothing to record.
 pub fn notes(members: &[(u64, MemberRecord)], fence: LeaderClaim) -> Option<Txn> {
     let then: Vec<Op> = members.iter().map(|(id, record)| note(*id, record)).collect();
+    (!then.is_empty()).then_some(Txn { when: vec![fence.holds()], then })
+}
+
+/// Records when offline hosts were last seen, for up to [`SWEEP`] hosts.
+pub fn last_seen(updates: &[Update], fence: LeaderClaim) -> Option<Txn> {
+    let mut then = Vec::new();
+    for (host, at) in updates.iter().take(SWEEP) {
+        let key = PerHost::LastSeen.of(host);
+        then.push(match *at {
+            Some(at) => put(key, keys::write(&LastSeenRecord { v: keys::VERSION, at }), None),
+            None => Op::Delete { key },
+        });
+    }
     (!then.is_empty()).then_some(Txn { when: vec![fence.holds()], then })
 }
 

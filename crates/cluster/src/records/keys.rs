@@ -116,6 +116,8 @@ pub enum PerHost {
     Issued,
     /// An operator's [`HostSettings`], such as labels.
     Site,
+    /// When an offline host was last seen.
+    LastSeen,
 }
 
 impl PerHost {
@@ -130,6 +132,7 @@ impl PerHost {
             PerHost::Order => "order",
             PerHost::Issued => "issued",
             PerHost::Site => host_settings::SEGMENT,
+            PerHost::LastSeen => "last-seen",
         }
     }
 
@@ -184,6 +187,7 @@ pub(crate) use decode_by_version;
 decode_by_version!(ClusterRecord, SizeRecord, ControllerRecord, ChangeRecord, EndpointsRecord);
 decode_by_version!(HostRecord, VolunteerRecord, NominateRecord, LeaveRecord, AwayRecord);
 decode_by_version!(QuarantineRecord, OrderRecord, MemberRecord, IssuedRecord, RevokedRecord);
+decode_by_version!(LastSeenRecord);
 
 impl StoredRecord for HistoryRecord {
     fn from_store(value: &[u8]) -> Option<Self> {
@@ -237,6 +241,15 @@ pub struct SizeRecord {
 
 fn one() -> u16 {
     1
+}
+
+/// The record under the key `last-seen/H`. The controller keeps it while the host H is offline.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastSeenRecord {
+    /// The format version ([`VERSION`]).
+    pub v: u32,
+    /// Seconds since 1970. After a crash, this is late by up to the lease of the host's name.
+    pub at: u64,
 }
 
 /// The record under the key `host/H`: a running agent's claim to the host name H.

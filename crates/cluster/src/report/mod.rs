@@ -75,22 +75,23 @@ pub struct Cluster {
     /// A summary of what the hosts may write to the store. `None` while authentication is disabled.
     #[serde(default)]
     pub protected: Option<String>,
-    /// The members whose etcd is not known to enforce permissions. Empty while authentication is
+    /// The members whose etcd is known not to enforce permissions. Empty while authentication is
     /// disabled.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub unfixed: Vec<String>,
     /// The voters that lack the program for restoring a snapshot.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cannot_restore: Vec<String>,
+    /// When each offline host was last seen, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub last_seen: BTreeMap<String, u64>,
 }
 
 /// Returns a warning if the etcd of a member lets hosts bypass their permissions.
 pub fn permission_warning(hosts: &[HostReport]) -> Option<String> {
-    let name = |host: &HostReport| match host.etcd_version() {
-        Some(version) => format!("{} (etcd {version})", host.host),
-        None => format!("{} (unknown etcd)", host.host),
-    };
-    let names: Vec<String> = hosts.iter().filter(|host| host.is_unfixed()).map(name).collect();
+    let name = |host: &HostReport| Some(format!("{} (etcd {})", host.host, host.etcd_version()?));
+    let names: Vec<String> =
+        hosts.iter().filter(|host| host.is_unfixed()).filter_map(name).collect();
     (!names.is_empty()).then(|| {
         format!(
             "because of CVE-2026-33343, any host may be able to bypass its permissions through {}; \
@@ -98,6 +99,13 @@ pub fn permission_warning(hosts: &[HostReport]) -> Option<String> {
             names.join(", ")
         )
     })
+}
+
+/// Returns a remark if the version of a member's etcd is unknown, usually because it is down.
+pub fn unknown_versions(hosts: &[HostReport]) -> Option<String> {
+    let unknown = hosts.iter().filter(|it| it.member.is_some() && it.etcd_version().is_none());
+    let names: Vec<&str> = unknown.map(|host| host.host.as_str()).collect();
+    (!names.is_empty()).then(|| format!("the version of etcd on {} is unknown", names.join(", ")))
 }
 
 /// The part of the status report that describes one host.
@@ -123,9 +131,9 @@ impl HostReport {
         running.or_else(|| Version::parse(self.agent.as_ref()?.etcd.as_deref()?))
     }
 
-    /// Whether the host is a member whose etcd is not known to enforce permissions.
+    /// Whether the host is a member whose etcd is known not to enforce permissions.
     fn is_unfixed(&self) -> bool {
-        self.member.is_some() && !self.etcd_version().is_some_and(Version::enforces_permissions)
+        self.member.is_some() && self.etcd_version().is_some_and(|it| !it.enforces_permissions())
     }
 }
 
@@ -152,6 +160,7 @@ pub struct MemberReport {
     /// The member is the leader.
     pub leader: bool,
     /// The time when the reporting host last saw the member go up or down, in seconds since 1970.
+    /// It is 0 if it is unknown.
     pub since: u64,
     /// The status that the member reports; `None` if it does not answer.
     pub health: Option<Health>,
@@ -174,7 +183,7 @@ pub struct Health {
     pub applied: u64,
     /// The highest log index among all members, minus this member's `applied` index.
     pub lag: u64,
-    /// The size of the member's data.
+    /// The size of the member's data. It is 0 if the member tells that only to voters.
     pub db_bytes: u64,
     /// How many bytes of the member's database are in use.
     pub db_used_bytes: u64,
@@ -253,6 +262,7 @@ fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
         protected,
         unfixed,
         cannot_restore: voters_without_restore_tool(view, &records),
+        last_seen: records.offline(),
     }
 }
 
@@ -277,14 +287,18 @@ fn protected(view: &ClusterView, records: &Records, hosts: &[HostReport]) -> Opt
     }
     let members: Vec<&str> = view.members.iter().map(|one| one.host.as_str()).collect();
     let others = records.hosts.keys().filter(|host| !members.contains(&host.as_str())).count();
-    Some(match others {
+    let rights = match others {
         0 => "not restricted: every host is a member, and members may write everything".to_owned(),
         _ => format!(
             "{} may write everything; every other host may write only its own keys and those of \
              `kv` resources",
             counted(members.len(), "member")
         ),
-    })
+    };
+    match unknown_versions(hosts) {
+        Some(remark) => Some(format!("{rights} ({remark})")),
+        None => Some(rights),
+    }
 }
 
 fn hosts(facts: &Facts<'_>, view: &ClusterView, records: &Records) -> Vec<HostReport> {

@@ -342,17 +342,30 @@ fn protection_is_claimed_only_if_every_etcd_is_fixed() {
     scene.members.remove(&id(3));
     scene.records().hosts.remove("h3");
     let found = scene.report().cluster.unwrap();
-    assert_eq!(found.unfixed, ["h2", "h3"]);
+    assert_eq!(found.unfixed, ["h2"]);
     assert_eq!(
         found.protected.unwrap(),
         "not protected: because of CVE-2026-33343, any host may be able to bypass its permissions \
-         through h2 (etcd 3.5.29), h3 (unknown etcd); install etcd 3.4.44, 3.5.30, 3.6.11 or a \
+         through h2 (etcd 3.5.29); install etcd 3.4.44, 3.5.30, 3.6.11 or a \
          later patch release on every member"
     );
     let fixed = scene.members[&id(1)].clone();
-    scene.members.extend([2, 3].map(|n| (id(n), fixed.clone())));
-    let found = scene.report().cluster.unwrap();
-    assert!(found.protected.unwrap().starts_with("3 members may write everything; every other"));
+    scene.members.insert(id(2), fixed);
+    let protected = scene.report().cluster.unwrap().protected.unwrap();
+    assert!(protected.starts_with("3 members may write everything; every other"));
+    assert!(protected.ends_with("(the version of etcd on h3 is unknown)"), "{protected}");
+}
+
+#[test]
+fn unknown_size_and_downtime_are_not_shown_as_zero() {
+    let mut report = three().report();
+    let hosts = &mut report.cluster.as_mut().unwrap().hosts;
+    hosts[1].member.as_mut().unwrap().health = Some(Health::default());
+    let down = hosts[2].member.as_mut().unwrap();
+    *down = MemberReport { up: false, leader: false, since: 0, health: None, ..down.clone() };
+
+    let text = text::render(&report);
+    assert!(!text.contains("0 B") && text.contains(" down  "), "{text}");
 }
 
 #[test]

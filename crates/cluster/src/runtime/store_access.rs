@@ -57,9 +57,16 @@ pub async fn report(access: StoreAccess) -> Option<Report> {
         member.status = status.filter(|it| it.cluster == cluster && it.member == member.id);
     }
     let records = topology::records(&store, &Records::for_requests(), READ).await.ok();
-    let (mut view, now) = (ClusterView::of(&members), now_seconds());
-    view.remember(&ClusterView::default(), now);
-    records.iter().for_each(|records| view.add_records(records));
+
+    let now = now_seconds();
+    let mut view = ClusterView::of(&members);
+    if let Some(records) = &records {
+        view.add_records(records);
+        let offline = records.offline();
+        for member in view.members.iter_mut().filter(|member| !member.answers) {
+            member.since = offline.get(&member.host).copied().unwrap_or_default();
+        }
+    }
     view.note = view.missing();
     let status = ClusterStatus { cluster: Some(view), ..ClusterStatus::new(Role::Client, "") };
     let answers =

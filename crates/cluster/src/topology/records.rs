@@ -61,6 +61,8 @@ pub struct Records {
     pub quarantined: ByHost<QuarantineRecord>,
     /// The site settings of each host: its labels, and whether it is decommissioned.
     pub site: ByHost<HostSettings>,
+    /// When the offline hosts were last seen. Use [`Records::offline`].
+    pub last_seen: ByHost<keys::LastSeenRecord>,
     /// The IDs of the members whose public key is recorded in the store (as a hash).
     pub noted: BTreeSet<u64>,
 }
@@ -83,6 +85,7 @@ impl Records {
             PerHost::Away.all(),
             PerHost::Quarantine.all(),
             PerHost::Site.all(),
+            PerHost::LastSeen.all(),
             keys::members(),
         ]
     }
@@ -101,8 +104,15 @@ impl Records {
             PerHost::Nominate.all(),
             PerHost::Leave.all(),
             PerHost::Away.all(),
+            PerHost::LastSeen.all(),
             users::key(),
         ]
+    }
+
+    /// The offline hosts that have a time at which they were last seen.
+    pub fn offline(&self) -> BTreeMap<String, u64> {
+        let offline = self.last_seen.iter().filter(|(host, _)| !self.hosts.contains_key(*host));
+        offline.map(|(host, seen)| (host.clone(), seen.record.at)).collect_map()
     }
 
     /// Parses the entries found below each prefix.
@@ -128,6 +138,7 @@ impl Records {
             away: by_host(PerHost::Away, found(PerHost::Away.all())),
             quarantined: by_host(PerHost::Quarantine, found(PerHost::Quarantine.all())),
             site: by_host(PerHost::Site, found(PerHost::Site.all())),
+            last_seen: by_host(PerHost::LastSeen, found(PerHost::LastSeen.all())),
             noted: found(keys::members()).iter().filter_map(member).collect(),
         }
     }

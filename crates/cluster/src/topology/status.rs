@@ -88,7 +88,7 @@ pub struct MemberView {
     /// require the member to have a leader.
     pub answers: bool,
     /// The time at which this host last saw the member start or stop answering. The time is in
-    /// seconds since 1970, and is used only for display.
+    /// seconds since 1970, and is used only for display. It is 0 if it is unknown.
     pub since: u64,
     /// The member is the leader.
     pub leader: bool,
@@ -211,7 +211,10 @@ impl ClusterView {
         let gone: Vec<String> = self
             .voters()
             .filter(|one| !one.answers)
-            .map(|one| format!("{} since {}", one.host, time::clock(one.since)))
+            .map(|one| match one.since {
+                0 => one.host.clone(),
+                since => format!("{} since {}", one.host, time::clock(since)),
+            })
             .collect();
         let needed = quorum(voters);
         let missing = gone.join(", ");

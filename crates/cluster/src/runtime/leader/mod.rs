@@ -17,6 +17,7 @@ use crate::leader::change::{self, TicketOutcome};
 use crate::leader::clocks::{self, Clocks};
 use crate::leader::decide::{self, Action, Decision, DecisionInput, RemovalReason};
 use crate::leader::explanation::Explanation;
+use crate::leader::sightings::Sightings;
 use crate::leader::space::SpaceHistory;
 use crate::leader::writes::{self, LeaderClaim};
 use crate::records::keys::{self, ChangeKind, ChangeRecord, ControllerRecord, PerHost};
@@ -174,6 +175,7 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
         );
     }
     let mut memory = LeaderMemory::new(agent);
+    let mut sightings = Sightings::default();
     let mut claim = agent.signals.claim.subscribe();
     let mut backoff = Backoff::default();
     loop {
@@ -184,7 +186,7 @@ async fn lead(agent: &Arc<Context>, serving: &Serving, written: &mut Option<Expl
             own.reconnect();
             acting = !acting;
         }
-        let looked = look(agent, serving, &store, &mut memory, written).await;
+        let looked = look(agent, serving, &store, &mut memory, &mut sightings, written).await;
         let mut learners = Vec::new();
         let pause = match looked {
             Ok(LookOutcome::Acted) => {
@@ -249,6 +251,7 @@ async fn look(
     serving: &Serving,
     store: &EtcdStore,
     memory: &mut LeaderMemory,
+    sightings: &mut Sightings,
     written: &mut Option<Explanation>,
 ) -> Result<LookOutcome, StoreError> {
     let mut at = Instant::now();
@@ -267,6 +270,9 @@ async fn look(
     let Some(own) = own else { return Ok(LookOutcome::Follower) };
     let ours = own.cluster == serving.cluster && own.member == serving.member;
     if !ours || own.leader != own.member {
+        if ours && own.leader != 0 {
+            sightings.follow(own.leader, now_seconds());
+        }
         return Ok(LookOutcome::Follower);
     }
     let found = match found {
@@ -276,6 +282,7 @@ async fn look(
     let Some(seen) = topology::read(agent, own, found).await else { return Ok(LookOutcome::Calm) };
     let now = memory.born.elapsed();
     let observation = memory.clocks.observe(&seen, now);
+    let last_seen = sightings.observe(&seen, now_seconds());
     // Reclaim space before any write, since a full store rejects writes.
     if space::keep(agent, &seen, &observation, &mut memory.keeper, now).await {
         return Ok(LookOutcome::Acted);
@@ -301,6 +308,9 @@ async fn look(
     }
     // Do the housekeeping last, since no host waits for it.
     keep_books(&look).await?;
+    if let Some(txn) = writes::last_seen(&last_seen, fence) {
+        store.txn(txn).await?;
+    }
     if std::mem::take(&mut memory.changed) {
         shorten(&look).await?;
     }

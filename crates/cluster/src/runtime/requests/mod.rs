@@ -208,6 +208,13 @@ async fn status(agent: &Context) -> Report {
 /// Fails unless etcd would keep a reader from writing.
 pub(super) async fn may_admit_reader(agent: &Context) -> Result<(), String> {
     let cluster = status(agent).await.cluster.filter(|cluster| cluster.protected.is_some());
+    if let Some(remark) = cluster.as_ref().and_then(|it| report::unknown_versions(&it.hosts)) {
+        return Err(format!(
+            "cannot tell whether a reader could write, because {remark}; try again when all \
+             members are up"
+        ));
+    }
+
     let why = match cluster.map(|cluster| report::permission_warning(&cluster.hosts)) {
         Some(None) => return Ok(()),
         Some(Some(warning)) => warning,

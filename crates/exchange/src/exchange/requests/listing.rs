@@ -174,8 +174,8 @@ impl Hosts {
     }
 }
 
-/// The hosts, sorted by name.
-pub fn hosts(parts: &StoredSite) -> Vec<HostRow> {
+/// The hosts, sorted by name. The `known` ones are listed even without exports or labels.
+pub fn hosts(parts: &StoredSite, known: &[HostName]) -> Vec<HostRow> {
     let (hosts, keys) = (Hosts::of(parts), Keys::of(parts.keys.clone()));
     let mut counts: BTreeMap<HostName, usize> = BTreeMap::new();
     for entry in &parts.records.entries {
@@ -184,7 +184,7 @@ pub fn hosts(parts: &StoredSite) -> Vec<HostRow> {
         }
     }
     let names: BTreeSet<&HostName> =
-        counts.keys().chain(hosts.present.keys()).chain(hosts.said.keys()).collect();
+        counts.keys().chain(hosts.present.keys()).chain(hosts.said.keys()).chain(known).collect();
     let row = |host: &HostName| {
         let said = hosts.said.get(host).cloned().unwrap_or_default();
         HostRow {
@@ -439,7 +439,7 @@ mod tests {
 
     #[test]
     fn every_known_host_is_listed_once() {
-        let hosts = hosts(&parts());
+        let hosts = hosts(&parts(), &[]);
         let found: Vec<_> = hosts
             .iter()
             .map(|row| (row.host.as_str(), row.present, row.decommissioned, row.exports))

@@ -129,6 +129,9 @@ pub struct HostRow {
     /// The newest language of graph files that the host's agent knows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub language: Option<u32>,
+    /// When an offline host was last seen, in seconds since 1970.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_seen: Option<u64>,
 }
 
 /// The policy as the store holds it.
