@@ -16,7 +16,7 @@ use thiserror::Error;
 use tokio::io::{
     AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, BufReader,
 };
-use tokio::process::Command;
+use tokio::process::{Child, Command};
 use tokio::sync::{Mutex, Semaphore};
 
 use super::CommandError;
@@ -233,18 +233,62 @@ impl Session {
         command
     }
 
+    fn line_as_root(&self, words: &[&str]) -> String {
+        let sudo = ["sudo", "-n", "--"].iter().filter(|_| self.needs_sudo);
+        command_line(sudo.chain(words).copied())
+    }
+
+    fn start_shell(&self) -> Result<Child, CommandError> {
+        let mut command = Command::from(self.command(&[]));
+        command.arg(BOOTSTRAP).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.kill_on_drop(true).spawn().map_err(CommandError::of("start `ssh`"))
+    }
+
+    /// Passes the first `bytes` of a file to `take`, in pieces. The caller must check the result.
+    pub(super) async fn download(
+        &self,
+        path: &str,
+        bytes: u64,
+        mut take: impl FnMut(&[u8]) -> Result<(), CommandError>,
+    ) -> Result<(), CommandError> {
+        let lost = |error| CommandError::of("download the file")(error);
+        let mut ssh = self.start_shell()?;
+        let mut stdin = ssh.stdin.take().expect("it is piped");
+        let stdout = ssh.stdout.take().expect("it is piped");
+        let stderr = ssh.stderr.take().expect("it is piped").take(OUTPUT_BYTES_MAX);
+        stdin.write_all(self.line_as_root(&["cat", "--", path]).as_bytes()).await.map_err(lost)?;
+        drop(stdin);
+
+        let receive = async move {
+            let mut output = BufReader::new(stdout).take(OUTPUT_BYTES_MAX);
+            let mut line = Vec::new();
+            while output.read_until(b'\n', &mut line).await.map_err(lost)? > 0
+                && line.trim_ascii_end() != MARK.as_bytes()
+            {
+                line.clear();
+            }
+
+            output.set_limit(bytes);
+            let mut piece = vec![0; 1 << 16];
+            loop {
+                match output.read(&mut piece).await.map_err(lost)? {
+                    0 => return Ok(()),
+                    count => take(&piece[..count])?,
+                }
+            }
+        };
+        let (received, ()) = tokio::join!(receive, self.pass_on(stderr));
+        received
+    }
+
     /// Runs a command, and passes its standard error on.
     pub(super) async fn run(
         &self,
         words: &[&str],
         input: Input<'_>,
     ) -> Result<Finished, CommandError> {
-        let sudo = ["sudo", "-n", "--"].iter().filter(|_| self.needs_sudo);
-        let line = command_line(sudo.chain(words).copied());
-        let mut command = Command::from(self.command(&[]));
-        command.arg(BOOTSTRAP).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let mut ssh =
-            command.kill_on_drop(true).spawn().map_err(CommandError::of("start `ssh`"))?;
+        let line = self.line_as_root(words);
+        let mut ssh = self.start_shell()?;
         let mut stdin = ssh.stdin.take().expect("it is piped");
         let mut stdout = ssh.stdout.take().expect("it is piped").take(OUTPUT_BYTES_MAX);
         let stderr = ssh.stderr.take().expect("it is piped").take(OUTPUT_BYTES_MAX);
