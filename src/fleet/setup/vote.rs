@@ -71,6 +71,13 @@ pub(super) async fn obstacle(folder: &Path, limit: Duration) -> Option<String> {
     }
 
     let (prospect, reason) = await_role(folder, &status.host, limit.min(SETTLE)).await;
+    // A port is also closed while etcd starts, and a busy voter may answer late. So look twice.
+    obstacle_now(folder, prospect, &reason).await?;
+    obstacle_now(folder, prospect, &reason).await
+}
+
+async fn obstacle_now(folder: &Path, prospect: Prospect, reason: &str) -> Option<String> {
+    let variables = service::environment().await.ok()?;
     let status = status::ask(folder).ok()?;
     let is_spare = status.role == Role::Volunteer;
     if prospect == Prospect::Unwanted || (prospect == Prospect::Moving && is_spare) {
