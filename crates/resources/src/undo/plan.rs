@@ -306,6 +306,9 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
     };
     let is_deselected =
         entry.fate == Fate::Managed && now.deselected.contains(&entry.owner.resource);
+    // What a label or a fact has removed with `gone: remove` is held like any other departure.
+    let is_rolled_back = now.history.is_rolled_back(deploy) && !(is_deselected && entry.owner.gone);
+    let doubt = if is_deselected { now.doubt } else { entry.doubt };
     match entry.fate {
         fate if now.certainty == Certainty::None => Some(fate),
         _ if now.owners.policy.forgets(&entry.owner.resource, &entry.owner.roles) => None,
@@ -313,7 +316,7 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
         // No deploy has caused these, so no rollback changes them.
         fate @ (Fate::Held(Hold::Label | Hold::Input | Hold::LostDeploy | Hold::NeverSucceeded)
         | Fate::Due(Reason::Confirmed)) => Some(fate),
-        _ if now.history.is_rolled_back(deploy) && !is_deselected => match entry.doubt {
+        _ if is_rolled_back => match doubt {
             Some(hold) if acts(entry) => Some(Fate::Held(hold)),
             _ if matches!(entry.fate, Fate::Due(_)) => due(Reason::Rollback),
             _ => consent::hold(entry, now).map(Fate::Held).or_else(|| due(Reason::Rollback)),

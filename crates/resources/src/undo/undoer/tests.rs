@@ -232,6 +232,16 @@ fn rollback_lifts_only_the_holds_that_a_deploy_caused() {
 }
 
 #[test]
+fn rollback_together_with_a_new_label_holds_at_once() {
+    let mut host = host_with_cause_of(Hold::Label);
+    let owner = ledger::Owner { gone: false, ..(*host.entry().owner).clone() };
+    host.entry().owner = owner.into();
+    host.roll_back();
+    host.load();
+    assert_eq!(host.state(), (Fate::Held(Hold::Label), false));
+}
+
+#[test]
 fn holds_begin_exactly_at_their_limits() {
     let rows: [(Hold, Change, Fate); 10] = [
         (Hold::TooMany, |it| drop(it.entries.pop_last()), GONE),
