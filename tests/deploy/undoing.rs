@@ -336,3 +336,16 @@ fn command_that_rejects_everything_stops_no_rollback() {
     cluster.all_have("set", "good");
     cluster.all_have("single", "good");
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn rollback_swaps_a_line_that_its_judge_requires() {
+    let cluster = pair();
+    for size in [1, 2] {
+        let line =
+            format!("{{name: l, file: 'HOME/f', content: size {size}, validate: grep size %s}}");
+        deploy(&cluster, "gone: remove", &format!("line: [{line}]"), &[]).exits(0);
+    }
+    cluster.ask(&["rollback"]).exits(0);
+    cluster.all_have("f", "size 1\n");
+}

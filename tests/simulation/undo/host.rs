@@ -1,0 +1,398 @@
+//! Carries out the effects of the `Undoer`, and runs its graphs in any order that the edges allow.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Arguments;
+use std::sync::Arc;
+
+use dice::Dice;
+use quorate::facts::Facts;
+use quorate::graph::{Graph, Vertex};
+use quorate::ident::ResourceId;
+use quorate::kind::ledger::{
+    self, Basis, Entries, Entry, Fate, Hold, Ledger, Owner, Reason, Revision, UNDO, Verdict, View,
+};
+use quorate::spec::Value;
+use quorate_base::spec::UndoWhen;
+use quorate_resources::undo::{
+    Conditions, Effect, Event, History, Inputs, Owners, RunResults, Supply, Undoer,
+};
+use serde_json::json;
+
+use super::operator::StoredDeploy;
+use super::promise::Provenance;
+use super::site::{COMMANDS, KEY, Object, SPARE_KEY, Traits, object_of};
+
+/// A host that needs more runs than this after one change does not come to rest.
+const RUNS_MAX: usize = 1000;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(super) struct Faults {
+    pub(super) is_paused: bool,
+    pub(super) lacks_exports: bool,
+    /// The declaration of this object fails, so that the graph lacks it.
+    pub(super) undeclared: Option<Object>,
+    /// Each change of this object fails, and so does its undo.
+    failing: Option<Object>,
+    is_disk_full: bool,
+}
+
+impl Faults {
+    pub(super) fn random(dice: &mut Dice) -> Faults {
+        Faults {
+            is_paused: dice.one_in(10),
+            lacks_exports: dice.one_in(7),
+            undeclared: dice.one_in(7).then(|| dice.index(COMMANDS.end)),
+            failing: dice.one_in(2).then(|| dice.index(COMMANDS.end)),
+            is_disk_full: dice.one_in(7),
+        }
+    }
+}
+
+#[derive(Clone, Default)]
+pub(super) struct SimulatedLedger {
+    pub(super) entries: Entries,
+    pub(super) basis: Option<Basis>,
+    /// What the promise knows about each entry. The `Undoer` does not see this.
+    pub(super) provenance: BTreeMap<u64, Provenance>,
+    generation: u64,
+}
+
+/// All that a crash loses, besides the unsaved part of the ledger.
+#[derive(Default)]
+pub(super) struct Process {
+    pub(super) undoer: Undoer,
+    pub(super) owners: Arc<Owners>,
+    graph: Arc<Graph>,
+    /// Whether the last run of each resource has succeeded.
+    results: BTreeMap<ResourceId, bool>,
+    /// Whether anything has happened since the last [`Event::Idle`].
+    needs_review: bool,
+}
+
+struct Crash;
+
+pub(super) struct Host {
+    pub(super) seed: u64,
+    dice: Dice,
+    is_traced: bool,
+    pub(super) may_crash: bool,
+    pub(super) faults: Faults,
+    pub(super) traits: Traits,
+    pub(super) deploy: StoredDeploy,
+    /// The store as the host has last read it.
+    pub(super) known: Vec<StoredDeploy>,
+    pub(super) history: Arc<History>,
+    pub(super) process: Process,
+    pub(super) ledger: SimulatedLedger,
+    /// The ledger on the disk, while that differs from the one in memory.
+    pub(super) outdated_file: Option<SimulatedLedger>,
+    /// Steps need a handle, but the simulation runs them itself.
+    handle: Arc<Ledger>,
+    pub(super) objects: BTreeSet<Object>,
+    /// The objects that may stay, because the site or an operator has said so.
+    pub(super) kept: BTreeSet<Object>,
+    /// What a dry run has predicted for the next plan.
+    pub(super) preview: Option<Revision>,
+    pub(super) holds: BTreeSet<String>,
+}
+
+impl Host {
+    pub(super) fn new(seed: u64, deploy: StoredDeploy, is_traced: bool) -> Host {
+        Host {
+            seed,
+            dice: Dice::new(seed),
+            is_traced,
+            may_crash: true,
+            faults: Faults::default(),
+            traits: Traits { has_label: true, has_fact: true },
+            deploy,
+            known: Vec::new(),
+            history: Arc::default(),
+            process: Process::default(),
+            ledger: SimulatedLedger::default(),
+            outdated_file: None,
+            handle: Arc::new(Ledger::empty("/nonexistent".as_ref())),
+            objects: BTreeSet::new(),
+            kept: BTreeSet::new(),
+            preview: None,
+            holds: BTreeSet::new(),
+        }
+    }
+
+    fn trace(&self, text: Arguments<'_>) {
+        if self.is_traced {
+            println!("{text}");
+        }
+    }
+
+    pub(super) fn inputs(&self) -> Inputs {
+        let conditions = Conditions {
+            supply: Supply::Deploys,
+            site: self.deploy.digest().into(),
+            history: self.history.clone(),
+            labels: self.traits.labels(),
+            facts: Arc::new(Facts::from_json(&self.traits.facts())),
+            lacks_declarations: self.faults.undeclared.is_some(),
+            is_paused: self.faults.is_paused,
+            is_graph_outdated: self.faults.lacks_exports,
+            old_runs: BTreeSet::new(),
+        };
+        Inputs { owners: self.process.owners.clone(), conditions }
+    }
+
+    pub(super) fn load_graph(&mut self) {
+        self.trace(format_args!("loads {:?} with {:?}", self.deploy, self.traits));
+        let edition = &self.deploy.edition;
+        let mut objects = edition.declared(self.traits);
+        objects.retain(|object| self.faults.undeclared != Some(*object));
+        self.kept.extend(edition.forgets);
+        if edition.when != UndoWhen::Gone {
+            self.kept.extend(&objects);
+        }
+
+        self.process.owners = edition.owners(&objects);
+        self.feed(Event::Graph { inputs: self.inputs(), running: Vec::new() });
+    }
+
+    /// Also does what `quorate retry` does.
+    pub(super) fn set_faults(&mut self, faults: Faults) {
+        self.trace(format_args!("has {faults:?}"));
+        self.process.results.retain(|_, has_succeeded| *has_succeeded);
+        let old = std::mem::replace(&mut self.faults, faults);
+        if old.undeclared != faults.undeclared {
+            return self.load_graph();
+        }
+
+        if old.is_disk_full {
+            self.process.undoer.plan_again();
+        }
+        let inputs = self.inputs();
+        if self.process.undoer.needs_plan(&inputs.conditions) {
+            self.feed(Event::Changed(inputs));
+        }
+    }
+
+    /// Lets an operator decide about some of the entries. They need not all be waiting.
+    pub(super) fn decide(&mut self, decision: fn(Vec<u64>) -> Event) {
+        let numbers = self.ledger.entries.keys().copied();
+        let event = decision(numbers.filter(|_| !self.dice.one_in(4)).collect());
+        if let Event::Apply(shown) = &event {
+            self.note_confirmation(shown);
+        }
+        self.feed(event);
+    }
+
+    pub(super) fn restart(&mut self) {
+        self.feed(Event::Stopping(self.run_results()));
+        self.start();
+    }
+
+    fn start(&mut self) {
+        self.trace(format_args!("starts"));
+        self.process = Process::default();
+        if let Some(file) = self.outdated_file.take() {
+            self.ledger = file;
+        }
+        self.load_graph();
+    }
+
+    fn risk_crash(&mut self) -> Result<(), Crash> {
+        if self.may_crash && self.dice.one_in(50) { Err(Crash) } else { Ok(()) }
+    }
+
+    fn feed(&mut self, event: Event) {
+        if self.carry_out(event).is_err() {
+            self.start();
+        }
+    }
+
+    fn carry_out(&mut self, event: Event) -> Result<(), Crash> {
+        let view = View {
+            entries: &self.ledger.entries,
+            basis: self.ledger.basis.as_ref(),
+            generation: self.ledger.generation,
+            returns: &BTreeMap::new(),
+            for_steps: &self.handle,
+        };
+        let effects = self.process.undoer.step(view, &self.deploy.edition, event);
+        self.check_preview(&effects);
+
+        for effect in effects {
+            self.risk_crash()?;
+            match effect {
+                Effect::Save(revision) => {
+                    let result = self.save(revision);
+                    self.carry_out(Event::Saved(result))?;
+                }
+                Effect::Run(Some(arrangement)) => self.run_graph(Arc::new(arrangement.graph)),
+                Effect::Run(None) => self.run_graph(self.process.owners.graph.clone()),
+                Effect::Record(ids) | Effect::Retry(ids) => {
+                    self.process.results.retain(|id, _| !ids.contains(id));
+                }
+                Effect::Report(report) if report.verdict == Verdict::Kept => {
+                    self.kept.insert(object_of(&Owner::parse(&report.resource)));
+                }
+                Effect::Report(_) => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn save(&mut self, Revision { changed, ended, basis }: Revision) -> Result<(), String> {
+        if !self.faults.is_disk_full {
+            self.outdated_file = None;
+        } else if self.outdated_file.is_none() {
+            self.outdated_file = Some(self.ledger.clone());
+        }
+
+        self.ledger.generation += (changed.len() + ended.len()) as u64;
+        for entry in changed {
+            self.trace(format_args!("  {} {}: {:?}", entry.n, entry.owner.resource, entry.fate));
+            if let Fate::Held(hold) = entry.fate {
+                self.holds.insert(format!("{hold:?}"));
+            }
+            self.ledger.entries.insert(entry.n, entry);
+        }
+        for n in ended {
+            self.trace(format_args!("  {n} ends"));
+            self.ledger.entries.remove(&n);
+        }
+        self.ledger.basis = basis.or(self.ledger.basis.take());
+        self.update_provenance();
+
+        if self.faults.is_disk_full { Err("the disk is full".to_owned()) } else { Ok(()) }
+    }
+
+    fn save_entry(&mut self, entry: Entry) -> bool {
+        self.save(Revision { changed: vec![entry], ..Revision::default() }).is_ok()
+    }
+
+    fn run_graph(&mut self, new: Arc<Graph>) {
+        let Process { graph, results, needs_review, .. } = &mut self.process;
+        results.retain(|id, _| graph.vertices.get(id) == new.vertices.get(id));
+        *needs_review |= *graph != new;
+        *graph = new;
+    }
+
+    fn run_results(&self) -> RunResults {
+        let mut all = RunResults::default();
+        for id in self.process.graph.vertices.keys() {
+            match self.process.results.get(id) {
+                None => all.blocked.insert(id.clone()),
+                Some(false) => all.failed.insert(id.clone()),
+                Some(true) if id.kind() == UNDO => all.finished.insert(id.clone()),
+                Some(true) => continue,
+            };
+        }
+        all
+    }
+
+    fn next_run(&mut self) -> Option<Arc<Vertex>> {
+        let Process { graph, results, .. } = &self.process;
+        let is_ready = |vertex: &&Arc<Vertex>| {
+            let mut edges = graph.edges.keys().filter(|(_, to)| *to == vertex.id);
+            !results.contains_key(&vertex.id)
+                && edges.all(|(from, _)| results.get(from) == Some(&true))
+        };
+        let ready = Vec::from_iter(graph.vertices.values().filter(is_ready));
+        self.dice.pick(&ready).copied().cloned()
+    }
+
+    /// Makes at most this many runs.
+    pub(super) fn work(&mut self, runs: usize) {
+        for count in 0..runs {
+            assert!(count < RUNS_MAX, "QUORATE_SEED={}: the host does not come to rest", self.seed);
+            if let Some(vertex) = self.next_run() {
+                self.run(&vertex);
+            } else if self.faults.is_paused {
+                return;
+            } else if std::mem::take(&mut self.process.needs_review) {
+                self.feed(Event::Idle(self.run_results()));
+            } else if self.process.undoer.awaits_rest() {
+                self.feed(Event::AtRest);
+            } else {
+                return;
+            }
+        }
+    }
+
+    fn run(&mut self, vertex: &Vertex) {
+        self.trace(format_args!("runs {}", vertex.id));
+        let result =
+            if vertex.id.kind() == UNDO { self.run_step(vertex) } else { self.apply(vertex) };
+        let Ok(has_succeeded) = result else { return self.start() };
+        self.process.results.insert(vertex.id.clone(), has_succeeded);
+        self.process.needs_review = true;
+    }
+
+    /// Like a real resource, this changes nothing until its entry is saved.
+    fn apply(&mut self, vertex: &Vertex) -> Result<bool, Crash> {
+        let object = object_of(&vertex.id);
+        let is_command = COMMANDS.contains(&object);
+        if self.faults.is_paused || self.faults.is_disk_full {
+            return Ok(false);
+        }
+
+        let is_own = |it: &&Entry| it.fate == Fate::Managed && it.owner.id() == vertex.id;
+        let entry = match self.ledger.entries.values().find(is_own).cloned() {
+            Some(_) if self.objects.contains(&object) => return Ok(true),
+            Some(entry) => entry,
+            None => self.record(vertex, object),
+        };
+        self.risk_crash()?;
+        if self.faults.failing == Some(object) {
+            return Ok(false);
+        }
+
+        self.objects.insert(object);
+        self.risk_crash()?;
+        Ok(!is_command || self.save_entry(Entry { before: json!({ "succeeded": true }), ..entry }))
+    }
+
+    fn record(&mut self, vertex: &Vertex, object: Object) -> Entry {
+        let kind = vertex.id.kind();
+        let claim =
+            ledger::of(kind).expect("it has an undo").claims(&vertex.id, &vertex.fields).remove(0);
+        let owner = self.process.owners.of(vertex, &claim.aspect);
+        let before = if COMMANDS.contains(&object) {
+            json!({ "succeeded": false })
+        } else {
+            json!(self.objects.contains(&object))
+        };
+
+        let entry = Entry {
+            n: self.ledger.generation,
+            deploy: self.history.running.clone(),
+            ..Entry::new(kind, claim, before, owner.into())
+        };
+        self.save_entry(entry.clone());
+        entry
+    }
+
+    fn run_step(&mut self, step: &Vertex) -> Result<bool, Crash> {
+        let Some(Value::List(numbers)) = step.fields.get("entries") else { return Ok(true) };
+        let mut entries = Vec::new();
+        for entry in self.ledger.entries.values().rev().filter(|entry| entry.is_due()) {
+            if numbers.contains(&Value::Int(entry.n.cast_signed())) {
+                entries.push(entry.clone());
+            }
+        }
+
+        for entry in entries {
+            self.check_undo(&entry);
+            let object = object_of(&entry.owner.id());
+            if self.faults.failing == Some(object) {
+                return Ok(false);
+            }
+            let locks_out = object == KEY && !self.objects.contains(&SPARE_KEY);
+            let fate = if locks_out && entry.fate == Fate::Due(Reason::Gone) {
+                Fate::Held(Hold::Lockout)
+            } else {
+                Fate::Done { changed: entry.before != true && self.objects.remove(&object) }
+            };
+            self.risk_crash()?;
+            self.save_entry(Entry { fate, ..entry });
+        }
+        Ok(true)
+    }
+}

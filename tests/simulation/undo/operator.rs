@@ -1,0 +1,225 @@
+//! Deploys, rolls back, decides about holds, and causes faults.
+
+use std::sync::Arc;
+
+use dice::Dice;
+use quorate::agent::deploys::selection::Selection;
+use quorate::deploy::consent::{ShownCommands, UndoCommand};
+use quorate::deploy::{DeployRecord, Deploys, RolledBack, RunningDeploy};
+use quorate::ident::HostName;
+use quorate_resources::undo::consent::fingerprint;
+use quorate_resources::undo::{Event, Undoer};
+
+use super::host::{Faults, Host};
+use super::site::{COMMANDS, Edition, Object};
+
+/// The `undocmd`s that the user of a deploy or a rollback has seen.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Showing {
+    pub(super) commands: Vec<Object>,
+    pub(super) is_confirmed: bool,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Rollback {
+    pub(super) showing: Showing,
+    pub(super) is_automatic: bool,
+    /// The highest number of a deploy at that time.
+    pub(super) highest: u64,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct StoredDeploy {
+    pub(super) id: u64,
+    pub(super) edition: Edition,
+    pub(super) showing: Showing,
+    pub(super) rollback: Option<Rollback>,
+}
+
+fn host_name() -> HostName {
+    HostName::parse("h1").expect("a valid name")
+}
+
+impl StoredDeploy {
+    pub(super) fn digest(&self) -> String {
+        self.id.to_string()
+    }
+
+    fn shown(&self, showing: &Showing) -> ShownCommands {
+        let mut shown = ShownCommands::default();
+        for vertex in showing.commands.iter().map(|object| self.edition.resource(*object)) {
+            let command = UndoCommand {
+                host: host_name(),
+                resource: vertex.id.clone(),
+                text: String::new(),
+                fingerprint: fingerprint(&vertex.fields),
+                demand: None,
+            };
+            shown.add(&[command], showing.is_confirmed);
+        }
+        shown
+    }
+
+    fn record(&self) -> DeployRecord {
+        DeployRecord {
+            undocmds: Some(self.shown(&self.showing)),
+            allow_undo: self.showing.is_confirmed.then_some(usize::MAX),
+            rolled_back: self.rollback.as_ref().map(|rollback| RolledBack {
+                highest: Some(rollback.highest),
+                automatic: rollback.is_automatic,
+                undocmds: Some(self.shown(&rollback.showing)),
+                ..RolledBack::default()
+            }),
+            ..DeployRecord::new(&self.digest(), 0, 1, "ann", 0)
+        }
+    }
+}
+
+pub(super) struct Operator {
+    pub(super) host: Host,
+    dice: Dice,
+    store: Vec<StoredDeploy>,
+    highest: u64,
+    /// Whether the host has missed the last change of the store.
+    is_host_behind: bool,
+}
+
+impl Operator {
+    pub(super) fn new(seed: u64, is_traced: bool) -> Operator {
+        let mut dice = Dice::new(!seed);
+        let edition = Edition::random(&mut dice);
+        let first = StoredDeploy { id: 1, edition, showing: Showing::default(), rollback: None };
+        let host = Host::new(seed, first.clone(), is_traced);
+        let mut operator =
+            Operator { host, dice, store: vec![first], highest: 1, is_host_behind: true };
+
+        operator.deliver();
+        operator.host.load_graph();
+        operator.host.work(usize::MAX);
+        operator
+    }
+
+    pub(super) fn act(&mut self) {
+        match self.dice.below(20) {
+            0..=2 if !self.is_host_behind && self.host.faults == Faults::default() => {
+                self.deploy_after_dry_run();
+            }
+            0..=6 => {
+                let edition = Edition::random(&mut self.dice);
+                let showing = self.careless_showing(&edition);
+                self.deploy(edition, showing);
+                self.publish();
+            }
+            7..=9 => self.roll_back(),
+            10 if self.store.len() > 1 => {
+                // The store is restored from a backup.
+                self.store.pop();
+                self.publish();
+            }
+            10..=12 => {
+                let traits = &mut self.host.traits;
+                *(if self.dice.one_in(2) {
+                    &mut traits.has_label
+                } else {
+                    &mut traits.has_fact
+                }) ^= true;
+                self.deliver();
+                self.host.load_graph();
+            }
+            13 | 14 => self.host.decide(Event::Apply),
+            15 => self.host.decide(Event::Forget),
+            16 => self.host.restart(),
+            _ => self.host.set_faults(Faults::random(&mut self.dice)),
+        }
+
+        let runs = if self.dice.one_in(4) { self.dice.index(4) } else { usize::MAX };
+        self.host.work(runs);
+    }
+
+    /// The host must get over its faults without a restart or a new graph.
+    pub(super) fn end_faults(&mut self) {
+        self.host.may_crash = false;
+        self.host.set_faults(Faults::default());
+        self.host.work(usize::MAX);
+    }
+
+    fn active(&self) -> impl Iterator<Item = &StoredDeploy> {
+        self.store.iter().rev().filter(|deploy| deploy.rollback.is_none())
+    }
+
+    fn newest(&self) -> &StoredDeploy {
+        self.active().next().expect("the first deploy stays")
+    }
+
+    /// Like the deployer, this compares two deploys, and knows no ledger.
+    fn showing(&self, next: &Edition, is_confirmed: bool) -> Showing {
+        let traits = self.host.traits;
+        let left = &self.newest().edition.declared(traits) - &next.declared(traits);
+        Showing { commands: left.range(COMMANDS).copied().collect(), is_confirmed }
+    }
+
+    /// The deployer may overlook the host, and the user may not confirm.
+    fn careless_showing(&mut self, next: &Edition) -> Showing {
+        let is_confirmed = self.dice.one_in(2);
+        if self.dice.one_in(3) { Showing::default() } else { self.showing(next, is_confirmed) }
+    }
+
+    fn deploy(&mut self, edition: Edition, showing: Showing) {
+        self.highest += 1;
+        self.is_host_behind = true;
+        self.store.push(StoredDeploy { id: self.highest, edition, showing, rollback: None });
+    }
+
+    fn deploy_after_dry_run(&mut self) {
+        let edition = Edition::random(&mut self.dice);
+        self.deploy(edition.clone(), self.showing(&edition, true));
+
+        let host = &self.host;
+        let digest = self.newest().digest();
+        let last = host.ledger.basis.as_ref();
+        let mut next = host.inputs();
+        next.conditions.history =
+            Arc::new(host.history.after_deploy(&digest, &next.owners.graph, last));
+        next.conditions.site = digest.into();
+        next.owners = edition.owners(&edition.declared(host.traits));
+        let preview = Undoer::preview(&host.ledger.entries, last, &next, &edition);
+
+        self.host.preview = Some(preview.revision);
+        self.deliver();
+        self.host.load_graph();
+    }
+
+    fn roll_back(&mut self) {
+        let Some(target) = self.active().nth(1).map(|it| it.edition.clone()) else { return };
+        let is_automatic = self.dice.one_in(3);
+        let showing =
+            if is_automatic { Showing::default() } else { self.careless_showing(&target) };
+        let newest = self.store.iter_mut().rfind(|it| it.rollback.is_none()).expect("it is active");
+        newest.rollback = Some(Rollback { showing, is_automatic, highest: self.highest });
+        self.publish();
+    }
+
+    fn publish(&mut self) {
+        self.is_host_behind = true;
+        if !self.dice.one_in(4) {
+            self.deliver();
+            self.host.load_graph();
+        }
+    }
+
+    /// Lets the host read the store.
+    fn deliver(&mut self) {
+        if !std::mem::take(&mut self.is_host_behind) {
+            return;
+        }
+        let newest = self.newest().clone();
+        let running = RunningDeploy { id: newest.id, sha256: newest.digest() };
+        let mut selection = Selection::default();
+        selection
+            .replace(Deploys::default().with(self.store.iter().map(|it| (it.id, it.record()))));
+
+        self.host.history = Arc::new(selection.history(&host_name(), Some(&running)));
+        self.host.known.clone_from(&self.store);
+        self.host.deploy = newest;
+    }
+}

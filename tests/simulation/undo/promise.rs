@@ -1,0 +1,137 @@
+//! What must hold for the undos of a host:
+//!
+//! 1. Nothing that is still claimed is undone.
+//! 2. No `undocmd` runs without the consent that it needs.
+//! 3. Every departed resource ends undone, kept or visibly held.
+//! 4. With equal inputs, the preview and the outcome agree.
+
+use quorate::kind::ledger::{Entry, Fate, Reason, Revision};
+use quorate_resources::undo::{Effect, holds};
+
+use super::host::Host;
+use super::site::{COMMANDS, Object, object_of};
+
+/// Where the entry of a command comes from.
+#[derive(Clone, Copy)]
+pub(super) struct Provenance {
+    made_by: u64,
+    /// The last deploy that has declared it on this host.
+    declared_by: u64,
+    demands_consent: bool,
+    /// Whether its undo has been allowed since that declaration.
+    is_allowed: bool,
+}
+
+impl Host {
+    #[track_caller]
+    fn demand(&self, holds: bool, object: Object, violation: &str) {
+        assert!(holds, "QUORATE_SEED={}: object {object} {violation}", self.seed);
+    }
+
+    pub(super) fn update_provenance(&mut self) {
+        for entry in self.ledger.entries.values().filter(|entry| entry.kind == "exec") {
+            let id = entry.owner.id();
+            let old = self.ledger.provenance.get(&entry.n).copied();
+            if entry.fate == Fate::Managed && self.process.owners.graph.vertices.contains_key(&id) {
+                let new = Provenance {
+                    made_by: old.map_or(self.deploy.id, |old| old.made_by),
+                    declared_by: self.deploy.id,
+                    demands_consent: self.deploy.edition.demands_consent,
+                    is_allowed: false,
+                };
+                self.ledger.provenance.insert(entry.n, new);
+            } else if let Some(old) =
+                old.filter(|old| entry.is_due() && self.has_consent(object_of(&id), old))
+            {
+                self.ledger.provenance.insert(entry.n, Provenance { is_allowed: true, ..old });
+            }
+        }
+    }
+
+    pub(super) fn note_confirmation(&mut self, shown: &[u64]) {
+        for n in shown.iter().filter(|n| self.ledger.entries[*n].is_waiting()) {
+            self.ledger.provenance.entry(*n).and_modify(|it| it.is_allowed = true);
+        }
+    }
+
+    /// Whether a user has seen the command since its last declaration, or its deploy has failed.
+    fn has_consent(&self, command: Object, of: &Provenance) -> bool {
+        let needs_confirmation = of.demands_consent || self.deploy.edition.demands_consent;
+        self.known.iter().any(|deploy| {
+            let showing = match &deploy.rollback {
+                Some(rollback) if rollback.is_automatic => return deploy.id == of.made_by,
+                Some(rollback) if rollback.highest >= of.declared_by => &rollback.showing,
+                None if deploy.id > of.declared_by => &deploy.showing,
+                _ => return false,
+            };
+            showing.commands.contains(&command) && (showing.is_confirmed || !needs_confirmation)
+        })
+    }
+
+    /// Checks the first two promises, just before an undo.
+    pub(super) fn check_undo(&self, entry: &Entry) {
+        let object = object_of(&entry.owner.id());
+        let is_claimed = self.deploy.edition.declared(self.traits).contains(&object);
+        self.demand(!is_claimed, object, "is undone although the site declares it");
+
+        let faults = self.faults;
+        let is_uncertain = faults.is_paused
+            || faults.undeclared.is_some()
+            || (faults.lacks_exports && entry.fate != Fate::Due(Reason::Rollback));
+        self.demand(!is_uncertain, object, "is undone although it may be claimed");
+
+        let file = self.outdated_file.as_ref().unwrap_or(&self.ledger);
+        self.demand(file.entries[&entry.n].is_due(), object, "is undone before that is saved");
+        if COMMANDS.contains(&object) {
+            self.demand(
+                self.ledger.provenance[&entry.n].is_allowed,
+                object,
+                "is dropped without consent",
+            );
+        }
+    }
+
+    /// Checks the third promise, on a host that is at rest and has no faults.
+    pub(super) fn check_departed(&self) {
+        let declared = self.deploy.edition.declared(self.traits);
+        let mut explained = &declared | &self.kept;
+        for entry in self.ledger.entries.values() {
+            let object = object_of(&entry.owner.id());
+            let is_final = match entry.fate {
+                Fate::Managed => declared.contains(&object),
+                Fate::Left => entry.deploy.iter().all(|it| !self.history.rolled_back.contains(it)),
+                Fate::Held(_) => {
+                    explained.insert(object);
+                    !declared.contains(&object)
+                }
+                Fate::Due(_) | Fate::Done { .. } => false,
+            };
+            self.demand(is_final, object, &format!("stays {:?}", entry.fate));
+        }
+
+        for object in &self.objects {
+            self.demand(explained.contains(object), *object, "is left behind without a word");
+        }
+        for object in &declared {
+            self.demand(self.objects.contains(object), *object, "is declared, but missing");
+        }
+        let undoer = &self.process.undoer;
+        assert_eq!(
+            (undoer.held(), undoer.has_steps(), undoer.is_undecided()),
+            (holds(self.ledger.entries.values()).len(), false, false),
+            "QUORATE_SEED={}: the status is wrong",
+            self.seed
+        );
+    }
+
+    /// Checks the fourth promise, if these effects follow a dry run.
+    pub(super) fn check_preview(&mut self, effects: &[Effect]) {
+        let Some(preview) = self.preview.take() else { return };
+        let Some(Effect::Save(outcome)) = effects.last() else { panic!("a plan ends in a save") };
+        let undos = |revision: &Revision| {
+            let waiting = revision.changed.iter().filter(|entry| entry.is_waiting());
+            (Vec::from_iter(waiting.map(|entry| (entry.n, entry.fate))), revision.ended.clone())
+        };
+        assert_eq!(undos(&preview), undos(outcome), "QUORATE_SEED={}: wrong preview", self.seed);
+    }
+}
