@@ -92,6 +92,15 @@ const COMMANDS: [(&str, &[&str]); 11] = [
 
 /// Replaces clap's suggestions, if there is a better one.
 pub(super) fn add(program: &Command, args: &[OsString], mut refusal: Error) -> Error {
+    if refusal.kind() == ErrorKind::MissingRequiredArgument
+        && let Some(ContextValue::Strings(missing)) = refusal.get(ContextKind::InvalidArg)
+        && missing.iter().any(|name| name.ends_with("<DURATION>"))
+    {
+        let tip = "add a duration, such as `30m` or `2h`";
+        refusal.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
+        return refusal;
+    }
+
     let unknown = match refusal.kind() {
         ErrorKind::UnknownArgument => refusal.get(ContextKind::InvalidArg),
         // A second word after `deploy` counts as a subcommand that conflicts with the first.
@@ -160,6 +169,9 @@ fn tip_of_one_command(path: &[&str], word: &str) -> Option<&'static str> {
         (["apply"], "--on" | "--host" | "--limit") => {
             "name a server as ssh://HOST; for the hosts of a cluster, use `quorate deploy --on`"
         }
+        (["check" | "plan" | "apply" | "deploy"], "-e" | "--extra-vars" | "--var" | "--set") => {
+            "variables come only from the site; set this one under `vars` in site.yaml"
+        }
         (["deploy"], "--local") => "to change only this machine, use `quorate apply --local`",
         (["deploy"], "--diff") => "to see the changed lines, use `quorate plan --diff`",
         (["deploy"], "--serial") => "use --steps, as in `--steps 1,10%,all`",
@@ -200,6 +212,8 @@ mod tests {
             ("quorate deploy rollback --host h2", "has no flag that selects hosts"),
             ("quorate deploy --timeout 5m", "use --wait"),
             ("quorate deploy . h2", "use --on"),
+            ("quorate plan -e release=2", "under `vars`"),
+            ("quorate pause --drain", "such as `30m`"),
             ("quorate resume h2", "use --on"),
             ("quorate exec --on h2 uptime", "put `--` before"),
             ("quorate rollback", "use `quorate deploy rollback`"),

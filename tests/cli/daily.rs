@@ -90,3 +90,10 @@ fn only_a_terminal_without_no_color_gets_colour() {
     assert!(!at_terminal(Some("1")).contains('\x1b'));
     assert!(!run(&site, "apply --local").all().contains('\x1b'));
 }
+
+#[test]
+fn host_in_the_place_of_the_site_is_pointed_to_on() {
+    for command in ["deploy", "plan"] {
+        support::quorate(&[command, "--on", "web1", "web2"]).exits(1).says("--on web1,web2");
+    }
+}

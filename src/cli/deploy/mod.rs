@@ -364,6 +364,15 @@ fn with_subcommand_hint(mut error: CommandError, path: &Path) -> CommandError {
     let verbs = deploy.get_subcommands().map(clap::Command::get_name);
     if let Some(verb) = path.to_str().and_then(|typed| nearest(typed, verbs)) {
         error.sentence += &format!("; did you mean `quorate deploy {verb}`? Its flags follow it");
+        return error;
+    }
+    with_host_hint(error, path)
+}
+
+/// A missing directory may also be a host, as in `--on web1 web2`.
+fn with_host_hint(mut error: CommandError, path: &Path) -> CommandError {
+    if path.to_str().is_some_and(|word| !word.contains(['/', '.'])) {
+        error.sentence += "; to select hosts, separate them with commas, as in `--on web1,web2`";
     }
     error
 }

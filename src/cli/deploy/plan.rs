@@ -94,7 +94,7 @@ impl Plan {
 
     pub(super) async fn run(&self) -> CommandResult {
         let path = flags::site(self.directory.as_deref())?;
-        source::must_exist(&path)?;
+        source::must_exist(&path).map_err(|error| super::with_host_hint(error, &path))?;
         let connected = self.connect().await?;
         let store = &*connected.store;
         let known = Known::read(store).await?;

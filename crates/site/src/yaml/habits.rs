@@ -110,6 +110,12 @@ const FIELD_ADVICE: &[(&str, &str, &str)] = &[
     ("user", "ssh_key ssh_keys authorized_keys", "use the kind `ssh:authorized_key`"),
     ("user", "sudo", "add the user to that group, as in `groups: [sudo]`"),
     ("group", "members users", "list the group under `groups` of each `user`"),
+    (
+        "probe",
+        "cmd command script exec args",
+        "a probe runs no command; check the service's `port` or `url`, or wait for the command \
+         with an `exec` that has `meta: {retry: 10, delay: 2s}`",
+    ),
     ("mount", "path", "put the mount point in `name`"),
     (
         "cron",
