@@ -175,7 +175,7 @@ impl Agent {
             messages: messages.into_iter().map(|text| secrets::hide(text).into()).collect(),
             health: if degraded { Health::Degraded } else { Health::Ok }.into(),
             held,
-            held_undos: undos.as_ref().map(|_| self.undos.held),
+            held_undos: undos.as_ref().map(|_| self.undos.undoer.held()),
             store: StoreStatus {
                 state: exports.state.into(),
                 revision: exports.revision,

@@ -693,6 +693,7 @@ impl Executor {
             within,
             recorder: recorder.filter(|_| apply),
             validation: None,
+            replaces: None,
             in_graph: InGraph {
                 id: vertex.resource.clone(),
                 graph: self.running.graph.clone(),
