@@ -4,6 +4,7 @@
 //! The exit code reports only whether all work was done. Slow results do not make the command fail.
 
 mod aliases;
+mod archive;
 mod cluster;
 mod code;
 mod collect;
@@ -49,6 +50,9 @@ pub(crate) struct Args {
     collect: collect::Options,
     #[command(flatten)]
     site: site::Options,
+    /// For `bench archive`: the number of paths in the release
+    #[arg(long, value_name = "NUMBER", default_value_t = archive::PATHS)]
+    paths: usize,
     /// Measure this quorate binary instead of building a new one
     #[arg(long, value_name = "PATH", env = "QUORATE_AGENT", hide_env_values = true)]
     agent: Option<PathBuf>,
@@ -71,7 +75,7 @@ const SERVER_ROUNDS: u32 = 3;
 /// runs first twice.
 const SITE_ROUNDS: u32 = 6;
 
-const ROWS: [Row; 8] = [
+const ROWS: [Row; 9] = [
     Row {
         name: "heal",
         about: "time to restore a deleted or edited file",
@@ -118,6 +122,11 @@ const ROWS: [Row; 8] = [
             let rounds = args.rounds.unwrap_or(SITE_ROUNDS);
             site::run(agent, &args.cluster.rows, &args.site, json, rounds)
         },
+    },
+    Row {
+        name: "archive",
+        about: "the cost of unpacking, watching and removing a large release, compared with tar",
+        run: |agent, args| archive::run(agent, args.paths, args.engine.json.as_deref()),
     },
     Row {
         name: "code",

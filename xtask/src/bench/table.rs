@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 69] = [
+const GOALS: [(&str, usize, Goal); 75] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -112,6 +112,12 @@ const GOALS: [(&str, usize, Goal); 69] = [
     ("plan-collect change peak", 1000, goal("site", 500.0, None)),
     ("plan first growth", ANY, goal("site", 1.0, None)),
     ("plan change growth", ANY, goal("site", 1.0, None)),
+    ("archive unpack", 58_000, goal("archive", 20_000.0, Some(2.0))),
+    ("archive unpack peak", 58_000, goal("archive", 100.0, None)),
+    ("archive start", 58_000, goal("archive", 3000.0, Some(0.3))),
+    ("archive replace", 58_000, goal("archive", 20_000.0, Some(1.0))),
+    ("archive remove", 58_000, goal("archive", 20_000.0, Some(1.0))),
+    ("archive logging", ANY, goal("archive", 1.0, None)),
     ("machine code", ANY, goal("code", 70.0, None)),
 ];
 

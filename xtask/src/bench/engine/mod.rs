@@ -57,8 +57,8 @@ pub(super) struct Options {
     /// In `bench engine`, skip the comparison with CFEngine, Puppet and Salt
     #[arg(long, conflicts_with = "all_peers")]
     no_peers: bool,
-    /// With `engine`, `collect`, `server`, `site` or `code`: append each result to this file as
-    /// JSON
+    /// With `engine`, `collect`, `server`, `site`, `archive` or `code`: append each result to this
+    /// file as JSON
     #[arg(long, value_name = "FILE")]
     pub(super) json: Option<PathBuf>,
     /// Run as a minimal program that repairs files in this directory
