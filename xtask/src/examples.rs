@@ -5,10 +5,10 @@ use std::process::ExitCode;
 
 use clap::Subcommand;
 
-use chapters::chapter::block::Place;
-use chapters::library::{Library, Page};
-use chapters::verify;
-use chapters::verify::Options;
+use chapters::commands::check;
+use chapters::commands::select::{self, Options};
+use chapters::document::block::Place;
+use chapters::project::{Page, Project, examples};
 use lab::cluster::{Example, Placed};
 use lab::paths::Exit;
 
@@ -36,8 +36,8 @@ enum Verb {
 /// Runs the command.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let Verb::Run { names, list, options } = args.verb;
-    let library = Library::own()?;
-    let known = library.examples()?;
+    let project = Project::own()?;
+    let known = examples::names(&project)?;
     if list {
         known.iter().for_each(|name| println!("{name}"));
         return Ok(ExitCode::SUCCESS);
@@ -46,9 +46,10 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
         return Err(absent(name, &known));
     }
     let wanted = known.iter().filter(|name| names.is_empty() || names.contains(name));
-    let pages = wanted.map(|name| library.example(name)).collect::<anyhow::Result<Vec<Page>>>()?;
-    let chosen = verify::chosen(&pages, &options)?;
-    verify::verify(&library, &chosen, &options, false)
+    let pages =
+        wanted.map(|name| examples::load(&project, name)).collect::<anyhow::Result<Vec<Page>>>()?;
+    let chosen = select::chosen(&pages, &options)?;
+    check::run(&project, &chosen, &options, false)
 }
 
 fn absent(name: &str, known: &[String]) -> anyhow::Error {
@@ -60,12 +61,12 @@ fn absent(name: &str, known: &[String]) -> anyhow::Error {
 /// # Errors
 /// Fails if the example does not exist, or if its page is invalid.
 pub(crate) fn described(name: &str) -> anyhow::Result<Example> {
-    let library = Library::own()?;
-    let known = library.examples()?;
+    let project = Project::own()?;
+    let known = examples::names(&project)?;
     if !known.iter().any(|known| known == name) {
         return Err(absent(name, &known));
     }
-    let chapter = library.example(name)?.chapter;
+    let chapter = examples::load(&project, name)?.chapter;
     let lines = &chapter.source.lines;
     let mut files: Vec<Placed> = Vec::new();
     for block in &chapter.blocks {
@@ -109,7 +110,7 @@ mod tests {
 
     #[test]
     fn every_example_can_be_followed_from_its_first_files_on() {
-        for name in Library::own().unwrap().examples().unwrap() {
+        for name in examples::names(&Project::own().unwrap()).unwrap() {
             let example = described(&name).unwrap();
             // Nodes that wait for a deploy can get it from this machine.
             assert!(!example.files.is_empty() || example.agent == Agent::Empty, "{name}");

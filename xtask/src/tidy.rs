@@ -7,6 +7,7 @@ mod finding;
 mod packages;
 mod pure;
 mod source;
+mod stages;
 mod test_filters;
 mod words;
 
@@ -19,7 +20,6 @@ use anyhow::{Context, bail};
 use self::documents::Paths;
 use self::finding::Finding;
 use self::packages::{Metadata, Permissions};
-use self::pure::Pure;
 use self::source::Source;
 use lab::paths;
 
@@ -36,12 +36,12 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let root = paths::root();
     let files = tracked(root)?;
     let permissions = read_permissions(root)?;
-    let mut found = check_texts(&read_texts(root, &files)?, &files, &permissions.pure);
+    let mut found = check_texts(&read_texts(root, &files)?, &files, &permissions);
     found.extend(check_packages(root, &permissions)?);
     for book in ["book", "book/authors"] {
-        let library = chapters::library::Library::at(&root.join(book))?;
-        for problem in chapters::plain::missing(&library)? {
-            let file = library.root().join(&*problem.at.file);
+        let project = chapters::project::Project::at(&root.join(book))?;
+        for problem in chapters::render::plain::missing(&project)? {
+            let file = project.root().join(&*problem.at.file);
             let path = file.strip_prefix(root).unwrap_or(&file).to_string_lossy();
             found.push(Finding::new(&path, problem.at.line, problem.message));
         }
@@ -97,7 +97,8 @@ fn read_texts(root: &Path, files: &[String]) -> anyhow::Result<Vec<Text>> {
     Ok(texts)
 }
 
-fn check_texts(texts: &[Text], files: &[String], pure: &Pure) -> Vec<Finding> {
+fn check_texts(texts: &[Text], files: &[String], permissions: &Permissions) -> Vec<Finding> {
+    let pure = &permissions.pure;
     let text_of = |path: &str| {
         texts.iter().find(|text| text.path == path).map_or("", |found| found.text.as_str())
     };
@@ -118,6 +119,9 @@ fn check_texts(texts: &[Text], files: &[String], pure: &Pure) -> Vec<Finding> {
     found.extend(pure.check_paths(files));
     for source in sources {
         found.extend(words::check(&source));
+        if let Some(order) = source.module.first().and_then(|it| permissions.stages.get(it)) {
+            found.extend(stages::check(&source, order));
+        }
         if pure.has(&source.path) {
             found.extend(pure::check(&source));
         }

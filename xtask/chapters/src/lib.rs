@@ -1,38 +1,23 @@
-//! Verifies, records and renders the chapters of a book.
+//! Runs the commands of a book or a page on nodes, compares their output with the text, and builds
+//! the pages.
 //!
-//! A chapter is Markdown with code blocks. Each block says where its commands run. The `chapter`
-//! module reads the blocks, and the `runner` module runs them on a new cluster. The `records`
-//! module compares and saves their output, and the `pages` module renders the saved output.
-//! Building a book never runs a command.
+//! Data flows one way. Each stage uses only those before it, and `cargo xtask tidy` checks that.
 //!
-//! A page outside any book becomes a chapter too (`chapter::page`), and has no record.
+//! 1. [`document`] turns Markdown into blocks and steps. It is pure.
+//! 2. `record` has what a run observes, and its stored form. It is pure.
+//! 3. [`project`] reads and writes the files of a book.
+//! 4. `judge` compares observations with a document, and proposes edits. It is pure.
+//! 5. `run` runs blocks on nodes. It asks the judge whether to repeat one, or to stop.
+//! 6. [`render`] makes HTML and plain Markdown from documents and records.
+//! 7. [`commands`] has a module for each command that users type. Only these print.
 
 #[macro_use]
 extern crate lab;
 
-pub mod build;
-pub mod chapter;
-mod checked;
-mod checks;
-pub mod draft;
-pub mod library;
-pub mod limit;
-pub mod list;
-pub mod live;
-mod manual;
-mod output;
-mod page_files;
-pub mod pages;
-pub mod plain;
-pub mod problem;
-pub mod progress;
-mod provenance;
-mod records;
-pub mod repository;
-mod runner;
-mod settings;
-pub mod shell;
-pub mod tour;
-pub mod verify;
-
-pub use checks::devtools;
+pub mod commands;
+pub mod document;
+mod judge;
+pub mod project;
+mod record;
+pub mod render;
+mod run;

@@ -14,10 +14,11 @@ mod site;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use chapters::build::{self, Build};
-use chapters::library::{Library, Overrides};
-use chapters::verify::{self, Manner, Selection};
-use chapters::{draft, list, live, shell};
+use chapters::commands::accept::{self, Manner};
+use chapters::commands::build::{self, Build};
+use chapters::commands::select::{self, Selection};
+use chapters::commands::{check, draft, list, shell, write};
+use chapters::project::{Overrides, Project, documents};
 use clap::{Parser, Subcommand};
 use lab::paths::{self, Exit};
 use lab::surroundings::{self, Surroundings};
@@ -148,35 +149,35 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
     surroundings::set(Surroundings { cache, toolkit: cli.toolkit.clone() });
     cli.debian_image.select();
     let open = |paths: &[PathBuf]| {
-        let mut library = match (&cli.book, &cli.toolkit) {
-            (book, _) if !paths.is_empty() => Library::of_pages(paths, book.as_deref()),
-            (Some(folder), _) => Library::at(folder),
-            (None, Some(_)) => Library::own(),
-            (None, None) => Library::find(),
+        let mut project = match (&cli.book, &cli.toolkit) {
+            (book, _) if !paths.is_empty() => select::open_pages(paths, book.as_deref()),
+            (Some(folder), _) => Project::at(folder),
+            (None, Some(_)) => Project::own(),
+            (None, None) => Project::find(),
         }?;
-        library.allows_systemd |= cli.allow_systemd;
-        library.overrides = cli.overrides.clone();
-        anyhow::Ok(library)
+        project.allows_systemd |= cli.allow_systemd;
+        project.overrides = cli.overrides.clone();
+        anyhow::Ok(project)
     };
-    let library = || open(&[]);
+    let project = || open(&[]);
     match cli.verb {
         Verb::New { directory } => new::run(&directory),
-        Verb::Write { page: Some(page), .. } => live::run(&open(&[page])?, &|| Ok(())),
-        Verb::Write { serve, .. } | Verb::Serve { serve, live: true } => write(&library()?, &serve),
+        Verb::Write { page: Some(page), .. } => write::run(&open(&[page])?, &|| Ok(())),
+        Verb::Write { serve, .. } | Verb::Serve { serve, live: true } => write(&project()?, &serve),
         Verb::Draft(args) => draft::run(&open(&args.paths)?, &args),
         Verb::Check(Selection { paths, options }) => {
-            let library = open(&paths)?;
-            let chosen = verify::chosen(&library.pages()?, &options)?;
-            verify::verify(&library, &chosen, &options, options.chapter.is_empty())
+            let project = open(&paths)?;
+            let chosen = select::chosen(&select::pages(&project, &[])?, &options)?;
+            check::run(&project, &chosen, &options, options.chapter.is_empty())
         }
         Verb::Accept { selection, manner } => {
-            verify::bless(&open(&selection.paths)?, &selection.options, manner)
+            accept::run(&open(&selection.paths)?, &selection.options, manner)
         }
-        Verb::Build(args) => build::run(&library()?, &args, mdbook::build),
+        Verb::Build(args) => build::run(&project()?, &args, mdbook::build),
         Verb::Serve { serve: Serving { build, addr }, live: false } => {
-            let library = library()?;
-            build::run(&library, &build, mdbook::build)?;
-            Server::new(&addr, &build.folder(&library)?, None)?.run().map(|()| ExitCode::SUCCESS)
+            let project = project()?;
+            build::run(&project, &build, mdbook::build)?;
+            Server::new(&addr, &build.folder(&project)?, None)?.run().map(|()| ExitCode::SUCCESS)
         }
         Verb::Tour(tour) => viewer::tour::run(open(&tour.paths)?, &tour, cli.allow_systemd),
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
@@ -189,17 +190,17 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
 }
 
 /// Serves the pages, and builds them again after each save.
-fn write(library: &Library, Serving { build, addr }: &Serving) -> anyhow::Result<ExitCode> {
+fn write(project: &Project, Serving { build, addr }: &Serving) -> anyhow::Result<ExitCode> {
     let news = tokio::sync::watch::Sender::new(());
-    let show = || build::draft(library, build, mdbook::build).map(|()| news.send_replace(()));
-    // `live::run` reports a mistake in a chapter, and waits for its correction.
-    if library.pages().is_ok() {
+    let show = || build::draft(project, build, mdbook::build).map(|()| news.send_replace(()));
+    // `write::run` reports a mistake in a chapter, and waits for its correction.
+    if documents::all(project).is_ok() {
         show()?;
     }
-    let server = Server::new(addr, &build.folder(library)?, Some(news.clone()))?;
+    let server = Server::new(addr, &build.folder(project)?, Some(news.clone()))?;
     std::thread::spawn(|| server.run());
     eprintln!("save a chapter to run its changed blocks; Ctrl-C ends");
-    live::run(library, &show)
+    write::run(project, &show)
 }
 
 /// The directory for downloads and generated files, as the XDG specification names it.

@@ -1,13 +1,13 @@
-//! Connects the rendered chapters to mdBook, as a library and as a preprocessor.
+//! Connects the rendered chapters to mdBook, as a project and as a preprocessor.
 
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use chapters::build::Texts;
-use chapters::library::Library;
-use chapters::limit::{Limit, check_downward};
-use chapters::pages;
+use chapters::commands::build;
+use chapters::project::Project;
+use chapters::project::limit::{Limit, check_downward};
+use chapters::render::{self, Texts};
 use lab::paths::Exit;
 use mdbook_driver::MDBook;
 use mdbook_driver::builtin_preprocessors::LinkPreprocessor;
@@ -20,32 +20,34 @@ const OTHER_VERSION: &str = "mdBook 0.5, which this command contains, rejects bo
                              a book for mdBook 0.4, run `mdbook build`";
 const NO_INPUT: &str = "the input is not that of mdBook 0.4 or 0.5";
 
-/// See [`chapters::build::MdBook`].
-pub(crate) fn build(library: &Library, texts: Option<Texts>, out: &Path) -> anyhow::Result<()> {
-    let file = library.folder().join("book.toml");
+/// See [`chapters::commands::build::MdBook`].
+pub(crate) fn build(project: &Project, texts: Option<Texts>, out: &Path) -> anyhow::Result<()> {
+    let file = project.folder().join("book.toml");
     let mut config = if file.exists() {
         Config::from_disk(file).context(OTHER_VERSION)?
     } else {
         Config::default()
     };
     config.update_from_env()?;
-    for (key, value) in chapters::repository::settings(library, |key| config.contains_key(key)) {
+    for (key, value) in
+        chapters::render::repository::settings(project, |key| config.contains_key(key))
+    {
         config.set(key, value)?;
     }
     config.build.build_dir = out.to_owned();
     config.build.create_missing = false;
-    if !library.allows_plugins() {
+    if !project.allows_plugins() {
         check_plugins(&config)?;
     }
-    check_paths(library, &config)?;
+    check_paths(project, &config)?;
     let has_links = config.build.use_default_preprocessors
         || config.preprocessors::<serde_json::Value>()?.contains_key(LinkPreprocessor::NAME);
-    let mut book = MDBook::load_with_config(library.folder(), config)?;
+    let mut book = MDBook::load_with_config(project.folder(), config)?;
     if has_links {
-        book.with_preprocessor(Links { limit: library.limit().clone() });
+        book.with_preprocessor(Links { limit: project.limit().clone() });
     }
     if let Some(texts) = texts {
-        book.with_preprocessor(Recorded { texts, checked: pages::checked_lines(library)? });
+        book.with_preprocessor(Recorded { texts, checked: render::checked_lines(project)? });
     }
     book.build()
 }
@@ -74,8 +76,8 @@ fn check_plugins(config: &Config) -> anyhow::Result<()> {
 }
 
 /// Rejects a book for which mdBook would read outside the repository, or write outside the pages.
-fn check_paths(library: &Library, config: &Config) -> anyhow::Result<()> {
-    let (limit, folder) = (library.limit(), library.folder());
+fn check_paths(project: &Project, config: &Config) -> anyhow::Result<()> {
+    let (limit, folder) = (project.limit(), project.folder());
     let html = config.html_config().unwrap_or_default();
     limit.check_sources(&folder.join(&config.book.src))?;
     limit.check_tree(&html.theme_dir(&folder))?;
@@ -124,10 +126,10 @@ pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
     // The types of mdBook 0.5 reject the input of 0.4, so all but the texts passes through as JSON.
     let [context, mut book]: [Value; 2] =
         serde_json::from_reader(std::io::stdin().lock()).context(NO_INPUT)?;
-    let library = Library::at(Path::new(context["root"].as_str().context(NO_INPUT)?))?;
+    let project = Project::at(Path::new(context["root"].as_str().context(NO_INPUT)?))?;
     let recorded = Recorded {
-        texts: pages::render_all(&library, false)?,
-        checked: pages::checked_lines(&library)?,
+        texts: build::texts(&project, false)?,
+        checked: render::checked_lines(&project)?,
     };
 
     let list = if book.get("sections").is_some() { "sections" } else { "items" };
@@ -139,7 +141,7 @@ pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
 /// A preprocessor that replaces the text of each page with its rendered text.
 struct Recorded {
     texts: Texts,
-    /// See [`pages::checked_lines`].
+    /// See [`render::checked_lines`].
     checked: Texts,
 }
 
@@ -148,7 +150,7 @@ impl Recorded {
     fn text(&self, path: &str, old: &str) -> Option<String> {
         let path = path.trim_start_matches("./");
         match self.checked.get(path) {
-            Some(line) => Some(pages::with_checked_line(old, line)),
+            Some(line) => Some(render::with_checked_line(old, line)),
             None => self.texts.get(path).cloned(),
         }
     }

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
-use chapters::library::Library;
-use chapters::verify::{self, Manner, Options};
+use chapters::commands::accept::{self, Manner};
+use chapters::commands::select::Options;
+use chapters::project::Project;
 use lab::paths::Exit;
 use lab::ui::Ui;
 
@@ -45,8 +46,8 @@ pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
     let ui = Ui::new(false, false);
     ui.line("made", &FILES.map(|(path, _)| path).join(", "));
     let options = Options { jobs: 1, ..Options::default() };
-    let recorded = verify::bless(
-        &Library::at(directory)?,
+    let recorded = accept::run(
+        &Project::at(directory)?,
         &options,
         Manner { yes: true, fresh: false, hidden: false },
     );

@@ -123,7 +123,7 @@ pub(crate) fn run(args: &Args, allows_systemd: bool) -> anyhow::Result<ExitCode>
         let cases = stages
             .iter()
             .map(|stage| (stage.stage, stage.seconds, (!stage.ok).then(|| stage.text.clone())));
-        std::fs::write(file, chapters::verify::junit_of("site", cases))
+        std::fs::write(file, chapters::commands::check::junit_of("site", cases))
             .with_context(|| format!("cannot write {}", file.display()))?;
     }
     if plan.json {

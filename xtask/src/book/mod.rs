@@ -11,9 +11,11 @@ use std::path::PathBuf;
 use std::process::{Command, ExitCode};
 
 use anyhow::Context as _;
-use chapters::library::{Library, Overrides, Page};
-use chapters::verify::{self, Manner, Selection};
-use chapters::{build, draft, list, problem, shell};
+use chapters::commands::accept::{self, Manner};
+use chapters::commands::select::{self, Selection};
+use chapters::commands::{build, check, draft, list, shell};
+use chapters::document::problem;
+use chapters::project::{Overrides, Page, Project, examples};
 use clap::Subcommand;
 use lab::paths;
 
@@ -106,30 +108,30 @@ enum Verb {
 pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCode> {
     args.debian_image.select();
     let open = |paths: &[PathBuf]| {
-        let mut library = match args.book.as_deref() {
-            book if !paths.is_empty() => Library::of_pages(paths, book),
-            book => book.map_or_else(Library::own, Library::at),
+        let mut project = match args.book.as_deref() {
+            book if !paths.is_empty() => select::open_pages(paths, book),
+            book => book.map_or_else(Project::own, Project::at),
         }?;
-        library.allows_systemd |= args.allow_systemd;
-        library.overrides = args.overrides.clone();
-        anyhow::Ok(library)
+        project.allows_systemd |= args.allow_systemd;
+        project.overrides = args.overrides.clone();
+        anyhow::Ok(project)
     };
 
     match args.verb {
         Verb::Verify(Selection { paths, options }) => {
-            let library = open(&paths)?;
-            let chosen = verify::chosen(&library.pages_with(&options.chapter)?, &options)?;
+            let project = open(&paths)?;
+            let chosen = select::chosen(&select::pages(&project, &options.chapter)?, &options)?;
             // Other books may describe programs whose commands and flags the toolkit does not know.
-            if library.is_own() {
+            if project.is_own() {
                 check_prose(&chosen, &[], program)?;
             }
-            verify::verify(&library, &chosen, &options, options.chapter.is_empty())
+            check::run(&project, &chosen, &options, options.chapter.is_empty())
         }
         Verb::Bless { selection, manner } => {
-            verify::bless(&open(&selection.paths)?, &selection.options, manner)
+            accept::run(&open(&selection.paths)?, &selection.options, manner)
         }
         Verb::Prose => {
-            let pages = Library::own()?.pages_and_examples()?;
+            let pages = examples::with_book(&Project::own()?)?;
             check_prose(&pages, &DOCUMENTS, program)?;
             println!("the commands in {} pages exist", pages.len() + DOCUMENTS.len());
             Ok(ExitCode::SUCCESS)

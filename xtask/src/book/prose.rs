@@ -7,8 +7,8 @@
 use pulldown_cmark::{Event, Parser};
 
 use super::verbs::{HELP, Named, Verbs, unknown};
-use chapters::chapter::block::{Action, Chapter};
-use chapters::problem::{At, Problem};
+use chapters::document::block::{Action, Chapter};
+use chapters::document::problem::{At, Problem};
 use lab::project::AGENT;
 
 /// The command that starts the toolkit, which is this program (xtask).
@@ -167,12 +167,12 @@ mod tests {
     use clap::CommandFactory as _;
 
     use super::*;
-    use chapters::library::Library;
+    use chapters::project::{Project, documents};
 
     fn chapter(text: &str) -> Result<Chapter, Vec<Problem>> {
         let read = |_: &str| Ok(format!("<!-- quorate: nodes = 3 -->\n{text}"));
-        let source = chapters::chapter::source::load("c.md", &read).unwrap();
-        chapters::chapter::chapter("c", source, &toml::Table::new())
+        let source = chapters::document::source::load("c.md", &read).unwrap();
+        chapters::document::chapter("c", source, &toml::Table::new())
     }
 
     const COMPLETIONS: &str = r#"
@@ -302,7 +302,7 @@ mod tests {
     /// Renames each subcommand and flag mentioned in the book, one at a time. Asserts that the
     /// prose check then reports the old name. Returns the number of renames.
     fn each_renamed(name: &str, program: &Verbs, with: &dyn Fn(Verbs) -> Programs) -> usize {
-        let pages = Library::own().unwrap().pages().expect("the book is read");
+        let pages = documents::all(&Project::own().unwrap()).expect("the book is read");
         let codes = pages.iter().flat_map(|page| codes(&page.chapter));
         let mut count = 0;
         for (at, code) in codes {
@@ -341,7 +341,7 @@ mod tests {
     fn renamed_agent_command_is_found_in_prose() {
         let agent = crate::book::agent_verbs().expect("an agent");
         let programs = Programs::new(Verbs::of_command(&crate::Cli::command()), agent.clone());
-        let pages = Library::own().unwrap().pages().expect("the book is read");
+        let pages = documents::all(&Project::own().unwrap()).expect("the book is read");
         let wrong: Vec<Problem> =
             pages.iter().flat_map(|page| check(&page.chapter, &programs)).collect();
         assert!(wrong.is_empty(), "{wrong:#?}");

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chapters::problem;
+use chapters::document::problem;
 use lab::project::AGENT;
 
 /// The arguments of a program or of one of its subcommands.

@@ -27,6 +27,9 @@ pub(super) struct Permissions {
     pub(super) harmless_features: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) pure: Pure,
+    /// The top-level modules of a crate in their order, by the folder of the crate.
+    #[serde(default)]
+    pub(super) stages: BTreeMap<String, Vec<String>>,
 }
 
 /// The fields of `cargo metadata` that the checks read.

@@ -5,7 +5,7 @@ mod live;
 mod saved;
 mod tour;
 
-use chapters::devtools::{self, Tab, View};
+use chapters::commands::build::devtools::{self, Tab, View};
 use serde_json::{Value, json};
 
 use super::{eventually, skip};

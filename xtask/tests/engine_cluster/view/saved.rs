@@ -1,6 +1,6 @@
 //! Tests the page with saved streams. They are the answers to `GET /steps` of real clusters.
 
-use chapters::devtools::View;
+use chapters::commands::build::devtools::View;
 use serde_json::json;
 
 use super::{DESK, Page};

@@ -5,8 +5,8 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
-use chapters::tour::protocol::{Job, Line, Mark, Order, Report, Verdict};
-use chapters::tour::{Outline, Role};
+use chapters::commands::tour::protocol::{Job, Line, Mark, Order, Report, Verdict};
+use chapters::commands::tour::{Outline, Role};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -320,7 +320,7 @@ fn blocks_to_run(
 
 #[cfg(test)]
 mod tests {
-    use chapters::tour::Role::{Commands, File, HiddenCommands, HiddenFile, Shown};
+    use chapters::commands::tour::Role::{Commands, File, HiddenCommands, HiddenFile, Shown};
 
     use super::*;
 

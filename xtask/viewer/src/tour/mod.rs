@@ -11,8 +11,8 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use chapters::library::Library;
-use chapters::tour::{Book, worker};
+use chapters::commands::tour::{Book, worker};
+use chapters::project::Project;
 use lab::engine::Engine;
 use lab::interrupt::{self, Stop};
 use tokio::sync::{mpsc, watch};
@@ -87,15 +87,15 @@ struct Serving {
 /// Serves quorate's own book until it is interrupted.
 pub fn run_own(own: OwnArgs) -> anyhow::Result<ExitCode> {
     let args = Args { paths: Vec::new(), chapter: own.page, serving: own.serving };
-    run(Library::own()?, &args, own.allow_systemd)
+    run(Project::own()?, &args, own.allow_systemd)
 }
 
 /// Serves a book until it is interrupted. `allows_systemd` is the reader's own flag.
-pub fn run(library: Library, args: &Args, allows_systemd: bool) -> anyhow::Result<ExitCode> {
+pub fn run(project: Project, args: &Args, allows_systemd: bool) -> anyhow::Result<ExitCode> {
     if args.serving.worker {
-        return worker::run(&library, allows_systemd);
+        return worker::run(&project, allows_systemd);
     }
-    let book = Arc::new(Book::open(library)?);
+    let book = Arc::new(Book::open(project)?);
     interrupt::block_on(|stop| serve(book, args, allows_systemd, stop))
 }
 

@@ -8,7 +8,7 @@ use axum::extract::{DefaultBodyLimit, Path, State};
 use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
-use chapters::tour::{Book, NEEDS_ALLOW_SYSTEMD};
+use chapters::commands::tour::{Book, NEEDS_ALLOW_SYSTEMD};
 use serde_json::json;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -40,7 +40,7 @@ pub(super) struct Request {
 pub(super) fn public() -> Router {
     let files = [
         ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
-        ("/blocks.css", STYLE, chapters::pages::STYLE),
+        ("/blocks.css", STYLE, chapters::render::STYLE),
         ("/tour.css", STYLE, include_str!("page/tour.css")),
         ("/book.js", SCRIPT, include_str!("page/book.js")),
         ("/editor.js", SCRIPT, include_str!("page/editor.js")),

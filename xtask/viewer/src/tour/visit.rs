@@ -1,10 +1,11 @@
-//! The nodes of one page, from their start to their removal. See [`chapters::tour::worker`].
+//! The nodes of one page, from their start to their removal.
+//! See [`chapters::commands::tour::worker`].
 
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 
-use chapters::tour::Outline;
-use chapters::tour::protocol::{Assignment, Order, Report};
+use chapters::commands::tour::Outline;
+use chapters::commands::tour::protocol::{Assignment, Order, Report};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines, Split};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;

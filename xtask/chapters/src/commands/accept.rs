@@ -1,0 +1,283 @@
+//! Implements `accept`: runs chapters, and writes their output into their text and their records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{IsTerminal as _, Write as _};
+use std::process::ExitCode;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use super::parallel;
+use super::report::{self, note};
+use super::select::{self, Options};
+use super::trial::{self, Trial};
+use crate::document::{Chapter, Making, edit, printable};
+use crate::judge::accept::{self, hidden, renew};
+use crate::judge::{Policy, Stop, compare};
+use crate::project::{Page, Project, git, inputs, records};
+use crate::record::{self, Files, Observed};
+use crate::render::plain;
+use lab::paths::Exit;
+
+/// The second run of a chapter starts this much later, so that no time in seconds is the same.
+const SECOND_RUN_DELAY: Duration = Duration::from_secs(1);
+/// Uses up process IDs, so that those of the second run have other digits than those of the first.
+const SKIP_PROCESSES: &str = "n=0; while [ $n -lt 137 ]; do (:); n=$((n + 1)); done";
+
+/// The options of `accept`.
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub struct Manner {
+    /// Accept the new output without asking for confirmation
+    #[arg(long)]
+    pub yes: bool,
+    /// Record all output again, even if it still matches. This also updates the times and IDs
+    /// that the pages show
+    #[arg(long)]
+    pub fresh: bool,
+    /// In pages, also record the output of the blocks that show none, in comments that readers do
+    /// not see
+    #[arg(long)]
+    pub hidden: bool,
+}
+
+/// Runs chapters, shows the differences, and writes the new output into each chapter's text and
+/// record file.
+pub fn run(project: &Project, options: &Options, manner: Manner) -> anyhow::Result<ExitCode> {
+    let mut pages = select::chosen(&select::pages(project, &options.chapter)?, options)?;
+    if manner.hidden {
+        pages.iter_mut().for_each(|page| hidden::collect(&mut page.chapter));
+    }
+    if !manner.yes && project.is_own() && git::changed(project, "examples") == Some(true) {
+        let text = "examples/ has uncommitted changes; commit them, or pass --yes";
+        return Err(Exit::error(Exit::FAILED, text));
+    }
+    trial::prepare(project, &pages, options)?;
+    // Without `--yes`, the command asks the author to confirm each chapter's changes. In that case,
+    // run one chapter at a time.
+    let options = &Options { jobs: if manner.yes { options.jobs } else { 1 }, ..options.clone() };
+    let writing = Mutex::new(());
+    let one = |page: &Page| accept_page(project, page, options, manner, &writing);
+    let good = parallel::each(&pages, options.jobs, &one)?.into_iter().all(|good| good);
+    Ok(if good { ExitCode::SUCCESS } else { ExitCode::from(Exit::FAILED) })
+}
+
+/// Returns whether all of the page was accepted. Only the holder of `writing` changes files.
+fn accept_page(
+    project: &Project,
+    page: &Page,
+    options: &Options,
+    manner: Manner,
+    writing: &Mutex<()>,
+) -> anyhow::Result<bool> {
+    let chapter = &page.chapter;
+    let files = inputs::files(project, chapter);
+    let Trial { observed, warnings, .. } = observe(project, page, options)?;
+    let is_strict = project.overrides.is_strict(chapter);
+    // The new output may have settled a finding. A hidden one may vary more than two runs show.
+    let needs_check =
+        (is_strict && !warnings.is_empty()) || (manner.hidden && !observed.again.is_empty());
+
+    let alone = writing.lock().unwrap_or_else(PoisonError::into_inner);
+    let accepted = save(project, chapter, observed, &files, manner)?;
+    let Some(Accepted { page, is_whole: true }) = accepted else { return Ok(false) };
+    if chapter.header.dialect.is_recorded && !write_plain(project, &page.chapter, manner)? {
+        return Ok(false);
+    }
+    drop(alone);
+    if !needs_check {
+        return Ok(true);
+    }
+
+    note(options, &format!("{}: checking the result", chapter.name));
+    let policy = Policy { stop: Stop::Never, is_strict, ..Policy::default() };
+    let trial = trial::run(project, &page, options, &policy, |_| Ok(()))?;
+    report::warnings(project, &trial.warnings);
+    report::drifts(project, "a check still fails: ", &trial.drifts);
+    Ok(trial.drifts.is_empty())
+}
+
+/// Runs a chapter. If its text would change, runs it again to find the values that differ.
+fn observe(project: &Project, page: &Page, options: &Options) -> anyhow::Result<Trial> {
+    let chapter = &page.chapter;
+    let stop = if chapter.header.dialect.stops_at_failure { Stop::AtFailure } else { Stop::Never };
+    let record = records::read(project, &chapter.name).unwrap_or_default();
+    let policy = Policy { stop, new: accept::new_blocks(chapter, &record), is_strict: false };
+
+    let mut first = trial::run(project, page, options, &policy, |_| Ok(()))?;
+    report::warnings(project, &first.warnings);
+    let Observed { seen, again, .. } = &mut first.observed;
+    let is_chosen = |at: &usize| options.block.is_none() || chapter.blocks[*at].id == options.block;
+    seen.retain(|at, seen| is_chosen(at) || compare::has_failed(&chapter.blocks[*at], seen));
+
+    if chapter.header.dialect.shows_real_values && !accept::edits(chapter, seen, again).is_empty() {
+        note(options, &format!("{}: running again, to find the values that differ", chapter.name));
+        std::thread::sleep(SECOND_RUN_DELAY);
+        let second = trial::run(project, page, options, &policy, |cluster| {
+            if chapter.header.making == Making::Fresh {
+                for node in cluster.nodes() {
+                    cluster.exec(&node, SKIP_PROCESSES, lab::STEP_LIMIT)?;
+                }
+            }
+            Ok(())
+        });
+        *again = second?.observed.seen;
+    }
+    Ok(first)
+}
+
+/// Writes the listings and tables into a recorded chapter. Returns false if wrong ones stay.
+fn write_plain(project: &Project, chapter: &Chapter, manner: Manner) -> anyhow::Result<bool> {
+    let texts = plain::texts(project, chapter)?;
+    let mut record = records::read(project, &chapter.name)?;
+    let is_valid = plain::drifts(project, chapter, &record).is_empty();
+    if texts.is_empty() || (is_valid && !manner.yes && !std::io::stdin().is_terminal()) {
+        return Ok(true);
+    }
+    show(project, &texts)?;
+    // The author may edit the chapter while the question is open.
+    if !(manner.yes || (confirmed()? && plain::texts(project, chapter)? == texts)) {
+        return Ok(is_valid);
+    }
+    texts.iter().try_for_each(|(path, text)| project.write(path, text))?;
+    // A chapter may show its own source.
+    let files = inputs::files(project, chapter).into_iter();
+    record.files.extend(files.filter(|(path, _)| texts.contains_key(path)));
+    project.write(&records::path(project, &chapter.name), &record::print(&record))?;
+    Ok(true)
+}
+
+/// Prints the changes to these files.
+fn show(project: &Project, texts: &BTreeMap<String, String>) -> anyhow::Result<()> {
+    for (path, new) in texts {
+        let lines = |text: &str| text.lines().map(str::to_owned).collect::<Vec<_>>();
+        println!("{}", printable(path));
+        if path.ends_with(".svg") {
+            continue;
+        }
+        for line in compare::unified(&lines(&project.read(path)?), &lines(new)) {
+            println!("{}", printable(&line));
+        }
+    }
+    Ok(())
+}
+
+/// A chapter after its output was written.
+pub(crate) struct Accepted {
+    /// The page as it is now.
+    pub(crate) page: Page,
+    /// Whether the output of all blocks that ran was recorded.
+    pub(crate) is_whole: bool,
+}
+
+/// Makes the output of a run the new expected output. Writes that output into the chapter's text
+/// and into the chapter's record file. Returns `None` if nothing was written.
+///
+/// `files` holds the files that the chapter displays or copies to a node. The caller must read them
+/// before the run, so that this function can detect whether a file was edited during the run.
+pub(crate) fn save(
+    project: &Project,
+    chapter: &Chapter,
+    mut observed: Observed,
+    files: &Files,
+    manner: Manner,
+) -> anyhow::Result<Option<Accepted>> {
+    let is_unedited = |pages: &[Page]| {
+        let same = pages.iter().any(|page| page.chapter.source == chapter.source);
+        let same = same && inputs::files(project, chapter) == *files;
+        if !same {
+            eprintln!("{}  was edited while it ran, so nothing is written", chapter.name);
+        }
+        same
+    };
+    let read_pages = || select::pages(project, std::slice::from_ref(&chapter.name));
+    let pages = read_pages()?;
+    if !is_unedited(&pages) {
+        return Ok(None);
+    }
+
+    let blocks = pages.iter().flat_map(|page| &page.chapter.blocks);
+    let taken: BTreeSet<&str> = blocks.filter_map(|block| block.id.as_deref()).collect();
+    let mut edits = accept::edits(chapter, &observed.seen, &observed.again);
+    edits.extend(accept::ids(chapter, &observed.seen, &taken));
+    let texts = edit::texts(&edits, &|path| project.read(path))?;
+
+    show(project, &texts)?;
+    // The author may edit the chapter while the question is open.
+    let may_write = texts.is_empty() || manner.yes || (confirmed()? && is_unedited(&read_pages()?));
+    if !may_write {
+        println!("nothing written");
+        return Ok(None);
+    }
+    for (path, new) in &texts {
+        project.write(path, new)?;
+    }
+    // Writing the new output has changed the chapter's line numbers and digests.
+    let is_same = |page: &Page| {
+        page.chapter.name == chapter.name && page.chapter.blocks.len() == chapter.blocks.len()
+    };
+    let pages = if texts.is_empty() { pages } else { read_pages()? };
+    let Some(page) = pages.into_iter().find(is_same) else { return Ok(None) };
+    let refusals = accept::drop_unacceptable(&page.chapter, &mut observed);
+    let is_whole = refusals.is_empty();
+    // A chapter may show its own source, which has just changed.
+    if chapter.header.dialect.is_recorded {
+        record(
+            project,
+            &page.chapter,
+            &observed,
+            &inputs::files(project, &page.chapter),
+            manner,
+            is_whole,
+        )?;
+    }
+    report::drifts(project, "cannot be accepted: ", &refusals);
+    Ok(Some(Accepted { page, is_whole }))
+}
+
+fn record(
+    project: &Project,
+    chapter: &Chapter,
+    observed: &Observed,
+    files: &Files,
+    manner: Manner,
+    is_whole: bool,
+) -> anyhow::Result<()> {
+    let mut old = records::read(project, &chapter.name).unwrap_or_default();
+    let before = old.blocks.clone();
+    let rules = records::rules(project, chapter.header.language)?;
+    renew::drop_outdated(chapter, &observed.seen, &rules, &mut old);
+    if manner.fresh {
+        let has_run =
+            |id: &str| observed.seen.keys().any(|at| chapter.blocks[*at].id.as_deref() == Some(id));
+        old.blocks.retain(|block| !has_run(&block.id));
+    }
+    let new = renew::record(chapter, &observed.seen, &old, files);
+    // The old record is right again if the author undoes the edit that has failed.
+    if !is_whole && new.blocks.iter().all(|block| before.contains(block)) {
+        return Ok(());
+    }
+    let is_needed = if chapter.header.dialect.is_explicit {
+        !new.fences.is_empty()
+    } else {
+        !chapter.blocks.is_empty()
+    };
+    if is_needed || !old.chapter.is_empty() {
+        let path = records::path(project, &chapter.name);
+        project.write(&path, &record::print(&new))?;
+        println!("recorded {path}{}", if is_whole { "" } else { " in part" });
+    }
+    Ok(())
+}
+
+fn confirmed() -> anyhow::Result<bool> {
+    if !std::io::stdin().is_terminal() {
+        return Err(Exit::error(
+            Exit::FAILED,
+            "cannot ask for confirmation without a terminal; pass --yes to accept",
+        ));
+    }
+    print!("accept? [y/N] ");
+    std::io::stdout().flush()?;
+    let mut answer = String::new();
+    std::io::stdin().read_line(&mut answer)?;
+    Ok(matches!(answer.trim(), "y" | "yes"))
+}

@@ -1,0 +1,158 @@
+//! Formats the results of `check` as JUnit XML. The test cases are the code blocks of the
+//! book.
+
+use crate::commands::trial::Trial;
+use crate::document::Action;
+use crate::render::escape;
+
+/// The JUnit message for the code blocks of a book chapter that was skipped. A chapter is skipped
+/// if it has not changed since it last passed.
+const KNOWN: &str = "unchanged since it last passed";
+
+/// The result of a JUnit test case.
+enum Ending {
+    Good,
+    Failed(String),
+    Skipped(String),
+}
+
+/// The JUnit test cases of one chapter.
+#[derive(Default)]
+struct Suite {
+    cases: String,
+    tests: usize,
+    failures: usize,
+    skipped: usize,
+}
+
+impl Suite {
+    fn case(&mut self, chapter: &str, name: &str, seconds: f64, ending: Ending) {
+        self.tests += 1;
+        let body = match ending {
+            Ending::Good => String::new(),
+            Ending::Failed(text) => {
+                self.failures += 1;
+                let head = escaped(text.lines().next().unwrap_or_default());
+                format!("<failure message=\"{head}\">{}</failure>", escaped(&text))
+            }
+            Ending::Skipped(why) => {
+                self.skipped += 1;
+                format!("<skipped message=\"{}\"/>", escaped(&why))
+            }
+        };
+        self.cases.push_str(&format!(
+            "    <testcase classname=\"{}\" name=\"{}\" time=\"{seconds:.3}\">{body}</testcase>\n",
+            escaped(chapter),
+            escaped(name)
+        ));
+    }
+}
+
+/// Text for XML, without the control characters that XML forbids.
+fn escaped(text: &str) -> String {
+    escape(&text.replace(|c: char| c.is_control() && c != '\n' && c != '\t', "\u{fffd}"))
+}
+
+/// Returns the JUnit XML report for all chapters of the book.
+pub(crate) fn report(all: &[Trial]) -> String {
+    document(all.iter().map(|trial| (&*trial.page.chapter.name, suite(trial))))
+}
+
+/// Returns the JUnit XML report of one suite. Each case has a name, its seconds, and its failure.
+pub fn junit_of<'a>(
+    name: &str,
+    cases: impl Iterator<Item = (&'a str, f64, Option<String>)>,
+) -> String {
+    let mut suite = Suite::default();
+    for (case, seconds, failure) in cases {
+        suite.case(name, case, seconds, failure.map_or(Ending::Good, Ending::Failed));
+    }
+    document([(name, suite)].into_iter())
+}
+
+fn document<'a>(suites: impl Iterator<Item = (&'a str, Suite)>) -> String {
+    let mut text = String::new();
+    let (mut tests, mut failures, mut skipped) = (0, 0, 0);
+    for (name, suite) in suites {
+        let (own, failed, left) = (suite.tests, suite.failures, suite.skipped);
+        (tests, failures, skipped) = (tests + own, failures + failed, skipped + left);
+        text.push_str(&format!(
+            "  <testsuite name=\"{}\" tests=\"{own}\" failures=\"{failed}\" errors=\"0\" \
+            skipped=\"{left}\">\n{}  </testsuite>\n",
+            escaped(name),
+            suite.cases
+        ));
+    }
+    format!(
+        "<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n<testsuites tests=\"{tests}\" \
+         failures=\"{failures}\" errors=\"0\" skipped=\"{skipped}\">\n{text}</testsuites>\n"
+    )
+}
+
+fn suite(trial: &Trial) -> Suite {
+    let chapter = &trial.page.chapter;
+    let mut suite = Suite::default();
+    let mut reported: Vec<&str> = Vec::new();
+    for (index, block) in chapter.blocks.iter().enumerate() {
+        let label = format!("block {}", block.label());
+        let drift = trial.drifts.iter().find(|drift| drift.label == label);
+        reported.extend(drift.map(|drift| drift.label.as_str()));
+        let seen = trial.observed.seen.get(&index);
+        let seconds = seen.map_or(0.0, |seen| seen.elapsed.as_secs_f64());
+        let ending = match (drift, seen, &block.action) {
+            (Some(drift), ..) => Ending::Failed(drift.report()),
+            (None, Some(_), _) => Ending::Good,
+            (None, None, Action::Provenance) => continue,
+            (None, None, Action::NotRun(reason)) => Ending::Skipped(reason.clone()),
+            _ if trial.known => Ending::Skipped(KNOWN.to_owned()),
+            _ => Ending::Skipped(trial.lacking.clone().unwrap_or_else(|| "not reached".into())),
+        };
+        suite.case(&chapter.name, &block.label(), seconds, ending);
+    }
+    for drift in trial.drifts.iter().filter(|drift| !reported.contains(&drift.label.as_str())) {
+        suite.case(&chapter.name, &drift.label, 0.0, Ending::Failed(drift.report()));
+    }
+    suite
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::document::tests::chapter;
+    use crate::judge::compare;
+    use crate::project::Page;
+    use crate::record::{Seen, StepRecord};
+
+    #[test]
+    fn junit_has_one_case_for_each_block() {
+        let text = "```console {node=h1 id=a}\n$ one\n1 < 2\n```\n\
+                    ```console {node=h1 id=b}\n$ two\nsame\n```\n\
+                    ```console {norun reason=\"it is \\\"slow\\\"\"}\n$ three\n```\n\
+                    ```console {node=h1 id=d}\n$ four\n```\n";
+        let chapter = chapter(&text.replace("\\\"", "'")).expect("a chapter");
+        let page = Page { path: "c.md".into(), chapter };
+        let mut trial = Trial::idle(&page);
+        let step = |command: &str, line: &str| StepRecord {
+            command: command.into(),
+            lines: vec![line.into()],
+            ..StepRecord::default()
+        };
+        let seen = |step| Seen { steps: vec![step], ..Seen::default() };
+        let (one, two) = (seen(step("one", "2 > 1 \u{1b}[1m")), seen(step("two", "same")));
+        trial.drifts.extend(compare::run(&page.chapter, &page.chapter.blocks[0], &one));
+        trial.observed.seen.extend([(0, one), (1, two)]);
+        let report = report(&[trial]);
+        for part in [
+            "<testsuites tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"2\">",
+            "<testsuite name=\"c\" tests=\"4\" failures=\"1\" errors=\"0\" skipped=\"2\">",
+            "name=\"a\" time=\"0.000\"><failure message=\"drift  c.md:4  block a  on h1",
+            "    4 - 1 &lt; 2\n      + 2 &gt; 1 \\u{1b}[1m\n",
+            "name=\"b\" time=\"0.000\"></testcase>",
+            "<skipped message=\"it is 'slow'\"/>",
+            "name=\"d\" time=\"0.000\"><skipped message=\"not reached\"/>",
+        ] {
+            assert!(report.contains(part), "{part} is not in {report}");
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Implements `shell`: runs a chapter or a page up to a block, and opens a terminal on one of its
+//! nodes.
+
+use std::collections::BTreeSet;
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use super::report;
+use super::select::{self, Options};
+use crate::document::{Action, Block, Chapter, Making, Place, sequence};
+use crate::judge::{Policy, Stop};
+use crate::project::{Project, documents, inputs, records};
+use crate::run::cluster::Cluster as _;
+use crate::run::{self, Real, Run};
+use lab::paths::Exit;
+
+/// The arguments of `shell`.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Args {
+    /// A node of a chapter, or a Markdown file outside a book. With a line, the shell opens before
+    /// the block at that line
+    #[arg(value_name = "NODE|PAGE[:LINE]")]
+    place: String,
+    /// In a page, the node on which the shell runs [default: that of the block]
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+    /// Stop before this block [default: run all blocks]
+    #[arg(long, value_name = "ID")]
+    at: Option<String>,
+    /// The chapter, if several have this node
+    #[arg(long, value_name = "NAME")]
+    chapter: Option<String>,
+}
+
+impl Args {
+    /// The page, unless the arguments name a node. No name of a node has a dot.
+    pub fn paths(&self) -> Vec<PathBuf> {
+        let path = self.line().map_or(self.place.as_str(), |(path, _)| path);
+        Vec::from_iter(path.contains(['.', '/']).then(|| path.into()))
+    }
+
+    fn line(&self) -> Option<(&str, usize)> {
+        let (path, line) = self.place.rsplit_once(':')?;
+        Some((path, line.parse().ok()?))
+    }
+}
+
+/// Where the shell opens.
+struct Seat {
+    chapter: Chapter,
+    /// The number of blocks that run before.
+    end: usize,
+    node: String,
+    user: Option<String>,
+}
+
+/// Runs the command. The nodes are removed when the shell ends.
+pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
+    let seat = if project.is_book() { in_book(project, args) } else { in_page(project, args) };
+    let Seat { chapter, end, node, user } = &seat?;
+    if let Some(why) = sequence::why_off(&chapter.header, &chapter.blocks[..*end], node) {
+        let how = if project.is_book() { "--at ID" } else { "PAGE:LINE" };
+        return Err(Exit::error(Exit::USAGE, format!("{why}; stop before that line with {how}")));
+    }
+    if !std::io::stdin().is_terminal() || !std::io::stdout().is_terminal() {
+        return Err(Exit::error(Exit::USAGE, "a shell needs a terminal"));
+    }
+    let run = Run {
+        rules: &records::rules(project, chapter.header.language)?,
+        read: &|path| inputs::read(project, chapter, path),
+        policy: &Policy { stop: Stop::AtFailure, ..Policy::default() },
+        blocks: *end..*end,
+        progress: &|block: &Block| eprintln!("  {:<28} {}", block.label(), block.place_name()),
+    };
+    let cluster = Real::up(project, chapter)?;
+    let mut left = Vec::new();
+    let observed = run::resume(chapter, &cluster, &run, &mut left);
+    lab::wait_if_ending();
+    report::drifts(project, "", &run.policy.judge(chapter, &observed).drifts);
+    for host in chapter.header.machines.iter().flat_map(|machines| machines.hosts.keys()) {
+        if cluster.localise(host) != *host {
+            eprintln!("{host} is {} here", cluster.localise(host));
+        }
+    }
+    let exists = |user: &&str| {
+        let found = cluster.exec(node, &format!("id {}", lab::quoted(user)), lab::STEP_LIMIT);
+        found.is_ok_and(|output| output.exit == 0)
+    };
+    let user = user.as_deref().filter(exists);
+    eprintln!("you are {} on {node}; `exit` removes the nodes", user.unwrap_or("root"));
+    let script = left.last().cloned().unwrap_or_default().interactive(node, user);
+    let code = cluster.interact(node, &script)?;
+    cluster.down()?;
+    Ok(code)
+}
+
+fn in_book(project: &Project, args: &Args) -> anyhow::Result<Seat> {
+    let (chapter, node) = (args.chapter.iter().cloned().collect(), &args.place);
+    if args.node.is_some() {
+        return Err(Exit::error(Exit::USAGE, "--node needs a page; in a book, name only the node"));
+    }
+    let options = Options { chapter, block: args.at.clone(), ..Options::default() };
+    let pages = select::chosen(&select::pages(project, &options.chapter)?, &options)?;
+    let chapters = pages.iter().map(|page| &page.chapter);
+    let chapters: Vec<_> = chapters.filter(|it| it.header.making != Making::Nothing).collect();
+    let having: Vec<_> = chapters.iter().filter(|it| it.header.names.contains(node)).collect();
+    let [chapter] = having[..] else {
+        if having.is_empty() {
+            return Err(no_node(node, &chapters));
+        }
+        let names: Vec<&str> = having.iter().map(|chapter| chapter.name.as_str()).collect();
+        let text =
+            format!("several chapters have {node}; add --chapter with {}", names.join(" or "));
+        return Err(Exit::error(Exit::USAGE, text));
+    };
+    let at = chapter.blocks.iter().position(|block| args.at.is_some() && block.id == args.at);
+    let end = at.unwrap_or(chapter.blocks.len());
+    Ok(Seat { chapter: (*chapter).clone(), end, node: node.clone(), user: None })
+}
+
+fn in_page(project: &Project, args: &Args) -> anyhow::Result<Seat> {
+    let (Ok([page]), None, None) =
+        (<[_; 1]>::try_from(documents::all(project)?), &args.at, &args.chapter)
+    else {
+        return Err(Exit::error(Exit::USAGE, "name one page, as PAGE or PAGE:LINE"));
+    };
+    let chapter = page.chapter;
+    let is_at_line = |block: &Block| {
+        let last = chapter.source.at(block.span.1);
+        *last.file == *page.path && args.line().is_some_and(|(_, line)| line <= last.line)
+    };
+    let end = chapter.blocks.iter().position(is_at_line).unwrap_or(chapter.blocks.len());
+    let block = chapter.blocks.get(end);
+    let own = match block.map(|block| &block.place) {
+        Some(Place::Nodes(nodes)) => nodes,
+        _ => &chapter.header.names,
+    };
+    let node = args.node.as_ref().or(own.first()).cloned().unwrap_or_default();
+    if !chapter.header.names.contains(&node) {
+        return Err(no_node(&node, &[&chapter]));
+    }
+    let user = match block.map(|block| &block.action) {
+        Some(Action::Console(console)) if own.contains(&node) => console.user().map(str::to_owned),
+        _ => None,
+    };
+    Ok(Seat { chapter, end, node, user })
+}
+
+fn no_node(node: &str, chapters: &[&Chapter]) -> anyhow::Error {
+    let names = chapters.iter().flat_map(|it| &it.header.names).map(String::as_str);
+    let names = Vec::from_iter(BTreeSet::from_iter(names)).join(", ");
+    Exit::error(Exit::ABSENT, format!("no node {node}; choose from {names}"))
+}

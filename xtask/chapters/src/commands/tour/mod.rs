@@ -1,0 +1,92 @@
+//! The book's side of the tour. The crate `viewer` has the server and the page.
+//!
+//! A [`Book`] has the texts that the browser shows. The nodes of a page belong to a process of
+//! their own, the [`worker`], which runs what the server orders.
+
+mod mistakes;
+pub mod protocol;
+mod transcript;
+pub mod worker;
+
+use serde::Serialize;
+
+use super::select::{self, Options};
+use crate::document::digest;
+use crate::project::{Page, Project, documents};
+use crate::render::tour::{self, prose};
+pub use crate::render::tour::{Role, Text};
+
+/// Tells a reader why the nodes of a page take none of their text.
+pub const NEEDS_ALLOW_SYSTEMD: &str = "These nodes run systemd, so a command in them could \
+    control your machine. To edit files and type commands here, start the tour with \
+    --allow-systemd.";
+
+/// The pages of a book, as they were when the tour started.
+pub struct Book {
+    project: Project,
+    pages: Vec<Page>,
+}
+
+/// A line in the table of contents.
+#[derive(Serialize)]
+pub struct Listed {
+    path: String,
+    title: String,
+}
+
+/// What the server must know to run the blocks of a page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outline {
+    /// The page, as [`Book::text`] takes it.
+    pub path: String,
+    /// Lets the worker notice that it has read another version of the page.
+    pub digest: String,
+    /// The role of each block.
+    pub roles: Vec<Role>,
+}
+
+impl Book {
+    /// Reads all pages.
+    pub fn open(project: Project) -> anyhow::Result<Book> {
+        let pages = documents::all(&project)?;
+        anyhow::ensure!(!pages.is_empty(), "there is no page to show");
+        Ok(Book { project, pages })
+    }
+
+    /// The path of the chapter with this name. The error suggests a similar name.
+    pub fn path_of(&self, chapter: &str) -> anyhow::Result<String> {
+        if self.page(chapter).is_some() {
+            return Ok(chapter.to_owned());
+        }
+        let options = Options { chapter: vec![chapter.to_owned()], ..Options::default() };
+        Ok(select::chosen(&self.pages, &options)?.remove(0).path)
+    }
+
+    /// All pages, in the order of the book.
+    pub fn contents(&self) -> Vec<Listed> {
+        let listed = |page: &Page| Listed {
+            path: page.path.clone(),
+            title: prose::title(&tour::lines(&self.project, page)).unwrap_or(page.path.clone()),
+        };
+        self.pages.iter().map(listed).collect()
+    }
+
+    /// Renders a page. `None` if the book has no such page.
+    pub fn text(&self, path: &str) -> Option<anyhow::Result<Text>> {
+        Some(tour::of(&self.project, &self.pages, self.page(path)?))
+    }
+
+    /// `None` if the book has no such page, or if the page has nothing to run.
+    pub fn outline(&self, path: &str) -> Option<Outline> {
+        let chapter = &self.page(path)?.chapter;
+        if !tour::has_buttons(chapter) {
+            return None;
+        }
+        let roles = Vec::from_iter(chapter.blocks.iter().map(|block| Role::of(chapter, block)));
+        Some(Outline { path: path.to_owned(), digest: digest(&chapter.source.lines), roles })
+    }
+
+    fn page(&self, path: &str) -> Option<&Page> {
+        self.pages.iter().find(|page| page.path == path)
+    }
+}

@@ -1,0 +1,185 @@
+//! Runs a chapter on new nodes and has it judged, for `check` and `accept`.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::time::{Duration, Instant};
+
+use super::report::note;
+use super::select::Options;
+use crate::document::{self, Block, Chapter, Language, Making, Problem, problem};
+use crate::judge::{Drift, Policy, Verdict};
+use crate::project::{Page, Project, documents, examples, inputs, records};
+use crate::record::Observed;
+use crate::run::{self, Cluster, Real, Run, requirements};
+use lab::paths::Exit;
+use lab::ui::Ui;
+
+const JOURNAL: &str = "journalctl --sync; journalctl --no-pager --lines 10000";
+
+/// The result of one chapter.
+pub(crate) struct Trial {
+    pub(crate) page: Page,
+    pub(crate) observed: Observed,
+    /// The differences from the chapter's text, and from its record.
+    pub(crate) drifts: Vec<Drift>,
+    pub(crate) warnings: Vec<Drift>,
+    /// Whether the chapter was skipped because it passed before and has not changed.
+    pub(crate) known: bool,
+    /// What this machine lacks to run the chapter.
+    pub(crate) lacking: Option<String>,
+}
+
+impl Trial {
+    /// The result of a chapter that was not run.
+    pub(crate) fn idle(page: &Page) -> Trial {
+        Trial {
+            page: page.clone(),
+            observed: Observed::default(),
+            drifts: Vec::new(),
+            warnings: Vec::new(),
+            known: false,
+            lacking: None,
+        }
+    }
+}
+
+/// Runs a chapter on a new cluster, and removes that. `before` gets the cluster first.
+pub(super) fn run(
+    project: &Project,
+    page: &Page,
+    options: &Options,
+    policy: &Policy,
+    before: impl FnOnce(&dyn Cluster) -> anyhow::Result<()>,
+) -> anyhow::Result<Trial> {
+    let chapter = &page.chapter;
+    if chapter.header.making == Making::Nothing {
+        return Ok(Trial::idle(page));
+    }
+    let started = Instant::now();
+    let what = if chapter.header.dialect.is_recorded { "chapter" } else { "page" };
+    note(options, &format!("{what} {}", chapter.name));
+
+    // If several chapters run at once, each line starts with the chapter's name.
+    let whose = if options.jobs > 1 { format!("{}: ", chapter.name) } else { String::new() };
+    let progress = |block: &Block| {
+        note(options, &format!("  {whose}{:<28} {}", block.label(), block.place_name()));
+    };
+    let at = |id: &Option<String>| {
+        id.as_ref().and_then(|_| chapter.blocks.iter().position(|block| block.id == *id))
+    };
+    let run = Run {
+        rules: &records::rules(project, chapter.header.language)?,
+        read: &|path| inputs::read(project, chapter, path),
+        policy,
+        blocks: at(&options.from_block).unwrap_or(0)
+            ..at(&options.block).map_or(chapter.blocks.len(), |last| last + 1),
+        progress: &progress,
+    };
+
+    // After an error or a panic, dropping the cluster removes it.
+    let cluster = Real::up(project, chapter)?;
+    before(&cluster)?;
+    let observed = run::chapter(chapter, &cluster, &run);
+    lab::wait_if_ending();
+
+    let Verdict { drifts, warnings } = policy.judge(chapter, &observed);
+    if !drifts.is_empty() {
+        keep_logs(project, chapter, &cluster, observed.logs.clone(), options);
+    }
+    cluster.down()?;
+    note(options, &format!("  {whose}done in {:.1} s", started.elapsed().as_secs_f64()));
+    Ok(Trial { observed, drifts, warnings, ..Trial::idle(page) })
+}
+
+/// Saves the logs of a failed chapter's nodes, and the output of its servers.
+fn keep_logs(
+    project: &Project,
+    chapter: &Chapter,
+    cluster: &Real,
+    mut logs: BTreeMap<String, Vec<String>>,
+    options: &Options,
+) {
+    for node in cluster.nodes() {
+        let log = logs.entry(node.clone()).or_default();
+        if chapter.header.needs_toolkit() {
+            log.extend(cluster.logs(&node).unwrap_or_default());
+        }
+        if chapter.header.has_systemd() {
+            let journal = cluster.exec(&node, JOURNAL, Duration::from_secs(30));
+            log.extend(journal.map(|output| output.lines).unwrap_or_default());
+        }
+    }
+    let folder = project.logs(&chapter.name);
+    // The logs of an earlier failure would mislead. There may be none.
+    drop(fs::remove_dir_all(&folder));
+    let mut kept = Vec::new();
+    for (name, lines) in logs.iter().filter(|(_, lines)| !lines.is_empty()) {
+        let file = format!("{}.log", name.replace('/', "-"));
+        let text = problem::printable(&lines.join("\n")) + "\n";
+        let written =
+            fs::create_dir_all(&folder).and_then(|()| fs::write(folder.join(&file), text));
+        kept.extend(written.is_ok().then_some(file));
+    }
+    if !kept.is_empty() {
+        note(options, &format!("  the logs {} are in {}", kept.join(", "), folder.display()));
+    }
+}
+
+/// Rejects what would fail later, before any node starts. Then updates the packages if asked to.
+pub(crate) fn prepare(project: &Project, pages: &[Page], options: &Options) -> anyhow::Result<()> {
+    pages.iter().try_for_each(|page| requirements::check_allowed(project, &page.chapter))?;
+    for doubt in pages.iter().flat_map(|page| document::doubts::of(&page.chapter)) {
+        eprintln!("warning: {doubt}");
+    }
+    let runs = |page: &Page| page.chapter.blocks.iter().any(|block| block.action.has_output());
+    if !project.is_book() && !pages.iter().any(runs) {
+        let text =
+            "nothing would run; a page needs `<!-- quorate: nodes = 1 -->` and a shell block";
+        let at = pages.first().map(|page| format!("{}:1: ", problem::printable(&page.path)));
+        return Err(Exit::error(Exit::FAILED, at.unwrap_or_default() + text));
+    }
+    if project.settings.has_marks {
+        check_any_header(project)?;
+    }
+    if project.is_book() && project.settings.language == Language::Two {
+        check_scopes(project)?;
+    }
+    let has_packages = |page: &Page| {
+        page.chapter.header.machines.as_ref().is_some_and(|machines| machines.image.is_none())
+    };
+    if options.update && pages.iter().any(has_packages) {
+        lab::update_machines(Ui::new(options.json, false))?;
+    }
+    Ok(())
+}
+
+/// Says how to start, if no page of a book has a header yet.
+pub(crate) fn check_any_header(project: &Project) -> anyhow::Result<()> {
+    if documents::all(project)?.iter().any(|page| page.chapter.header.making != Making::Nothing) {
+        return Ok(());
+    }
+
+    let sources = project.sources();
+    let here = std::env::current_dir().unwrap_or_default();
+    let short = sources.strip_prefix(here).ok().filter(|it| !it.as_os_str().is_empty());
+    let draft =
+        format!("{} draft {}", lab::surroundings::Hint::Book, short.unwrap_or(&sources).display());
+    let text = format!("no page has a header, so nothing would run; start with `{draft}`");
+    Err(Exit::error(Exit::FAILED, problem::printable(&text)))
+}
+
+/// Reports the rules whose `scope` names no chapter or block.
+fn check_scopes(project: &Project) -> anyhow::Result<()> {
+    let rules = records::rules(project, Language::Two)?;
+    let pages = examples::with_book(project)?;
+    let ids = pages.iter().flat_map(|page| &page.chapter.blocks).filter_map(|it| it.id.as_deref());
+    let known: Vec<&str> = pages.iter().map(|page| page.chapter.name.as_str()).chain(ids).collect();
+    let text = records::rules_text(project)?.unwrap_or_default();
+    let unknown = |(_, scope): (&str, &str)| {
+        let line = text.lines().position(|line| line.contains("scope") && line.contains(scope));
+        let file = project.inside("redactions.toml").into();
+        Problem::unknown(problem::At { file, line: line.unwrap_or(0) + 1 }, "scope", scope, &known)
+    };
+    let wrong = rules.scoped().filter(|(_, scope)| !known.contains(scope));
+    problem::refuse(&wrong.map(unknown).collect::<Vec<_>>())
+}

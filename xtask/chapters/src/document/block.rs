@@ -1,0 +1,494 @@
+//! The data types of a parsed chapter.
+
+use std::time::Duration;
+
+use super::{At, Clip, Header, Made, Match, Pattern, Picture, Rules, Source};
+
+/// A chapter, ready to run.
+#[derive(Clone, Debug)]
+pub struct Chapter {
+    /// The chapter's name, such as `a-intro` for the page `a/intro.md`. If the page starts with an
+    /// `{{#include}}` of `examples/NAME/README.md`, the chapter's name is `NAME`. The file with the
+    /// recorded output is named after the chapter.
+    pub name: String,
+    /// The settings from the chapter's header, such as its nodes and its time limit.
+    pub header: Header,
+    /// The chapter's text.
+    pub source: Source,
+    /// The code blocks that have attributes, in order.
+    pub blocks: Vec<Block>,
+    /// All fenced code blocks in order, with or without attributes.
+    pub(crate) fences: Vec<Fence>,
+    /// The code that looks like commands, but is not in `blocks`.
+    pub(crate) skipped: Vec<Skipped>,
+}
+
+/// Commands that a reader would run, but a check does not.
+#[derive(Clone, Debug)]
+pub(crate) struct Skipped {
+    pub(crate) at: At,
+    /// The first of them.
+    pub(crate) command: String,
+    pub(crate) why: &'static str,
+}
+
+/// A sign that a block does not work for a reader, although its exit codes and its output are
+/// right. It is a warning, or a failure in a strict check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Finding {
+    /// The index of its line.
+    pub(crate) line: usize,
+    pub(crate) text: String,
+    /// What the author can do.
+    pub(crate) next: &'static str,
+    /// Output that belongs to it.
+    pub(crate) output: Vec<String>,
+}
+
+impl Finding {
+    pub(crate) fn new(line: usize, text: String, next: &'static str) -> Finding {
+        Finding { line, text, next, output: Vec::new() }
+    }
+}
+
+/// A fenced code block, as written in the chapter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Fence {
+    /// The location of the opening fence.
+    pub at: At,
+    /// SHA-256 of the whole code block, including the fence lines.
+    pub(crate) digest: String,
+}
+
+/// A fenced code block with attributes, such as `{node=h1 id=first}`.
+#[derive(Clone, Debug)]
+pub struct Block {
+    /// The location of the opening fence.
+    pub at: At,
+    /// The line indices of the opening and the closing fence.
+    pub span: (usize, usize),
+    /// How the block is written.
+    pub(crate) frame: Frame,
+    /// The language after the opening fence, such as `console`.
+    pub language: String,
+    /// The `id` attribute, which identifies the block's recorded output. The attribute is optional
+    /// for hidden blocks, file blocks and blocks that run nothing.
+    pub id: Option<String>,
+    /// SHA-256 of the whole code block, including the fence lines.
+    pub(crate) digest: String,
+    /// Whether the block runs but is folded away on the page.
+    pub hide: bool,
+    /// The nodes or the machine that the block runs on.
+    pub place: Place,
+    /// The block's action.
+    pub action: Action,
+}
+
+/// The fence of a block, and the text inside it.
+#[derive(Clone, Debug)]
+pub struct Frame {
+    /// The text before the opening fence. In a list, this is the indentation or the item's marker.
+    pub prefix: String,
+    /// The backticks or tildes of the opening fence.
+    pub(crate) mark: String,
+    /// The lines between the fences, without the block's indentation.
+    pub body: Vec<String>,
+}
+
+impl Frame {
+    /// Indents a line as far as the block. An empty line stays empty.
+    pub(crate) fn indented(&self, line: &str) -> String {
+        let margin = self.prefix.replace(|c| !matches!(c, '>' | '\t'), " ");
+        if line.is_empty() { margin.trim_end().to_owned() } else { margin + line }
+    }
+}
+
+/// Where a block runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Place {
+    /// On the reader's machine. Only `cargo xtask ...` can run there.
+    Host,
+    /// The block runs in the nodes with these names.
+    Nodes(Vec<String>),
+    /// The block runs in every node.
+    All,
+    /// The block is only displayed and never runs.
+    Nowhere,
+}
+
+impl Place {
+    /// Its nodes, in a cluster that has `all`.
+    pub(crate) fn nodes(&self, all: &[String]) -> Vec<String> {
+        match self {
+            Place::All => all.to_vec(),
+            Place::Nodes(nodes) => nodes.clone(),
+            Place::Host | Place::Nowhere => Vec::new(),
+        }
+    }
+}
+
+/// The action of a block.
+#[derive(Clone, Debug)]
+pub enum Action {
+    /// Runs commands.
+    Console(Console),
+    /// Shows a file of the repository and optionally copies it to nodes.
+    File(Shown),
+    /// Makes something happen to nodes, such as a loss of power.
+    Event {
+        /// What happens.
+        event: lab::Event,
+        /// The event as the chapter writes it.
+        words: String,
+    },
+    /// Draws the state of the nodes, with roles and arrows that the author names.
+    Picture(Picture),
+    /// Draws the cluster from its live status.
+    Topology {
+        /// Text under the picture.
+        caption: String,
+    },
+    /// Draws a timeline that shows when each resource on each node reached its current state.
+    Timeline {
+        /// Text under the picture.
+        caption: String,
+    },
+    /// Plays what has happened in the cluster during some of the blocks before this one.
+    Recording(Clip),
+    /// Plays the recording of another block, which may be in another chapter. Runs nothing.
+    Replay {
+        /// The ID of that block.
+        of: String,
+        /// Text under the picture.
+        caption: String,
+    },
+    /// Shows something that the agent generates: a table, or a picture of a graph.
+    Made {
+        /// Which table or picture the block shows.
+        made: Made,
+        /// Text under the table or picture.
+        caption: String,
+    },
+    /// Shows when the book was last verified, and with which program versions. Runs nothing.
+    Provenance,
+    /// Shows the block without running it. The string gives the reason.
+    NotRun(String),
+}
+
+/// Commands and their expected output.
+#[derive(Clone, Debug)]
+pub struct Console {
+    /// The commands in order.
+    pub steps: Vec<Step>,
+    /// Whether the block runs its commands to completion, starts a background command, or stops
+    /// one.
+    pub(crate) mode: Mode,
+    /// If set, the command is retried until its output matches. The value is the time limit for
+    /// these retries.
+    pub(crate) eventually: Option<Duration>,
+    /// Time between two attempts, if `eventually` is set.
+    pub every: Duration,
+    /// Time limit for each command.
+    pub(crate) timeout: Duration,
+    /// How output is compared.
+    pub how: Match,
+    /// How standard error is shown.
+    pub stderr: Stderr,
+    /// Width and height of the terminal. `None` if the commands run without a terminal.
+    pub(crate) terminal: Option<(u16, u16)>,
+    /// Extracts a value from the output for use in later commands.
+    pub(crate) capture: Option<Capture>,
+    /// The lines that name a node, such as `web:`, if a block of version 2 has several nodes.
+    pub(crate) labels: Vec<String>,
+    /// Whether the author wants no findings for this block.
+    pub(crate) is_lenient: bool,
+    /// The HTTP errors that `curl` may get.
+    pub(crate) http: Vec<u16>,
+    /// The further settings of a block in a page.
+    pub(crate) page: Option<Box<InPage>>,
+}
+
+/// The settings that only the blocks of a page have.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct InPage {
+    /// The user of the shell, unless it is root.
+    pub(crate) user: Option<String>,
+    /// Whether only a prompt names the user. Root then stands in on a node without that user.
+    pub(crate) is_user_optional: bool,
+    /// What the text shows, before anything runs.
+    pub(crate) findings: Vec<Finding>,
+    /// Matches the prompt of a dialogue, at the start of a line.
+    pub(crate) prompt: Option<regex::Regex>,
+    /// Mask values in the output. The expected lines are masked already.
+    pub(crate) rules: Rules,
+    /// The block with the mark `output`.
+    pub(crate) output: Option<Frame>,
+    /// The first and the last line of the comment `expect`.
+    pub(crate) expectation: Option<(usize, usize)>,
+    /// The first line of the code, unless further blocks come from the same code.
+    pub(crate) code_start: Option<usize>,
+    /// What the word `exit` means in a transcript.
+    pub(crate) failure: Option<Failure>,
+    /// The program that the last lines of the block are typed into.
+    pub(crate) client: Option<Client>,
+}
+
+/// The failure that a transcript shows, at any of its commands.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Failure {
+    /// `None` for any exit code.
+    pub(crate) code: Option<i64>,
+    /// Whether the failure may be in another part of a divided transcript.
+    pub(crate) may_be_elsewhere: bool,
+}
+
+/// A program with a prompt, whose session can span several blocks.
+#[derive(Clone, Debug)]
+pub(crate) struct Client {
+    pub(crate) command: String,
+    /// Whether the block lacks that command, so that it uses a running client if there is one.
+    pub(crate) is_implied: bool,
+    /// The position of the block at which the session starts.
+    pub(crate) since: usize,
+    /// Whether a later block continues the session.
+    pub(crate) stays_open: bool,
+}
+
+impl Console {
+    pub(crate) fn client(&self) -> Option<&Client> {
+        self.page.as_ref()?.client.as_ref()
+    }
+
+    /// The user of the shell, unless it is root.
+    pub(crate) fn user(&self) -> Option<&str> {
+        self.page.as_ref()?.user.as_deref()
+    }
+
+    /// Parses expected lines of this block. `None` if one of them is invalid.
+    pub(crate) fn pattern(&self, expected: &[String]) -> Option<Pattern> {
+        let pattern = Pattern::parse(expected).ok()?;
+        let skips_labels = matches!(self.how, Match::Subset | Match::Unordered);
+        Some(if skips_labels { pattern.for_each_node(&self.labels) } else { pattern })
+    }
+}
+
+/// A value that later commands of the chapter refer to as `${NAME}`.
+#[derive(Clone, Debug)]
+pub struct Capture {
+    /// The variable name: upper-case letters, digits and underscores.
+    pub name: String,
+    /// A regular expression that is applied to the output. Its only capture group gives the value
+    /// of the variable.
+    pub(crate) regex: regex::Regex,
+}
+
+impl Capture {
+    /// Extracts the variable's value from the first output line that matches the regular
+    /// expression.
+    pub fn of(&self, lines: &[String]) -> Option<String> {
+        let found = lines.iter().find_map(|line| self.regex.captures(line))?;
+        found.get(1).map(|value| value.as_str().to_owned())
+    }
+}
+
+/// How a console block runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Mode {
+    /// The block waits until its commands end.
+    Run,
+    /// Starts a background command with this name. The command's output must begin with the lines
+    /// that the block expects.
+    Start(String),
+    /// Sends a signal to a background command and shows the rest of its output. The first part of
+    /// the output appears in the block that started the command.
+    Stop {
+        /// The name that `bg=` gave to the background command.
+        name: String,
+        /// The signal to send: `INT` or `TERM`.
+        signal: String,
+    },
+}
+
+/// How a block shows standard error.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Stderr {
+    /// Mixed with standard output, in the order written.
+    #[default]
+    Join,
+    /// Standard error is shown after standard output, under the heading `stderr:` (`SECOND`).
+    Split,
+    /// Discarded.
+    Drop,
+}
+
+/// The heading line that separates standard error from standard output in a `stderr=split` block.
+pub(crate) const SECOND: &str = "stderr:";
+
+/// One command with its expected output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Step {
+    /// The command, with continuation lines joined by newlines. A `stop` block only ends a
+    /// background process, so its command is empty.
+    pub command: String,
+    /// The line index of the command.
+    pub line: usize,
+    /// The expected lines.
+    pub expected: Vec<String>,
+    /// The line index at which the expected output starts. If no output is expected, this is the
+    /// index at which the output would start.
+    pub first: usize,
+    /// The expected exit code; `None` for any.
+    pub exit: Option<i64>,
+    pub(crate) role: Role,
+    /// False if a page shows no output, so that only the exit code counts.
+    pub(crate) is_checked: bool,
+    pub(crate) layout: Layout,
+    /// The lines of a page after the expected ones, which need not be printed.
+    pub(crate) remarks: Vec<String>,
+}
+
+impl Step {
+    /// A command of one line that succeeds and prints nothing.
+    pub(crate) fn new(command: String, line: usize) -> Step {
+        let (expected, remarks) = Default::default();
+        let (first, role) = (line + 1, Role::Command);
+        Step {
+            command,
+            line,
+            expected,
+            first,
+            exit: Some(0),
+            role,
+            is_checked: true,
+            layout: Layout::Visible,
+            remarks,
+        }
+    }
+
+    /// The step that has the output of this step and all before it.
+    pub(crate) fn whole_output(&self, layout: Layout) -> Step {
+        Step { role: Role::Output, exit: None, layout, ..self.clone() }
+    }
+
+    /// The index of the source line that holds an expected line.
+    pub(crate) fn line_of(&self, expected: usize) -> usize {
+        if self.layout == Layout::HiddenList { self.first } else { self.first + expected }
+    }
+
+    /// Whether the expected output has more than wildcards.
+    pub(crate) fn expects_text(&self) -> bool {
+        self.expected.iter().any(|line| !matches!(line.trim(), "" | "..." | "[..]"))
+    }
+}
+
+/// Where the expected lines of a step are written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Layout {
+    Visible,
+    /// In the lines of a comment.
+    Hidden,
+    /// In a comment of one line.
+    HiddenList,
+}
+
+/// What a step does. A chapter has only commands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Role {
+    Command,
+    /// A command that the next steps type into.
+    Dialogue,
+    /// A line for that command.
+    Typed,
+    /// Runs nothing, and has the output of all steps before it.
+    Output,
+}
+
+/// A repository file that a block displays on the page.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Shown {
+    /// Path from the repository's root.
+    pub path: String,
+    /// The destination path, if the file is copied to nodes.
+    pub to: Option<String>,
+    /// First and last line shown, counted from 1. `None` shows the whole file.
+    pub lines: Option<(usize, usize)>,
+    /// The mode of the copy, in octal digits.
+    pub(crate) mode: Option<String>,
+    /// The owner of the copy, as `USER` or `USER:GROUP`.
+    pub(crate) owner: Option<String>,
+    /// What happens to the text that the destination has.
+    pub(crate) saving: Saving,
+}
+
+/// How a block gets into a file.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Saving {
+    #[default]
+    Whole,
+    Append,
+    /// In place of the lines that match this regular expression.
+    ReplaceMatch(String),
+    /// Each line in place of the one that starts with the same word, or else at the end.
+    ReplaceSettings,
+}
+
+impl Action {
+    /// Whether running the action gives something to record.
+    pub(crate) fn has_output(&self) -> bool {
+        !self.is_idle() && !matches!(self, Action::File(_) | Action::Event { .. })
+    }
+
+    /// Whether the action needs no nodes, and never runs.
+    pub(crate) fn is_idle(&self) -> bool {
+        matches!(self, Action::NotRun(_) | Action::Provenance | Action::Replay { .. })
+    }
+}
+
+impl Block {
+    /// The commands, if the block has any.
+    pub(crate) fn console(&self) -> Option<&Console> {
+        match &self.action {
+            Action::Console(console) => Some(console),
+            _ => None,
+        }
+    }
+
+    /// The block's name in messages: its ID, or else its file path or line number.
+    pub fn label(&self) -> String {
+        self.id.clone().unwrap_or_else(|| match &self.action {
+            Action::File(file) => file.path.clone(),
+            Action::Event { words, .. } => format!("{words} (line {})", self.at.line),
+            _ => format!("at line {}", self.at.line),
+        })
+    }
+
+    /// The first line of the block's first command, or what else the block does.
+    pub(crate) fn first_command(&self) -> String {
+        let text = match &self.action {
+            Action::Console(Console { mode: Mode::Stop { name, .. }, .. }) => {
+                &format!("stop {name}")
+            }
+            Action::Console(console) => console.steps.first().map_or("", |step| &step.command),
+            Action::File(shown) => shown.to.as_ref().unwrap_or(&shown.path),
+            Action::Event { words, .. } => words,
+            Action::NotRun(_) => &super::markup::first_command(&self.frame.body),
+            _ => "",
+        };
+        text.lines().next().unwrap_or_default().to_owned()
+    }
+
+    /// Whether the page shows a result of the block, which therefore needs an ID and a record.
+    pub(crate) fn has_result(&self) -> bool {
+        !self.hide && self.action.has_output()
+    }
+
+    /// Describes where the block runs, for example `h1, h2`.
+    pub(crate) fn place_name(&self) -> String {
+        match &self.place {
+            Place::Host => "host".to_owned(),
+            Place::Nodes(nodes) => nodes.join(", "),
+            Place::All => "all nodes".to_owned(),
+            Place::Nowhere => String::new(),
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! Finds the pages that must run before a page, and gives each its header.
+
+use std::ops::Range;
+
+use super::NO_HEADER;
+use super::shared::Shared;
+use crate::document::markup::Part;
+use crate::document::source::{self, Read};
+use crate::document::{At, Dialect, Header, Problem, Source, header};
+
+/// The most pages that may run before one.
+const EARLIER_MAX: usize = 16;
+
+/// One of the pages that run on the same nodes.
+pub(super) struct Link {
+    /// Its lines in the common source.
+    pub(super) lines: Range<usize>,
+    /// `None` if the page has no header.
+    pub(super) header: Option<Header>,
+}
+
+/// A page with all that runs before it.
+pub(super) struct Chain {
+    pub(super) source: Source,
+    pub(super) links: Vec<Link>,
+    /// The script of the shared settings.
+    pub(super) setup: Option<Part>,
+}
+
+/// The keys of a header, and where it stands.
+type Keys = (toml::Table, At);
+
+/// Returns the pages in the order in which they run. The source starts with the page at `path`.
+pub(super) fn load(path: &str, text: &str, read: Read<'_>) -> Result<Chain, Vec<Problem>> {
+    let mut source = Source::of(path, text);
+    let Some(keys) = keys_of(&source)? else {
+        let lines = 0..source.lines.len();
+        return Ok(Chain { source, links: vec![Link { lines, header: None }], setup: None });
+    };
+    let mut pages = vec![(0..source.lines.len(), keys)];
+    while let Some((_, (table, at))) = pages.last_mut()
+        && let Some(after) = table.remove("after")
+    {
+        let at = at.clone();
+        let wrong =
+            |why: String| vec![Problem::new(at.clone(), format!("header key `after`: {why}"))];
+        let name = after.as_str().ok_or_else(|| wrong("expected a page, like \"a.md\"".into()))?;
+        if pages.len() > EARLIER_MAX {
+            return Err(wrong(format!("the pages form a circle, or are more than {EARLIER_MAX}")));
+        }
+        let earlier = source::beside(&at.file, name);
+        let text = read(&earlier).map_err(|why| wrong(format!("cannot read {earlier}: {why}")))?;
+        let earlier = Source::of(&earlier, &text);
+        let keys = keys_of(&earlier)?.ok_or_else(|| wrong(format!("{name}: {NO_HEADER}")))?;
+        pages.push((source.lines.len()..source.lines.len() + earlier.lines.len(), keys));
+        source.lines.extend(earlier.lines);
+        source.origins.extend(earlier.origins);
+    }
+
+    let shared = Shared::of(path, read)?;
+    let mut keys = shared.keys.clone();
+    for (_, (own, _)) in &pages {
+        let excluded = header::excluded_by(own);
+        keys.retain(|key, _| !excluded.contains(&key));
+    }
+
+    let mut links = Vec::new();
+    let mut time = std::time::Duration::ZERO;
+    for (lines, (own, at)) in pages.into_iter().rev() {
+        keys.remove("timeout");
+        keys.extend(shared.keys.get("timeout").map(|limit| ("timeout".to_owned(), limit.clone())));
+        inherit(&mut keys, own, &relative(path, &at.file));
+        let header = header::of_table(&keys, &at)?;
+        time += header.timeout;
+        links.push(Link {
+            lines,
+            header: Some(Header { dialect: Dialect::PAGE, timeout: time, ..header }),
+        });
+    }
+    let setup = shared.append_setup(&mut source);
+    Ok(Chain { source, links, setup })
+}
+
+/// The path of `other`, seen from the directory of `page`.
+pub(crate) fn relative(page: &str, other: &str) -> String {
+    let (page, other) = (Vec::from_iter(page.split('/')), Vec::from_iter(other.split('/')));
+    let directory = &page[..page.len() - 1];
+    let common = directory.iter().zip(&other).take_while(|(a, b)| a == b).count();
+    "../".repeat(directory.len() - common) + &other[common..].join("/")
+}
+
+/// Adds the keys of a page to those of the pages before it. Its files start beside `page`.
+pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
+    for (key, mut value) in own {
+        for item in value.as_array_mut().into_iter().flatten() {
+            let is_file = |name: &&str| key == "programs" || name.ends_with(".deb");
+            if let Some(name) = item.as_str().filter(is_file).filter(|_| page.contains('/')) {
+                *item = source::beside(page, name).into();
+            }
+        }
+        match (keys.get_mut(&key), value) {
+            (Some(toml::Value::Array(all)), toml::Value::Array(more)) if key != "nodes" => {
+                all.retain(|item| !more.contains(item));
+                all.extend(more);
+            }
+            (Some(toml::Value::Table(all)), toml::Value::Table(more)) => all.extend(more),
+            (_, value) => drop(keys.insert(key, value)),
+        }
+    }
+}
+
+/// The keys in the first comment of this program, unless it is a mark.
+fn keys_of(source: &Source) -> Result<Option<Keys>, Vec<Problem>> {
+    let mut line = super::after_front_matter(&source.lines);
+    while line < source.lines.len() {
+        if let Some(code) = Part::fence(&source.lines, line) {
+            line = code.span.1;
+        } else if let Some((comment, is_alone)) = Part::comment(&source.lines, line) {
+            if let Some(keys) = super::own_text(&comment).filter(|_| is_alone) {
+                if super::is_mark(&keys) || !comment.is_closed {
+                    return Ok(None);
+                }
+                let at = source.at(line);
+                return Ok(Some((header::keys_of_page(&keys, &at)?, at)));
+            }
+            line = comment.span.1;
+        }
+        line += 1;
+    }
+    Ok(None)
+}

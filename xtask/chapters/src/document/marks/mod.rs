@@ -1,0 +1,685 @@
+//! Reads a page: a Markdown file whose marks stand in comments.
+
+mod chain;
+pub(crate) mod comments;
+pub(crate) mod places;
+pub(crate) mod sessions;
+pub(crate) mod shared;
+pub(crate) mod steps;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+
+use regex::Regex;
+
+pub(crate) use self::chain::relative;
+use self::places::{Divider, Share};
+use self::steps::Prompt;
+use super::attributes::{self, Attribute};
+use super::block::{Client, Failure, InPage, Skipped};
+use super::markup::{self, Part, is_remark, margin, starts_commands};
+use super::own_programs::OwnPrograms;
+use super::source::Read;
+use super::syntax::{Command, Login};
+use super::{
+    Action, At, Block, Chapter, Dialect, Finding, Header, Language, Layout, Making, Match, Mode,
+    Pattern, Place, Problem, Reader, Role, Source, Step, digest, header, sequence,
+};
+
+/// Each mark with its words.
+pub(super) const MARKS: [(&str, &str); 8] = [
+    (
+        "run",
+        "node exit eventually every timeout match stderr capture bg prompt vary user split into \
+         lenient http",
+    ),
+    ("output", "match vary"),
+    ("expect", "match vary"),
+    ("file", "to node mode owner append replace"),
+    ("skip", "reason"),
+    ("setup", "node exit eventually every timeout stderr capture bg user lenient http"),
+    ("event", "event"),
+    ("stop", "stop signal exit timeout"),
+];
+
+const NO_SHELL_BLOCK: &str = "it is no fenced shell block";
+
+/// What a page without a header lacks.
+pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
+    before its first mark and shell block, or let `draft` propose the comments";
+
+/// Reads a page, with the pages that run before it. A page without a header has no blocks.
+pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Vec<Problem>> {
+    let chain::Chain { source, links, setup } = chain::load(path, text, read)?;
+    let idle = Header { dialect: Dialect::PAGE, ..header::idle(Language::Two) };
+    let mut page = Page {
+        source: &source,
+        lines: &[],
+        header: idle.clone(),
+        coming: None,
+        blocks: Vec::new(),
+        skipped: Vec::new(),
+        first_shell: None,
+        setup,
+        other_code: Vec::new(),
+        problems: Vec::new(),
+    };
+    for link in links {
+        (page.header, page.coming) = (idle.clone(), link.header);
+        page.lines = &source.lines[..link.lines.end];
+        page.skipped.clear();
+        page.other_code.clear();
+        let mut line = link.lines.start + after_front_matter(&source.lines[link.lines]);
+        while line < page.lines.len() {
+            line = page.part(line)? + 1;
+        }
+    }
+    let Page { header, mut blocks, mut skipped, other_code, mut problems, .. } = page;
+    let own = OwnPrograms::of(&header, &blocks);
+    for (line, code) in other_code.iter().filter(|(_, code)| own.are_called_in(code)) {
+        skipped.push(Skipped { at: source.at(*line), ..code.skipped(&source, NO_SHELL_BLOCK) });
+    }
+    skipped.sort_by(|a, b| a.at.cmp(&b.at));
+
+    sessions::join(&mut blocks);
+    if problems.is_empty() {
+        problems = sequence::resolve(&header, &mut blocks);
+    }
+    for block in &mut blocks {
+        block.at = source.at(block.span.0);
+        problems.extend(finish(&source, block));
+    }
+    if !problems.is_empty() {
+        problems.sort_by(|a, b| a.at.cmp(&b.at));
+        return Err(problems);
+    }
+    Ok(Chapter { name: path.to_owned(), header, source, blocks, fences: Vec::new(), skipped })
+}
+
+/// The sorts of files in a book.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sort {
+    /// It has no header, and no words in braces.
+    Ordinary,
+    /// It has words in braces.
+    Chapter,
+    /// It has marks, or a header that a chapter cannot have.
+    Page,
+    /// It has only a header in its first line, so the book decides.
+    Either,
+}
+
+impl Sort {
+    pub(crate) fn of(text: &str) -> Sort {
+        let lines = Source::of("", text).lines;
+        let mut sort = Sort::Ordinary;
+        let mut line = 0;
+        while line < lines.len() {
+            if let Some(code) = Part::fence(&lines, line) {
+                if attributes::has_known_word(&code.info) {
+                    return Sort::Chapter;
+                }
+                line = code.span.1;
+            } else if let Some((comment, true)) = Part::comment(&lines, line) {
+                match own_text(&comment) {
+                    Some(text) if super::plain::is_fence(&text) => return Sort::Chapter,
+                    Some(_) if comment.span == (0, 0) || !comment.is_closed => sort = Sort::Either,
+                    Some(_) => sort = Sort::Page,
+                    None => {}
+                }
+                line = comment.span.1;
+            }
+            line += 1;
+        }
+        sort
+    }
+}
+
+/// The text of a header or a mark.
+pub(crate) fn own_text(comment: &Part) -> Option<String> {
+    comment.text().trim_start_matches(' ').strip_prefix("quorate:").map(str::to_owned)
+}
+
+pub(crate) fn is_mark(text: &str) -> bool {
+    MARKS.iter().any(|(mark, _)| text.split_whitespace().next() == Some(mark))
+}
+
+pub(crate) fn after_front_matter(lines: &[String]) -> usize {
+    let Some(first) = lines.first().filter(|it| matches!(it.trim_end(), "---" | "+++")) else {
+        return 0;
+    };
+    lines[1..].iter().position(|line| line.trim_end() == first.trim_end()).map_or(0, |at| at + 2)
+}
+
+struct Page<'s> {
+    source: &'s Source,
+    /// The lines of the source, up to the end of this page.
+    lines: &'s [String],
+    header: Header,
+    /// The header, until its comment is reached.
+    coming: Option<Header>,
+    blocks: Vec<Block>,
+    skipped: Vec<Skipped>,
+    /// The code that has not the shape of commands, each with its first line.
+    other_code: Vec<(usize, Part)>,
+    /// The script of the shared settings, until it has become a block.
+    setup: Option<Part>,
+    /// A shell block that stands before any header.
+    first_shell: Option<At>,
+    problems: Vec<Problem>,
+}
+
+/// The words of a mark.
+#[derive(Clone)]
+struct Words {
+    at: At,
+    values: BTreeMap<String, Option<String>>,
+}
+
+impl Words {
+    fn parse(text: &str, known: &str, at: &At) -> Result<Words, Vec<Problem>> {
+        Words::new(attributes::words(text, at)?.into_iter().map(Attribute::of_word), known, at)
+    }
+
+    /// Parses the words of the mark `stop`. The first one names the background command.
+    fn parse_stop(text: &str, known: &str, at: &At) -> Result<Words, Vec<Problem>> {
+        let mut words = attributes::words(text, at)?.into_iter();
+        let name = words.next().unwrap_or_default();
+        let stop = Attribute { key: "stop".to_owned(), value: Some(name) };
+        Words::new(std::iter::once(stop).chain(words.map(Attribute::of_word)), known, at)
+    }
+
+    fn new(
+        found: impl Iterator<Item = Attribute>,
+        known: &str,
+        at: &At,
+    ) -> Result<Words, Vec<Problem>> {
+        let found = attributes::checked(found, "word", &Vec::from_iter(known.split(' ')), at)?;
+        Ok(Words {
+            at: at.clone(),
+            values: found.into_iter().map(|it| (it.key, it.value)).collect(),
+        })
+    }
+
+    fn with(mut self, key: &str, value: Option<&str>) -> Words {
+        self.values.insert(key.to_owned(), value.map(str::to_owned));
+        self
+    }
+
+    fn take(&mut self, key: &str) -> Option<String> {
+        self.values.remove(key).map(Option::unwrap_or_default)
+    }
+
+    fn check_dialogue(&self) -> Result<(), Vec<Problem>> {
+        if ["bg", "stderr"].iter().any(|word| self.values.contains_key(*word)) {
+            return Err(one(&self.at, "`prompt` cannot be combined with `bg` or `stderr`"));
+        }
+        Ok(())
+    }
+
+    /// The regular expression of a word, after `start`, as the first group.
+    fn regex(&mut self, key: &str, start: &str) -> Result<Option<Regex>, Vec<Problem>> {
+        let Some(text) = self.take(key) else { return Ok(None) };
+        match Regex::new(&text).and_then(|_| Regex::new(&format!("{start}({text})"))) {
+            Ok(regex) if text.is_empty() || (key == "prompt" && regex.is_match("")) => {
+                Err(one(&self.at, format!("`{key}` needs a regular expression that matches text")))
+            }
+            found => found.map(Some).map_err(|error| one(&self.at, format!("`{key}`: {error}"))),
+        }
+    }
+}
+
+/// [`sessions::join`] completes the client.
+fn new_client(command: &str, is_implied: bool) -> Client {
+    Client { command: command.to_owned(), is_implied, since: 0, stays_open: false }
+}
+
+fn one(at: &At, message: impl Into<String>) -> Vec<Problem> {
+    vec![Problem::new(at.clone(), message)]
+}
+
+impl Page<'_> {
+    fn has_header(&self) -> bool {
+        self.header.making != Making::Nothing
+    }
+
+    /// Reads what starts at this line, and returns its last line. Fails if the header is wrong.
+    fn part(&mut self, line: usize) -> Result<usize, Vec<Problem>> {
+        let (lines, at) = (self.lines, self.source.at(line));
+        if let Some(code) = Part::fence(lines, line) {
+            let read = self.unmarked(&code, &at);
+            self.problems.extend(read.err().unwrap_or_default());
+            return Ok(code.span.1);
+        }
+        let Some((comment, is_alone)) = Part::comment(lines, line) else {
+            let is_prompt = |line: &String| starts_commands(line);
+            if is_prompt(&lines[line]) && !lines[..line].last().is_some_and(is_prompt) {
+                let command = markup::first_command(&[margin(&lines[line]).1.to_owned()]);
+                self.skipped.push(Skipped { at, command, why: NO_SHELL_BLOCK });
+            } else if let Some(code) = comments::indented_code(lines, line)
+                && !lines[line..=code.span.1].iter().any(is_prompt)
+            {
+                self.other_code.push((line, code));
+            }
+            return Ok(line);
+        };
+        if !comment.is_closed && (self.has_header() || comment.is_meant()) {
+            return Err(one(&at, "the comment is not closed"));
+        }
+        let mut last = comment.span.1;
+        let read = match own_text(&comment).filter(|_| is_alone) {
+            Some(_) if !self.has_header() => return self.begin(&at).map(|()| last),
+            Some(text) => self.mark(text.trim_start(), &comment, &mut last),
+            None if comment.is_meant()
+                || (!is_alone && lines[last].contains("> <!-- quorate:")) =>
+            {
+                Err(one(
+                    &at,
+                    "a header or a mark starts with `<!-- quorate: `, and has its lines to itself",
+                ))
+            }
+            None => Ok(()),
+        };
+        self.problems.extend(read.err().unwrap_or_default());
+        Ok(last)
+    }
+
+    fn begin(&mut self, at: &At) -> Result<(), Vec<Problem>> {
+        if !self.problems.is_empty() {
+            return Err(std::mem::take(&mut self.problems));
+        }
+        self.header = self.coming.take().ok_or_else(|| one(at, NO_HEADER))?;
+        if let Some(first) = &self.first_shell {
+            return Err(one(
+                at,
+                format!("the header must stand before the shell block at {first}"),
+            ));
+        }
+        if let Some(script) = self.setup.take() {
+            self.run(Words::parse("node=all hide", "node hide", at)?, &script)?;
+        }
+        Ok(())
+    }
+
+    fn unmarked(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
+        const CHOICE: &str = "mark it with `run`, or with `skip reason=\"...\"`";
+        let words = Words::parse("", "", at)?;
+        let is_include = |line: &String| {
+            ["--8<--", "{{#include", "{% include"].iter().any(|it| line.trim().starts_with(it))
+        };
+        if self.has_header() {
+            self.check_closed(code)?;
+        }
+        if !code.is_shell() {
+            if self.has_header() && code.is_transcript() {
+                return Err(one(
+                    at,
+                    format!("the block has commands, but is no shell block; {CHOICE}"),
+                ));
+            }
+            if code.looks_runnable() {
+                self.skipped.push(code.skipped(self.source, NO_SHELL_BLOCK));
+            } else {
+                self.other_code.push((code.span.0, code.clone()));
+            }
+        } else if !self.has_header() {
+            self.first_shell.get_or_insert_with(|| at.clone());
+            self.skipped.push(code.skipped(self.source, "the page has no header"));
+        } else if code.frame.body.is_empty()
+            || code.frame.body.iter().find(|line| !is_remark(line)).is_some_and(is_include)
+        {
+            self.add(words.with("norun", None).with("reason", Some("an include")), code, None)?;
+        } else if self.header.machines.as_ref().is_some_and(|machines| machines.internet) {
+            return Err(one(
+                at,
+                format!("with `internet = true`, no block runs by itself; {CHOICE}"),
+            ));
+        } else {
+            self.run(words, code)?;
+        }
+        Ok(())
+    }
+
+    fn check_closed(&self, code: &Part) -> Result<(), Vec<Problem>> {
+        let at = self.source.at(code.span.0);
+        if code.is_closed { Ok(()) } else { Err(one(&at, "the code block is not closed")) }
+    }
+
+    /// Reads a mark. Moves `last` to the end of its block.
+    fn mark(&mut self, text: &str, comment: &Part, last: &mut usize) -> Result<(), Vec<Problem>> {
+        let (lines, at) = (self.lines, self.source.at(comment.span.0));
+        let (name, rest) = text.split_at(text.find(char::is_whitespace).unwrap_or(text.len()));
+        let Some((_, known)) = MARKS.iter().find(|(mark, _)| *mark == name) else {
+            return Err(vec![Problem::unknown(at, "mark", name, &MARKS.map(|(mark, _)| mark))]);
+        };
+        let words = |text: &str| Words::parse(text, known, &at);
+        match name {
+            "setup" => {
+                let first = rest.lines().next().unwrap_or_default();
+                return self.run(words(first)?.with("hide", None), comment);
+            }
+            "expect" => {
+                let expectation =
+                    comments::Expectation::read(comment).map_err(|why| one(&at, why))?;
+                let mut code = comment.clone();
+                code.frame.body = expectation.lines;
+                return self.output(words(&expectation.words)?, &code, expectation.layout);
+            }
+            "event" => return self.add(words("")?.with("event", Some(rest.trim())), comment, None),
+            "stop" => {
+                let step = Step { is_checked: false, ..Step::new(String::new(), comment.span.0) };
+                let commands = Some((vec![step], InPage::default()));
+                return self.add(Words::parse_stop(rest.trim(), known, &at)?, comment, commands);
+            }
+            _ => {}
+        }
+        let next = (*last + 1..lines.len()).find(|next| !margin(&lines[*next]).1.is_empty());
+        let code = next.and_then(|next| {
+            Part::fence(lines, next).or_else(|| Part::indented(lines, next, &comment.frame.prefix))
+        });
+        let text = format!("the mark `{name}` has no block; only empty lines may stand between");
+        let code = code.ok_or_else(|| one(&at, text))?;
+        *last = code.span.1;
+        self.check_closed(&code)?;
+        let words = words(rest)?;
+        let has = |key: &str| words.values.contains_key(key);
+        match name {
+            "run" => self.run(words, &code),
+            "output" => self.output(words, &code, Layout::Visible),
+            "file" if has("to") => {
+                let label = format!("at line {}", code.span.0 + 1);
+                self.add(words.with("file", Some(&label)), &code, None)
+            }
+            "file" => Err(one(&at, "`file` needs `to=/PATH`")),
+            _ if has("reason") => self.add(words.with("norun", None), &code, None),
+            _ => Err(one(&at, "`skip` needs `reason=\"...\"`")),
+        }
+    }
+
+    fn run(&mut self, mut words: Words, code: &Part) -> Result<(), Vec<Problem>> {
+        let code = &code.unindented();
+        let user = words.take("user").filter(|user| user != "root");
+        let is_plain = |c: char| c.is_ascii_alphanumeric() || "_.-".contains(c);
+        if user.as_ref().is_some_and(|user| user.is_empty() || !user.chars().all(is_plain)) {
+            return Err(one(&words.at, "`user` needs the name of a user"));
+        }
+        let (own, vary) = (words.regex("prompt", "^")?, words.regex("vary", "")?);
+        let is_fenced = Part::fence(&self.source.lines, code.span.0).is_some();
+        let code_start = Some(code.span.0 + usize::from(!is_fenced));
+        let mut page = InPage { user, code_start, ..InPage::default() };
+        page.rules.vary(vary);
+        if let Some(client) = self.client(&mut words, code, own.as_ref(), &mut page) {
+            return self.add_for_client(words, code, &client, InPage { prompt: own, ..page });
+        }
+
+        let is_node = |host: &str| self.header.node_called(host).is_some();
+        let prompt = Prompt::of(code, own.as_ref(), &is_node);
+        let dialogue = own.clone().filter(|_| !matches!(prompt, Prompt::Own(_)));
+        let steps = steps::of(code, &prompt, dialogue.as_ref())
+            .map_err(|(line, why)| one(&self.source.at(line), why))?;
+        if dialogue.is_some() && steps.iter().all(|step| step.role != Role::Typed) {
+            return Err(one(&words.at, "no line below a `$ ` command starts with this `prompt`"));
+        }
+        if dialogue.is_some() {
+            words.check_dialogue()?;
+        }
+        let divider = match words.take("split") {
+            Some(_) if places::comments(code, &steps, &self.header).is_empty() => {
+                return Err(one(
+                    &words.at,
+                    "`split` needs a comment like `# on NODE` in the block",
+                ));
+            }
+            Some(_) => Divider::Comments,
+            None if matches!(prompt, Prompt::Named(_)) && !words.values.contains_key("node") => {
+                Divider::Prompts
+            }
+            None => Divider::Nothing,
+        };
+        page.prompt = dialogue;
+        if !matches!(prompt, Prompt::None)
+            && !words.values.contains_key("bg")
+            && let Some(Some(exit)) = words.values.get("exit")
+        {
+            page.failure = Some(Failure { code: exit.parse().ok(), may_be_elsewhere: false });
+        }
+        if divider == Divider::Nothing {
+            let nodes = self.nodes_of(&words);
+            page.findings.extend(places::ignored_comment(code, &steps, &self.header, &nodes));
+        }
+        if attributes::has_known_word(&code.info) && code.info.contains("node=") {
+            let text = "the words in braces have no effect outside a book".to_owned();
+            page.findings.push(Finding::new(code.span.0, text, "move them into a mark `run`"));
+        }
+        if matches!(prompt, Prompt::Dollar) {
+            self.note_root_commands(code, &steps);
+        }
+        let shares = places::divide(code, steps, &self.header, divider)
+            .map_err(|(line, why)| one(&self.source.at(line), why))?;
+        self.add_shares(&words, code, shares, page)
+    }
+
+    /// The command of the client that a block is for, if the block does not show it. A block that
+    /// continues a session inherits its node and its user.
+    fn client(
+        &self,
+        words: &mut Words,
+        code: &Part,
+        prompt: Option<&Regex>,
+        page: &mut InPage,
+    ) -> Option<String> {
+        if let Some(client) = words.take("into") {
+            return Some(client);
+        }
+        let Prompt::Own(prompt) = Prompt::of(code, prompt, &|_| false) else { return None };
+        let earlier = sessions::with_prompt(&self.blocks, prompt)?;
+        let session = earlier.console()?.page.as_ref()?;
+
+        words.values.entry("node".to_owned()).or_insert(Some(earlier.place_name()));
+        if page.user.is_none() {
+            page.user.clone_from(&session.user);
+            page.is_user_optional = session.is_user_optional;
+        }
+        Some(session.client.as_ref()?.command.clone())
+    }
+
+    /// Adds a block that is the input of a client. With a prompt, its lines are typed.
+    fn add_for_client(
+        &mut self,
+        words: Words,
+        code: &Part,
+        command: &str,
+        mut page: InPage,
+    ) -> Result<(), Vec<Problem>> {
+        if command.trim().is_empty() || words.values.contains_key("split") {
+            return Err(one(&words.at, "`into` needs a command, and no `split`"));
+        }
+        let Some(prompt) = &page.prompt else {
+            return self.add(words, code, Some((vec![steps::fed(code, command)], page)));
+        };
+
+        let steps = steps::of(code, &Prompt::Client(command), Some(prompt))
+            .map_err(|(line, why)| one(&self.source.at(line), why))?;
+        if steps[0].role != Role::Dialogue {
+            return Err(one(&words.at, "with `into`, the first command must follow the `prompt`"));
+        }
+        words.check_dialogue()?;
+        page.client = Some(new_client(command, true));
+        self.add(words, code, Some((steps, page)))
+    }
+
+    /// The nodes that a mark names.
+    fn nodes_of(&self, words: &Words) -> Vec<String> {
+        match words.values.get("node").and_then(Option::as_deref) {
+            Some("all") => self.header.names.clone(),
+            Some(list) => list.split(',').map(str::to_owned).collect(),
+            None => self.header.names[..1].to_vec(),
+        }
+    }
+
+    /// Counts the commands after `# ` that a transcript takes for comments.
+    fn note_root_commands(&mut self, code: &Part, steps: &[Step]) {
+        for (line, text) in (code.span.0 + 1..).zip(&code.frame.body) {
+            let is_read =
+                |step: &Step| (step.line..step.first + step.expected.len()).contains(&line);
+            let command = text.strip_prefix("# ").filter(|it| markup::looks_like_command(it));
+            if let Some(command) = command.filter(|_| !steps.iter().any(is_read)) {
+                let (at, command) = (self.source.at(line), command.to_owned());
+                self.skipped.push(Skipped { at, command, why: "a line after `# ` is a comment" });
+            }
+        }
+    }
+
+    /// Adds a block for each share. `exit` and `capture` belong to the last one, and `bg` to the
+    /// last one of each node.
+    fn add_shares(
+        &mut self,
+        words: &Words,
+        code: &Part,
+        mut shares: Vec<Share>,
+        mut page: InPage,
+    ) -> Result<(), Vec<Problem>> {
+        for share in shares.iter_mut().filter(|share| share.nodes.is_empty()) {
+            share.nodes = self.nodes_of(words);
+        }
+        let (mut code, close, is_divided) = (code.clone(), code.span.1, shares.len() > 1);
+        let mut has_shown_output = false;
+        while !shares.is_empty() {
+            let Share { mut steps, nodes, user } = shares.remove(0);
+            let mut words = words.clone();
+            if is_divided || nodes != self.nodes_of(&words) {
+                words = words.with("node", Some(&nodes.join(",")));
+            }
+            if !shares.is_empty() {
+                words.values.retain(|key, _| key != "exit" && key != "capture");
+            }
+            if shares.iter().any(|later| later.nodes.iter().any(|it| nodes.contains(it))) {
+                words.values.remove("bg");
+            }
+            // With its `&`, the command would end at once, and nobody would notice its failure.
+            if let Some(last) = steps.last_mut().filter(|_| words.values.contains_key("bg"))
+                && let Some(command) = last.command.trim_end().strip_suffix(" &")
+            {
+                last.command = command.to_owned();
+            }
+            let dialogue = steps.iter().rfind(|step| step.role == Role::Dialogue);
+            let may_be_elsewhere = has_shown_output || !shares.is_empty();
+            has_shown_output |= steps.iter().any(Step::expects_text);
+            let own = InPage {
+                client: dialogue.map(|step| new_client(&step.command, false)),
+                failure: page.failure.map(|failure| Failure { may_be_elsewhere, ..failure }),
+                code_start: page.code_start.filter(|_| shares.is_empty()),
+                is_user_optional: page.user.is_none(),
+                user: page.user.clone().or(user),
+                findings: std::mem::take(&mut page.findings),
+                ..page.clone()
+            };
+            let next = shares.first().map(|next| next.steps[0].line);
+            code.span.1 = next.map_or(close, |next| next - 1);
+            self.add(words, &code, Some((steps, own)))?;
+            code.span.0 = next.unwrap_or(close);
+        }
+        Ok(())
+    }
+
+    fn reader<'r>(&'r self, words: &'r Words, code: &Part) -> Reader<'r> {
+        let attribute = |(key, value)| Attribute { key, value };
+        Reader {
+            source: self.source,
+            header: &self.header,
+            at: &words.at,
+            attributes: words.values.clone().into_iter().map(attribute).collect(),
+            open: code.span.0,
+            close: code.span.1,
+            frame: code.frame.clone(),
+            in_page: None,
+            problems: Vec::new(),
+        }
+    }
+
+    fn add(
+        &mut self,
+        words: Words,
+        code: &Part,
+        in_page: Option<(Vec<Step>, InPage)>,
+    ) -> Result<(), Vec<Problem>> {
+        let client = in_page.as_ref().and_then(|(_, page)| page.client.clone());
+        let mut block = Reader { in_page, ..self.reader(&words, code) }.read(code.language())?;
+        // The mark counts for an edit too, but not the label of a file, which has a line number.
+        let marked = Vec::from_iter(words.values.iter().filter(|(key, _)| *key != "file"));
+        block.digest = digest(&[block.digest, format!("{marked:?} {client:?}")]);
+        self.blocks.push(block);
+        Ok(())
+    }
+
+    /// Gives the last block with commands its expected output.
+    fn output(
+        &mut self,
+        mut words: Words,
+        code: &Part,
+        layout: Layout,
+    ) -> Result<(), Vec<Problem>> {
+        let vary = words.regex("vary", "")?;
+        let mut reader = self.reader(&words, code);
+        let how = reader.has("match").then(|| reader.how());
+        // After a mistake, the block of this output may be missing.
+        if !reader.problems.is_empty() || !self.problems.is_empty() {
+            return Err(reader.problems);
+        }
+        let last = self.blocks.iter_mut().rev().find_map(|block| match &mut block.action {
+            Action::Console(console) => Some((console, &mut block.digest)),
+            _ => None,
+        });
+        let last = last.filter(|(console, _)| console.steps.iter().all(|step| !step.is_checked));
+        let Some((console, sum)) = last else {
+            let mark = if layout == Layout::Visible { "output" } else { "expect" };
+            let text = format!("`{mark}` needs a block before it that runs, and shows no output");
+            return Err(one(&words.at, text));
+        };
+        *sum = digest(&[sum.clone(), format!("{how:?} {vary:?}"), code.frame.body.join("\n")]);
+        let waits = matches!(console.mode, Mode::Start(_)) && console.how == Match::Exact;
+        console.how = how.unwrap_or(if waits { Match::Subset } else { console.how });
+        if let (Mode::Run, Some(last)) = (&console.mode, console.steps.last()) {
+            console.steps.push(last.whole_output(layout));
+        }
+        if let (Some(step), Some(page)) = (console.steps.last_mut(), &mut console.page) {
+            step.expected.clone_from(&code.frame.body);
+            step.first = code.span.0 + usize::from(layout != Layout::HiddenList);
+            step.layout = layout;
+            page.expectation = Some(code.span).filter(|_| layout != Layout::Visible);
+            step.is_checked = true;
+            steps::trim(step, false);
+            page.output = Some(code.frame.clone());
+            page.rules.vary(vary);
+        }
+        Ok(())
+    }
+}
+
+/// Masks the values in the expected output, and reports the commands that cannot work.
+fn finish(source: &Source, block: &mut Block) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let Action::Console(console) = &mut block.action else { return problems };
+    let Some(page) = &console.page else { return problems };
+    let has_one_node = matches!(&block.place, Place::Nodes(nodes) if nodes.len() == 1);
+    if !has_one_node && page.prompt.is_some() {
+        problems.extend(one(&block.at, "`prompt` needs exactly one node"));
+    }
+    for step in &mut console.steps {
+        step.expected.iter_mut().for_each(|line| *line = page.rules.masked(line));
+        if let Err((line, why)) = Pattern::parse(&step.expected) {
+            problems.extend(one(&source.at(step.line_of(line)), why));
+        }
+        let is_plain = step.role == Role::Command && step.exit.is_none_or(|exit| exit == 0);
+        if let Some(login) = Command::of(&step.command).login().filter(|_| is_plain) {
+            let word = if login == Login::User { "user" } else { "node" };
+            let text = format!(
+                "the next commands would not run in this new shell; put it into a block with \
+                 `skip`, and mark them with `run {word}=NAME`"
+            );
+            problems.extend(one(&source.at(step.line), text));
+        }
+    }
+    problems
+}

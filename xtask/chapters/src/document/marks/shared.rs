@@ -1,0 +1,108 @@
+//! Finds the keys that all pages of a directory, or of a book, have in common.
+
+use std::io::ErrorKind;
+
+use crate::document::markup::Part;
+use crate::document::source::{self, Read};
+use crate::document::{At, Frame, Problem, Source, header, settings};
+
+/// The dot keeps site generators from publishing the file.
+pub(crate) const FILE: &str = ".quorate-book.toml";
+/// The search goes up at most so many directories.
+const DEPTH_MAX: usize = 16;
+
+/// The defaults for the header of a page.
+#[derive(Debug, Default)]
+pub(crate) struct Shared {
+    /// Their paths start at the page.
+    pub(crate) keys: toml::Table,
+    /// Whether a [`FILE`] exists.
+    pub(crate) has_file: bool,
+    /// The script that runs on each node before the page, and where it starts.
+    setup: Option<(String, At)>,
+}
+
+impl Shared {
+    /// Reads the nearest [`FILE`], and the `book.toml` if the page is in the sources of a book.
+    pub(crate) fn of(page: &str, read: Read<'_>) -> Result<Shared, Vec<Problem>> {
+        let mut shared = Shared::default();
+        let mut own = None;
+        let mut is_below_summary = false;
+        for depth in 0..DEPTH_MAX {
+            let up = "../".repeat(depth);
+            let path = |name: &str| source::beside(page, &format!("{up}{name}"));
+            match read(&path(FILE)) {
+                Ok(text) if own.is_none() => {
+                    own = Some((shared.parse(&path(FILE), &text)?, up.clone()))
+                }
+                // The search has left the repository.
+                Err(error) if error.kind() != ErrorKind::NotFound => break,
+                _ => {}
+            }
+
+            is_below_summary |= read(&path("SUMMARY.md")).is_ok();
+            if is_below_summary && let Ok(text) = read(&path("book.toml")) {
+                let book = settings::parse(&text, &path("book.toml"))?;
+                let start = book.root.map_or(up.clone(), |root| format!("{up}{root}/"));
+                super::chain::inherit(&mut shared.keys, book.defaults, &start);
+                break;
+            }
+        }
+
+        if let Some((keys, start)) = own {
+            super::chain::inherit(&mut shared.keys, keys, &start);
+            shared.has_file = true;
+        }
+        Ok(shared)
+    }
+
+    fn parse(&mut self, path: &str, text: &str) -> Result<toml::Table, Vec<Problem>> {
+        let text = text.trim_start_matches('\u{feff}');
+        let at = |offset: usize| {
+            let breaks = text.bytes().take(offset).filter(|byte| *byte == b'\n');
+            At { file: path.into(), line: breaks.count() + 1 }
+        };
+        let mut keys: toml::Table = text.parse().map_err(|error: toml::de::Error| {
+            super::one(&at(error.span().map_or(0, |span| span.start)), error.message())
+        })?;
+
+        if let Some(setup) = keys.remove("setup") {
+            let script =
+                setup.as_str().ok_or_else(|| super::one(&at(0), "`setup` must be a text"))?;
+            let start = script.lines().next().and_then(|line| text.find(line));
+            self.setup = Some((script.to_owned(), at(start.unwrap_or(0))));
+        }
+        if keys.contains_key("after") {
+            return Err(super::one(
+                &at(0),
+                "only the header of a page can have `after`; use `setup`",
+            ));
+        }
+
+        // `hosts` and `values` may name nodes that only the pages have.
+        let mut alone = keys.clone();
+        alone.retain(|key, _| key != "hosts" && key != "values");
+        alone.insert("language".to_owned(), 2.into());
+        header::of_table(&alone, &at(0))?;
+        Ok(keys)
+    }
+
+    /// Appends the script of `setup` to the source, and returns it as a block.
+    pub(super) fn append_setup(&self, source: &mut Source) -> Option<Part> {
+        let (script, at) = self.setup.as_ref().filter(|(script, _)| !script.trim().is_empty())?;
+        let body = Vec::from_iter(script.lines().map(str::to_owned));
+        let open = source.lines.len();
+
+        // This line stands for the fence.
+        source.lines.push(String::new());
+        source.origins.push(at.clone());
+        for (line, text) in (at.line..).zip(&body) {
+            source.lines.push(text.clone());
+            source.origins.push(At { line, ..at.clone() });
+        }
+
+        let span = (open, open + body.len());
+        let frame = Frame { prefix: String::new(), mark: String::new(), body };
+        Some(Part { span, info: String::new(), frame, is_closed: true })
+    }
+}

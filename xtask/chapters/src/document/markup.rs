@@ -1,0 +1,282 @@
+//! Finds the fences and the comments of a page, line by line. A Markdown parser would miss those in
+//! the tabs and admonitions of site generators.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::block::Skipped;
+use super::{Frame, Source};
+
+/// The start and the end of a comment, in HTML, MDX and Liquid.
+const COMMENTS: [(&str, &str); 4] =
+    [("<!--", "-->"), ("{/*", "*/}"), ("{ /*", "*/ }"), ("{% comment %}", "{% endcomment %}")];
+const SHELLS: [&str; 6] = ["sh", "bash", "shell", "console", "shell-session", "sh-session"];
+/// Readers would run blocks of these languages too.
+const OTHER_SHELLS: [&str; 6] = ["zsh", "ksh", "fish", "terminal", "shellsession", "shellscript"];
+
+/// Readers would type blocks of these languages into a client.
+pub(crate) const FOR_CLIENTS: [&str; 5] = ["sql", "mysql", "psql", "pgsql", "redis"];
+
+/// A line that starts with one of these words is a command, even without a prompt.
+const PROGRAMS: &str = "sudo apt apt-get dnf yum apk zypper snap brew systemctl service curl wget \
+    cd ls cat echo mkdir cp mv rm ln chmod chown touch tar ssh scp git docker make pip npm cargo \
+    useradd adduser mount sed grep ping kill su export";
+
+/// A block of code, or a comment.
+#[derive(Clone, Debug)]
+pub(crate) struct Part {
+    /// The indices of its first and its last line. The body starts after the first.
+    pub(crate) span: (usize, usize),
+    /// The text after the opening fence, or after the start of the comment.
+    pub(crate) info: String,
+    pub(crate) frame: Frame,
+    pub(crate) is_closed: bool,
+}
+
+/// Splits a line after its indentation, and after the signs of quotations and lists.
+pub(crate) fn margin(line: &str) -> (&str, &str) {
+    static MARGIN: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"^(?:[ \t>]|(?:[-*+:]|[0-9]+[.)])[ \t])*").expect("a constant")
+    });
+    line.split_at(MARGIN.find(line).map_or(0, |found| found.end()))
+}
+
+/// Removes the margin of a part from one of its further lines. `None` if its quotation has ended.
+fn inside<'l>(prefix: &str, line: &'l str) -> Option<&'l str> {
+    prefix.chars().try_fold(line, |line, sign| match sign {
+        '>' => line.trim_start().strip_prefix('>'),
+        '\t' => line.strip_prefix('\t').or(line.strip_prefix("    ")).or(Some(line)),
+        _ => line.strip_prefix(' ').or(Some(line)),
+    })
+}
+
+impl Part {
+    fn new(open: usize, prefix: &str, mark: &str, info: &str) -> Part {
+        let frame = Frame { prefix: prefix.to_owned(), mark: mark.to_owned(), body: Vec::new() };
+        Part { span: (open, open), info: info.to_owned(), frame, is_closed: false }
+    }
+
+    /// The fenced block that starts at this line. It is not closed if another one starts in it.
+    pub(crate) fn fence(lines: &[String], open: usize) -> Option<Part> {
+        let (prefix, text) = margin(lines.get(open)?);
+        let (before, mark, info) = super::unseen::fence(text)?;
+        if !before.is_empty() || (mark.starts_with('`') && info.contains('`')) {
+            return None;
+        }
+        let mut part = Part::new(open, prefix, mark, info.trim());
+        for line in lines[open + 1..].iter().map_while(|line| inside(prefix, line)) {
+            if line.trim_start().starts_with(mark) && !line.starts_with("    ") {
+                part.is_closed = line.trim().trim_start_matches(&mark[..1]).is_empty();
+                break;
+            }
+            part.frame.body.push(line.to_owned());
+        }
+        part.span.1 += part.frame.body.len() + usize::from(part.is_closed);
+        Some(part)
+    }
+
+    /// The code that starts at this line, if it is indented further than `outer`.
+    pub(crate) fn indented(lines: &[String], first: usize, outer: &str) -> Option<Part> {
+        let text = inside(outer, lines.get(first)?)?;
+        text.strip_prefix("    ").or(text.strip_prefix('\t'))?;
+        let prefix = lines[first].strip_suffix(text.trim_start())?;
+        let mut part = Part { is_closed: true, ..Part::new(first - 1, prefix, "```", "") };
+        let code = |line: &String| {
+            let is_empty = margin(line).1.is_empty();
+            line.strip_prefix(prefix).or(is_empty.then_some("")).map(str::to_owned)
+        };
+        part.frame.body = lines[first..].iter().map_while(code).collect();
+        while part.frame.body.pop_if(|line| line.is_empty()).is_some() {}
+        part.span.1 += part.frame.body.len();
+        Some(part)
+    }
+
+    /// The comment that starts in this line, and whether it has its lines to itself.
+    pub(crate) fn comment(lines: &[String], open: usize) -> Option<(Part, bool)> {
+        let (prefix, text) = margin(lines.get(open)?);
+        let mut offset = 0;
+        // Each second piece is inline code.
+        let (at, (start, end)) = text.split('`').enumerate().find_map(|(number, piece)| {
+            let found =
+                COMMENTS.iter().filter_map(|it| Some((offset + piece.find(it.0)?, *it))).min();
+            offset += piece.len() + 1;
+            found.filter(|_| number % 2 == 0)
+        })?;
+        let further = lines[open + 1..].iter().map(|line| inside(prefix, line).unwrap_or(line));
+        let (mut part, mut is_alone) = (Part::new(open, prefix, start, ""), at == 0);
+        for line in [&text[at + start.len()..]].into_iter().chain(further) {
+            let (inner, after) = line.split_once(end).unzip();
+            // In a sentence, the start of a comment without its end is only text.
+            let ends_sentence = !part.frame.body.is_empty() && line.trim().is_empty();
+            if at > 0 && (ends_sentence || inner.unwrap_or(line).contains(start)) {
+                break;
+            }
+            part.frame.body.push(inner.unwrap_or(line).to_owned());
+            if let Some(after) = after {
+                (part.is_closed, is_alone) = (true, is_alone && after.trim().is_empty());
+                break;
+            }
+        }
+        if at > 0 && !part.is_closed {
+            return None;
+        }
+        part.info = part.frame.body.remove(0);
+        part.span.1 += part.frame.body.len();
+        Some((part, is_alone))
+    }
+
+    /// All lines of a comment.
+    pub(crate) fn text(&self) -> String {
+        format!("{}\n{}", self.info, self.frame.body.join("\n"))
+    }
+
+    /// Whether a comment was meant for this program, even if it has a slip.
+    pub(crate) fn is_meant(&self) -> bool {
+        let text = self.text().to_lowercase();
+        let text = text.trim_start_matches(|c: char| !c.is_alphabetic());
+        let (name, rest) = text.split_at(text.find([' ', '\t', '\n', ':']).unwrap_or(text.len()));
+        let (name, rest) = (name.trim_end_matches("-book"), rest.trim());
+        let is_mark = |word| super::marks::MARKS.iter().any(|(mark, _)| *mark == word);
+        strsim::damerau_levenshtein(name, "quorate") <= 1
+            && (rest.starts_with(':')
+                || rest.contains('=')
+                || rest.split_whitespace().next().is_none_or(is_mark))
+    }
+
+    /// The words of the fence's line.
+    fn words(&self) -> impl Iterator<Item = String> {
+        let words = self.info.split(|c: char| !c.is_alphanumeric() && c != '-');
+        words.filter(|word| !word.is_empty()).map(str::to_lowercase)
+    }
+
+    pub(crate) fn language(&self) -> String {
+        self.words().next().unwrap_or_default()
+    }
+
+    pub(crate) fn is_shell(&self) -> bool {
+        SHELLS.contains(&self.language().as_str())
+    }
+
+    /// Whether the fence names no real language.
+    pub(crate) fn is_bare(&self) -> bool {
+        ["", "text", "txt", "plain", "plaintext", "none"].contains(&self.language().as_str())
+    }
+
+    /// Whether the first line, comments apart, starts with a prompt.
+    pub(crate) fn is_transcript(&self) -> bool {
+        let mut lines = self.frame.body.iter();
+        lines.find(|line| !is_remark(line)).is_some_and(|line| line.starts_with("$ "))
+    }
+
+    /// Whether a reader would take the block for commands.
+    pub(crate) fn looks_runnable(&self) -> bool {
+        let is_shell = |word: String| SHELLS.iter().chain(&OTHER_SHELLS).any(|it| *it == word);
+        let first = self.frame.body.iter().find(|line| !is_remark(line));
+        // MyST and Docusaurus put tabs into a longer fence.
+        let is_tab = self.info.starts_with('{') || self.info == "mdx-code-block";
+
+        first.is_some_and(|line| line.trim_start().starts_with("$ ") || has_login_prompt(line))
+            || FOR_CLIENTS.contains(&self.language().as_str())
+            || (self.is_bare() && looks_like_command(&first_command(&self.frame.body)))
+            || first.is_some_and(|line| client_prompt(line).is_some())
+            || self.words().take(if is_tab { 8 } else { 2 }).any(is_shell)
+            || (is_tab && self.frame.body.iter().any(|line| super::plain::is_fence(line)))
+    }
+
+    /// A transcript without the indentation that all its lines have. Any other block stays.
+    pub(crate) fn unindented(&self) -> Part {
+        let lines = self.frame.body.iter().filter(|line| !line.trim().is_empty());
+        let depth = lines.map(|line| line.len() - line.trim_start_matches(' ').len()).min();
+        let (depth, mut part) = (depth.unwrap_or(0), self.clone());
+        part.frame.prefix.push_str(&" ".repeat(depth));
+        for line in &mut part.frame.body {
+            *line = line.get(depth..).unwrap_or_default().to_owned();
+        }
+        if part.is_transcript() { part } else { self.clone() }
+    }
+
+    /// Notes that the block does not run.
+    pub(crate) fn skipped(&self, source: &Source, why: &'static str) -> Skipped {
+        Skipped { at: source.at(self.span.0), command: first_command(&self.frame.body), why }
+    }
+}
+
+/// A prompt that names its machine, such as `root@web:~# `.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NamedPrompt<'l> {
+    pub(crate) user: Option<&'l str>,
+    pub(crate) host: &'l str,
+    /// The rest of the line.
+    pub(crate) command: &'l str,
+}
+
+impl NamedPrompt<'_> {
+    /// Reads the prompts of Debian, Red Hat, SUSE and macOS, and a bare `web# `.
+    pub(crate) fn of(line: &str) -> Option<NamedPrompt<'_>> {
+        static PROMPT: LazyLock<Regex> = LazyLock::new(|| {
+            let name = r"(?:(?<user>[a-z_][\w.-]*)@)?(?<host>[A-Za-z][\w.-]*)";
+            let directory = r"(?:: ?[~/][^\s#$]* ?|:| [^\s\]]+\] ?| [~/][^\s#$]* ?|\] ?)?";
+            Regex::new(&format!(r"^\[?{name}{directory}[#$](?: |$)")).expect("a constant")
+        });
+        let found = PROMPT.captures(line)?;
+        let (user, host) = (found.name("user").map(|it| it.as_str()), found.name("host")?.as_str());
+        let prompt = found.get(0)?.as_str();
+        // Without a user, `ls /etc # why` is a command with a comment.
+        let is_command = user.is_none() && !line.starts_with('[') && prompt.trim().contains(' ');
+        (!is_command).then_some(NamedPrompt { user, host, command: &line[prompt.len()..] })
+    }
+}
+
+/// The prompt of a client before a typed line, such as `sqlite>`, `shop=#` or `>>>`.
+pub(crate) fn client_prompt(line: &str) -> Option<&str> {
+    static PROMPT: LazyLock<Regex> = LazyLock::new(|| {
+        let named = r"\w[\w.:()\[\]-]*[\w)\]]>|\w+=[#>]|\w+ \[\S+\]>";
+        Regex::new(&format!(r"^(>>>|\(\w*db\)|{named}) +\S")).expect("a constant")
+    });
+    Some(PROMPT.captures(line)?.get(1)?.as_str())
+}
+
+fn has_login_prompt(line: &str) -> bool {
+    NamedPrompt::of(line).is_some_and(|prompt| prompt.user.is_some())
+}
+
+/// Whether a text without a prompt has the shape of a command.
+pub(crate) fn looks_like_command(text: &str) -> bool {
+    static SHAPE: LazyLock<Regex> = LazyLock::new(|| {
+        let (tool, flag) = (r"[\w-]*(?:ctl|cli|adm|admin) [^=]", r"(?: [^\s:=]+){0,3} --?[a-z]");
+        Regex::new(&format!(r"^(?:\./\w|[a-z](?:{tool}|[\w.-]*{flag}))")).expect("a constant")
+    });
+    let mut words = text.split_whitespace();
+    let is_known = words.next().is_some_and(|word| PROGRAMS.split(' ').any(|it| it == word));
+    (is_known && words.next() != Some("=")) || SHAPE.is_match(text)
+}
+
+/// The first command of a block, without its prompt.
+pub(crate) fn first_command(body: &[String]) -> String {
+    let first = body.iter().find(|line| !is_remark(line));
+    let line =
+        first.or(body.iter().find(|line| !line.trim().is_empty())).map_or("", |it| it.trim());
+    let bare = line.strip_prefix("$ ").or(line.strip_prefix("# "));
+    bare.or(NamedPrompt::of(line).map(|prompt| prompt.command)).unwrap_or(line).to_owned()
+}
+
+/// Whether a line outside fences has a prompt, is an indented command, or starts a shell block of
+/// Hugo or Jekyll.
+pub(crate) fn starts_commands(line: &str) -> bool {
+    static START: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"^(?:\$ |\{[{<% -]+highlight\W+(?:bash|sh|shell|console)\b)")
+            .expect("a constant")
+    });
+    let (margin, text) = margin(line);
+    let is_indented = margin.ends_with("    ") || margin.ends_with('\t');
+    let is_sentence = text.ends_with(['.', ':', ',']) && !text.ends_with(" .");
+    START.is_match(text)
+        || has_login_prompt(text)
+        || (is_indented && !is_sentence && looks_like_command(text.trim_start_matches("# ")))
+}
+
+/// Whether a line of a script is empty or a comment.
+pub(crate) fn is_remark(line: &str) -> bool {
+    line.trim().is_empty() || line.trim_start().starts_with('#')
+}

@@ -1,0 +1,166 @@
+//! Follows the blocks of a chapter in their order, before anything runs: which nodes are off, and
+//! which background commands run.
+
+use std::collections::BTreeMap;
+
+use super::{Action, At, Block, Header, Making, Mode, Place, Problem};
+use lab::{Event, EventKind, Power};
+
+/// Checks that the blocks are consistent with the chapter's header and with each other. Completes
+/// their places: `node=all` leaves out the nodes that are off, and `stop` runs where `bg` did.
+pub(super) fn resolve(header: &Header, blocks: &mut [Block]) -> Vec<Problem> {
+    follow(header, blocks).problems
+}
+
+/// Says why a node can run no command after these blocks, such as "`web` is off since a.md:9".
+pub(crate) fn why_off(header: &Header, blocks: &[Block], node: &str) -> Option<String> {
+    let (cause, since) = follow(header, &mut blocks.to_vec()).off.remove(node)?;
+    let state = if cause == Power::Pause { "paused" } else { "off" };
+    Some(format!("`{node}` is {state} since {since}"))
+}
+
+fn follow<'a>(header: &'a Header, blocks: &mut [Block]) -> Sequence<'a> {
+    let mut sequence = Sequence {
+        header,
+        off: BTreeMap::new(),
+        background: BTreeMap::new(),
+        problems: Vec::new(),
+    };
+    blocks.iter_mut().for_each(|block| sequence.block(block));
+    sequence
+}
+
+struct Sequence<'a> {
+    header: &'a Header,
+    /// The nodes that run no commands, each with the event that caused this.
+    off: BTreeMap<String, (Power, At)>,
+    /// The background commands, each with the block that started it and its nodes.
+    background: BTreeMap<String, (At, Vec<String>)>,
+    problems: Vec<Problem>,
+}
+
+impl Sequence<'_> {
+    fn wrong(&mut self, at: &At, message: impl Into<String>) {
+        self.problems.push(Problem::new(at.clone(), message));
+    }
+
+    fn block(&mut self, block: &mut Block) {
+        let at = &block.at.clone();
+        if self.header.making == Making::Nothing && !block.action.is_idle() {
+            self.wrong(
+                at,
+                "the chapter has no header `<!-- quorate: nodes = N -->` in its first line",
+            );
+        }
+        if self.header.making == Making::Page && matches!(block.place, Place::Nodes(_) | Place::All)
+        {
+            self.wrong(at, "a chapter with cluster = \"page\" may run only `host` blocks");
+        }
+        let needs_running = match &block.action {
+            Action::Console(_) | Action::Made { .. } => true,
+            Action::File(shown) => shown.to.is_some(),
+            _ => false,
+        };
+        match &block.place {
+            Place::Nodes(nodes) => self.check_nodes(at, nodes, needs_running),
+            Place::All if needs_running && !self.off.is_empty() => {
+                let names = self.header.names.iter();
+                let running: Vec<_> =
+                    names.filter(|it| !self.off.contains_key(*it)).cloned().collect();
+                if running.is_empty() {
+                    self.wrong(at, "no node runs at this point; start one with an event");
+                }
+                block.place = Place::Nodes(running);
+            }
+            // The toolkit's command may start any node.
+            Place::Host => self.off.clear(),
+            Place::All | Place::Nowhere => {}
+        }
+        match &block.action {
+            Action::Event { event, .. } => self.event(at, event),
+            Action::Console(console) => self.background(at, &console.mode, &mut block.place),
+            _ => {}
+        }
+    }
+
+    fn check_nodes(&mut self, at: &At, nodes: &[String], needs_running: bool) {
+        let Header { names, nodes: count, .. } = self.header;
+        for node in nodes {
+            if !names.contains(node) {
+                let known = match names.first().map(String::as_str) {
+                    Some("h1") if names.last() == Some(&format!("h{count}")) => {
+                        format!("h1 to h{count}")
+                    }
+                    _ => names.join(", "),
+                };
+                self.wrong(at, format!("no node `{node}`: the chapter has {known}"));
+            } else if let Some((cause, since)) = self.off.get(node).filter(|_| needs_running) {
+                let (state, remedy) =
+                    if *cause == Power::Pause { ("paused", "unpause") } else { ("off", "start") };
+                let event = match self.header.dialect.has_marks {
+                    true => format!("`event {remedy} {node}`"),
+                    false => format!("event=\"{remedy} {node}\""),
+                };
+                let text = format!(
+                    "`{node}` is {state} since {since}; use another node, or first add {event}"
+                );
+                self.wrong(at, text);
+            }
+        }
+    }
+
+    fn event(&mut self, at: &At, event: &Event) {
+        self.check_nodes(at, &event.others, false);
+        let EventKind::Power(power) = event.kind else {
+            return self.check_nodes(at, &event.nodes, false);
+        };
+        self.check_nodes(at, &event.nodes, power == Power::Pause);
+        let nodes = if event.nodes.is_empty() { &self.header.names } else { &event.nodes };
+        for node in nodes {
+            if matches!(power, Power::Kill | Power::Stop | Power::Pause) {
+                self.off.insert(node.clone(), (power, at.clone()));
+            } else {
+                self.off.remove(node);
+            }
+            if matches!(power, Power::Kill | Power::Stop | Power::Restart) {
+                self.background.retain(|_, (_, nodes)| {
+                    nodes.retain(|other| other != node);
+                    !nodes.is_empty()
+                });
+            }
+        }
+    }
+
+    fn background(&mut self, at: &At, mode: &Mode, place: &mut Place) {
+        match mode {
+            Mode::Run => {}
+            Mode::Start(name) => {
+                let nodes = match place {
+                    Place::Nodes(nodes) => nodes,
+                    _ => &self.header.names,
+                };
+                let (before, running) =
+                    self.background.entry(name.clone()).or_insert((at.clone(), Vec::new()));
+                // The parts of a divided block start one name on several nodes.
+                let is_taken =
+                    running.iter().any(|it| nodes.contains(it) || !self.header.dialect.has_marks);
+                running.extend_from_slice(nodes);
+                if is_taken {
+                    let text = format!(
+                        "background command `{name}`, started at {before}, is still running; stop \
+                         it first or use another name"
+                    );
+                    self.wrong(at, text);
+                }
+            }
+            Mode::Stop { name, .. } => match self.background.remove(name) {
+                Some((_, started)) if *place == Place::Nowhere => *place = Place::Nodes(started),
+                Some(_) => {}
+                None => {
+                    let names: Vec<&str> = self.background.keys().map(String::as_str).collect();
+                    self.problems.push(Problem::unknown(at.clone(), "bg name", name, &names));
+                }
+            },
+        }
+    }
+}

@@ -1,0 +1,178 @@
+//! Escapes command output before it is written into a chapter. Text that the chapter parser would
+//! treat as syntax becomes a pattern: for example, `$ ls` becomes `{{re: [$]}} ls`.
+
+/// Describes the code block that the output is written into.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Frame<'a> {
+    /// The backquotes or tildes that open and close the fence.
+    pub(crate) mark: &'a str,
+    /// Whether this is a block of commands. In such a block, a line that starts with `$ ` is parsed
+    /// as a command.
+    pub commands: bool,
+}
+
+/// Converts an output line to a pattern that matches it literally.
+pub(crate) fn printed(line: &str) -> String {
+    if line == "..." {
+        return "{{re: [.]}}..".to_owned();
+    }
+    let mut text = String::with_capacity(line.len());
+    let mut rest = line;
+    while let Some(first) = rest.chars().next() {
+        let (taken, pattern) = if rest.starts_with("[..]") {
+            ("[..]", "[{{re: [.]}}.]".to_owned())
+        } else if rest.starts_with("{{re:") || rest.starts_with("{{#") {
+            ("{", "{{re: [{]}}".to_owned())
+        } else if first.is_control() && first != '\t' {
+            // Escape control characters. Such a character can end a line, or cause tools to treat
+            // the text as binary.
+            (&rest[..first.len_utf8()], format!("{{{{re: \\x{:02x}}}}}", u32::from(first)))
+        } else {
+            (&rest[..first.len_utf8()], first.to_string())
+        };
+        text.push_str(&pattern);
+        rest = &rest[taken.len()..];
+    }
+    text
+}
+
+/// Converts a command's output to the lines that a chapter shows as the expected output. Escapes
+/// each line that the parser would mistake for a command, a continuation line, an exit code or the
+/// end of the fence.
+pub(crate) fn body(lines: Vec<String>, frame: Frame<'_>) -> Vec<String> {
+    let last = lines.len().saturating_sub(1);
+    let written = |(at, line): (usize, String)| {
+        let own = line.trim_start_matches(' ');
+        let code = own.strip_prefix("? ").is_some_and(|code| code.parse::<i64>().is_ok());
+        let special = own.starts_with(frame.mark)
+            || frame.commands
+                && own.len() == line.len()
+                && (own.starts_with("$ ")
+                    || own.starts_with("> ") && at == 0
+                    || code && at == last);
+        if !special {
+            return line;
+        }
+        let length = if own.starts_with(frame.mark) { frame.mark.len() } else { 1 };
+        let (indent, (sign, rest)) = (&line[..line.len() - own.len()], own.split_at(length));
+        // The line starts with `$`, `>`, `?` or a code fence, which the chapter's parser would read
+        // as syntax. Write that prefix as a regular expression instead: `$` becomes `{{re: [$]}}`.
+        // A code fence (backticks or tildes) needs no square brackets.
+        let sign = if length == 1 { format!("[{sign}]") } else { sign.to_owned() };
+        format!("{indent}{{{{re: {sign}}}}}{rest}")
+    };
+    lines.into_iter().enumerate().map(written).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use crate::document::tests::chapter;
+    use crate::document::{self, Action, Chapter, edit};
+    use crate::judge::compare;
+    use crate::record::{Seen, StepRecord};
+
+    /// Pretends that the chapter's first command printed `lines`, and rewrites the chapter as
+    /// `accept` does. Returns two values: the new chapter and the simulated output. In the new
+    /// chapter, `lines` is the expected output of the first command.
+    fn blessed(before: &Chapter, lines: &[&str]) -> (Chapter, Seen) {
+        let command = match &before.blocks[0].action {
+            Action::Console(console) => console.steps[0].command.clone(),
+            other => panic!("no console: {other:?}"),
+        };
+        let lines = lines.iter().map(|&line| line.to_owned()).collect();
+        let step = StepRecord { command, lines, ..StepRecord::default() };
+        let seen = Seen { steps: vec![step], ..Seen::default() };
+        let edits = crate::judge::accept::edits(
+            before,
+            &BTreeMap::from([(0, seen.clone())]),
+            &BTreeMap::new(),
+        );
+        let text = edit::apply(&before.source.text(), &edits.iter().collect::<Vec<_>>());
+        let mut source = before.source.clone();
+        source.lines = text.lines().map(str::to_owned).collect();
+        let last = source.at(usize::MAX);
+        source.origins.resize(source.lines.len(), last);
+        (
+            document::chapter("c", source, &toml::Table::new())
+                .unwrap_or_else(|why| panic!("{why:?}\n{text}")),
+            seen,
+        )
+    }
+
+    fn commands(chapter: &Chapter) -> Vec<String> {
+        let consoles = chapter.blocks.iter().filter_map(|block| match &block.action {
+            Action::Console(console) => Some(&console.steps),
+            _ => None,
+        });
+        consoles.flatten().map(|step| step.command.clone()).collect()
+    }
+
+    const CHAPTER: &str = "```console {node=h1 id=a}\n$ one\n```\n\nWords.\n\n\
+                           ````console {node=h1 id=b}\n$ two\n````\n";
+
+    #[test]
+    fn printed_markdown_is_written_as_output_and_not_run() {
+        let before = chapter(CHAPTER).expect("a chapter");
+        for printed in [
+            &["$ rm -r /"][..],
+            &["> more", "> and more"],
+            &["out", "? 1"],
+            &["Use", "```", "code", "```", "then"],
+            &["   ```", "````"],
+            &["```console {node=h1 id=x}", "$ ls", "```"],
+            &["{{#include /etc/passwd}}"],
+            &["50 %\r100 %\u{1b}[0m"],
+            &["{{re: x"],
+        ] {
+            let (after, seen) = blessed(&before, printed);
+            assert_eq!(commands(&after), ["one", "two"], "{printed:?}");
+            assert_eq!(after.fences.len(), before.fences.len(), "{printed:?}");
+            let drift = compare::run(&after, &after.blocks[0], &seen);
+            assert_eq!(drift.map(|drift| drift.report()), None, "{printed:?}");
+        }
+    }
+
+    #[test]
+    fn printed_wildcards_match_only_themselves() {
+        let before = chapter(CHAPTER).expect("a chapter");
+        for (printed, other) in [("...", "other"), ("a [..] b", "a c b"), ("{{re: .}}", "x")] {
+            let (after, mut seen) = blessed(&before, &[printed]);
+            assert!(compare::run(&after, &after.blocks[0], &seen).is_none(), "{printed}");
+            seen.steps[0].lines = vec![other.to_owned()];
+            assert!(compare::run(&after, &after.blocks[0], &seen).is_some(), "{printed}");
+        }
+    }
+
+    #[test]
+    fn kept_line_is_not_read_as_a_command() {
+        let text = "```console {node=h1 id=a}\n$ one\nhead\n> quoted\n? 1\ntail\n```\n";
+        let before = chapter(text).expect("a chapter");
+        let (after, seen) = blessed(&before, &["> quoted", "? 1"]);
+        assert_eq!(commands(&after), ["one"]);
+        assert!(compare::run(&after, &after.blocks[0], &seen).is_none());
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(500))]
+        #[test]
+        fn no_output_adds_a_command_or_a_fence(
+            lines in proptest::collection::vec(
+                "(\\$ |> |\\? |```|~~~|[.]{2,3}|\\[|\\]|\\{\\{|\\}\\}|re:|#include |1| |\r|a){0,5}",
+                0..5,
+            )
+        ) {
+            let before = chapter(CHAPTER).expect("a chapter");
+            // Remove trailing spaces, as the book's runner does with real command output.
+            let lines: Vec<&str> = lines.iter().map(|line| line.trim_end()).collect();
+            let (after, seen) = blessed(&before, &lines);
+            prop_assert_eq!(commands(&after), ["one", "two"]);
+            prop_assert_eq!(after.fences.len(), before.fences.len());
+            let drift = compare::run(&after, &after.blocks[0], &seen);
+            prop_assert_eq!(drift.map(|drift| drift.report()), None);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Finds what is wrong with a block although its exit codes and its output are right.
+
+use super::compare;
+use crate::document::syntax::{self, Command};
+use crate::document::{Block, Finding, Step};
+use crate::record::{Seen, Sign};
+
+/// The findings of a run, and those that the text alone gives.
+pub(crate) fn all(block: &Block, seen: &Seen) -> Vec<Finding> {
+    let page = block.console().filter(|it| !it.is_lenient).and_then(|it| it.page.as_ref());
+    let mut findings = of_run(block, seen);
+    findings.extend(page.iter().flat_map(|page| page.findings.clone()));
+    findings
+}
+
+/// The findings that another attempt may not have. A lenient block has none.
+pub(crate) fn of_run(block: &Block, seen: &Seen) -> Vec<Finding> {
+    let Some(console) = block.console().filter(|it| !it.is_lenient) else { return Vec::new() };
+    let mut findings = seen.findings.clone();
+    for (step, got) in console.steps.iter().zip(&seen.steps) {
+        if let Some((at, line)) = compare::misindented(console, step, &got.lines).first() {
+            let text = format!("the output has another indentation: `{}`", got.lines[*line]);
+            let next = "correct the line, or let `accept` do that";
+            findings.push(Finding::new(step.line_of(*at), text, next));
+        }
+    }
+    findings
+}
+
+/// A command that has failed inside another one.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Failure {
+    pub(crate) command: String,
+    pub(crate) code: i64,
+}
+
+impl Failure {
+    /// `None` if the text shows the failure.
+    pub(crate) fn finding(&self, step: &Step, node: &str, output: &[String]) -> Option<Finding> {
+        let program = format!("{}: ", self.command.split(' ').next()?);
+        let is_shown = step.is_checked
+            && (step.expected.iter().any(|line| line.contains(&program))
+                || (step.command.contains("2>&1") && step.expected.iter().any(|it| it != "...")));
+        if is_shown {
+            return None;
+        }
+        let command = &self.command;
+        let offset = step.command.lines().position(|line| line.contains(command));
+        let text = format!("`{command}` has failed on {node} with exit code {}", self.code);
+        let next = "correct the command; if it may fail, add `|| true`, or the word `lenient`";
+        let finding = Finding::new(step.line + offset.unwrap_or(0), text, next);
+        Some(Finding { output: output.to_vec(), ..finding })
+    }
+}
+
+/// The first failure among the signs of the command `text`, which has printed `output`.
+pub(crate) fn failure(text: &str, signs: &[Sign], output: &[String]) -> Option<Failure> {
+    // Such a command looks at exit codes by itself.
+    if signs.is_empty() || text.contains("$?") || text.contains("PIPESTATUS") {
+        return None;
+    }
+    let whole = Command::of(text);
+    signs.iter().find_map(|sign| match sign {
+        Sign::Failed { code, command } => {
+            let parsed = Command::of(command);
+            // A subshell or a substitution only passes on a code, whose cause has its own sign.
+            let is_outer = command.starts_with("( ")
+                || (parsed.assigned().next().is_some() && command.contains("$("));
+            let is_answer = command.starts_with("((")
+                || parsed.runs_any(&["let", "read", "wait"])
+                || (*code == 1 && is_captured(text, command) && parsed.runs_any(&ANSWERING));
+            let is_failure = !is_answer && !is_outer && *code != BROKEN_PIPE;
+            is_failure.then(|| Failure { command: command.clone(), code: *code })
+        }
+        Sign::Pipe { codes, ran } => in_pipeline(&whole, codes, ran, output),
+        Sign::Job(_) | Sign::Http(_) => None,
+    })
+}
+
+/// The exit code after SIGPIPE, which only says that the reader has had enough.
+const BROKEN_PIPE: i64 = 141;
+
+/// Exit code 1 of these programs means "no". Before a pipe and in `$(…)`, it is no failure.
+const ANSWERING: [&str; 8] = ["grep", "egrep", "fgrep", "rg", "pgrep", "pidof", "diff", "cmp"];
+
+/// Whether the program of `command` stands in a `$(…)` of `text`.
+fn is_captured(text: &str, command: &str) -> bool {
+    let program = command.split(' ').next().unwrap_or(command);
+    text.split("$(").skip(1).any(|rest| rest.contains(program))
+}
+
+fn in_pipeline(
+    whole: &Command,
+    codes: &[i64],
+    ran: &[String],
+    output: &[String],
+) -> Option<Failure> {
+    let is_reported = |elements: &Vec<Option<&[String]>>| {
+        let simple = elements.iter().flatten().map(|words| stem(&words[0])).rev();
+        elements.len() == codes.len() && simple.zip(ran.iter().rev()).all(|(a, b)| a == stem(b))
+    };
+    let elements = whole.untested_pipelines().into_iter().find(is_reported)?;
+    // Programs that ignore SIGPIPE share no exit code for it.
+    let has_lost_reader = output.iter().any(|it| it.contains("roken pipe") || it.contains("EPIPE"));
+    // The code of the last element is that of the pipeline.
+    elements.iter().zip(&codes[..codes.len() - 1]).find_map(|(words, code)| {
+        let is_right = match (syntax::program((*words)?).0, *code) {
+            (_, 0 | BROKEN_PIPE) | ("curl", 23) | ("timeout", 124) => true,
+            (program, 1) if ANSWERING.contains(&program) => true,
+            _ => has_lost_reader,
+        };
+        (!is_right).then_some(Failure { command: (*words)?.join(" "), code: *code })
+    })
+}
+
+/// The start of a word, up to the first character that bash might print in another way.
+fn stem(word: &str) -> &str {
+    word.split(|c: char| !c.is_alphanumeric() && !"_-./".contains(c)).next().unwrap_or(word)
+}

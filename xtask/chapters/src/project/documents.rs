@@ -1,0 +1,392 @@
+//! Loads the chapters and the pages of a project.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+
+use super::limit::Limit;
+use super::page_files::PageFile;
+use super::{Project, inputs, records};
+use crate::document::marks::Sort;
+use crate::document::settings::Settings;
+use crate::document::{self, Chapter, Language, Making, Problem, Source, problem, source};
+use crate::record;
+use lab::project::CHAPTER_HEADER;
+use lab::surroundings;
+
+/// A page of the book: its path and its parsed text.
+#[derive(Clone, Debug)]
+pub struct Page {
+    /// The path of the page, relative to the book's `src`. If the page is the README of an example
+    /// project, the path is relative to [`Project::root`].
+    pub path: String,
+    /// The chapter on this page.
+    pub chapter: Chapter,
+}
+
+impl Page {
+    /// The path of the built HTML page. In mdBook, each `README.md` becomes the `index.html` of its
+    /// folder.
+    pub fn html(&self) -> String {
+        let path = self.path.strip_suffix(".md").unwrap_or(&self.path);
+        let (folder, name) =
+            path.rsplit_once('/').map_or(("", path), |(folder, name)| (folder, name));
+        let name = if name.eq_ignore_ascii_case("readme") { "index" } else { name };
+        if folder.is_empty() { format!("{name}.html") } else { format!("{folder}/{name}.html") }
+    }
+}
+
+/// All pages in the order of `SUMMARY.md`. The error lists the mistakes of all invalid ones.
+pub fn all(project: &Project) -> anyhow::Result<Vec<Page>> {
+    let (pages, problems) = read(project)?;
+    problem::refuse(&problems).map(|()| pages)
+}
+
+/// All pages of the book in the order of `SUMMARY.md`. Also returns the mistakes of those
+/// that are invalid.
+pub(crate) fn read(project: &Project) -> anyhow::Result<(Vec<Page>, Vec<Problem>)> {
+    let (mut pages, problems) = match &project.loose {
+        Some(files) => loose_pages(project, files),
+        None => listed_pages(project)?,
+    };
+    for page in &mut pages {
+        project.overrides.value.iter().for_each(|it| page.chapter.header.values.set(it));
+    }
+    Ok((pages, problems))
+}
+
+fn loose_pages(project: &Project, files: &[PageFile]) -> (Vec<Page>, Vec<Problem>) {
+    let (mut pages, mut problems) = (Vec::new(), Vec::new());
+    for PageFile { path, is_named } in files {
+        let one = |text: String| {
+            vec![Problem::new(problem::At { file: path.as_str().into(), line: 1 }, text)]
+        };
+        let read = || {
+            let bytes = project
+                .limit
+                .read(&project.root.join(path))
+                .map_err(|error| one(format!("cannot read the page: {error}")))?;
+            // This finds the header in UTF-16 too.
+            let text = String::from_utf8_lossy(&bytes).replace(['\0', '\u{fffd}'], "");
+            let text = str::from_utf8(&bytes).unwrap_or(&text);
+            let chapter = document::marks::read(path, text, &|earlier| project.read(earlier))?;
+            match chapter.header.making {
+                Making::Nothing if *is_named => Err(one(document::marks::NO_HEADER.into())),
+                Making::Fresh if !record::is_text(&bytes) => {
+                    Err(one("the page is not in UTF-8; save it in that encoding".into()))
+                }
+                _ => Ok(chapter),
+            }
+        };
+        match read() {
+            Ok(chapter) => {
+                problems.extend(inputs::check(project, &chapter));
+                pages.push(Page { path: path.clone(), chapter });
+            }
+            Err(more) => problems.extend(more),
+        }
+    }
+    (pages, problems)
+}
+
+fn listed_pages(project: &Project) -> anyhow::Result<(Vec<Page>, Vec<Problem>)> {
+    let listing = project.inside(&format!("{}/SUMMARY.md", project.settings.src));
+    let summary = project.read(&listing).with_context(|| format!("cannot read {listing}"))?;
+    let mut pages = Vec::new();
+    let mut problems = Vec::new();
+    for path in linked(summary.trim_start_matches('\u{feff}')) {
+        match load(project, &project.page_path(&path), &path) {
+            Ok(chapter) => pages.push(Page { path, chapter }),
+            Err(more) => problems.extend(more),
+        }
+    }
+    let chapters: Vec<Chapter> = pages.iter().map(|page| page.chapter.clone()).collect();
+    problems.extend(document::duplicate_ids(&chapters));
+    let mut names = BTreeMap::new();
+    for page in &pages {
+        if let Some(other) = names.insert(&page.chapter.name, page)
+            && [page, other].iter().any(|it| !it.chapter.blocks.is_empty())
+        {
+            let record = records::path(project, &page.chapter.name);
+            let text = format!(
+                "{} and {} would share the record {record}; rename one of them",
+                other.path, page.path
+            );
+            problems.push(Problem::new(page.chapter.source.at(0), text));
+        }
+    }
+    Ok((pages, problems))
+}
+
+/// The chapters below `src` that the book does not use, so that nothing would test them.
+pub(crate) fn unlisted(project: &Project, pages: &[Page]) -> anyhow::Result<Vec<Problem>> {
+    let src = project.limit.resolve(&project.sources()).context("cannot read the chapters")?;
+    let mut used = Vec::new();
+    for Page { path, chapter } in pages {
+        let starts = chapter.source.origins.iter().filter(|at| at.line == 1);
+        used.extend(starts.map(|at| project.root.join(&*at.file)));
+        used.extend(
+            inputs::file_blocks(chapter).map(|(_, path)| inputs::locate(project, chapter, path)),
+        );
+        let text = project.limit.read_text(&src.join(path)).unwrap_or_default();
+        used.extend(source::directives(&text).map(|(_, to)| src.join(source::beside(path, to))));
+        used.push(src.join(path));
+    }
+    let used: Vec<_> = used.iter().filter_map(|file| fs::canonicalize(file).ok()).collect();
+    let is_unlisted = |file: &PathBuf| {
+        let has_header = |text: String| {
+            text.trim_start_matches('\u{feff}').starts_with(CHAPTER_HEADER)
+                && !is_page(project, &text)
+        };
+        file.extension().is_some_and(|extension| extension == "md")
+            && fs::canonicalize(file).is_ok_and(|file| !used.contains(&file))
+            && project.limit.read_text(file).is_ok_and(has_header)
+    };
+    let folders = folders(&src);
+    let entries = folders.iter().flat_map(fs::read_dir).flatten().flatten();
+    let mut problems = Vec::new();
+    for file in entries.map(|entry| entry.path()).filter(is_unlisted) {
+        let (page, folder) =
+            (file.strip_prefix(&src)?.display(), project.inside(&project.settings.src));
+        let at = problem::At { file: format!("{folder}/{page}").into(), line: 1 };
+        let text = format!(
+            "the file has a header but is not in {folder}/SUMMARY.md; add `- [Title]({page})`"
+        );
+        problems.push(Problem::new(at, text));
+    }
+    Ok(problems)
+}
+
+/// Reads the chapter in the file `path`, which `SUMMARY.md` calls `page`.
+pub(crate) fn load(project: &Project, path: &str, page: &str) -> Result<Chapter, Vec<Problem>> {
+    if let Ok(text) = project.read(path)
+        && is_page(project, &text)
+    {
+        let chapter = document::marks::read(path, &text, &|other| project.read(other))?;
+        let problems = inputs::check(project, &chapter);
+        let chapter = Chapter { name: name_of(page, path), ..chapter };
+        return if problems.is_empty() { Ok(chapter) } else { Err(problems) };
+    }
+
+    let source = match source::load(path, &|path| project.read(path)) {
+        Ok(source) => source,
+        Err(problem) => ordinary_page(project, path).ok_or_else(|| vec![problem])?,
+    };
+    let name = name_of(page, &source.at(0).file);
+    if project.is_own && !source.lines[0].contains(CHAPTER_HEADER) {
+        // Each command in quorate's book must run. The rules of version 1 demand that.
+        document::chapter(&name, source.clone(), &toml::Table::new())?;
+    }
+    let chapter = document::chapter(&name, source, &project.settings.defaults)?;
+    let problems = inputs::check(project, &chapter);
+    if problems.is_empty() { Ok(chapter) } else { Err(problems) }
+}
+
+/// Whether a file of the book is a page with marks, and not a chapter.
+fn is_page(project: &Project, text: &str) -> bool {
+    if project.is_own || project.settings.language == Language::One {
+        return false;
+    }
+    match Sort::of(text) {
+        Sort::Page => true,
+        Sort::Chapter => false,
+        Sort::Ordinary | Sort::Either => project.settings.has_marks && !text.is_empty(),
+    }
+}
+
+/// Stands for a page of a book of version 2 that has no header, and that only mdBook can read.
+/// It may be empty, or include a part of a file.
+fn ordinary_page(project: &Project, path: &str) -> Option<Source> {
+    let is_allowed = project.settings.language == Language::Two && !project.is_own;
+    let text = project.read(path).ok().filter(|_| is_allowed)?;
+    let first = text.lines().next().unwrap_or_default();
+    let may_have_header = text.contains(CHAPTER_HEADER) || first.contains(".md}}");
+    source::load(path, &|_| Ok("\n".to_owned())).ok().filter(|_| !may_have_header)
+}
+
+/// Whether this is an mdBook without chapters. It names no version, but is no book of version 1.
+pub(crate) fn is_ordinary_book(folder: &Path, settings: &Settings, limit: &Limit) -> bool {
+    if settings.defaults.contains_key("language")
+        || folder.join("verified").exists()
+        || !folder.join("book.toml").exists()
+    {
+        return false;
+    }
+
+    // Only the toolkit runs version 1, so for it a book must show that it has pages.
+    let mut is_ordinary = surroundings::get().toolkit.is_none();
+    let read = |path: &str| limit.read_text(&folder.join(&settings.src).join(path));
+    for page in linked(&read("SUMMARY.md").unwrap_or_default()) {
+        let text = source::load(&page, &read).map(|source| source.text()).unwrap_or_default();
+        let names_version = text.lines().next().is_some_and(|line| line.contains("language"));
+        match Sort::of(&text) {
+            Sort::Chapter => return false,
+            Sort::Either if names_version => return false,
+            Sort::Page => is_ordinary = true,
+            Sort::Either | Sort::Ordinary => {}
+        }
+    }
+    is_ordinary
+}
+
+/// Returns the name under which the output of a page is recorded. Normally the name comes from the
+/// page's path below `src`: `a/intro.md` gives `a-intro`.
+///
+/// If the page starts with an `{{#include}}` of `examples/NAME/README.md`, the name is `NAME`. The
+/// page and the example then share one recording.
+///
+/// `first` is the path of the file that holds the page's first line.
+fn name_of(page: &str, first: &str) -> String {
+    let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
+    example
+        .map_or_else(|| page.strip_suffix(".md").unwrap_or(page).replace('/', "-"), str::to_owned)
+}
+
+/// Returns the paths of the pages listed in `SUMMARY.md`, in order.
+fn linked(summary: &str) -> Vec<String> {
+    let mut pages = Vec::new();
+    for link in source::links(summary) {
+        let path = link.strip_prefix("./").unwrap_or(&link).to_owned();
+        if path.ends_with(".md") && !pages.contains(&path) {
+            pages.push(path);
+        }
+    }
+    pages
+}
+
+/// A folder and all folders below it, without links.
+pub(crate) fn folders(top: &Path) -> Vec<PathBuf> {
+    if !top.is_dir() || top.is_symlink() {
+        return Vec::new();
+    }
+    let entries = fs::read_dir(top).into_iter().flatten().flatten();
+    entries.flat_map(|entry| folders(&entry.path())).chain([top.to_owned()]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::project::checked;
+    use lab::paths;
+
+    #[test]
+    fn page_that_starts_with_an_example_has_its_name() {
+        assert_eq!(name_of("examples/a.md", "examples/etcd1/README.md"), "etcd1");
+        assert_eq!(name_of("backup.md", "book/src/backup.md"), "backup");
+        assert_eq!(name_of("a/intro.md", "guide/src/a/intro.md"), "a-intro");
+    }
+
+    #[test]
+    fn a_readme_is_the_index_of_its_folder() {
+        let html = |path: &str| {
+            let chapter = crate::document::tests::chapter("Words.\n").expect("a chapter");
+            Page { path: path.to_owned(), chapter }.html()
+        };
+        for (path, wanted) in [
+            ("one.md", "one.html"),
+            ("README.md", "index.html"),
+            ("a/readme.md", "a/index.html"),
+            ("a/two.md", "a/two.html"),
+        ] {
+            assert_eq!(html(path), wanted);
+        }
+    }
+
+    #[test]
+    fn the_summary_names_the_pages_in_order() {
+        let summary = "# Summary\n\n[Front](front.md)\n\n- [One](./one.md)\n  - [Two](a/two.md)\n- \
+        [Draft]()\n";
+        assert_eq!(linked(summary), ["front.md", "one.md", "a/two.md"]);
+    }
+
+    #[test]
+    fn folder_without_a_summary_is_no_book() {
+        let parent = tempfile::tempdir().expect("a folder");
+        let folder = parent.path().join("docs");
+        let none = Project::at(&folder).expect_err("refused").to_string();
+        assert!(none.contains("docs does not exist; a book is a folder with"), "{none}");
+        fs::create_dir_all(folder.join("src")).expect("made");
+        let empty = Project::at(&folder).expect_err("refused").to_string();
+        assert!(empty.contains("docs has no src/SUMMARY.md; "), "{empty}");
+        fs::write(folder.join("src/SUMMARY.md"), "- [A](a.md)\n").expect("written");
+        fs::write(folder.join("src/a.md"), "# A\n\n{{#include ../../b.md}}\n").expect("written");
+        fs::write(parent.path().join("b.md"), "words\n").expect("written");
+        let project = Project::at(&folder).expect("a book");
+        let pages = all(&project).expect("read");
+        assert_eq!((pages.len(), pages[0].path.as_str()), (1, "a.md"));
+        assert_eq!(&*pages[0].chapter.source.at(0).file, "docs/src/a.md");
+        assert_eq!(&*pages[0].chapter.source.at(2).file, "b.md");
+        assert_eq!(records::path(&project, "a"), "docs/verified/a.json");
+        assert!(!project.is_own() && records::rules(&project, Language::One).is_ok());
+        assert!(Project::at(&paths::root().join("book")).is_ok_and(|own| own.is_own()));
+        assert_ne!(project.work(), Project::own().unwrap().work());
+    }
+
+    /// A book in `book` with this `book.toml` and the page `a.md`.
+    fn book(settings: &str, page: &str) -> (tempfile::TempDir, Project) {
+        let parent = tempfile::tempdir().unwrap();
+        let folder = parent.path().join("repo/book");
+        fs::create_dir_all(folder.join("src")).unwrap();
+        fs::write(folder.join("book.toml"), format!("[preprocessor.quorate]\n{settings}")).unwrap();
+        fs::write(folder.join("src/SUMMARY.md"), "- [A](a.md)\n").unwrap();
+        fs::write(folder.join("src/a.md"), page).unwrap();
+        (parent, Project::at(&folder).unwrap())
+    }
+
+    #[test]
+    fn chapter_runs_again_after_a_dependency_changes() {
+        let page = "<!-- quorate: nodes = 1 -->\n```text {file=x}\n```\n";
+        let (_parent, project) = book("", page);
+        let state = |image: &str, toolkit: &str| {
+            let chapter = &all(&project).unwrap()[0].chapter;
+            (checked::inputs(&project, chapter), checked::key(&project, chapter, image, toolkit))
+        };
+        assert_ne!(state("a", "a"), state("b", "a"));
+        assert_eq!(state("a", "a"), state("a", "b"), "none of its blocks runs the toolkit");
+
+        let host = format!("{page}```console {{host id=a}}\n$ cargo xtask cluster deploy y\n```\n");
+        for path in ["x", "book/redactions.toml", "book/src/a.md", "y"] {
+            let before = state("a", "a");
+            project.write(path, &host).unwrap();
+            assert_ne!(state("a", "a"), before, "{path}");
+        }
+        assert_ne!(state("a", "a"), state("a", "b"));
+    }
+
+    #[test]
+    fn version_1_has_the_same_guards() {
+        let page = "<!-- quorate: nodes = 1 -->\n```text {file=secret}\n```\n";
+        let (parent, project) = book("root = '../..'", page);
+        fs::write(parent.path().join("secret"), "").unwrap();
+        assert!(all(&project).unwrap_err().to_string().contains("secret leads out of"));
+        let (_parent, project) = book("", "<!-- quorate: os = 'debian' -->\n");
+        let chapter = &all(&project).unwrap()[0].chapter;
+        let refusal = crate::run::requirements::check_allowed(&project, chapter).unwrap_err();
+        assert!(refusal.to_string().contains("--allow-systemd"));
+    }
+
+    #[test]
+    fn page_without_a_header_is_strict_only_in_the_own_book() {
+        let (_parent, project) = book("language = 2", "```js {1,3}\n```\n```console\n$ ls\n```\n");
+        assert!(all(&project).unwrap()[0].chapter.blocks.is_empty());
+        let problems = all(&Project { is_own: true, ..project }).unwrap_err().to_string();
+        assert!(problems.contains("a.md:3: a console block needs"), "{problems}");
+    }
+
+    #[test]
+    fn chapter_that_the_summary_lacks_is_reported() {
+        let (_parent, project) = book("language = 2", "{{#include b.md}}\n");
+        let check = |name: &str| {
+            project.write(name, "<!-- quorate: nodes = 1 -->\n").unwrap();
+            let problems = unlisted(&project, &all(&project).unwrap()).unwrap();
+            problem::refuse(&problems).map_err(|error| error.to_string())
+        };
+        assert_eq!(check("src/b.md"), Ok(()));
+        let expected = "src/c.md:1: the file has a header but is not in src/SUMMARY.md; add \
+                        `- [Title](c.md)`";
+        assert_eq!(check("src/c.md"), Err(expected.to_owned()));
+    }
+}

@@ -1,0 +1,90 @@
+//! Asks git about the checkout of a project.
+
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+use super::Project;
+
+/// The directory with `.git`, if the project uses git.
+pub(crate) fn checkout(project: &Project) -> Option<&Path> {
+    project.root.ancestors().find(|folder| folder.join(".git").exists())
+}
+
+/// The commit that is checked out. Reads the files in `.git` directly, so that building the book
+/// does not need to run git.
+pub(crate) fn commit(project: &Project) -> Option<String> {
+    let root = checkout(project)?;
+    let mut folder = root.join(".git");
+    if let Ok(link) = fs::read_to_string(&folder) {
+        folder = root.join(link.strip_prefix("gitdir:")?.trim());
+    }
+    let head = fs::read_to_string(folder.join("HEAD")).ok()?;
+    let Some(name) = head.trim().strip_prefix("ref: ") else { return Some(head.trim().to_owned()) };
+    let common = fs::read_to_string(folder.join("commondir")).ok();
+    let shared = common.map_or_else(|| folder.clone(), |path| folder.join(path.trim()));
+    let loose =
+        [&folder, &shared].into_iter().find_map(|at| fs::read_to_string(at.join(name)).ok());
+    if let Some(commit) = loose {
+        return Some(commit.trim().to_owned());
+    }
+    let packed = fs::read_to_string(shared.join("packed-refs")).ok()?;
+    let found = packed.lines().find_map(|line| line.strip_suffix(name)?.strip_suffix(' '));
+    found.map(str::to_owned)
+}
+
+/// Whether git reports changes below a path. `None` if git cannot tell, for example outside a
+/// checkout.
+pub(crate) fn changed(project: &Project, path: &str) -> Option<bool> {
+    // A directory of the book may look like a bare repository, whose settings could name a command.
+    let mut git = Command::new("git");
+    git.args(["-c", "safe.bareRepository=explicit", "-c", "core.fsmonitor=false"]);
+    git.args(["--literal-pathspecs", "status", "--porcelain", "--"]).arg(project.root().join(path));
+    let output = git.current_dir(checkout(project)?).output().ok()?;
+    output.status.success().then_some(!output.stdout.is_empty())
+}
+
+/// Whether the book's checkout has uncommitted changes. If `git status` fails in a checkout,
+/// assumes that there are changes.
+pub(crate) fn dirty(project: &Project) -> bool {
+    changed(project, ".").unwrap_or_else(|| commit(project).is_some())
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn outside_of_a_checkout_nothing_is_uncommitted() {
+        let parent = tempfile::tempdir().expect("a folder");
+        let source = parent.path().join("guide/src");
+        fs::create_dir_all(&source).expect("a folder");
+        fs::write(source.join("SUMMARY.md"), "# Summary\n").expect("a file");
+        let project = Project::at(&parent.path().join("guide")).expect("a book");
+        assert_eq!(changed(&project, "examples"), None);
+        assert!(!dirty(&project));
+        let git = |words: &[&str]| {
+            let done = Command::new("git").arg("-C").arg(parent.path()).args(words).output();
+            assert!(done.expect("git").status.success(), "{words:?}");
+        };
+        git(&["init", "--quiet"]);
+        assert_eq!(changed(&project, "examples"), Some(false));
+        fs::create_dir(parent.path().join("examples")).expect("a folder");
+        fs::write(parent.path().join("examples/new"), "").expect("a file");
+        assert_eq!(changed(&project, "examples"), Some(true));
+    }
+
+    #[test]
+    fn settings_of_an_embedded_repository_are_ignored() {
+        let parent = tempfile::tempdir().unwrap();
+        let script = r"git init -q; git init -q --bare book; cd book; mkdir src; : >src/SUMMARY.md
+            printf '[preprocessor.quorate]\nlanguage = 2\n' >book.toml
+            printf '[core]\nrepositoryformatversion = 0\nworktree = .\n' >config
+            echo fsmonitor = touch $PWD/ran >>config";
+        let made = Command::new("sh").args(["-ec", script]).current_dir(&parent).status();
+        assert!(made.unwrap().success());
+        assert!(dirty(&Project::at(&parent.path().join("book")).unwrap()));
+        assert!(!parent.path().join("book/ran").exists());
+    }
+}

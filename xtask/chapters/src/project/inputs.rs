@@ -1,0 +1,80 @@
+//! The files that a chapter shows, or copies to its nodes.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::{Path, PathBuf};
+
+use super::Project;
+use crate::document::dialect::PathStart;
+use crate::document::{self, Action, Block, Chapter, Problem, problem};
+use crate::record::{self, FileRecord, Files};
+
+/// The blocks that show or copy a file, each with its path.
+pub(crate) fn file_blocks(chapter: &Chapter) -> impl Iterator<Item = (&Block, &String)> {
+    chapter.blocks.iter().filter_map(|block| match &block.action {
+        Action::File(shown) if !chapter.header.dialect.has_inline_files => {
+            Some((block, &shown.path))
+        }
+        _ => None,
+    })
+}
+
+/// The file that a chapter means by `path`.
+pub(crate) fn locate(project: &Project, chapter: &Chapter, path: &str) -> PathBuf {
+    match chapter.header.dialect.paths {
+        PathStart::Page => project.root.join(&*chapter.source.at(0).file).with_file_name(path),
+        PathStart::Book if project.settings.root.is_none() => project.folder().join(path),
+        PathStart::Book | PathStart::Project => project.root.join(path),
+    }
+}
+
+/// Reads the file that a chapter means by `path`.
+pub(crate) fn read(project: &Project, chapter: &Chapter, path: &str) -> io::Result<Vec<u8>> {
+    project.limit.read(&locate(project, chapter, path))
+}
+
+/// The current texts of all files that a chapter shows or uploads. Missing files are skipped.
+pub(crate) fn files(project: &Project, chapter: &Chapter) -> Files {
+    let is_shown = |path: &String| {
+        !chapter.header.dialect.shows_real_values
+            || file_blocks(chapter).any(|(block, other)| other == path && !block.hide)
+    };
+    let file = |(_, path): (&Block, &String)| {
+        let bytes = read(project, chapter, path).ok()?;
+        Some((path.clone(), FileRecord::of_bytes(&bytes, is_shown(path))))
+    };
+    file_blocks(chapter).filter_map(file).collect()
+}
+
+/// The digest of each file in the key `programs`.
+pub(crate) fn programs(project: &Project, chapter: &Chapter) -> BTreeMap<String, String> {
+    let paths = chapter.header.machines.iter().flat_map(|machines| &machines.programs);
+    let digest = |path: &str| document::sum(&read(project, chapter, path).unwrap_or_default());
+    paths.map(|path| (path.clone(), digest(path))).collect()
+}
+
+/// Reports the files of a chapter that lie outside the repository, or that a page cannot show.
+pub(crate) fn check(project: &Project, chapter: &Chapter) -> Vec<Problem> {
+    let mut problems = Vec::new();
+    let mut check = |at: &problem::At, name: &str, file: &Path| {
+        if let Err(why) = project.limit.resolve(file)
+            && why.kind() == io::ErrorKind::Other
+        {
+            problems.push(Problem::new(at.clone(), format!("{name} {why}")));
+        }
+    };
+    let machines = chapter.header.machines.iter();
+    for path in machines.flat_map(|it| it.package_files.iter().chain(&it.programs)) {
+        check(&chapter.source.at(0), path, &locate(project, chapter, path));
+    }
+    let mut binary = Vec::new();
+    for (block, path) in file_blocks(chapter) {
+        let file = locate(project, chapter, path);
+        check(&block.at, path, &file);
+        if !block.hide && project.limit.read(&file).is_ok_and(|bytes| !record::is_text(&bytes)) {
+            let text = format!("{path} is not text in UTF-8; to copy it unseen, add `hide`");
+            binary.push(Problem::new(block.at.clone(), text));
+        }
+    }
+    [problems, binary].concat()
+}

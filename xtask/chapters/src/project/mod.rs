@@ -1,0 +1,275 @@
+//! The files of a book, or of pages outside a book. A [`Project`] knows where they are. Each module
+//! here reads one sort of them.
+
+pub(crate) mod checked;
+pub mod documents;
+pub mod examples;
+pub(crate) mod git;
+pub(crate) mod host_files;
+pub(crate) mod inputs;
+pub mod limit;
+pub(crate) mod page_files;
+pub(crate) mod provenance;
+pub(crate) mod records;
+
+use std::path::{Path, PathBuf};
+use std::{fs, io};
+
+use anyhow::Context as _;
+
+pub use self::documents::Page;
+use self::limit::Limit;
+use self::page_files::PageFile;
+use crate::document::settings::{self, Settings};
+use crate::document::{self, Chapter, Language, problem, source};
+use lab::paths::{self, Exit};
+use lab::surroundings::{self, Hint};
+
+/// The locations of a book's sources and generated files.
+#[derive(Debug)]
+pub struct Project {
+    /// The paths in messages are relative to this directory. So are those in chapters, except in a
+    /// chapter of version 2 in a book of version 1.
+    root: PathBuf,
+    /// The book's directory, relative to `root`. It is empty or ends with a slash.
+    folder: String,
+    /// The folder for generated files: built pages, `provenance.json`, cache and logs.
+    work: PathBuf,
+    /// The repository. Outside git, the parent of the book's directory.
+    limit: Limit,
+    pub(crate) settings: Settings,
+    /// Whether this is quorate's own book.
+    is_own: bool,
+    /// Whether commands find this book only with `--book`.
+    needs_flag: bool,
+    /// Whether the user trusts the book with nodes that run systemd.
+    pub allows_systemd: bool,
+    /// What the command line says in place of the headers.
+    pub overrides: Overrides,
+    /// The files, if the user has named pages instead of a book.
+    loose: Option<Vec<PageFile>>,
+}
+
+/// The flags that go before the header of a chapter or a page.
+#[derive(Clone, Debug, Default, clap::Args)]
+pub struct Overrides {
+    /// Fail at each finding, such as a failure before a pipe or a server that has ended
+    #[arg(long, global = true)]
+    strict: bool,
+    /// Give a placeholder in the text this value; may be given several times
+    #[arg(long, global = true, value_name = "PLACEHOLDER=TEXT", value_parser = assignment)]
+    value: Vec<String>,
+}
+
+impl Overrides {
+    /// Whether a finding fails this chapter.
+    pub(crate) fn is_strict(&self, chapter: &Chapter) -> bool {
+        self.strict || chapter.header.is_strict
+    }
+}
+
+fn assignment(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.split_once('=').is_some_and(|(placeholder, _)| !placeholder.is_empty());
+    if is_valid { Ok(text.to_owned()) } else { Err("write it like '<port>=8080'") }
+}
+
+impl Project {
+    /// The book of this repository.
+    pub fn own() -> anyhow::Result<Project> {
+        Project::at(&paths::root().join("book"))
+    }
+
+    /// Opens the book whose `book.toml` is in the current directory or above it.
+    pub fn find() -> anyhow::Result<Project> {
+        let here = std::env::current_dir().context("cannot read the current directory")?;
+        let Some(folder) = here.ancestors().find(|folder| folder.join("book.toml").is_file())
+        else {
+            let text = "there is no book.toml in this directory or above it; name the book with \
+                        --book DIR, or create one with `quorate-book new DIR`";
+            return Err(Exit::error(Exit::ABSENT, text));
+        };
+        Ok(Project { needs_flag: false, ..Project::at(folder)? })
+    }
+
+    /// Opens the book in `folder`, which must contain `src/SUMMARY.md`.
+    pub fn at(folder: &Path) -> anyhow::Result<Project> {
+        let absent = |what: &str| {
+            let text = format!(
+                "{} {what}; a book is a folder with src/SUMMARY.md and the chapters it names",
+                folder.display()
+            );
+            Exit::error(Exit::ABSENT, text)
+        };
+        let full = fs::canonicalize(folder).map_err(|_| absent("does not exist"))?;
+        let parts = full.parent().zip(full.file_name().and_then(|name| name.to_str()));
+        let (parent, name) =
+            parts.ok_or_else(|| absent("has no parent folder or no valid name"))?;
+        let file = folder.join("book.toml");
+        let repository = full.ancestors().find(|folder| folder.join(".git").exists());
+        let limit = Limit(repository.unwrap_or(parent).to_owned());
+        let text = match limit.read_text(&file) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            read => read.with_context(|| format!("cannot read {}", file.display()))?,
+        };
+        let mut settings =
+            settings::parse(&text, &file.to_string_lossy()).map_err(problem::error)?;
+        if !full.join(&settings.src).join("SUMMARY.md").is_file() {
+            return Err(absent(&format!("has no {}/SUMMARY.md", settings.src)));
+        }
+        if documents::is_ordinary_book(&full, &settings, &limit) {
+            settings.language = Language::Two;
+            settings.has_marks = true;
+            settings.defaults.insert("language".to_owned(), 2.into());
+        }
+        let root = match (&settings.root, settings.language) {
+            (Some(root), _) => fs::canonicalize(full.join(root)).unwrap_or_default(),
+            (None, Language::Two) => full.clone(),
+            (None, Language::One) => parent.to_owned(),
+        };
+        let inner = full.strip_prefix(&root).ok().filter(|_| root.is_absolute());
+        let inner = inner.ok_or_else(|| absent("is not below the `root` of its book.toml"))?;
+        let surroundings = surroundings::get();
+        let own =
+            surroundings.toolkit.as_ref().and(fs::canonicalize(paths::root().join("book")).ok());
+        let is_own = own.as_ref() == Some(&full);
+        // Two books can be in folders of the same name, so the name gets a digest of the path.
+        let digest = document::digest(&[full.display().to_string()]);
+        let work =
+            if is_own { "book".to_owned() } else { format!("books/{name}-{}", &digest[..8]) };
+        Ok(Project {
+            folder: inner.iter().map(|part| format!("{}/", part.to_string_lossy())).collect(),
+            work: std::path::absolute(surroundings.cache.join(work))?,
+            limit,
+            allows_systemd: own.is_some_and(|own| full.starts_with(own)),
+            needs_flag: !is_own,
+            root,
+            settings,
+            is_own,
+            overrides: Overrides::default(),
+            loose: None,
+        })
+    }
+
+    /// Opens the Markdown files that were found at these paths.
+    pub(crate) fn of_pages(paths: &[PathBuf], files: Vec<PageFile>) -> anyhow::Result<Project> {
+        let root = fs::canonicalize(".").context("cannot read the current directory")?;
+        // Not the page itself is resolved, because a link must not choose its own limit.
+        let first = std::path::absolute(paths.first().unwrap_or(&root))?;
+        let is_elsewhere = !first.starts_with(&root) || first.iter().any(|part| part == "..");
+        let home = first.ancestors().find(|it| it.is_dir()).filter(|_| is_elsewhere);
+        let home = fs::canonicalize(home.unwrap_or(&root))?;
+        let repository = home.ancestors().find(|folder| folder.join(".git").exists());
+
+        Ok(Project {
+            limit: Limit(repository.unwrap_or(&home).to_owned()),
+            work: std::path::absolute(surroundings::get().cache.join("pages"))?,
+            settings: Settings::default(),
+            is_own: false,
+            needs_flag: false,
+            allows_systemd: false,
+            overrides: Overrides::default(),
+            loose: Some(files),
+            root,
+            folder: String::new(),
+        })
+    }
+
+    /// False for pages, which have no records, no rules and no cache.
+    pub fn is_book(&self) -> bool {
+        self.loose.is_none()
+    }
+
+    /// The paths of the pages outside a book.
+    pub(crate) fn page_files(&self) -> impl Iterator<Item = &str> {
+        self.loose.iter().flatten().map(|file| file.path.as_str())
+    }
+
+    /// Lets a page lack its header, even if the user has named it.
+    pub(crate) fn allow_no_header(&mut self) {
+        self.loose.iter_mut().flatten().for_each(|file| file.is_named = false);
+    }
+
+    /// The file that `SUMMARY.md` calls `page`.
+    pub(crate) fn page_path(&self, page: &str) -> String {
+        source::beside(&self.inside(&format!("{}/SUMMARY.md", self.settings.src)), page)
+    }
+
+    /// Whether this is the book of this repository.
+    pub fn is_own(&self) -> bool {
+        self.is_own
+    }
+
+    /// Inserts `--book FOLDER` into each command that a message suggests, if the command would not
+    /// find this book otherwise.
+    pub(crate) fn hint(&self, text: &str) -> String {
+        if !self.needs_flag {
+            return text.to_owned();
+        }
+        let folder = self.folder().display().to_string();
+        let plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
+        let folder = if folder.chars().all(plain) { folder } else { lab::quoted(&folder) };
+        text.replace(&format!("{} ", Hint::Book), &format!("{} --book {folder} ", Hint::Book))
+    }
+
+    /// The base folder for relative paths in chapters.
+    pub fn root(&self) -> &Path {
+        &self.root
+    }
+
+    /// The book's own folder.
+    pub fn folder(&self) -> PathBuf {
+        self.root.join(&self.folder).components().collect()
+    }
+
+    /// The directory of the chapters.
+    pub(crate) fn sources(&self) -> PathBuf {
+        self.folder().join(&self.settings.src)
+    }
+
+    /// The folder for generated files: built pages, `provenance.json`, cache and logs.
+    pub fn work(&self) -> &Path {
+        &self.work
+    }
+
+    /// Converts a path in the book's folder to a path relative to [`Self::root`].
+    pub(crate) fn inside(&self, path: &str) -> String {
+        format!("{}{path}", self.folder)
+    }
+
+    /// The folder where the nodes' logs are saved if the chapter `name` fails.
+    pub(crate) fn logs(&self, name: &str) -> PathBuf {
+        let mut folder = name.replace('/', "-");
+        if !self.is_book() {
+            // The pages of all projects share one cache, and many are called README.md.
+            let sum = document::digest(&[self.root().join(name).display().to_string()]);
+            folder = format!("{folder}-{}", &sum[..8]);
+        }
+        self.work().join("failed").join(folder)
+    }
+
+    /// The directory that the book's files may not leave.
+    pub fn limit(&self) -> &Limit {
+        &self.limit
+    }
+
+    /// Whether a build may run the programs that `book.toml` names. The toolkit has always done so
+    /// for a book of version 1.
+    pub fn allows_plugins(&self) -> bool {
+        surroundings::get().toolkit.is_some() && self.settings.language == Language::One
+    }
+
+    /// Reads a text file. `path` is relative to [`Self::root`].
+    pub fn read(&self, path: &str) -> io::Result<String> {
+        self.limit.read_text(&self.root.join(path))
+    }
+
+    /// Writes `text` to the file at `path`, which is relative to [`Self::root`]. Does nothing if
+    /// the file already has this content.
+    pub fn write(&self, path: &str, text: &str) -> anyhow::Result<()> {
+        if self.read(path).is_ok_and(|old| old == text) {
+            return Ok(());
+        }
+        let written = self.limit.write(&self.root.join(path), text.as_bytes());
+        written.with_context(|| format!("cannot write {path}"))
+    }
+}

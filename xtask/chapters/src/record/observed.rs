@@ -1,0 +1,101 @@
+//! What a run has observed. The judge needs nothing else from it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{Line, StepRecord};
+use crate::document::Finding;
+
+/// The output of some blocks, by their indices in the chapter.
+pub(crate) type Outputs = BTreeMap<usize, Seen>;
+
+/// The results of a chapter.
+#[derive(Debug, Default)]
+pub(crate) struct Observed {
+    /// The output of each block.
+    pub(crate) seen: Outputs,
+    /// The output of a second run on other nodes, if there was one.
+    pub(crate) again: Outputs,
+    /// What has happened to the servers of a block after its end, with the index of that block.
+    pub(crate) late: Vec<(usize, Finding)>,
+    /// The output of the servers, by the name of a log file.
+    pub(crate) logs: BTreeMap<String, Vec<String>>,
+    /// The names of the redaction rules that matched some output.
+    pub(crate) fired: BTreeSet<String>,
+}
+
+/// The output of a chapter's code block in this run, after the redaction rules were applied.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Seen {
+    /// The results of the block's commands, up to the first command that failed.
+    pub(crate) steps: Vec<StepRecord>,
+    /// The lines of each step with their real values. Empty in version 1.
+    pub(crate) real: Vec<Vec<Line>>,
+    /// The output of a command that did not end.
+    pub(crate) unfinished: Vec<String>,
+    /// The names of the redaction rules that matched the block's output.
+    pub(crate) rules: BTreeSet<String>,
+    /// How long the block took.
+    pub(crate) elapsed: Duration,
+    /// The day on which it ran, like `2026-03-01`.
+    pub(crate) date: Option<String>,
+    /// What is wrong although no comparison shows it.
+    pub(crate) findings: Vec<Finding>,
+    /// Why the block could not finish, such as a timeout or a lost node.
+    pub(crate) trouble: Option<String>,
+}
+
+/// What the traps have noted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Sign {
+    /// A command outside any condition has failed.
+    Failed { code: i64, command: String },
+    /// An element of a pipeline has failed. `ran` ends with the first words of its simple commands.
+    Pipe { codes: Vec<i64>, ran: Vec<String> },
+    /// A job with this process ID has started.
+    Job(i64),
+    /// `curl` has received an answer.
+    Http(Answer),
+}
+
+impl Sign {
+    pub(crate) fn parse(note: &str) -> Option<Sign> {
+        let (kind, rest) = note.split_once(' ')?;
+        let (number, text) = rest.split_once(' ').unwrap_or((rest, ""));
+        match kind {
+            "failed" => Some(Sign::Failed { code: number.parse().ok()?, command: text.to_owned() }),
+            "pipe" => Some(Sign::Pipe {
+                codes: number.split(',').map(|code| code.parse().ok()).collect::<Option<_>>()?,
+                ran: text.split(' ').map(str::to_owned).collect(),
+            }),
+            "http" => Answer::parse(rest).map(Sign::Http),
+            "job" => number.parse().ok().map(Sign::Job),
+            _ => None,
+        }
+    }
+}
+
+/// The last answer to one request, after redirects and retries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Answer {
+    pub(crate) status: u16,
+    /// Whether the exit code of `curl` reports the error, as with `--fail`.
+    pub(crate) is_reported: bool,
+    pub(crate) method: String,
+    pub(crate) url: String,
+    /// Whether the body went into a file.
+    pub(crate) is_saved: bool,
+}
+
+impl Answer {
+    pub(crate) fn parse(note: &str) -> Option<Answer> {
+        let mut words = note.split_whitespace();
+        Some(Answer {
+            status: words.next()?.parse().ok()?,
+            is_reported: words.next()? == "22",
+            method: words.next()?.to_owned(),
+            url: words.next()?.to_owned(),
+            is_saved: words.next().is_some(),
+        })
+    }
+}

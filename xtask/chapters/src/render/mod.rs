@@ -1,0 +1,252 @@
+//! Renders the pages of a book from its records, without running any commands.
+
+mod ansi;
+pub(crate) mod chapter;
+pub(crate) mod lines;
+mod picture;
+pub mod plain;
+mod player;
+pub mod repository;
+pub(crate) mod tables;
+mod timeline;
+mod topology;
+pub(crate) mod tour;
+
+use std::collections::BTreeMap;
+
+use crate::document::{Action, Block, Chapter, Language, Problem, problem};
+use crate::judge::{Drift, stale};
+use crate::project::{Page, Project, checked, documents, inputs, provenance, records};
+use lab::paths::Exit;
+
+/// The styles of the rendered blocks.
+pub const STYLE: &str = include_str!("style.css");
+
+/// Renders all pages, including the recorded output of their commands. Returns a map from each
+/// page's path to its text. The paths are relative to the book's `src` folder. Fails if any
+/// recorded output no longer matches its chapter, unless the pages are only a draft.
+pub(crate) fn render_all(project: &Project, all: &[Page], is_draft: bool) -> anyhow::Result<Texts> {
+    let stamp = provenance::current(project);
+    let rules = records::rules(project, Language::One)?;
+    let hiding = records::rules(project, Language::Two)?;
+    let mut texts = BTreeMap::new();
+    let mut problems = Vec::new();
+    // mdBook handles the other pages by itself.
+    let is_ours = |page: &&Page| {
+        page.chapter.header.dialect.is_explicit
+            || page.chapter.source.lines[0].contains(lab::project::CHAPTER_HEADER)
+            || !page.chapter.blocks.is_empty()
+    };
+    for page in all.iter().filter(|page| page.chapter.header.dialect.is_recorded).filter(is_ours) {
+        let record = records::read(project, &page.chapter.name)?;
+        let files = inputs::files(project, &page.chapter);
+        let (record, files) = (&record, &files);
+        let secrets = stale::secrets(&page.chapter, record, &hiding);
+        problems.extend(secrets.iter().map(|drift| report(project, drift)));
+        let checked = checked::line(project, &page.chapter);
+        let stamp = stamp.as_ref();
+        let replayed = replayed(project, all, &page.chapter)?;
+        let tour = tour::command(project, &page.chapter);
+        let rules = &rules;
+        let sources =
+            chapter::Sources { record, files, rules, stamp, checked, tour, is_draft, replayed };
+        match chapter::page(&page.chapter, &sources) {
+            Ok(text) => {
+                let text =
+                    if project.is_own() { repository::with_built_links(&text) } else { text };
+                texts.insert(page.path.clone(), with_styles(&text));
+            }
+            Err(drifts) => problems.extend(drifts.iter().map(|drift| report(project, drift))),
+        }
+    }
+    repository::link(project, all, &mut texts);
+    for orphan in records::orphans(project, all)? {
+        let path = records::path(project, &orphan);
+        problems.push(format!("{path} belongs to no chapter; remove it\n"));
+    }
+    if problems.is_empty() || is_draft {
+        return Ok(texts);
+    }
+    Err(Exit::error(Exit::FAILED, format!("the records are stale\n{}", problems.concat())))
+}
+
+/// The lines of the recordings that a chapter plays again, by ID.
+pub(crate) fn replayed(
+    project: &Project,
+    all: &[Page],
+    chapter: &Chapter,
+) -> anyhow::Result<BTreeMap<String, Vec<String>>> {
+    let mut replayed = BTreeMap::new();
+    for block in &chapter.blocks {
+        if let Action::Replay { of, .. } = &block.action {
+            replayed.insert(of.clone(), recorded(project, all, (block, of))?);
+        }
+    }
+    Ok(replayed)
+}
+
+/// The line that says when it was checked, for each page with marks that has passed as it is. The
+/// keys are those of [`Texts`].
+pub fn checked_lines(project: &Project) -> anyhow::Result<BTreeMap<String, String>> {
+    let mut lines = BTreeMap::new();
+    for Page { path, chapter } in documents::all(project)? {
+        if !chapter.header.dialect.is_recorded {
+            lines.extend(checked::line(project, &chapter).map(|line| (path, line)));
+        }
+    }
+    Ok(lines)
+}
+
+/// Puts one of the [`checked_lines`] below the title. The page gets no style sheet, so that the
+/// rest of it looks as before.
+pub fn with_checked_line(text: &str, line: &str) -> String {
+    let (title, rest) = text.split_at(chapter::after_title(text).unwrap_or(0));
+    let style = "font-size: 0.85em; opacity: 0.8";
+    format!("{title}\n\n<p class=\"checked\" style=\"{style}\">{}</p>\n\n{rest}", escape(line))
+}
+
+/// Finds the lines of the recording that a block plays again.
+fn recorded(
+    project: &Project,
+    all: &[Page],
+    (own, id): (&Block, &str),
+) -> anyhow::Result<Vec<String>> {
+    let blocks = all.iter().flat_map(|page| page.chapter.blocks.iter().map(move |it| (it, page)));
+    let recordings = blocks.filter(|(block, _)| matches!(block.action, Action::Recording(_)));
+    let pages =
+        BTreeMap::from_iter(recordings.filter_map(|(it, page)| Some((it.id.as_deref()?, page))));
+    let Some(page) = pages.get(id) else {
+        let ids = Vec::from_iter(pages.into_keys());
+        return problem::refuse(&[Problem::unknown(own.at.clone(), "recording", id, &ids)])
+            .map(|()| Vec::new());
+    };
+    // A missing record is reported for its own chapter.
+    let records =
+        records::read(project, &page.chapter.name)?.blocks.into_iter().filter(|it| it.id == id);
+    Ok(records.flat_map(|record| record.steps).flat_map(|step| step.lines).collect())
+}
+
+/// Adds the styles and the script that the blocks need. An mdBook preprocessor cannot add files.
+/// The styles are in a layer, so that each rule of a book's own style sheet wins.
+fn with_styles(page: &str) -> String {
+    let script = include_str!("copy.js");
+    let player = if page.contains(player::MARK) { player::script() } else { String::new() };
+    format!(
+        "<style>@layer quorate {{\n{STYLE}}}</style>\n\n<script>\n{script}</script>\n\n\
+         {player}{page}"
+    )
+}
+
+/// Escapes text for HTML and XML.
+pub(crate) fn escape(text: &str) -> String {
+    let mut safe = String::with_capacity(text.len());
+    for c in text.chars() {
+        match c {
+            '&' => safe.push_str("&amp;"),
+            '<' => safe.push_str("&lt;"),
+            '>' => safe.push_str("&gt;"),
+            '"' => safe.push_str("&quot;"),
+            c => safe.push(c),
+        }
+    }
+    safe
+}
+
+/// The text of each page, by its path below `src`.
+pub type Texts = BTreeMap<String, String>;
+
+/// Formats a drift for the terminal. Adds `--book` to the suggested command if that needs it.
+pub(crate) fn report(project: &Project, drift: &Drift) -> String {
+    Drift { next: project.hint(&drift.next), ..drift.clone() }.report()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
+
+    use super::*;
+    use crate::commands::build::{self, links};
+    use crate::render::repository::MANUAL;
+
+    /// Converts a page's Markdown to minimal HTML, with the same links and heading anchors that
+    /// mdBook would create.
+    fn outline(markdown: &str) -> String {
+        let mut html = String::new();
+        let (mut used, mut heading) = (BTreeSet::new(), None::<String>);
+        for event in Parser::new_ext(markdown, Options::ENABLE_TABLES) {
+            match event {
+                Event::Start(Tag::Heading { .. }) => heading = Some(String::new()),
+                Event::End(TagEnd::Heading(_)) => {
+                    let id = anchor(&heading.take().unwrap_or_default());
+                    let more = (1..).map(|number| format!("{id}-{number}"));
+                    let free =
+                        std::iter::once(id.clone()).chain(more).find(|id| !used.contains(id));
+                    let id = free.expect("numbers have no end");
+                    html.push_str(&format!("<h2 id=\"{id}\">\n"));
+                    used.insert(id);
+                }
+                Event::Start(Tag::Link { dest_url, .. }) => {
+                    let page = dest_url.replace(".md#", ".html#");
+                    let page =
+                        page.strip_suffix(".md").map_or(page.clone(), |p| p.to_owned() + ".html");
+                    html.push_str(&format!("<a href=\"{page}\">\n"));
+                }
+                Event::Text(text) | Event::Code(text) => {
+                    heading.iter_mut().for_each(|heading| heading.push_str(&text));
+                }
+                Event::Html(text) | Event::InlineHtml(text) => html.push_str(&text),
+                _ => {}
+            }
+        }
+        html
+    }
+
+    /// The anchor of a heading.
+    fn anchor(heading: &str) -> String {
+        let letter = |c: char| match c {
+            c if c.is_whitespace() => Some('-'),
+            c => (c.is_alphanumeric() || c == '_' || c == '-').then_some(c),
+        };
+        heading.trim().to_lowercase().chars().filter_map(letter).collect()
+    }
+
+    #[test]
+    fn hints_name_the_book_that_was_given() {
+        let parent = tempfile::tempdir().expect("a folder");
+        let source = parent.path().join("my guide/src");
+        std::fs::create_dir_all(&source).expect("a folder");
+        std::fs::write(source.join("SUMMARY.md"), "- [A](a.md)\n").expect("a file");
+        let text = "<!-- quorate: nodes = 1 -->\n# A\n\n```console {node=h1 id=a}\n$ ls\n```\n";
+        std::fs::write(source.join("a.md"), text).expect("a file");
+        let project = Project::at(&parent.path().join("my guide")).expect("a book");
+        let stale = build::texts(&project, false).expect_err("no record").to_string();
+        let folder = std::fs::canonicalize(parent.path()).expect("a folder").join("my guide");
+        let command = format!("cargo xtask book --book '{}' bless --block a", folder.display());
+        assert!(stale.contains(&command), "{stale}");
+    }
+
+    #[test]
+    fn pages_show_their_records_with_working_links() {
+        let project = Project::own().unwrap();
+        let mut texts = build::texts(&project, false).unwrap_or_else(|stale| panic!("{stale:#}"));
+        for page in documents::all(&project).unwrap() {
+            texts.entry(page.path).or_insert_with(|| page.chapter.source.text());
+        }
+        let pages = texts.iter().map(|(path, text)| (path.replace(".md", ".html"), outline(text)));
+        let mut pages: BTreeMap<String, String> = pages.collect();
+        let mut files: BTreeSet<String> = pages.keys().cloned().collect();
+        let manual = documents::all(&Project::at(&project.folder().join(MANUAL)).unwrap()).unwrap();
+        files.extend(manual.iter().map(|page| format!("{}/{}", MANUAL, page.html())));
+        assert!(pages.len() >= 30, "{} pages", pages.len());
+        assert_eq!(links::check(&pages, &files), Vec::<String>::new());
+        let links: usize = pages.values().map(|html| html.matches("<a href=").count()).sum();
+        assert!(links >= 15, "{links} links");
+        // Add a broken link, and expect it to be reported. All pages get the same check, so testing
+        // one page is enough.
+        let page = pages.values_mut().next_back().expect("a page");
+        page.push_str(&outline("[x](introduction.md#not-there)"));
+        assert_eq!(links::check(&pages, &files).len(), 1);
+    }
+}

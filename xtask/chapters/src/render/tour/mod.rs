@@ -1,0 +1,220 @@
+//! Renders a page for the tour, and says which of its blocks get a button.
+
+pub(crate) mod prose;
+
+use std::borrow::Cow;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+
+use super::chapter::Sources;
+use super::escape;
+use crate::document::{Action, Block, Chapter, Console, Language, Making, Mode, markup, source};
+use crate::project::{Page, Project, inputs, records};
+use crate::render::{self};
+
+/// A larger image is left out.
+const IMAGE_BYTES_MAX: u64 = 4 << 20;
+
+/// A rendered page. Its HTML is the book's, so the browser must not trust it.
+#[derive(Serialize)]
+pub struct Text {
+    html: String,
+    blocks: Vec<Part>,
+    nodes: Vec<String>,
+    /// Whether one of the blocks starts the nodes.
+    starts_itself: bool,
+    has_systemd: bool,
+    /// Whether the blocks show recorded output, which the reader's own can replace.
+    is_recorded: bool,
+}
+
+/// A block of a [`Text`].
+#[derive(Serialize)]
+struct Part {
+    id: String,
+    role: Role,
+    html: String,
+    /// The word on its button.
+    verb: &'static str,
+    /// The whole text of a file that the reader can edit.
+    file: Option<String>,
+}
+
+pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result<Text> {
+    let chapter = &page.chapter;
+    let is_recorded = chapter.header.dialect.is_recorded;
+    let record =
+        if is_recorded { records::read(project, &chapter.name)? } else { Default::default() };
+    let sources = Sources {
+        record: &record,
+        files: &inputs::files(project, chapter),
+        rules: &records::rules(project, Language::One)?,
+        stamp: None,
+        checked: None,
+        tour: None,
+        is_draft: true,
+        replayed: render::replayed(project, all, chapter)?,
+    };
+
+    let mut blocks = Vec::new();
+    for block in &chapter.blocks {
+        let role = Role::of(chapter, block);
+        let markdown = if block.hide {
+            render::chapter::setup(block, chapter.header.dialect)
+        } else if is_recorded || matches!(block.action, Action::Event { .. }) {
+            render::chapter::html(chapter, block, &sources)
+        } else {
+            as_written(chapter, block)
+        };
+        let verb = match &block.action {
+            Action::File(_) => "Apply",
+            Action::Console(Console { mode: Mode::Stop { .. }, .. }) => "Stop the command",
+            _ => "Run",
+        };
+        let file = if role == Role::File { of_file(project, chapter, block) } else { None };
+        let html = prose::html(&markdown, &|_| None);
+        blocks.push(Part { id: block.label(), role, html, verb, file });
+    }
+
+    let markdown = prose::with_places(&lines(project, page), &chapter.blocks);
+    Ok(Text {
+        html: prose::html(&markdown, &|address| image(project, page, address)),
+        blocks,
+        nodes: chapter.header.names.clone(),
+        starts_itself: chapter.header.making == Making::Page,
+        has_systemd: chapter.header.has_systemd(),
+        is_recorded,
+    })
+}
+
+/// The Markdown of a page.
+pub(crate) fn lines<'p>(project: &Project, page: &'p Page) -> Cow<'p, [String]> {
+    let own = &page.chapter.source.lines[..own_lines(&page.chapter)];
+    // A page is loaded as empty if only mdBook can resolve its includes.
+    if own.iter().all(String::is_empty) {
+        let text = project.read(&file_of(project, page)).unwrap_or_default();
+        return text.lines().map(str::to_owned).collect();
+    }
+    Cow::Borrowed(own)
+}
+
+fn file_of(project: &Project, page: &Page) -> String {
+    if project.is_book() { project.page_path(&page.path) } else { page.path.clone() }
+}
+
+/// The text that a block saves in a file.
+pub(crate) fn of_file(project: &Project, chapter: &Chapter, block: &Block) -> Option<String> {
+    let Action::File(file) = &block.action else { return None };
+    if chapter.header.dialect.has_inline_files {
+        return Some(block.frame.body.join("\n") + "\n");
+    }
+    String::from_utf8(inputs::read(project, chapter, &file.path).ok()?).ok()
+}
+
+/// Renders a block that has no record.
+fn as_written(chapter: &Chapter, block: &Block) -> String {
+    let place = match &block.action {
+        Action::NotRun(reason) => format!("not run: {reason}"),
+        Action::File(file) => {
+            format!("{} {}", block.place_name(), file.to.as_deref().unwrap_or_default())
+        }
+        _ => block.place_name(),
+    };
+
+    // A fence that is divided among nodes is several blocks, so the frame has too many lines.
+    let lines = &chapter.source.lines;
+    let mut shown = Vec::new();
+    for at in block.span.0..=block.span.1 {
+        let line = lines[at].get(block.frame.prefix.len()..).unwrap_or_default();
+        let is_mark = at == block.span.0 && markup::Part::comment(lines, at).is_some();
+        if !is_mark && !line.trim_start().starts_with(&block.frame.mark) {
+            shown.push(line);
+        }
+    }
+    let mut text = shown.join("\n").trim_matches('\n').to_owned();
+    if text.is_empty() {
+        text = block.first_command();
+    }
+    render::chapter::pre("", &escape(&place), "text", &escape(&text))
+}
+
+/// An image of the book as a data URL, in which it can neither run scripts nor load anything.
+fn image(project: &Project, page: &Page, address: &str) -> Option<String> {
+    let extension = address.rsplit_once('.')?.1.to_ascii_lowercase();
+    let format = match extension.as_str() {
+        "svg" => "svg+xml",
+        "jpg" => "jpeg",
+        format @ ("png" | "jpeg" | "gif" | "webp") => format,
+        _ => return None,
+    };
+    let file = project.root().join(source::beside(&file_of(project, page), address));
+    if file.metadata().ok()?.len() > IMAGE_BYTES_MAX {
+        return None;
+    }
+    let bytes = project.limit().read(&file).ok()?;
+    Some(format!("data:image/{format};base64,{}", STANDARD.encode(bytes)))
+}
+
+/// What the tour does with a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Role {
+    /// Commands or an event, with a button.
+    Commands,
+    /// A file that the reader can edit and apply.
+    File,
+    /// Commands that run by themselves.
+    HiddenCommands,
+    /// A file that is copied by itself.
+    HiddenFile,
+    /// Only shown, like a picture.
+    Shown,
+}
+
+impl Role {
+    pub(crate) fn of(chapter: &Chapter, block: &Block) -> Role {
+        let is_hidden = block.hide || block.span.0 >= own_lines(chapter);
+        match &block.action {
+            Action::Console(_) | Action::Event { .. } if is_hidden => Role::HiddenCommands,
+            Action::Console(_) | Action::Event { .. } => Role::Commands,
+            Action::File(file) if file.to.is_some() && is_hidden => Role::HiddenFile,
+            Action::File(file) if file.to.is_some() => Role::File,
+            _ => Role::Shown,
+        }
+    }
+
+    /// Whether the reader starts such a block.
+    pub fn has_button(self) -> bool {
+        matches!(self, Role::Commands | Role::File)
+    }
+}
+
+pub(crate) fn has_buttons(chapter: &Chapter) -> bool {
+    chapter.blocks.iter().any(|block| Role::of(chapter, block).has_button())
+}
+
+/// The command that opens a chapter in the tour. `None` if it has nothing to run.
+pub(crate) fn command(project: &Project, chapter: &Chapter) -> Option<String> {
+    if !has_buttons(chapter) {
+        return None;
+    }
+    let name = &chapter.name;
+    Some(if project.is_own() {
+        format!("cargo xtask tour {name}")
+    } else if chapter.header.needs_toolkit() {
+        format!("cargo xtask book --book DIR tour --chapter {name}")
+    } else {
+        format!("quorate-book tour --chapter {name}")
+    })
+}
+
+/// How many lines of the source are the page's own. The pages that run before it follow them.
+fn own_lines(chapter: &Chapter) -> usize {
+    let origins = &chapter.source.origins;
+    if !chapter.header.dialect.has_marks {
+        return origins.len();
+    }
+    origins.partition_point(|at| at.file == origins[0].file)
+}

@@ -1,0 +1,229 @@
+//! Starts and stops the commands with `bg`.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail, ensure};
+
+use super::commands::STEADY;
+use super::lines::essential;
+use super::session::{Ended, Progress, Script, Session};
+use super::survival::Background;
+use super::{HOME, Runner, in_time, locked, shells};
+use crate::document::{Block, Console, Lifetime, Match, Step};
+use crate::judge::compare;
+use crate::record::Seen;
+
+/// The terminal of a background command.
+const TERMINAL: (u16, u16) = (80, 24);
+/// The folder in a node for the script, output, PID and exit code of each command of version 1.
+const KEEP: &str = "/tmp/.book";
+
+impl Runner<'_> {
+    /// Starts a background command on each node, and waits until it has printed the expected lines.
+    pub(super) fn begin(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        name: &str,
+        is_new: bool,
+        seen: &mut Seen,
+    ) -> anyhow::Result<()> {
+        let [earlier @ .., step] = &console.steps[..] else { bail!("the block has no command") };
+        if self.lifetime() == Lifetime::Command {
+            let lines = self.start_detached(block, console, step, name)?;
+            return self.note(block, console, step, &[Ended::new(Progress::Done(0), lines)], seen);
+        }
+        if !earlier.is_empty() {
+            self.attempt(block, console, earlier, seen)?;
+            if compare::has_failed(block, seen) {
+                return Ok(());
+            }
+        }
+        self.tell(|audience| audience.command(&step.command));
+        let mut started = Vec::new();
+        for node in self.nodes(block) {
+            let script = self.script(&node, console, std::slice::from_ref(step))?;
+            let script = Script { terminal: Some(TERMINAL), ..script };
+            started.push((self.start_shell(&node, &script)?, node));
+        }
+        let limit = console.eventually.unwrap_or(console.timeout);
+        let until = Instant::now() + self.time_left()?.min(limit);
+        let (mut all, mut late) = (Vec::new(), None);
+        for (mut session, node) in started {
+            let (progress, compared) =
+                self.first_lines(&mut session, (block, console, step), &node, is_new, until)?;
+            let lines = Vec::from_iter(session.lines.drain(..compared.len()));
+            if !matches!(progress, Progress::Done(_)) {
+                let command = Background::new(name, &node, self.index, session, lines.clone());
+                self.left.background.push(command);
+            }
+            if progress == Progress::Late && !is_new {
+                late.get_or_insert((node, compared));
+            }
+            all.push(Ended::new(progress, lines));
+        }
+        let returned = all.iter().find_map(|it| match it.end {
+            Progress::Done(code) => Some(code),
+            _ => None,
+        });
+        // A diff would leave out the lines that any text matches, and they often say what is wrong.
+        let skips_lines =
+            console.how == Match::Subset || step.expected.iter().any(|it| it == "...");
+        if let Some((node, compared)) = late.filter(|_| skips_lines && returned.is_none()) {
+            seen.unfinished = compared;
+            let place = if all.len() > 1 { format!(" on {node}") } else { String::new() };
+            let limit = humantime::format_duration(limit);
+            bail!("the expected lines did not appear{place} within {limit}");
+        }
+        for ended in
+            all.iter_mut().filter(|it| !matches!(it.end, Progress::Done(_) | Progress::Exited(_)))
+        {
+            ended.end = Progress::Done(0);
+        }
+        self.note(block, console, step, &all, seen)?;
+        ensure!(
+            returned.is_none() || compare::has_failed(block, seen),
+            "the command has ended; for a command that returns, remove `bg=`"
+        );
+        Ok(())
+    }
+
+    /// Reads lines until they are the expected ones. Returns them as they are compared.
+    fn first_lines(
+        &mut self,
+        session: &mut Session,
+        (block, console, step): (&Block, &Console, &Step),
+        node: &str,
+        is_new: bool,
+        until: Instant,
+    ) -> anyhow::Result<(Progress, Vec<String>)> {
+        let (memory, written) = (self.left.memory.clone(), self.as_written(block, step, node)?);
+        // The first node may use up the time. The others have had that time too.
+        let until = until.max(Instant::now() + Duration::from_millis(100));
+        let mut compared: Vec<String> = Vec::new();
+        let mut is_right = !is_new && compare::fits(console, step, &compared);
+        let mut progress = Progress::Printed;
+        while !is_right && progress == Progress::Printed {
+            progress =
+                session.wait(if is_new { until.min(Instant::now() + STEADY) } else { until });
+            while let Some(line) = session.lines.get(compared.len()).filter(|_| !is_right) {
+                compared.push(self.line_as(block, line, false, written.as_ref()).compared());
+                is_right =
+                    !is_new && compare::fits(console, step, essential(console, step, &compared));
+            }
+        }
+        self.left.memory = memory;
+        Ok((progress, compared))
+    }
+
+    /// Ends a background command on each of its nodes, and notes the rest of its output.
+    pub(super) fn end(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        name: &str,
+        signal: &str,
+        seen: &mut Seen,
+    ) -> anyhow::Result<()> {
+        let (step, limit) = (&console.steps[0], self.time_left()?.min(console.timeout));
+        if self.lifetime() == Lifetime::Command {
+            let (code, lines) = self.stop_detached(block, name, signal, limit)?;
+            let ended = Ended::new(Progress::Done(code), lines);
+            return self.note(block, console, step, &[ended], seen);
+        }
+        let until = Instant::now() + limit;
+        let mut stopped = Vec::new();
+        for node in self.nodes(block) {
+            let at = self.left.background.iter().rposition(|it| it.is(name, &node));
+            let command =
+                self.left.background.remove(at.with_context(|| format!("`{name}` does not run"))?);
+            let mut session = locked(&command.session);
+            session.echo = self.echo(&node);
+            // Before the shell has told its process ID, a signal would end the shell itself.
+            session.wait_for_start(until);
+            if signal == "INT" {
+                session.type_in("\u{3}");
+            } else {
+                let group = session.pid.with_context(|| format!("`{name}` has not started"))?;
+                self.cluster.exec(&node, &format!("kill -{signal} -{group}"), lab::STEP_LIMIT)?;
+            }
+            drop(session);
+            stopped.push(command);
+        }
+        let killed = Progress::Done(if signal == "INT" { 130 } else { 143 });
+        let mut all = Vec::new();
+        for command in stopped {
+            let mut ended = shells::finish(&mut locked(&command.session), until);
+            // Most programs die of the signal, and that is no failure.
+            if ended.end == killed && step.exit == Some(0) {
+                ended.end = Progress::Done(0);
+            }
+            self.left.background.push(command.stopped(&ended.lines));
+            all.push(ended);
+        }
+        self.note(block, console, step, &all, seen)
+    }
+
+    /// Starts a background command of version 1, which has no terminal and writes into a file.
+    fn start_detached(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+        name: &str,
+    ) -> anyhow::Result<Vec<String>> {
+        let node = self.nodes(block).first().cloned().unwrap_or_default();
+        let base = format!("{KEEP}/{name}");
+        let limit = lab::STEP_LIMIT;
+        let line = self.command(step, &node)?;
+        let script = format!("{}cd {HOME}\necho $$ >{base}.pid\nexec {}\n", line.before, line.text);
+        self.cluster.upload(&node, &format!("{base}.sh"), script.as_bytes())?;
+        // Write the exit code to a named pipe. Later, a `stop` block reads from that pipe. The read
+        // returns only when the command has ended.
+        let launch = format!(
+            "rm -f {base}.exit {base}.pid; mkfifo {base}.exit && : >{base}.out && \
+             (setsid sh -c 'sh {base}.sh >{base}.out 2>&1; echo $? >{base}.exit' \
+             </dev/null >/dev/null 2>&1 &)"
+        );
+        let output = self.cluster.exec(&node, &launch, limit)?;
+        anyhow::ensure!(output.exit == 0, "cannot start the command: {}", output.lines.join(" "));
+        let until = Instant::now() + console.eventually.unwrap_or(console.timeout);
+        let show = format!("cat {base}.out");
+        loop {
+            let raw = self.cluster.exec(&node, &show, limit)?.lines;
+            let memory = self.left.memory.clone();
+            let lines: Vec<String> = raw.iter().map(|line| self.redact(block, line)).collect();
+            self.left.memory = memory;
+            let fitting = (0..=lines.len()).find(|n| compare::fits(console, step, &lines[..*n]));
+            let late = Instant::now() >= until.min(self.deadline);
+            if let Some(count) = fitting.or(late.then_some(raw.len())) {
+                self.left.shown.insert(name.to_owned(), count);
+                return Ok(raw[..count].to_vec());
+            }
+            thread::sleep(console.every);
+        }
+    }
+
+    /// Ends such a command. Returns the exit code, and the output that has not been shown yet.
+    fn stop_detached(
+        &mut self,
+        block: &Block,
+        name: &str,
+        signal: &str,
+        timeout: Duration,
+    ) -> anyhow::Result<(i64, Vec<String>)> {
+        let node = self.nodes(block).first().cloned().unwrap_or_default();
+        let base = format!("{KEEP}/{name}");
+        let script = format!(
+            "kill -{signal} \"$(cat {base}.pid)\" 2>/dev/null; cat {base}.exit; cat {base}.out"
+        );
+        let output = self.cluster.exec(&node, &script, timeout)?;
+        in_time(&output, timeout)?;
+        let mut lines = output.lines.into_iter();
+        let code = lines.next().and_then(|line| line.parse().ok());
+        let exit = code.ok_or_else(|| anyhow::anyhow!("cannot read the exit code of `{name}`"))?;
+        let shown = self.left.shown.remove(name).unwrap_or_default();
+        Ok((exit, lines.skip(shown).collect()))
+    }
+}

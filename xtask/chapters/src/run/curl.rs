@@ -1,0 +1,48 @@
+//! Notes the answers that `curl` gets.
+//!
+//! `curl.sh` takes the place of the program on each node, so it also sees the calls of scripts and
+//! of `sudo`. It notes each answer in a file that belongs to the shell of the block.
+
+use std::sync::LazyLock;
+
+use regex::Regex;
+
+use super::Cluster;
+
+/// Has the real `curl`, and the files of the shells.
+const DIRECTORY: &str = "/usr/lib/quorate-book";
+
+/// Puts the script in place of `curl`. Before version 8.3, curl cannot write the notes, and stays.
+pub(super) fn watch(cluster: &dyn Cluster) {
+    let script = format!(
+        "[ ! -d {DIRECTORY} ] && curl=$(command -v curl) && \
+         [ -z \"$(curl -qsw '%output{{/dev/null}}' file:///dev/null)\" ] && \
+         mkdir -p -m 777 {DIRECTORY}/http && cp \"$curl\" {DIRECTORY}/curl && \
+         printf %s {} >\"$curl.new\" && chmod 755 \"$curl.new\" && mv \"$curl.new\" \"$curl\"",
+        lab::quoted(include_str!("curl.sh"))
+    );
+    for node in cluster.nodes() {
+        // A node that does not answer fails at its first block.
+        drop(cluster.exec(&node, &script, lab::STEP_LIMIT));
+    }
+}
+
+/// Shell text that makes `curl.sh` note the answers for this shell.
+pub(super) fn open_notes() -> String {
+    let file = format!("{DIRECTORY}/http/$$");
+    format!("__http=; ! (umask 0; : >|{file}) 2>/dev/null || __http={file}")
+}
+
+/// Shell text that prints these notes after a command, each as a mark.
+pub(super) const REPORT: &str = "[ -z \"$__http\" ] || while read -r __line; do \
+    case $__line in http*) __mark \"sign $__line\";; esac; done <\"$__http\";";
+
+/// Whether a line belongs to the progress meter, which `curl` prints if it has no terminal.
+pub(super) fn is_meter(line: &str) -> bool {
+    static METER: LazyLock<Regex> = LazyLock::new(|| {
+        let row = r"(?: *[\d.]+[kMG]?){8}(?: +[-\d]+:[-\d]+:[-\d]+){3} +[\d.]+[kMG]?$";
+        Regex::new(&format!("^(?: +% Total +% Received| +Dload +Upload|{row})"))
+            .expect("a constant")
+    });
+    METER.is_match(line)
+}

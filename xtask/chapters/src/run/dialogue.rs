@@ -1,0 +1,166 @@
+//! Types the lines of a page into a client, and keeps the client for the blocks that continue.
+
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+
+use super::session::{Ended, Progress, Script, Session};
+use super::{Runner, Seat, Shared, locked};
+use crate::document::{Block, Console, Role, Step, colour};
+use crate::record::Seen;
+
+/// With so many rows, no program starts a pager.
+const TERMINAL: (u16, u16) = (80, 10_000);
+const CTRL_D: &str = "\u{4}";
+/// After Ctrl-V, terminals and line editors take a tab as text, and complete nothing.
+const LITERAL_TAB: &str = "\u{16}\t";
+
+/// A client that waits at its prompt between two blocks.
+#[derive(Clone)]
+pub(super) struct OpenClient {
+    pub(super) seat: Seat,
+    /// The position of the block at which its session starts.
+    since: usize,
+    session: Shared,
+}
+
+impl OpenClient {
+    pub(super) fn kill(&self) {
+        locked(&self.session).kill();
+    }
+}
+
+impl Runner<'_> {
+    /// Starts a client or types a line, as the step at `number` says, and reads up to the next
+    /// prompt. `running` holds the client between the steps.
+    pub(super) fn converse(
+        &mut self,
+        block: &Block,
+        number: usize,
+        running: &mut Option<Shared>,
+        limit: Duration,
+        seen: &mut Seen,
+    ) -> anyhow::Result<Ended> {
+        let console = block.console().context("the block has no commands")?;
+        let node = self.nodes(block).pop().context("the block has no node")?;
+        let step = &console.steps[number];
+        let later = &console.steps[number + 1..];
+        let is_last = later.first().is_none_or(|next| next.role != Role::Typed);
+        let until = Instant::now() + limit;
+
+        if step.role == Role::Dialogue {
+            let is_implied = number == 0 && console.client().is_some_and(|it| it.is_implied);
+            if is_implied && let Some(open) = self.take_client(console) {
+                *running = Some(open.session);
+                return Ok(Ended::new(Progress::Done(0), Vec::new()));
+            }
+            let script = self.script(&node, console, std::slice::from_ref(step))?;
+            let script = Script { terminal: Some(TERMINAL), is_dumb: true, ..script };
+            *running = Some(Arc::new(Mutex::new(Session::start(self.cluster, &node, &script)?)));
+        }
+        let shared = running.as_ref().context("no command takes this line")?;
+        let mut session = locked(shared);
+        session.echo = self.echo(&node);
+
+        // A last prompt that stands alone only shows that the program waits. But after Python's
+        // `...`, the empty line completes a statement.
+        let completes = self.chapter.source.lines[step.line].trim_end().ends_with("...");
+        let only_waits = is_last && step.command.is_empty() && !completes;
+        let end = if only_waits {
+            None
+        } else {
+            self.exchange(&mut session, console, step, &node, until)?
+        };
+
+        let lines = std::mem::take(&mut session.lines);
+        let why = match end {
+            None if is_last => {
+                let ends_block = later.iter().all(|step| step.role == Role::Output);
+                let kept =
+                    console.client().filter(|it| ends_block && (it.stays_open || it.is_implied));
+                let Some(client) = kept else {
+                    session.type_in(CTRL_D);
+                    return Ok(Ended::new(session.finish(until).end, lines));
+                };
+                // `eventually` may have started the client before.
+                self.take_client(console).iter().for_each(OpenClient::kill);
+                let seat = self.seat(&node, console);
+                self.left.clients.push(OpenClient {
+                    seat,
+                    since: client.since,
+                    session: shared.clone(),
+                });
+                return Ok(Ended::new(Progress::Done(0), lines));
+            }
+            None => return Ok(Ended::new(Progress::Done(0), lines)),
+            Some(Progress::Done(code)) if !is_last => {
+                format!("the command has ended with exit code {code}, before its next prompt")
+            }
+            Some(Progress::Late) => {
+                self.is_stuck = true;
+                let limit = humantime::format_duration(console.timeout);
+                let last = self.cluster.generalise(lines.last().map_or("", String::as_str));
+                format!("no prompt within {limit}; the last line is `{last}`")
+            }
+            Some(end) => return Ok(Ended::new(end, lines)),
+        };
+        seen.unfinished = lines.iter().map(|line| self.cluster.generalise(line)).collect();
+        bail!(why)
+    }
+
+    /// Types a line if the step is one. Returns what has happened in place of the next prompt.
+    fn exchange(
+        &self,
+        session: &mut Session,
+        console: &Console,
+        step: &Step,
+        node: &str,
+        until: Instant,
+    ) -> anyhow::Result<Option<Progress>> {
+        let prompt = console.page.as_ref().and_then(|page| page.prompt.as_ref());
+        let is_prompt = |line: &str| {
+            let line = self.cluster.generalise(line);
+            prompt
+                .and_then(|it| it.find(&line))
+                .is_some_and(|it| line[it.end()..].trim().is_empty())
+        };
+        if step.role != Role::Typed {
+            return Ok(session.wait_for_prompt(&is_prompt, until));
+        }
+
+        let text = self.filled(&self.cluster.localise(&self.with_values(&step.command, node)?));
+        session.type_in(&format!("{}\n", text.replace('\t', LITERAL_TAB)));
+        let end = session.wait_for_prompt(&is_prompt, until);
+
+        // Some line editors repeat the line, although the terminal has no echo.
+        let repetitions = |lines: &[String], typed: &str| {
+            lines.iter().take_while(|line| colour::plain(line).trim() == typed.trim()).count()
+        };
+        let is_answer = session.lines.len() == 1 && !step.expected.is_empty();
+        if !is_answer
+            && repetitions(&session.lines, &text) > repetitions(&step.expected, &step.command)
+        {
+            session.lines.remove(0);
+        }
+        Ok(end)
+    }
+
+    /// Stops the client after the last block of its session. That block shows no command, so the
+    /// exit code does not count.
+    pub(super) fn close_client(&mut self, console: &Console) {
+        if console.client().is_some_and(|client| !client.stays_open)
+            && let Some(open) = self.take_client(console)
+        {
+            let mut session = locked(&open.session);
+            session.type_in(CTRL_D);
+            session.finish(Instant::now() + console.timeout);
+        }
+    }
+
+    fn take_client(&mut self, console: &Console) -> Option<OpenClient> {
+        let since = console.client()?.since;
+        let at = self.left.clients.iter().position(|open| open.since == since)?;
+        Some(self.left.clients.remove(at))
+    }
+}

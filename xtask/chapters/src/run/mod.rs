@@ -1,0 +1,316 @@
+//! Runs the blocks of a chapter on nodes, and returns what it has observed.
+
+mod addresses;
+mod as_written;
+mod background;
+mod captured_values;
+pub(crate) mod cluster;
+mod commands;
+mod curl;
+mod dialogue;
+mod figures;
+mod files;
+mod lines;
+pub(crate) mod requirements;
+mod session;
+mod shells;
+pub(crate) mod single;
+mod survival;
+#[cfg(test)]
+mod tests;
+mod traps;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+pub(crate) use self::cluster::{Cluster, Real};
+use self::session::Session;
+use self::single::Audience;
+use crate::document::redact::Memory;
+use crate::document::{Action, Block, Chapter, Place, Rules, values};
+use crate::judge::{Policy, Stop, compare};
+use crate::project::checked;
+use crate::record::{Observed, Seen};
+use lab::Output;
+use lab::view::now_ms;
+
+/// The working directory of commands in a node.
+const HOME: &str = "/root";
+/// Time limit for an answer of a shell that is open already.
+const ASK: Duration = Duration::from_secs(10);
+/// Redaction replaces parts of the output with placeholders such as `[ID1]`. The placeholders may
+/// make up at most this percentage of a block's redacted output. A block that prints mostly
+/// placeholders proves nothing.
+const MAX_REDACTED_PERCENT: usize = 40;
+
+/// The settings and callbacks for running a chapter.
+pub(crate) struct Run<'a> {
+    /// Redaction rules.
+    pub rules: &'a Rules,
+    /// Reads a file of the repository.
+    pub(crate) read: &'a dyn Fn(&str) -> io::Result<Vec<u8>>,
+    /// Says when a block is repeated, and when the run ends.
+    pub(crate) policy: &'a Policy,
+    /// Positions of the blocks whose output is compared with the chapter's text. Earlier blocks run
+    /// without a comparison. Later ones do not run.
+    pub blocks: Range<usize>,
+    /// Called with each block before it runs.
+    pub progress: &'a dyn Fn(&Block),
+}
+
+/// The state that the runner carries from one block to the next.
+#[derive(Clone, Default)]
+pub(crate) struct Left {
+    memory: Memory,
+    /// The file in which the last shell of each node and user has saved its state.
+    states: BTreeMap<Seat, String>,
+    /// The lasting shells of a page.
+    shells: BTreeMap<Seat, Shared>,
+    /// The clients whose sessions a later block continues.
+    clients: Vec<dialogue::OpenClient>,
+    /// The background commands of version 2.
+    background: Vec<survival::Background>,
+    /// The jobs that commands have started with `&`.
+    jobs: Vec<survival::Job>,
+    /// How many output lines of each background command have been shown.
+    shown: BTreeMap<String, usize>,
+    /// The values that `capture=` has extracted from command output, by name. Later commands refer
+    /// to such a value as `${NAME}`.
+    captured: BTreeMap<String, String>,
+    /// The events to show in timeline pictures. A block with the attribute `host` runs outside the
+    /// nodes. Each such block adds one event when it runs, unless the block is hidden. An event
+    /// holds the block's start time (Unix time in milliseconds) and the block's label.
+    events: Vec<(u64, String)>,
+    /// The time at which each block has begun, in Unix milliseconds.
+    starts: Vec<u64>,
+}
+
+/// A node, and a user unless it is root.
+type Seat = (String, Option<String>);
+
+/// A shell that several saved states know.
+type Shared = Arc<Mutex<Session>>;
+
+fn locked(shell: &Shared) -> MutexGuard<'_, Session> {
+    shell.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+impl Left {
+    /// A script that opens a shell with the directory and variables of this user's last block.
+    pub(crate) fn interactive(&self, node: &str, user: Option<&str>) -> String {
+        let state = self.states.get(&(node.to_owned(), user.map(str::to_owned)));
+        session::interactive(state.map(String::as_str), user)
+    }
+}
+
+/// Lets the next run continue at the block `first`, on the same nodes. Ends the servers that the
+/// later blocks have started. Their files stay.
+pub(crate) fn go_back(cluster: &dyn Cluster, left: &mut Vec<Left>, first: usize) {
+    let Some(mut last) = left.drain(first.min(left.len())..).next_back() else { return };
+    last.end_servers(cluster, &(first..usize::MAX));
+    last.clients.iter().for_each(dialogue::OpenClient::kill);
+    if let Some(kept) = left.last_mut() {
+        kept.clients.clear();
+        // A shell stays only for its jobs. A new one starts from the state before the block.
+        last.shells.retain(|seat, _| last.jobs.iter().any(|job| job.seat == *seat));
+        (kept.shells, kept.background, kept.jobs) = (last.shells, last.background, last.jobs);
+    }
+}
+
+/// Runs a chapter from its first block.
+pub(crate) fn chapter(chapter: &Chapter, cluster: &dyn Cluster, run: &Run<'_>) -> Observed {
+    resume(chapter, cluster, run, &mut Vec::new())
+}
+
+/// Continues a chapter at the first block that has not run yet. The parameter `left` is a list of
+/// the runner's saved states, one for each finished block. This function starts from the last state
+/// in the list, and appends a new state after each block.
+pub(crate) fn resume(
+    chapter: &Chapter,
+    cluster: &dyn Cluster,
+    run: &Run<'_>,
+    left: &mut Vec<Left>,
+) -> Observed {
+    let mut runner = Runner::new(chapter, cluster, run, left.last().cloned().unwrap_or_default());
+    let mut observed = Observed::default();
+    let wanted = chapter.blocks.iter().enumerate().take(run.blocks.end);
+    let clip = |block: &Block| match &block.action {
+        Action::Recording(clip) => clip.blocks(&chapter.blocks, block).ok(),
+        _ => None,
+    };
+    let clips: Vec<Range<usize>> = chapter.blocks.iter().filter_map(clip).collect();
+    if left.is_empty() && chapter.header.machines.is_some() {
+        curl::watch(cluster);
+    }
+    if left.is_empty() && !clips.is_empty() {
+        cluster.record();
+    }
+    for (index, block) in wanted.skip(left.len()) {
+        if clips.iter().any(|clip| clip.end == index) {
+            runner.observed = cluster.observations();
+        }
+        runner.left.starts.push(now_ms());
+        if block.action.is_idle() {
+            left.push(runner.left.clone());
+            continue;
+        }
+        (run.progress)(block);
+        let is_new = run.policy.new.contains(&index);
+        runner.index = index;
+        runner.release(block);
+        let seen = runner.block(block, is_new);
+        left.push(runner.left.clone());
+        let has_failed = compare::has_failed(block, &seen);
+        let is_judged = index >= run.blocks.start;
+        // In version 2, a later block is pointless after a failure, even if nobody compares it.
+        let ends_run = has_failed && chapter.header.dialect.stops_at_failure;
+        if !is_judged && !ends_run {
+            continue;
+        }
+        let stop = run.policy.ends_run(chapter, index, &seen);
+        observed.seen.insert(index, seen);
+        let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
+        let next = later.find(|it| !it.action.is_idle()).filter(|_| !stop);
+        let has_died = runner.report_deaths(next, &mut observed);
+        if stop || runner.is_stuck || (has_died && run.policy.stop != Stop::Never) {
+            break;
+        }
+    }
+    observed.logs = runner.logs();
+    observed.fired = runner.left.memory.fired.keys().cloned().collect();
+    observed
+}
+
+struct Runner<'a> {
+    chapter: &'a Chapter,
+    cluster: &'a dyn Cluster,
+    run: &'a Run<'a>,
+    deadline: Instant,
+    left: Left,
+    /// The output of the last command, before redaction.
+    raw: Vec<String>,
+    /// What the cluster has shown up to the end of the latest recording.
+    observed: Option<Vec<lab::view::Observation>>,
+    /// The position of the block that runs.
+    index: usize,
+    /// Whether a command of a page has not ended, or has ended its shell. Nothing can follow it.
+    is_stuck: bool,
+    /// Watches the output arrive, in a tour.
+    audience: Option<Arc<dyn Audience>>,
+}
+
+impl<'a> Runner<'a> {
+    fn new(chapter: &'a Chapter, cluster: &'a dyn Cluster, run: &'a Run<'a>, left: Left) -> Self {
+        let deadline = Instant::now() + chapter.header.timeout;
+        Runner {
+            chapter,
+            cluster,
+            run,
+            deadline,
+            left,
+            raw: Vec::new(),
+            observed: None,
+            index: 0,
+            is_stuck: false,
+            audience: None,
+        }
+    }
+
+    fn block(&mut self, block: &Block, is_new: bool) -> Seen {
+        let started = Instant::now();
+        if block.place == Place::Host && !block.hide {
+            self.left.events.push((now_ms(), block.label()));
+        }
+        let fired = self.left.memory.fired.clone();
+        let mut seen = Seen::default();
+        let result = match &block.action {
+            Action::Console(console) => self.commands(block, console, is_new, &mut seen),
+            Action::Event { event, .. } => self.cluster.cause(event),
+            Action::Picture(picture) => self.picture(block, picture, &mut seen),
+            Action::File(shown) => self.file(block, shown),
+            Action::Topology { .. } => self.topology(block, &mut seen),
+            Action::Timeline { .. } => self.timeline(block, &mut seen),
+            Action::Made { made, .. } => self.made(block, made, &mut seen),
+            Action::Recording(clip) => self.recording(block, clip, &mut seen),
+            Action::NotRun(_) | Action::Provenance | Action::Replay { .. } => Ok(()),
+        };
+        if let Err(error) = result {
+            seen.trouble = Some(format!("{error:#}"));
+        }
+        let shows_placeholders = !self.chapter.header.dialect.shows_real_values;
+        if shows_placeholders && seen.trouble.is_none() && self.mostly_redacted(&seen) {
+            seen.trouble =
+                Some(format!("more than {MAX_REDACTED_PERCENT} % of the output is redacted"));
+        }
+        let more = |(name, count): (&String, &usize)| {
+            (fired.get(name) != Some(count)).then(|| name.clone())
+        };
+        seen.rules = self.left.memory.fired.iter().filter_map(more).collect();
+        seen.elapsed = started.elapsed();
+        seen.date = Some(checked::today());
+        seen
+    }
+
+    /// The time that the chapter still has.
+    fn time_left(&self) -> anyhow::Result<Duration> {
+        let left = self.deadline.saturating_duration_since(Instant::now());
+        anyhow::ensure!(
+            !left.is_zero(),
+            "the chapter took longer than {}",
+            humantime::format_duration(self.chapter.header.timeout)
+        );
+        Ok(left)
+    }
+
+    /// Replaces each `${NAME}` in an argument with its captured value.
+    fn filled(&self, word: &str) -> String {
+        let fill = |word: String, (name, value): (&String, &String)| {
+            word.replace(&format!("${{{name}}}"), value)
+        };
+        self.left.captured.iter().fold(word.to_owned(), fill)
+    }
+
+    /// The placeholders in `text`, each with its value on this node.
+    fn values(&self, text: &str, node: &str) -> anyhow::Result<Vec<(String, String)>> {
+        let header = &self.chapter.header;
+        let address = |node: &str| addresses::in_text(header, node);
+        let pairs = header.values.in_text(text, node, &address).map_err(anyhow::Error::msg)?;
+        Ok(pairs)
+    }
+
+    /// Replaces the placeholders in `text`. Captured values stay as `${NAME}`.
+    fn with_values(&self, text: &str, node: &str) -> anyhow::Result<String> {
+        let pairs = self.values(text, node)?;
+        for (placeholder, value) in &pairs {
+            if let Some(name) = captured_values::missing(value, &self.left.captured) {
+                anyhow::bail!(
+                    "{placeholder} has no value yet; an earlier block must capture {name}"
+                );
+            }
+        }
+        Ok(values::replace(text, &pairs))
+    }
+
+    fn nodes(&self, block: &Block) -> Vec<String> {
+        block.place.nodes(&self.cluster.nodes())
+    }
+
+    fn mostly_redacted(&self, seen: &Seen) -> bool {
+        let lines = seen.steps.iter().flat_map(|step| &step.lines);
+        let (mut all, mut hidden) = (0, 0);
+        for line in lines {
+            all += line.len();
+            hidden += self.run.rules.placeholder().find_iter(line).map(|m| m.len()).sum::<usize>();
+        }
+        hidden * 100 > all * MAX_REDACTED_PERCENT
+    }
+}
+
+fn in_time(output: &Output, timeout: Duration) -> anyhow::Result<()> {
+    let limit = humantime::format_duration(timeout);
+    anyhow::ensure!(!output.timed_out, "timed out after {limit}");
+    Ok(())
+}
