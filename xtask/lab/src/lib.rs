@@ -24,6 +24,7 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 pub mod cargo;
 pub mod cluster;
 pub mod doctor;
+pub mod duration;
 pub mod engine;
 pub mod http;
 pub mod image;

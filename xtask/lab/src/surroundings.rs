@@ -49,8 +49,8 @@ impl std::fmt::Display for Hint {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let (toolkit, alone) = match self {
             Hint::Book => ("cargo xtask book", "quorate-book"),
-            Hint::Check => ("cargo xtask book verify", "quorate-book check"),
-            Hint::Accept => ("cargo xtask book bless", "quorate-book accept"),
+            Hint::Check => ("cargo xtask book check", "quorate-book check"),
+            Hint::Accept => ("cargo xtask book accept", "quorate-book accept"),
             Hint::Doctor => ("cargo xtask doctor", "quorate-book doctor"),
             Hint::Clean => ("cargo xtask cluster gc", "quorate-book clean"),
         };

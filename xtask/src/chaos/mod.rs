@@ -79,7 +79,7 @@ pub(crate) struct Args {
     seeds: RangeInclusive<u64>,
     /// How long to inject faults in each test
     #[arg(long = "for", value_name = "DURATION", default_value = "30s")]
-    #[arg(value_parser = humantime::parse_duration)]
+    #[arg(value_parser = lab::duration::parse)]
     over: Duration,
     /// How many tests run at the same time, each with its own cluster
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u8).range(1..=8))]

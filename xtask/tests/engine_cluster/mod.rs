@@ -32,6 +32,7 @@ mod live;
 mod local;
 mod logged;
 mod named;
+mod net_admin;
 mod nodes;
 mod power;
 mod refused;

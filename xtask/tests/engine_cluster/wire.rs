@@ -19,7 +19,7 @@ const REFUSAL: &str = "HTTP/1.1 500 Internal Server Error\r\nContent-Type: appli
     Content-Length: 43\r\nConnection: close\r\n\r\n{\"message\":\"no registry is asked by tests\"}";
 /// Every field that a request may contain. All of them exist in version 1.41 of the API, the oldest
 /// supported one. Before you add a field, check that this version has it.
-const KNOWN: [&str; 55] = [
+const KNOWN: [&str; 56] = [
     "AutoRemove",
     "Attachable",
     "AttachStderr",
@@ -54,6 +54,7 @@ const KNOWN: [&str; 55] = [
     "Internal",
     "Labels",
     "LogConfig",
+    "MacAddress",
     "Memory",
     "MemorySwap",
     "Name",

@@ -3,7 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Subcommand;
+use clap::parser::ValueSource;
+use clap::{Args as _, FromArgMatches as _, Subcommand};
 
 use super::choose::Choice;
 use super::plan::addresses::Site;
@@ -12,6 +13,7 @@ use super::plan::labels::Lease;
 use super::plan::measure::Measure;
 use super::plan::objects::{Agent, Wanted};
 use super::plan::{addresses, compose, cuts, limits, names};
+use crate::duration;
 use crate::image::{self, Debian, Given, Prepared};
 use crate::ui::Ui;
 
@@ -133,7 +135,7 @@ pub(crate) enum Verb {
         /// has ended. Sometimes `gc` cannot find out whether that command has ended. This happens
         /// if the command was started on another machine, in a container, or before the last
         /// reboot. In these cases, `gc` uses the cluster's age instead.
-        #[arg(long, default_value = "1h", value_parser = humantime::parse_duration)]
+        #[arg(long, default_value = "1h", value_parser = duration::parse)]
         older_than: Duration,
         /// Only list what would be removed
         #[arg(long)]
@@ -185,6 +187,9 @@ pub(crate) struct Shape {
     /// Cut the cluster off from other networks, and publish no ports
     #[arg(long)]
     pub(crate) internal: bool,
+    /// Let the nodes change their own addresses, routes and firewalls
+    #[arg(long)]
+    pub(crate) allow_net_admin: bool,
     /// Run the agents without TLS
     #[arg(long)]
     pub insecure: bool,
@@ -231,6 +236,7 @@ impl Shape {
             agent: if self.insecure { Agent::Insecure } else { Agent::Running },
             debian,
             machines: None,
+            net_admin: self.allow_net_admin,
             internal: self.internal,
             persist: false,
             memory: self.memory.unwrap_or(memory),
@@ -258,7 +264,7 @@ pub(crate) struct Up {
     #[arg(long)]
     pub(crate) recreate: bool,
     /// How long to wait for the cluster to become ready [default: while it makes progress]
-    #[arg(long, value_parser = humantime::parse_duration)]
+    #[arg(long, value_parser = duration::parse)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready
     #[arg(long, conflicts_with = "wait")]
@@ -364,7 +370,7 @@ pub(crate) struct Logs {
     #[arg(long, value_name = "H")]
     pub node: Vec<String>,
     /// Show only recent lines, for example from the last 30s or 2m
-    #[arg(long, value_parser = humantime::parse_duration)]
+    #[arg(long, value_parser = duration::parse)]
     pub since: Option<Duration>,
     /// Start with the last N lines of each node
     #[arg(long, value_name = "N")]
@@ -381,7 +387,7 @@ pub(crate) struct Logs {
 #[command(after_help = "Exits with the exit code of the command, or with 6 after a timeout. With \
  several nodes, the exit code is 1 if all of them failed, and 8 if only some failed.")]
 pub(crate) struct Exec {
-    /// The nodes to run the command in; separate several with commas
+    /// The nodes to run the command in, or `all`; separate several with commas
     #[arg(required_unless_present = "all")]
     pub node: Option<String>,
     /// Run the command in every node
@@ -391,7 +397,7 @@ pub(crate) struct Exec {
     #[arg(short = 'i', long)]
     pub(crate) stdin: bool,
     /// Kill the command after this time
-    #[arg(long, default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, default_value = "10s", value_parser = duration::parse)]
     pub timeout: Duration,
     /// Run the command in this directory; the book and `cluster shell` use /root [default: /]
     #[arg(long, value_name = "DIR")]
@@ -420,9 +426,44 @@ pub(crate) struct Deploy {
     pub flags: Vec<String>,
 }
 
+impl Deploy {
+    /// Takes the toolkit's flags out of those for `quorate deploy`. clap passes on everything after
+    /// the first flag that it does not know.
+    pub(crate) fn move_own_flags(&mut self, global: &mut Global) -> Result<(), clap::Error> {
+        let mut own = Vec::new();
+        let mut words = std::mem::take(&mut self.flags).into_iter();
+        while let Some(word) = words.next() {
+            match word.as_str() {
+                "--name" | "--engine" => {
+                    own.push(word);
+                    own.extend(words.next());
+                }
+                "--json" | "--quiet" | "-q" | "--no-color" => own.push(word),
+                _ if word.starts_with("--name=") || word.starts_with("--engine=") => own.push(word),
+                _ => self.flags.push(word),
+            }
+        }
+
+        let command = Global::augment_args(clap::Command::new("cargo xtask cluster deploy"));
+        let matches = command.no_binary_name(true).try_get_matches_from(own)?;
+        let late = Global::from_arg_matches(&matches)?;
+        let is_given = |flag| matches.value_source(flag) == Some(ValueSource::CommandLine);
+        if is_given("name") {
+            global.name = late.name;
+        }
+        if is_given("engine") {
+            global.engine = late.engine;
+        }
+        global.json |= late.json;
+        global.quiet |= late.quiet;
+        global.no_color |= late.no_color;
+        Ok(())
+    }
+}
+
 #[derive(clap::Args)]
 pub(crate) struct Nodes {
-    /// The nodes
+    /// The nodes, or `all`
     #[arg(value_name = "H", required_unless_present = "all")]
     pub nodes: Vec<String>,
     /// All nodes
@@ -579,7 +620,7 @@ pub(crate) struct ResizeArgs {
     #[arg(long)]
     pub plan: bool,
     /// How long to wait for the cluster to become ready [default: while it makes progress]
-    #[arg(long, value_parser = humantime::parse_duration)]
+    #[arg(long, value_parser = duration::parse)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready
     #[arg(long, conflicts_with = "wait")]
@@ -613,7 +654,7 @@ pub(crate) struct Isolate {
 #[derive(clap::Args)]
 pub(crate) struct Lasting {
     /// Remove the fault after this time, such as 30s or 2m
-    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) lasting: Option<Duration>,
 }
 
@@ -623,6 +664,29 @@ pub(crate) struct CutArgs {
     #[arg(long, value_enum, default_value_t = cuts::Mode::Drop)]
     pub mode: cuts::Mode,
     /// Remove the fault after this time, such as 30s or 2m
-    #[arg(long = "for", value_name = "DURATION", value_parser = humantime::parse_duration)]
+    #[arg(long = "for", value_name = "DURATION", value_parser = duration::parse)]
     pub(crate) lasting: Option<Duration>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deploy_takes_the_name_of_the_cluster_anywhere() {
+        for line in [
+            "cluster --name x deploy site --message hi --yes",
+            "cluster deploy site --message hi --name x --yes",
+            "cluster deploy site --message hi --yes -q --name=x",
+        ] {
+            let command = Args::augment_args(clap::Command::new("cluster"));
+            let matches = command.try_get_matches_from(line.split(' ')).unwrap();
+            let Args { mut global, verb } = Args::from_arg_matches(&matches).unwrap();
+            let Verb::Deploy(mut deploy) = verb else { panic!("{line}") };
+
+            deploy.move_own_flags(&mut global).unwrap();
+            assert_eq!(global.name, "x", "{line}");
+            assert_eq!(deploy.flags, ["--message", "hi", "--yes"], "{line}");
+        }
+    }
 }

@@ -5,6 +5,7 @@ use clap::Parser;
 use super::args::{Isolate, Nodes, Partition};
 use super::network::partition::{self, CutOptions};
 use super::nodes::power;
+use super::plan::names;
 use crate::engine::{Engine, Power};
 use crate::interrupt::Stop;
 use crate::ui::Ui;
@@ -79,7 +80,14 @@ impl Event {
         let split = |lists: &[String]| {
             lists.iter().flat_map(|list| list.split(',')).map(str::to_owned).collect()
         };
-        Ok(Event { kind, nodes: split(&nodes), others: split(others.as_slice()), cut })
+        let mut event = Event { kind, nodes: split(&nodes), others: split(others.as_slice()), cut };
+        if event.others == [names::ALL] {
+            event.others.clear();
+        }
+        if event.nodes == [names::ALL] && cut.is_none() {
+            event.nodes.clear();
+        }
+        Ok(event)
     }
 
     /// Whether a partition blocks only the packets from [`Event::nodes`].

@@ -24,7 +24,7 @@ pub(crate) async fn cluster(engine: &Engine, cluster: &str) -> anyhow::Result<Li
 }
 
 /// Finds the nodes in `named`, or all nodes if `named` is empty. An entry may list several nodes,
-/// as in `h1,h2`.
+/// as in `h1,h2` or `all`.
 ///
 /// # Errors
 /// There is no such cluster or node.
@@ -39,10 +39,10 @@ pub(crate) async fn nodes(
     if named.is_empty() {
         return Ok(all);
     }
+    let there: Vec<String> = all.iter().map(|(name, _)| name.clone()).collect();
     let mut chosen = Vec::new();
-    for node in named.iter().flat_map(|names| names.split(',')) {
+    for node in &names::expand(named, &there) {
         let Some(found) = all.iter().find(|(name, _)| name == node) else {
-            let there: Vec<String> = all.iter().map(|(name, _)| name.clone()).collect();
             return Err(names::no_node(cluster, node, &there));
         };
         chosen.push(found.clone());

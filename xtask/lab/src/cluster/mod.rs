@@ -79,7 +79,7 @@ pub fn run(
     examples: plan::example::Examples,
     view: impl AsyncFnOnce(ViewRequest<'_>) -> anyhow::Result<ExitCode>,
 ) -> anyhow::Result<ExitCode> {
-    let Args { global, mut verb } = args;
+    let Args { mut global, mut verb } = args;
     match &mut verb {
         Verb::Compose { check, preset } => {
             return plan::compose::compose(*check, preset.as_deref());
@@ -91,6 +91,7 @@ pub fn run(
         }
         Verb::Snapshot(SnapshotVerb::Restore { shape, .. }) => shape.given.debian_image.select(),
         Verb::Cut(cut) => cut.check()?,
+        Verb::Deploy(deploy) => deploy.move_own_flags(&mut global).unwrap_or_else(|e| e.exit()),
         _ => {}
     }
     crate::interrupt::block_on(async move |stop| {
@@ -358,6 +359,11 @@ async fn bring_up(
     let start = Instant::now();
     if engine.is_local() && up.shape.internal {
         let text = "--internal needs containers; plain processes use the network of this machine";
+        return Err(Exit::error(Exit::NO_EFFECT, text));
+    }
+    if engine.is_local() && up.shape.allow_net_admin {
+        let text =
+            "--allow-net-admin needs containers; plain processes use the network of this machine";
         return Err(Exit::error(Exit::NO_EFFECT, text));
     }
     if let Some(context) = engine.context()

@@ -45,6 +45,7 @@ pub(super) async fn try_nodes(engine: &Engine, stop: &Stop, ui: &Ui) -> anyhow::
         agent: Agent::Manual,
         debian: false,
         machines: None,
+        net_admin: false,
         internal: false,
         persist: false,
         memory: limits::MEMORY,

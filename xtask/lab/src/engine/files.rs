@@ -1,6 +1,6 @@
 //! Copies files into and out of a container as tar archives.
 
-use bollard::query_parameters as query;
+use bollard::{Docker, query_parameters as query};
 use futures_util::StreamExt;
 
 use super::{Answer, Backend, Engine, EngineError, without_time_limit};
@@ -25,12 +25,17 @@ impl Engine {
             Backend::Docker(docker) => without_time_limit(docker),
             Backend::Local(local) => return local.upload(id, folder, entries),
         };
-        let archive = archive(entries)
-            .map_err(|e| EngineError::other(format!("cannot pack the files to upload: {e}")))?;
-        let options = query::UploadToContainerOptionsBuilder::new().path(folder).build();
-        Ok(docker
-            .upload_to_container(id, Some(options), bollard::body_full(archive.into()))
-            .await?)
+        send(&docker, id, folder, archive(entries)).await
+    }
+
+    /// Replaces a file of a container with a symbolic link. `path` has no leading slash.
+    pub(crate) async fn link(&self, id: &str, path: &str, target: &str) -> Answer<()> {
+        let Backend::Docker(docker) = &self.backend else {
+            return Err(EngineError::other(
+                "plain processes have no root file system of their own",
+            ));
+        };
+        send(docker, id, "/", link_archive(path, target)).await
     }
 
     /// Downloads a file or folder of a container as a tar archive. The paths in the archive start
@@ -48,6 +53,29 @@ impl Engine {
         }
         Ok(bytes)
     }
+}
+
+async fn send(
+    docker: &Docker,
+    id: &str,
+    folder: &str,
+    archive: std::io::Result<Vec<u8>>,
+) -> Answer<()> {
+    let archive =
+        archive.map_err(|e| EngineError::other(format!("cannot pack the files to upload: {e}")))?;
+    let options = query::UploadToContainerOptionsBuilder::new().path(folder).build();
+    Ok(docker.upload_to_container(id, Some(options), bollard::body_full(archive.into())).await?)
+}
+
+fn link_archive(path: &str, target: &str) -> std::io::Result<Vec<u8>> {
+    let mut header = tar::Header::new_gnu();
+    header.set_entry_type(tar::EntryType::Symlink);
+    header.set_mode(0o777);
+    header.set_size(0);
+
+    let mut builder = tar::Builder::new(Vec::new());
+    builder.append_link(&mut header, path, target)?;
+    builder.into_inner()
 }
 
 fn archive(entries: &[FileEntry]) -> std::io::Result<Vec<u8>> {

@@ -1,5 +1,5 @@
 //! Helpers are short-lived containers that share the network namespace of a node. A helper has the
-//! `NET_ADMIN` capability, so it can change the node's routes. The node itself cannot.
+//! `NET_ADMIN` capability, so it can change the node's routes. Most nodes cannot.
 
 use bollard::{models, query_parameters as query};
 use futures_util::StreamExt;

@@ -35,6 +35,7 @@ mod logs;
 mod objects;
 mod podman;
 mod shells;
+mod switch;
 mod workshop;
 
 pub use self::exec::Attachment;
@@ -250,6 +251,9 @@ pub struct NetworkSpec {
     pub subnet: String,
     /// Whether the network has no connection to the outside.
     pub(crate) internal: bool,
+    /// The id of a network from [`Engine::create_parent`], to get macvlan instead of a bridge.
+    #[serde(default)]
+    pub(crate) parent: Option<String>,
     /// The network's labels.
     pub labels: Labels,
 }
@@ -281,6 +285,9 @@ pub struct ContainerSpec {
     /// Whether the command boots systemd. Such a container gets the rights that systemd needs.
     #[serde(default)]
     pub systemd: bool,
+    /// Whether root may change the container's addresses, routes and firewall.
+    #[serde(default)]
+    pub(crate) net_admin: bool,
     /// Makes the container behave like an ordinary machine, whatever its image was made for.
     #[serde(default)]
     pub(crate) machine: Option<MachineSpec>,

@@ -1,6 +1,7 @@
 //! Lists, creates, changes and removes containers, networks and volumes.
 
 use std::collections::HashMap;
+use std::net::Ipv4Addr;
 
 use bollard::{Docker, models, query_parameters as query};
 use futures_util::StreamExt;
@@ -8,7 +9,7 @@ use futures_util::StreamExt;
 use super::podman::with_docker_states;
 use super::{
     Answer, Backend, Container, ContainerSpec, Engine, EngineError, Labels, Limits, Network,
-    NetworkSpec, State, Trouble, Volume,
+    NetworkSpec, State, Trouble, Volume, switch,
 };
 
 /// Maximum number of processes in a node. It is enough for etcd, the agent and a shell.
@@ -22,6 +23,8 @@ const MACHINE_PIDS: i64 = 2000;
 const USUAL_CAPABILITIES: [&str; 2] = ["AUDIT_WRITE", "NET_RAW"];
 /// systemd mounts file systems. Without `SYS_PTRACE`, `usermod` overlooks running processes.
 const SYSTEMD_CAPABILITIES: [&str; 2] = ["SYS_ADMIN", "SYS_PTRACE"];
+/// Let a node change its own network, and announce a floating address.
+const NETWORK_CAPABILITIES: [&str; 2] = ["NET_ADMIN", "NET_RAW"];
 /// The time between the request to stop and the kill. The defaults of the engines differ.
 const STOP_SECONDS: i32 = 10;
 /// Limits the size and number of each node's log files, so that they cannot fill the disk.
@@ -99,7 +102,7 @@ impl Engine {
         // Podman would copy the MTU of the default route, which is 64 KiB without root. A limit on
         // the rate drops such packets.
         let usual_mtu = HashMap::from([("mtu".to_owned(), "1500".to_owned())]);
-        let request = models::NetworkCreateRequest {
+        let mut request = models::NetworkCreateRequest {
             options: if self.podman.is_some() { Some(usual_mtu) } else { None },
             name: spec.name.clone(),
             driver: Some("bridge".to_owned()),
@@ -108,6 +111,10 @@ impl Engine {
             labels: Some(spec.labels.clone().into_iter().collect()),
             ..Default::default()
         };
+        if let Some(parent) = &spec.parent {
+            request.driver = Some("macvlan".to_owned());
+            request.options = Some(HashMap::from([("parent".to_owned(), switch::device(parent))]));
+        }
         Ok(docker.create_network(request).await?.id)
     }
 
@@ -399,10 +406,18 @@ fn network(listed: models::Network) -> Network {
     }
 }
 
+/// The MAC address that older versions of Docker choose. Newer engines would choose a random one at
+/// each start, but the filters of a cut recognise a node by it.
+fn mac_address(address: Ipv4Addr) -> String {
+    let [a, b, c, d] = address.octets();
+    format!("02:42:{a:02x}:{b:02x}:{c:02x}:{d:02x}")
+}
+
 /// A container's connection to its network.
 fn endpoint(address: String, host: String) -> models::EndpointSettings {
     models::EndpointSettings {
         aliases: Some(vec![host]),
+        mac_address: address.parse().ok().map(mac_address),
         ipam_config: Some(models::EndpointIpamConfig {
             ipv4_address: Some(address),
             ..Default::default()
@@ -480,7 +495,15 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
             ..plain
         },
     };
-    if spec.systemd { with_systemd(plain) } else { plain }
+
+    let mut config = if spec.systemd { with_systemd(plain) } else { plain };
+    if spec.net_admin {
+        let capabilities = config.cap_add.get_or_insert_default();
+        capabilities.extend(NETWORK_CAPABILITIES.map(str::to_owned));
+        capabilities.sort();
+        capabilities.dedup();
+    }
+    config
 }
 
 /// Changes the settings of a container, so that systemd can be its first process.

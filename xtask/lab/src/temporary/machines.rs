@@ -130,18 +130,21 @@ impl Lab {
         let internal = !machines.internet;
         let lab = Lab::start(spec, Some(machines), internal)?;
         lab.wait_for_systemd(&lab.nodes())?;
+        if let Some(machines) = lab.machines.as_ref().filter(|machines| machines.ssh) {
+            lab.set_up_ssh(machines)?;
+        }
         Ok(lab)
     }
 
-    /// Starts Debian nodes with these names. They have the program `agent`, but its service is off.
+    /// Starts Debian nodes that have the program `agent`, but whose service is off. The image and
+    /// the first process in `machines` do not matter.
     ///
     /// # Errors
     /// The same as for [`Lab::up`].
     pub fn of_servers(
-        names: Vec<String>,
+        machines: Machines,
         agent: PathBuf,
         debian: &Debian,
-        internet: bool,
         ui: Ui,
     ) -> anyhow::Result<Lab> {
         let image = build(ui, async |Builder { engine, .. }| {
@@ -150,7 +153,7 @@ impl Lab {
             image::ensure(engine, &mut image, &ui).await?;
             Ok(image.tag)
         })?;
-        let machines = Machines { names, aliases: Vec::new(), image, systemd: true, internet };
+        let machines = Machines { image, systemd: true, ..machines };
         let logs = crate::surroundings::get().cache.join("logs");
         Lab::of_machines(format!("site-{}", std::process::id()), machines, logs)
     }
@@ -168,10 +171,11 @@ impl Lab {
         own.others = numbered(&event.others)?;
         undisturbed(own.cause(&self.engine, self.name(), &ENDING.1))?;
         match event.kind {
-            EventKind::Power(Power::Start | Power::Restart) if event.nodes.is_empty() => {
-                self.wait_for_systemd(&self.nodes())
+            EventKind::Power(Power::Start | Power::Restart) => {
+                let nodes = if event.nodes.is_empty() { &self.nodes() } else { &event.nodes };
+                self.wait_for_systemd(nodes)?;
+                self.resume_ssh(nodes)
             }
-            EventKind::Power(Power::Start | Power::Restart) => self.wait_for_systemd(&event.nodes),
             EventKind::Power(Power::Kill | Power::Stop) if self.machines.is_some() => {
                 undisturbed(self.forget_neighbours())
             }

@@ -7,6 +7,7 @@
 mod machines;
 mod process;
 mod recorder;
+mod ssh;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use tokio::sync::watch;
 pub use self::machines::{NodeState, Software, clean, machine_image, update_machines};
 pub use self::process::{Next, Process};
 pub use self::recorder::Recorder;
+pub use self::ssh::SSH_PACKAGES;
 pub use crate::cluster::event::{Event, EventKind};
 pub use crate::cluster::inside::command::MARK as COMMAND_MARK;
 pub use crate::cluster::inside::command::Output;
@@ -325,6 +327,7 @@ async fn make(
         agent: spec.agent,
         debian: machines.map_or(debian.is_some(), |machines| machines.systemd),
         machines: machines.cloned(),
+        net_admin: machines.is_some_and(|machines| machines.net_admin),
         internal,
         persist: false,
         memory: if is_small { limits::MEMORY } else { limits::DEBIAN_MEMORY },

@@ -90,11 +90,11 @@ pub(super) struct Options {
     agents: u16,
     /// Duration of the soak test, which you select with `--rows soak`
     #[arg(long = "for", value_name = "DURATION", default_value = "1h")]
-    #[arg(value_parser = humantime::parse_duration)]
+    #[arg(value_parser = lab::duration::parse)]
     over: Duration,
     /// For the soak test (`--rows soak`): the time between two injected faults
     #[arg(long, value_name = "DURATION", default_value = "10s")]
-    #[arg(value_parser = humantime::parse_duration)]
+    #[arg(value_parser = lab::duration::parse)]
     every: Duration,
 }
 

@@ -5,7 +5,7 @@ use std::path::{Component, Path, PathBuf};
 
 use super::command;
 use crate::cluster::find;
-use crate::cluster::plan::names;
+use crate::cluster::plan::{labels, names};
 use crate::engine::{Container, Engine, FileEntry, State, Trouble, quoted};
 use crate::paths::Exit;
 
@@ -43,7 +43,7 @@ pub(crate) async fn copy(
     to: &str,
 ) -> anyhow::Result<Vec<String>> {
     match (end(from), end(to)) {
-        (End::There(nodes, _), _) if nodes.contains(',') => {
+        (End::There(nodes, _), _) if nodes.contains(',') || nodes == names::ALL => {
             let text = format!("cannot copy from {nodes} at once; name one node as the source");
             Err(Exit::error(Exit::USAGE, text))
         }
@@ -81,9 +81,8 @@ async fn to_nodes(
     from: &Path,
     (node, to): (&str, &str),
 ) -> anyhow::Result<Vec<String>> {
-    let named = if node == "all" { vec![] } else { vec![node.to_owned()] };
     let mut targets = Vec::new();
-    for (node, container) in find::nodes(engine, cluster, &named).await? {
+    for (node, container) in find::nodes(engine, cluster, &[node.to_owned()]).await? {
         let to = into_folder(engine, &container, from, to).await?;
         for (path, bytes, mode) in read(from, &to)? {
             put(engine, &container, &path, &bytes, mode).await?;
@@ -101,7 +100,15 @@ async fn from_node(
     to: &Path,
 ) -> anyhow::Result<()> {
     for (node, container) in find::nodes(engine, cluster, &[node.to_owned()]).await? {
-        fetch(engine, &node, &container.id, from, to).await?;
+        // For these paths, the engine would send its own files, which a Debian node has unmounted.
+        let is_own = ["/etc/hosts", "/etc/hostname"].contains(&from)
+            && container.labels.contains_key(labels::OS);
+        let mut source = from.to_owned();
+        if is_own && container.state == State::Running {
+            source = format!("/var/cache/node{from}");
+            in_node(engine, &container.id, &format!("install -D -m 644 {from} {source}")).await?;
+        }
+        fetch(engine, &node, &container.id, &source, to).await?;
     }
     Ok(())
 }

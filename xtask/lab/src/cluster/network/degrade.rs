@@ -47,7 +47,8 @@ pub(crate) async fn worsen(
         );
         return Err(Exit::error(Exit::NO_EFFECT, text));
     }
-    let (nodes, peers) = (scene.named(nodes)?, scene.named(to)?);
+    let nodes = scene.named(nodes)?;
+    let peers = if to == [names::ALL] { Vec::new() } else { scene.named(to)? };
     let held = scene.wears().0;
     let late = nodes.iter().any(|node| network_faults::late(*node, &held).is_some());
     let tools = image::tools(engine, late || matches!(kind, Kind::Delay(..))).await?;

@@ -15,13 +15,14 @@ use serde_json::{Value, json};
 use crate::cluster::args::CutArgs;
 use crate::cluster::inside::command;
 use crate::cluster::plan::addresses::Place;
-use crate::cluster::plan::cuts::{Cut, Mode};
+use crate::cluster::plan::cuts::{Cut, Mode, frames};
 use crate::cluster::plan::labels::get;
 use crate::cluster::plan::network_faults::Wear;
 use crate::cluster::plan::objects::PEER_PORT;
 use crate::cluster::plan::{Listed, cuts, labels, names, network_faults};
 use crate::cluster::{find, lock};
 use crate::engine::{Container, Engine, HelperSpec, Labels, State};
+use crate::image;
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::ui::{Ui, table};
@@ -87,14 +88,34 @@ impl<'a> Scene<'a> {
 
     /// Converts node names to node numbers. An entry may list several nodes, as in `h1,h2`.
     pub(crate) fn named(&self, named: &[String]) -> anyhow::Result<Vec<u8>> {
-        let there = self.numbers();
-        let known = |node: &str| names::number(node).filter(|number| there.contains(number));
-        let missing = |node: &str| {
-            let there: Vec<String> = there.iter().map(|n| names::node(*n)).collect();
-            names::no_node(self.cluster, node, &there)
+        let there = Vec::from_iter(self.numbers().into_iter().map(names::node));
+        let number = |node: &String| {
+            let known = names::number(node).filter(|_| there.contains(node));
+            known.ok_or_else(|| names::no_node(self.cluster, node, &there))
         };
-        let all = named.iter().flat_map(|names| names.split(','));
-        all.map(|node| known(node).ok_or_else(|| missing(node))).collect()
+        names::expand(named, &there).iter().map(number).collect()
+    }
+
+    /// Whether the nodes belong to a book or to the test of a site.
+    fn has_machines(&self) -> bool {
+        self.ours.containers.iter().any(|node| node.labels.contains_key(labels::HOST))
+    }
+
+    /// Whether cuts need the filters of [`frames`]. The agent itself sends no multicast.
+    fn has_filters(&self) -> bool {
+        self.ours.has_net_admin() || self.has_machines()
+    }
+
+    /// The nodes that have a route or a filter for one of these cuts.
+    fn enforcing<'c>(&self, cuts: impl IntoIterator<Item = &'c Cut>) -> BTreeSet<u8> {
+        let mut nodes = BTreeSet::new();
+        for cut in cuts {
+            nodes.insert(cut.node);
+            if self.has_filters() {
+                nodes.insert(cut.peer);
+            }
+        }
+        nodes
     }
 
     /// Returns the recorded cuts in two sets: active and expired.
@@ -127,10 +148,33 @@ impl<'a> Scene<'a> {
         nodes: &BTreeSet<u8>,
         wanted: &BTreeSet<Cut>,
     ) -> anyhow::Result<()> {
-        try_join_all(nodes.iter().map(|node| self.route(*node, wanted))).await.map(|_| ())
+        // The images with the agent lack `tc`.
+        let needs_tools = self.has_filters() && !self.has_machines();
+        let tools = if needs_tools { Some(image::tools(self.engine, false).await?) } else { None };
+
+        let work = nodes.iter().map(|node| self.route(*node, wanted, tools.as_ref()));
+        try_join_all(work).await.map(|_| ())
     }
 
-    async fn route(&self, node: u8, wanted: &BTreeSet<Cut>) -> anyhow::Result<()> {
+    /// The script that gives a node its routes and its filters.
+    fn script(&self, node: u8, wanted: &BTreeSet<Cut>) -> String {
+        let routes = cuts::script(node, wanted, &self.place);
+        if !self.has_filters() {
+            return routes;
+        }
+
+        // Without floating addresses, routes are enough for an image that lacks `tc`.
+        let on_failure = if self.ours.has_net_admin() { "exit" } else { "true" };
+        let filters = frames::script(node, &self.numbers(), wanted, &self.place);
+        format!("{filters} || {on_failure}; {routes}")
+    }
+
+    async fn route(
+        &self,
+        node: u8,
+        wanted: &BTreeSet<Cut>,
+        tools: Option<&String>,
+    ) -> anyhow::Result<()> {
         let Some(container) = self.node(node) else { return Ok(()) };
         if !matches!(container.state, State::Running | State::Paused) {
             return Ok(());
@@ -153,14 +197,17 @@ impl<'a> Scene<'a> {
             self.engine.remove_container(&timer.id).await?;
         }
         let helper = |script: String, timer: &str| HelperSpec {
-            image: container.image.clone(),
+            image: tools.unwrap_or(&container.image).clone(),
             beside: Some(container.id.clone()),
             script,
             probes: false,
             labels: self.helper_labels(timer),
         };
         let start_timer = async |now: u64| {
-            let Some(script) = cuts::timer(node, wanted, &self.place, now) else { return Ok(()) };
+            let Some(script) = cuts::timer(node, wanted, &self.place, now, self.has_filters())
+            else {
+                return Ok(());
+            };
             let timer = self.engine.start_helper(&helper(script, &host)).await;
             timer.map(drop).map_err(|failure| impossible(&failure.to_string()))
         };
@@ -168,14 +215,14 @@ impl<'a> Scene<'a> {
         // if this command is killed.
         let start = Instant::now();
         start_timer(self.now).await?;
-        let script = cuts::script(node, wanted, &self.place);
+        let script = self.script(node, wanted);
         let (code, lines) = (self.engine.help(&helper(script, "")).await)
             .map_err(|failure| impossible(&failure.to_string()))?;
         // The script above adds the blocking routes. On a busy machine, a cut can expire before its
         // route is added. The first timer then finds no route to remove. Start a second timer, or
         // the route would stay for ever.
         let now = self.now + start.elapsed().as_secs();
-        if wanted.iter().any(|cut| cut.node == node && !cut.holds(now)) {
+        if wanted.iter().any(|cut| !cut.holds(now) && self.enforcing([cut]).contains(&node)) {
             start_timer(now).await?;
         }
         let asked = wanted.iter().filter(|cut| cut.node == node && cut.mode != Mode::Unplug);
@@ -247,11 +294,16 @@ pub(crate) async fn partition(
 ) -> anyhow::Result<Vec<Value>> {
     let _lock = lock::lock(cluster)?;
     let scene = Scene::look(engine, cluster).await?;
-    let one = scene.named(sides.0)?;
+
+    // On one side, `all` means the nodes that are not on the other side.
+    let mut one = scene.named(sides.0)?;
     let mut other = scene.named(sides.1)?;
-    if sides.1.is_empty() {
+    if sides.1.is_empty() || sides.1 == [names::ALL] {
         other = scene.numbers().into_iter().filter(|number| !one.contains(number)).collect();
+    } else if sides.0 == [names::ALL] {
+        one.retain(|number| !other.contains(number));
     }
+
     let pairs = cuts::between(&one, &other, manner.one_way)?;
     scene.cut(pairs, manner, &[(one, other)], (stop, ui)).await
 }
@@ -362,11 +414,10 @@ pub(crate) async fn heal(
         |cut: &Cut| chosen.is_empty() || chosen.contains(&cut.node) || chosen.contains(&cut.peer);
     let (healed, kept): (BTreeSet<Cut>, BTreeSet<Cut>) = held.into_iter().partition(meant);
     let plugged = scene.plug_in(&healed).await?;
-    let touched = healed.iter().chain(&over).map(|cut| cut.node);
+    let touched = scene.enforcing(healed.iter().chain(&over));
     // If no node is named, reset the routes of every node. This removes all blocking routes, even
     // those that the toolkit has not recorded.
-    let nodes =
-        if named.is_empty() { scene.numbers().into_iter().collect() } else { touched.collect() };
+    let nodes = if named.is_empty() { scene.numbers().into_iter().collect() } else { touched };
     scene.apply(&nodes, &kept).await?;
     scene.forget(&healed).await?;
     scene.forget(&over).await?;
@@ -412,8 +463,8 @@ pub(crate) async fn again(
     }
     let scene = Scene::look(engine, cluster).await?;
     let (held, _) = scene.cuts();
-    let of_started = |cut: &&Cut| started.contains(&names::node(cut.node));
-    let nodes: BTreeSet<u8> = held.iter().filter(of_started).map(|cut| cut.node).collect();
+    let mut nodes = scene.enforcing(&held);
+    nodes.retain(|node| started.contains(&names::node(*node)));
     scene.apply(&nodes, &held).await?;
     let off = held.iter().filter(|cut| cut.mode == Mode::Unplug).map(|cut| cut.node);
     let off: BTreeSet<u8> = off.filter(|node| nodes.contains(node)).collect();
@@ -498,7 +549,7 @@ impl Scene<'_> {
         let (replaced, kept): (BTreeSet<Cut>, BTreeSet<Cut>) =
             held.iter().cloned().partition(|cut| pairs.contains(&(cut.node, cut.peer)));
         let all: BTreeSet<Cut> = kept.union(&new).cloned().collect();
-        let nodes: BTreeSet<u8> = new.iter().map(|cut| cut.node).collect();
+        let nodes = self.enforcing(&new);
         stop.hold();
         let cut = async {
             self.record(&new).await?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod down;
 pub(crate) mod example;
+mod hosts;
 pub(crate) mod power;
 pub(crate) mod resize;
 pub(crate) mod snapshot;

@@ -5,9 +5,10 @@ use std::process::ExitCode;
 
 use futures_util::future::join_all;
 
+use super::hosts;
 use crate::cluster::network::{partition, unplug};
 use crate::cluster::{find, lock};
-use crate::engine::{Engine, Power, Trouble};
+use crate::engine::{Answer, Container, Engine, Power, State, Trouble};
 use crate::paths::Exit;
 use crate::ui::Ui;
 
@@ -30,7 +31,7 @@ pub(crate) async fn power(
     }
     let work = nodes.iter().map(|(node, container)| async move {
         let _turn = if power == Power::Pause { lock::freezing(node).await.ok() } else { None };
-        (node, engine.power(&container.id, power).await)
+        (node, switch(engine, container, power).await)
     });
     let (past, mut failed) = (past(power), Vec::new());
     for (node, done) in join_all(work).await {
@@ -50,6 +51,23 @@ pub(crate) async fn power(
     }
     let code = if failed.len() == nodes.len() { Exit::FAILED } else { Exit::PARTIAL };
     Err(Exit::error(code, format!("not {past}: {}", failed.join("; "))))
+}
+
+/// Changes the state of one node, which keeps its `/etc/hosts`.
+async fn switch(engine: &Engine, node: &Container, power: Power) -> Answer<()> {
+    let needs_parking = hosts::needs_parking(&node.labels);
+    // A paused node can lose power too, and cannot run a command then.
+    let halts = matches!(power, Power::Kill | Power::Stop | Power::Restart | Power::Pause);
+    if needs_parking && halts && node.state == State::Running {
+        hosts::park(engine, &node.id).await?;
+    }
+
+    engine.power(&node.id, power).await?;
+
+    if needs_parking && matches!(power, Power::Start | Power::Restart | Power::Unpause) {
+        hosts::restore(engine, &node.id).await?;
+    }
+    Ok(())
 }
 
 fn past(power: Power) -> &'static str {

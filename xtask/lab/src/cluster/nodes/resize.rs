@@ -63,6 +63,7 @@ fn wanted(cluster: &str, ours: &Listed) -> Wanted {
         agent: Agent::parse(of_first(labels::AGENT)),
         debian: of_first(labels::OS) == "debian",
         machines: None,
+        net_admin: ours.has_net_admin(),
         internal: true,
         persist: get(&labels, labels::PERSIST) == "yes",
         memory: get(&labels, labels::MEMORY).parse().unwrap_or(limits::MEMORY),
@@ -228,7 +229,14 @@ pub(crate) async fn remove(
     how: &ResizeOptions,
     (stop, ui): (&Stop, &Ui),
 ) -> anyhow::Result<ExitCode> {
-    for host in named {
+    let named = Vec::from_iter(named.iter().flat_map(|list| list.split(',')).map(str::to_owned));
+    if named.iter().any(|host| host == names::ALL) {
+        let down = format!("cargo xtask cluster{} down", names::flag(cluster));
+        let text = format!("a cluster needs one node. To remove all of them: {down}");
+        return Err(Exit::error(Exit::CONFLICT, text));
+    }
+
+    for host in &named {
         let lock = lock::lock(cluster)?;
         let ours = find::cluster(engine, cluster).await?;
         let nodes = ours.nodes();
@@ -352,6 +360,7 @@ mod tests {
             Wanted { internal: true, ..any(3) },
             Wanted { persist: true, ..any(3) },
             Wanted { debian: true, ..any(3) },
+            Wanted { net_admin: true, ..any(3) },
             Wanted { memory: 64 << 20, nano_cpus: 1, ..any(3) },
             Wanted { agent: Agent::Manual, lease: Lease::Book, voters: 1, ..any(2) },
             Wanted { agent: Agent::Empty, ..any(3) },

@@ -12,7 +12,7 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OnceCell;
 
 use super::wait::{Deadline, Wait};
-use super::{down, token};
+use super::{down, hosts, token};
 use crate::cluster::inside::{command, copy};
 use crate::cluster::network::{partition, unplug};
 use crate::cluster::plan::addresses::{Place, Site};
@@ -21,7 +21,7 @@ use crate::cluster::plan::objects::Wanted;
 use crate::cluster::plan::{Conflict, Listed, Step, addresses, labels, leftovers, names};
 use crate::cluster::status::{Goal, Node, View, look};
 use crate::cluster::{RECORDED, find, lock, plan};
-use crate::engine::{Engine, FileEntry, Power, Trouble};
+use crate::engine::{Engine, FileEntry, NetworkSpec, Power, Trouble};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
 use crate::project::TOKEN;
@@ -300,9 +300,27 @@ impl<'a> Run<'a> {
         made.push(object);
     }
 
+    /// Creates the parent of the nodes' network, if a bridge would not pass all their traffic.
+    async fn parent_network(&self) -> anyhow::Result<Option<String>> {
+        if !(self.wanted.net_admin && self.wanted.internal && self.engine.filters_bridges()) {
+            return Ok(None);
+        }
+
+        let name = names::switch(&self.wanted.cluster);
+        let labels = self.wanted.labels("switch", &self.owner, lock::now());
+        let network = self.engine.create_parent(&name, &labels).await?;
+        self.remember(Object::Network(network.clone()));
+
+        let carrier = self.engine.create_carrier(&name, &self.wanted.image, &labels).await?;
+        self.remember(Object::Container(carrier.clone()));
+        self.engine.power(&carrier, Power::Start).await?;
+        Ok(Some(network))
+    }
+
     /// Creates the network in the first free subnet. The container engine decides whether a subnet
     /// is free.
     async fn network(&self) -> anyhow::Result<Place> {
+        let parent = self.parent_network().await?;
         let _turn = lock::turn().await?;
         let listed = find::all(self.engine).await?;
         let cluster = &self.wanted.cluster;
@@ -330,6 +348,7 @@ impl<'a> Run<'a> {
             self.check()?;
             let place = Place { subnet, ports };
             let spec = self.wanted.network(&place, &self.owner, lock::now());
+            let spec = NetworkSpec { parent: parent.clone(), ..spec };
             match self.engine.create_network(&spec).await {
                 Ok(id) => {
                     self.remember(Object::Network(id));
@@ -406,6 +425,9 @@ impl<'a> Run<'a> {
             Err(failure) => return Err(failure.into()),
         };
         self.remember(Object::Container(id.clone()));
+        if let Some(machines) = &self.wanted.machines {
+            hosts::create(self.engine, &id, &spec, &machines.hosts_file(number, place)).await?;
+        }
         if let Some(files) = self.manner.files.get(&spec.host) {
             self.engine.upload(&id, "/", files).await?;
         }
@@ -420,6 +442,9 @@ impl<'a> Run<'a> {
             let what = format!("{} does not start: {failure}", spec.host);
             Exit::error(Exit::FAILED, what)
         })?;
+        if hosts::needs_parking(&spec.labels) {
+            hosts::restore(self.engine, &id).await?;
+        }
         match self.manner.wait {
             Some(wait) if spec.systemd => {
                 self.stop.race(self.booted(&id, &spec.host, wait.limit())).await

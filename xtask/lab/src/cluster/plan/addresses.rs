@@ -5,6 +5,8 @@
 //! By default, the cluster's name determines which subnet and ports are tried first. A recreated
 //! cluster therefore usually gets the same addresses, and two clusters rarely collide.
 
+use std::net::Ipv4Addr;
+
 use super::{compose, names};
 
 /// The start of the port range in which the toolkit publishes the nodes' client ports by default.
@@ -33,8 +35,13 @@ impl Place {
 
     /// Address of the n-th node.
     pub fn address(&self, number: u8) -> String {
+        self.ip(number).to_string()
+    }
+
+    /// Like [`Place::address`], as a number.
+    pub(crate) fn ip(&self, number: u8) -> Ipv4Addr {
         let [a, b, c] = self.subnet;
-        format!("{a}.{b}.{c}.{}", 10 + u16::from(number))
+        Ipv4Addr::new(a, b, c, number.saturating_add(10))
     }
 
     /// Whether the nodes' addresses are loopback addresses of this machine. In that case, no port

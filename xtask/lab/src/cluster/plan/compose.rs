@@ -169,6 +169,7 @@ fn wanted(nodes: u8, voters: u8) -> Wanted {
         agent: Agent::Insecure,
         debian: false,
         machines: None,
+        net_admin: false,
         internal: false,
         persist: false,
         memory: limits::MEMORY,

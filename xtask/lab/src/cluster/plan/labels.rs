@@ -17,6 +17,7 @@ pub(crate) const HOST: &str = "dev.quorate.host";
 /// - `voter` or `spare`: a node.
 /// - `helper`: a helper container.
 /// - `network`: the cluster's network.
+/// - `switch`: the parent of a macvlan network, or the container that gives it a carrier.
 /// - `state`: a volume with a node's state.
 /// - `marker`: a volume that marks the cluster as fully created.
 /// - `cut`: a volume that records a blocked connection.
@@ -88,6 +89,9 @@ pub(crate) const AGENT: &str = "dev.quorate.agent";
 
 /// The label that is `debian` on a node with Debian and systemd. Other nodes do not have it.
 pub(crate) const OS: &str = "dev.quorate.os";
+
+/// The label that is `yes` on the network if the nodes may change their own network settings.
+pub(crate) const NET_ADMIN: &str = "dev.quorate.net-admin";
 
 /// The format version that this toolkit writes into the label [`SCHEMA`].
 pub(crate) const SCHEMA_NOW: &str = "1";

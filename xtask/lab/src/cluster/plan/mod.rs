@@ -4,6 +4,7 @@ pub(crate) mod addresses;
 pub(crate) mod compose;
 pub(crate) mod cuts;
 pub(crate) mod example;
+mod hosts;
 pub(crate) mod labels;
 pub(crate) mod leftovers;
 pub(crate) mod limits;
@@ -32,9 +33,15 @@ impl Listed {
     /// The objects that have this cluster's name in their labels.
     pub fn of(&self, cluster: &str) -> Listed {
         let ours = |labels: &crate::engine::Labels| labels::get(labels, labels::CLUSTER) == cluster;
+
+        // The network of the nodes comes first, because its labels describe the cluster.
+        let mut networks =
+            Vec::from_iter(self.networks.iter().filter(|n| ours(&n.labels)).cloned());
+        networks.sort_by_key(|network| labels::get(&network.labels, labels::ROLE) == "switch");
+
         Listed {
             containers: self.containers.iter().filter(|c| ours(&c.labels)).cloned().collect(),
-            networks: self.networks.iter().filter(|n| ours(&n.labels)).cloned().collect(),
+            networks,
             volumes: self.volumes.iter().filter(|v| ours(&v.labels)).cloned().collect(),
         }
     }
@@ -104,6 +111,11 @@ impl Listed {
         // Count the voter containers if the network has no `VOTERS` label. Older versions of the
         // toolkit did not set that label.
         said.unwrap_or_else(|| self.containers.iter().filter(marked).count())
+    }
+
+    /// Whether the nodes may change their network. Call this only on the result of [`Listed::of`].
+    pub(crate) fn has_net_admin(&self) -> bool {
+        self.networks.iter().any(|network| network.labels.contains_key(labels::NET_ADMIN))
     }
 
     /// Whether `up` finished creating the cluster. Call this only on the result of [`Listed::of`].
@@ -267,6 +279,9 @@ fn differences(wanted: &Wanted, ours: &Listed) -> Vec<String> {
     if let Some(network) = ours.networks.first() {
         if labels::get(&network.labels, labels::SPEC) != wanted.network_digest() {
             differs.push("its network was created with other options".to_owned());
+        } else if ours.has_net_admin() != wanted.net_admin {
+            let how = if wanted.net_admin { "without" } else { "with" };
+            differs.push(format!("it was started {how} --allow-net-admin"));
         } else if ours.place().is_none() {
             differs.push("its network has no /24 subnet".to_owned());
         }

@@ -4,6 +4,8 @@ use crate::paths::Exit;
 
 /// The default name of a cluster.
 pub(crate) const USUAL: &str = "demo";
+/// The word for every node of a cluster.
+pub(crate) const ALL: &str = "all";
 /// Maximum length of a cluster name.
 const LONGEST: usize = 20;
 /// Maximum number of nodes in a cluster. Each cluster gets 32 ports: one for each node, and two
@@ -38,6 +40,21 @@ pub(crate) fn number(node: &str) -> Option<u8> {
     (number.to_string() == digits && (1..=MOST_NODES).contains(&number)).then_some(number)
 }
 
+/// Splits lists such as `h1,h2`, and replaces [`ALL`] with the nodes in `there`. Returns each name
+/// once.
+pub(crate) fn expand(lists: &[String], there: &[String]) -> Vec<String> {
+    let mut names = Vec::new();
+    for word in lists.iter().flat_map(|list| list.split(',')) {
+        let meant = if word == ALL { there.to_vec() } else { vec![word.to_owned()] };
+        for name in meant {
+            if !names.contains(&name) {
+                names.push(name);
+            }
+        }
+    }
+    names
+}
+
 /// Name of a node's container.
 pub(crate) fn container(cluster: &str, node: &str) -> String {
     format!("quorate-{cluster}-{node}")
@@ -46,6 +63,11 @@ pub(crate) fn container(cluster: &str, node: &str) -> String {
 /// Name of the cluster's network.
 pub(crate) fn network(cluster: &str) -> String {
     format!("quorate-{cluster}")
+}
+
+/// Name of the parent of the cluster's network, and of its container. No cluster's name has a dot.
+pub(crate) fn switch(cluster: &str) -> String {
+    format!("quorate-{cluster}.switch")
 }
 
 /// Name of the volume that marks a cluster as completely created.
@@ -89,6 +111,13 @@ pub(crate) fn hash(name: &str) -> u8 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn all_stands_for_each_node_once() {
+        let there = ["h1", "h2", "h3"].map(str::to_owned);
+        assert_eq!(expand(&["all".into()], &there), there);
+        assert_eq!(expand(&["h2,all".into(), "h9".into()], &there), ["h2", "h1", "h3", "h9"]);
+    }
 
     #[test]
     fn cluster_name_is_short_and_lower_case() {

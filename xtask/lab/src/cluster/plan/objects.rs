@@ -29,7 +29,7 @@ pub enum Agent {
 }
 
 /// Nodes without an agent, for a book about other software.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Machines {
     /// The host name of each node. Labels and messages of the toolkit still call them h1, h2 and so
     /// on.
@@ -42,6 +42,10 @@ pub struct Machines {
     pub systemd: bool,
     /// Whether they can reach other networks.
     pub internet: bool,
+    /// Whether they may change their own addresses, routes and firewalls.
+    pub net_admin: bool,
+    /// Whether they can log in to each other. Their image needs [`crate::SSH_PACKAGES`].
+    pub ssh: bool,
 }
 
 /// The settings of a requested cluster.
@@ -61,6 +65,8 @@ pub(crate) struct Wanted {
     pub debian: bool,
     /// The nodes, if they run other software than the agent.
     pub(crate) machines: Option<Machines>,
+    /// Whether the nodes may change their own addresses, routes and firewalls.
+    pub(crate) net_admin: bool,
     /// Whether the cluster's network is isolated from the outside. An isolated network cannot
     /// publish ports.
     pub(crate) internal: bool,
@@ -91,6 +97,7 @@ impl Wanted {
             name: names::network(&self.cluster),
             subnet: place.cidr(),
             internal: self.internal,
+            parent: None,
             labels: Labels::new(),
         };
         let mut labels = self.labels("network", owner, now);
@@ -102,6 +109,9 @@ impl Wanted {
         labels.insert(labels::NANO_CPUS.to_owned(), self.nano_cpus.to_string());
         if self.persist {
             labels.insert(labels::PERSIST.to_owned(), "yes".to_owned());
+        }
+        if self.net_admin {
+            labels.insert(labels::NET_ADMIN.to_owned(), "yes".to_owned());
         }
         spec.labels = labels;
         spec
@@ -148,16 +158,17 @@ impl Wanted {
             memory: self.memory,
             nano_cpus: self.nano_cpus,
             systemd: self.debian,
+            net_admin: self.net_admin,
             machine: None,
             labels,
             host,
         };
         let Some(machines) = &self.machines else { return spec };
         let entry = |(name, number)| format!("{name}:{}", place.address(number));
-        let others = machines.names.iter().zip(1..).filter(|(_, other)| *other != number);
-        let others = others.chain(machines.aliases.iter().map(|(name, node)| (name, *node)));
+        let host = &machines.names[usize::from(number) - 1];
+        let others = machines.all_names().filter(|(name, _)| *name != host);
         ContainerSpec {
-            host: machines.names[usize::from(number) - 1].clone(),
+            host: host.clone(),
             publish: None,
             machine: Some(MachineSpec {
                 hosts: others.map(entry).collect(),
@@ -205,7 +216,8 @@ impl Wanted {
         (names::marker(&self.cluster), labels)
     }
 
-    fn labels(&self, role: &str, owner: &Owner, now: u64) -> Labels {
+    /// The labels of an object with this role.
+    pub(crate) fn labels(&self, role: &str, owner: &Owner, now: u64) -> Labels {
         labels::common(&self.cluster, role, self.lease, owner, now)
     }
 
@@ -306,6 +318,7 @@ pub(crate) mod tests {
             agent: Agent::Running,
             debian: false,
             machines: None,
+            net_admin: false,
             internal: false,
             persist: false,
             memory: 256 << 20,

@@ -467,6 +467,7 @@ mod tests {
             memory: 0,
             nano_cpus: 0,
             systemd: false,
+            net_admin: false,
             machine: None,
             labels: Labels::from([("a".to_owned(), "b".to_owned())]),
         }
@@ -502,6 +503,7 @@ mod tests {
     fn a_block_of_addresses_is_taken_once() {
         let (_folder, local) = local();
         let spec = |name: &str| NetworkSpec {
+            parent: None,
             name: name.to_owned(),
             subnet: "127.0.250.0/24".to_owned(),
             internal: false,

@@ -6,7 +6,9 @@
 //! to the loopback device. The sender gets no answer, as with a broken link. A blackhole route
 //! would be less realistic, because the sender would get an error at once. The toolkit does not use
 //! packet filter rules for cuts. This keeps the cuts separate from the container engine's own
-//! filter rules.
+//! filter rules. Nodes that can have further addresses also get the filters of [`frames`].
+
+pub(crate) mod frames;
 
 use std::collections::BTreeSet;
 
@@ -259,20 +261,32 @@ pub(crate) fn script(node: u8, cuts: &BTreeSet<Cut>, place: &Place) -> String {
 
 /// Returns a script that waits for each cut of `node` to expire, and then removes the cut's route.
 /// A helper container runs the script. Returns `None` if none of the node's cuts has an end time.
-pub(crate) fn timer(node: u8, cuts: &BTreeSet<Cut>, place: &Place, now: u64) -> Option<String> {
-    let mut timed: Vec<(u64, u8)> = (cuts.iter())
-        .filter(|cut| cut.node == node)
-        .filter_map(|cut| Some((cut.until?, cut.peer)))
-        .collect();
+/// With `has_filters`, the script also removes the filters of the cuts towards `node`.
+pub(crate) fn timer(
+    node: u8,
+    cuts: &BTreeSet<Cut>,
+    place: &Place,
+    now: u64,
+    has_filters: bool,
+) -> Option<String> {
+    let mut timed = Vec::new();
+    for cut in cuts {
+        let Some(until) = cut.until else { continue };
+        if cut.node == node {
+            timed.push((until, removal([cut.peer].into_iter(), place)));
+        } else if cut.peer == node && has_filters {
+            timed.push((until, frames::removal(cut.node)));
+        }
+    }
     timed.sort_unstable();
     let mut at = now;
     let mut parts = Vec::new();
-    for (until, peer) in timed {
+    for (until, command) in timed {
         if until > at {
             parts.push(format!("sleep {}", until - at));
             at = until;
         }
-        parts.push(removal([peer].into_iter(), place));
+        parts.push(command);
     }
     (!parts.is_empty()).then(|| parts.join("; "))
 }

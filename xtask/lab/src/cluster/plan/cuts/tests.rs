@@ -135,7 +135,7 @@ fn node_keeps_only_the_routes_of_its_cuts() {
 fn timer_ends_each_cut_at_its_own_time() {
     let timed = |peer, until| Cut { until: Some(until), ..cut(1, peer) };
     let all = BTreeSet::from([timed(4, 130), timed(2, 110), timed(3, 110), cut(1, 5), cut(2, 1)]);
-    let text = timer(1, &all, &PLACE, 100).unwrap();
+    let text = timer(1, &all, &PLACE, 100, false).unwrap();
     let plain: Vec<&str> = text.split("; ").filter(|p| !p.contains("ip route")).collect();
     assert_eq!(
         plain,
@@ -150,8 +150,10 @@ fn timer_ends_each_cut_at_its_own_time() {
             "done"
         ]
     );
-    assert_eq!(timer(1, &all, &PLACE, 300).unwrap().matches("sleep").count(), 0);
-    assert_eq!(timer(2, &all, &PLACE, 100), None);
+    assert_eq!(timer(1, &all, &PLACE, 300, false).unwrap().matches("sleep").count(), 0);
+    assert_eq!(timer(2, &all, &PLACE, 100, false), None);
+    let receiver = timer(2, &all, &PLACE, 100, true);
+    assert_eq!(receiver, Some(format!("sleep 10; {}", frames::removal(1))));
 }
 
 #[test]
