@@ -58,9 +58,14 @@ fn add(
 
 /// The word and the summary of each subcommand that a help lists, except `help` itself.
 fn subcommands(help: &[String]) -> Vec<(String, String)> {
-    let list = help.iter().skip_while(|line| *line != "Commands:").skip(1);
+    // The commands may stand in several groups, each below its own heading.
+    let is_heading = |line: &str| line.ends_with(':') && !line.starts_with(' ');
+    let after_usage = help.iter().skip_while(|line| !line.starts_with("Usage:")).skip(1);
+    let sections = after_usage.skip_while(|line| !is_heading(line));
+    let list = sections.take_while(|line| !matches!(line.as_str(), "Arguments:" | "Options:"));
+
     let mut found: Vec<(String, String)> = Vec::new();
-    for line in list.map_while(|line| line.strip_prefix("  ")) {
+    for line in list.filter_map(|line| line.strip_prefix("  ")) {
         let (word, text) = line.split_once(' ').unwrap_or((line, ""));
         if !word.is_empty() {
             found.push((word.to_owned(), text.trim().to_owned()));
@@ -94,6 +99,8 @@ Usage: quorate <COMMAND>
 Commands:
   host  Manage `hosts`, and say so in a
         second line
+
+Write a site:
   new   Write a <site>
   help  Print this message
 
