@@ -49,6 +49,9 @@ struct Cli {
     /// Run chapters with `systemd = true`. Their commands could control this machine
     #[arg(long, global = true)]
     allow_systemd: bool,
+    /// Run chapters with `net_admin = true`, whose nodes may change their own network
+    #[arg(long, global = true)]
+    allow_net_admin: bool,
     #[command(flatten)]
     overrides: Overrides,
     #[command(flatten)]
@@ -156,6 +159,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
             (None, None) => Project::find(),
         }?;
         project.allows_systemd |= cli.allow_systemd;
+        project.allows_net_admin |= cli.allow_net_admin;
         project.overrides = cli.overrides.clone();
         anyhow::Ok(project)
     };
@@ -182,7 +186,7 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Verb::Tour(tour) => viewer::tour::run(open(&tour.paths)?, &tour, cli.allow_systemd),
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
         Verb::List { paths, json } => list::run(open(&paths)?, json),
-        Verb::Site(args) => site::run(&args, cli.allow_systemd),
+        Verb::Site(args) => site::run(&args, cli.allow_systemd, cli.allow_net_admin),
         Verb::Doctor(args) => lab::doctor::for_books(args),
         Verb::Clean { all } => lab::clean(all),
         Verb::Preprocess { words } => mdbook::preprocess(words.get(1).map(String::as_str)),

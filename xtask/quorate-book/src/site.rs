@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use lab::paths::Exit;
 use lab::ui::{Ui, counted};
-use lab::{Debian, Event, Lab, quoted};
+use lab::{Debian, Event, Lab, Machines, quoted};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -90,7 +90,7 @@ struct Test<'a> {
 }
 
 /// Runs the command.
-pub(crate) fn run(args: &Args, allows_systemd: bool) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow::Result<ExitCode> {
     ensure!(allows_systemd, "the nodes run systemd; pass --allow-systemd");
     let mut line = String::new();
     std::io::stdin().read_line(&mut line)?;
@@ -107,7 +107,8 @@ pub(crate) fn run(args: &Args, allows_systemd: bool) -> anyhow::Result<ExitCode>
     let debian = Debian {
         packages: plan.packages.iter().flat_map(|name| lab::package_name(name)).collect(),
     };
-    let lab = Lab::of_servers(names, args.agent.clone(), &debian, plan.online, ui)?;
+    let machines = Machines { names, internet: plan.online, net_admin, ..Machines::default() };
+    let lab = Lab::of_servers(machines, args.agent.clone(), &debian, ui)?;
     let test = Test { lab, plan: &plan, args, first };
     let stages = test.stages(&archive, ui);
     if plan.keep {

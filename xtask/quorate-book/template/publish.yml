@@ -29,7 +29,7 @@ jobs:
           # Ubuntu forbids the user namespaces in which mmdebstrap builds Debian.
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
           cargo install --locked --git ADDRESS_OF_QUORATE quorate-book
-      # If a chapter has `systemd = true`, add --allow-systemd.
+      # If a chapter has `systemd = true`, add --allow-systemd. For `net_admin = true`, add --allow-net-admin.
       - name: Check
         run: quorate-book --book "$BOOK" check --keep-going --junit "$RUNNER_TEMP/book.xml" ${UPDATE:+"$UPDATE"}
       - uses: actions/upload-artifact@v7

@@ -33,6 +33,9 @@ pub(crate) struct Args {
     /// Run another book's chapters with systemd. Their commands could control this machine
     #[arg(long, global = true)]
     allow_systemd: bool,
+    /// Run another book's chapters with `net_admin = true`, whose nodes may change their network
+    #[arg(long, global = true)]
+    allow_net_admin: bool,
     #[command(flatten)]
     overrides: Overrides,
     #[command(flatten)]
@@ -44,11 +47,11 @@ pub(crate) struct Args {
 #[derive(Subcommand)]
 enum Verb {
     /// Run the commands of each chapter on a new cluster and check their output
-    #[command(visible_alias = "check")]
-    Verify(Selection),
+    #[command(visible_alias = "verify")]
+    Check(Selection),
     /// Run the commands of each chapter and record their output as the expected output
-    #[command(visible_alias = "accept")]
-    Bless {
+    #[command(visible_alias = "bless")]
+    Accept {
         #[command(flatten)]
         selection: Selection,
         #[command(flatten)]
@@ -113,12 +116,13 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             book => book.map_or_else(Project::own, Project::at),
         }?;
         project.allows_systemd |= args.allow_systemd;
+        project.allows_net_admin |= args.allow_net_admin;
         project.overrides = args.overrides.clone();
         anyhow::Ok(project)
     };
 
     match args.verb {
-        Verb::Verify(Selection { paths, options }) => {
+        Verb::Check(Selection { paths, options }) => {
             let project = open(&paths)?;
             let chosen = select::chosen(&select::pages(&project, &options.chapter)?, &options)?;
             // Other books may describe programs whose commands and flags the toolkit does not know.
@@ -127,7 +131,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             }
             check::run(&project, &chosen, &options, options.chapter.is_empty())
         }
-        Verb::Bless { selection, manner } => {
+        Verb::Accept { selection, manner } => {
             accept::run(&open(&selection.paths)?, &selection.options, manner)
         }
         Verb::Prose => {

@@ -11,6 +11,17 @@ fn project(text: &str) -> Book {
     project
 }
 
+/// Checks that exactly the lines with the word "wrong" get a warning. Returns the output.
+fn assert_warns_at_wrong_lines(project: &Book) -> String {
+    let text = project.read("p.md");
+    let said = project.run("check --allow-systemd p.md", 0);
+    let marked = (1..).zip(text.lines()).filter(|(_, line)| line.contains("wrong"));
+    let expected = Vec::from_iter(marked.map(|(number, _)| format!("warning: p.md:{number}:")));
+    assert_has(&said, &Vec::from_iter(expected.iter().map(String::as_str)));
+    assert_eq!(said.matches("warning: ").count(), expected.len(), "{said}");
+    said
+}
+
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_page_runs_in_place_and_gets_only_real_output() {
@@ -57,12 +68,7 @@ fn engine_failure_in_a_page_has_its_line() {
 #[ignore = "needs a container engine"]
 fn engine_finding_is_a_warning_unless_the_check_is_strict() {
     let project = project(include_str!("pages/findings.md"));
-    let text = project.read("p.md");
-    let said = project.run("check p.md", 0);
-    let marked = (1..).zip(text.lines()).filter(|(_, line)| line.contains("wrong"));
-    let expected = Vec::from_iter(marked.map(|(number, _)| format!("warning: p.md:{number}:")));
-    assert_has(&said, &Vec::from_iter(expected.iter().map(String::as_str)));
-    assert_eq!(said.matches("warning: ").count(), expected.len(), "{said}");
+    assert_warns_at_wrong_lines(&project);
     assert_has(&project.run("check --strict p.md", 1), &["drift  p.md:7 ", "exit code 1"]);
 }
 
@@ -200,4 +206,41 @@ mod long {
         let wrong = project(&text.replace(" 42", " 43").replace("\"bar\"", "\"baz\""));
         assert_has(&wrong.run("check --keep-going p.md", 1), &["p.md:20", "p.md:34"]);
     }
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_wait_repeats_only_the_last_command() {
+    let block = "$ mkdir once; file=once/count\n$ echo >>$file; wc -l <$file\n3\n```\n";
+    let page = format!("<!-- quorate: -->\n<!-- quorate: run wait=60 -->\n```console\n{block}");
+    project(&page).run("check p.md", 0);
+
+    let book = Book::new("wait", "nodes = 1", &format!("```console {{wait=60}}\n{block}"));
+    book.run("accept --yes", 0);
+    assert_has(&book.read(&book.file()), &[block]);
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_unit_that_fails_by_itself_is_a_finding() {
+    let project = project(include_str!("pages/units.md"));
+    let said = assert_warns_at_wrong_lines(&project);
+    assert_has(&said, &["dies.service has failed on h1", "loops.service keeps crashing"]);
+
+    let page = "<!-- quorate: systemd = true, command_timeout = 60 -->\n```console\n\
+                $ systemd-run -qu shop false\n$ systemctl show -P Restart shop\nalways\n```\n";
+    project.write("p.md", page);
+    assert_has(
+        &project.run("accept --yes --allow-systemd p.md", 1),
+        &["shop.service does not work"],
+    );
+    assert_eq!(project.read("p.md"), page);
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_clients_keep_their_sessions_and_show_errors() {
+    assert_warns_at_wrong_lines(&project(include_str!("pages/databases.md")));
 }

@@ -22,6 +22,7 @@ pub fn run(mut project: Project, json: bool) -> anyhow::Result<ExitCode> {
                 Action::NotRun(_) => "not run",
                 _ if block.hide => "hidden",
                 Action::Console(console) if console.eventually.is_some() => "eventually",
+                Action::Console(console) if console.wait.is_some() => "wait",
                 Action::Console(_) => "console",
                 Action::File(_) => "file",
                 Action::Event { .. } => "event",

@@ -3,12 +3,13 @@
 use super::{At, Problem};
 
 /// Every attribute, for hints in error messages.
-pub(crate) const KNOWN: [&str; 36] = [
+pub(crate) const KNOWN: [&str; 37] = [
     "node",
     "host",
     "id",
     "exit",
     "eventually",
+    "wait",
     "every",
     "timeout",
     "match",

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::marks::sessions;
 use super::{At, Clip, Header, Made, Match, Pattern, Picture, Rules, Source};
 
 /// A chapter, ready to run.
@@ -186,6 +187,10 @@ pub struct Console {
     /// If set, the command is retried until its output matches. The value is the time limit for
     /// these retries.
     pub(crate) eventually: Option<Duration>,
+    /// Like `eventually`, for the last command alone. `eventually` then covers only the others.
+    pub(crate) wait: Option<Duration>,
+    /// Whether an event comes before the block, so that a server may be out of reach.
+    pub(crate) follows_event: bool,
     /// Time between two attempts, if `eventually` is set.
     pub every: Duration,
     /// Time limit for each command.
@@ -246,6 +251,8 @@ pub(crate) struct Failure {
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     pub(crate) command: String,
+    /// The value of the word `session`, which is empty without a name. `None` without the word.
+    pub(crate) session: Option<String>,
     /// Whether the block lacks that command, so that it uses a running client if there is one.
     pub(crate) is_implied: bool,
     /// The position of the block at which the session starts.
@@ -255,6 +262,17 @@ pub(crate) struct Client {
 }
 
 impl Console {
+    /// The position of the step at which the last command starts. In a block that only types into a
+    /// client, that is its last statement.
+    pub(crate) fn last_command(&self) -> usize {
+        let is_command = |step: &Step| matches!(step.role, Role::Command | Role::Dialogue);
+        let last = self.steps.iter().rposition(is_command).unwrap_or(0);
+        if last == 0 && self.client().is_some_and(|client| client.is_implied) {
+            return sessions::last_statement(&self.steps).unwrap_or(0);
+        }
+        last
+    }
+
     pub(crate) fn client(&self) -> Option<&Client> {
         self.page.as_ref()?.client.as_ref()
     }

@@ -10,13 +10,15 @@ use lab::project::CHAPTER_HEADER;
 use lab::{Agent, Debian};
 
 /// The keys of a header.
-pub(crate) const KEYS: [&str; 20] = [
+pub(crate) const KEYS: [&str; 22] = [
     "language",
     "nodes",
     "packages",
     "image",
     "systemd",
     "internet",
+    "net_admin",
+    "ssh",
     "programs",
     "hosts",
     "timeout",
@@ -36,7 +38,8 @@ pub(crate) const KEYS: [&str; 20] = [
 /// The keys that ask for quorate's own nodes.
 const AGENT_KEYS: [&str; 5] = ["agent", "voters", "os", "cluster", "isolation"];
 /// The keys that only nodes without an agent have.
-const MACHINE_KEYS: [&str; 5] = ["image", "systemd", "internet", "programs", "hosts"];
+const MACHINE_KEYS: [&str; 7] =
+    ["image", "systemd", "internet", "net_admin", "ssh", "programs", "hosts"];
 
 /// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
 /// need a new version.
@@ -71,6 +74,10 @@ pub(crate) struct Machines {
     pub(crate) systemd: bool,
     /// Whether the nodes can reach other networks.
     pub(crate) internet: bool,
+    /// Whether the nodes may change their own addresses, routes and firewalls.
+    pub(crate) net_admin: bool,
+    /// Whether the nodes can log in to each other.
+    pub(crate) ssh: bool,
     /// Paths of the project's own programs.
     pub(crate) programs: Vec<String>,
     /// The tutorial's own host names and addresses, each with the name of its node.
@@ -199,6 +206,11 @@ impl Header {
         alias.or_else(|| self.names.iter().find(|name| name.eq_ignore_ascii_case(short)))
     }
 
+    /// Whether the nodes get the right `NET_ADMIN`.
+    pub(crate) fn has_net_admin(&self) -> bool {
+        self.machines.as_ref().is_some_and(|machines| machines.net_admin)
+    }
+
     /// Whether the nodes get the right `SYS_ADMIN`, with which they could control the machine.
     pub(crate) fn has_systemd(&self) -> bool {
         self.machines.as_ref().map_or(self.debian.is_some(), |machines| machines.systemd)
@@ -293,7 +305,7 @@ pub(super) fn excluded_by(own: &toml::Table) -> Vec<&'static str> {
         excluded.extend(AGENT_KEYS);
     }
     if has_any(&["image"]) {
-        excluded.extend(["packages", "systemd"]);
+        excluded.extend(["packages", "systemd", "ssh"]);
     }
     if has_any(&["packages", "systemd"]) {
         excluded.push("image");
@@ -317,6 +329,8 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             "image" => image(value).map(|name| machines.image = Some(name)),
             "systemd" => switch(value).map(|on| machines.systemd = on),
             "internet" => switch(value).map(|on| machines.internet = on),
+            "net_admin" => switch(value).map(|on| machines.net_admin = on),
+            "ssh" => switch(value).map(|on| machines.ssh = on),
             "programs" => programs(value).map(|paths| machines.programs = paths),
             "hosts" => hosts(value).map(|hosts| machines.hosts = hosts),
             // `cluster` and `isolation` are two names for the same setting.
@@ -377,6 +391,9 @@ fn conflicts(table: &toml::Table, header: &Header, machines: &Machines) -> Vec<S
         }
         if has("image") && (has("packages") || machines.systemd) {
             found.push("header key `image` excludes `packages` and `systemd`; remove one".into());
+        }
+        if has("image") && machines.ssh {
+            found.push("header key `ssh` needs Debian's packages; remove it or `image`".into());
         }
         return found;
     }
@@ -517,13 +534,16 @@ fn language(value: &toml::Value) -> Result<Language, String> {
 }
 
 fn duration(value: &toml::Value) -> Result<Duration, String> {
+    if let Some(seconds) = value.as_integer() {
+        return parse_duration(&seconds.to_string());
+    }
     let text = value.as_str().ok_or("expected a duration in quotes, like \"90s\"")?;
     parse_duration(text)
 }
 
 /// Reads a duration. Rejects one that is so long that a clock might overflow.
 pub(super) fn parse_duration(text: &str) -> Result<Duration, String> {
-    let duration = humantime::parse_duration(text).map_err(|error| error.to_string())?;
+    let duration = lab::duration::parse(text)?;
     let is_short = duration <= Duration::from_hours(366 * 24);
     if is_short { Ok(duration) } else { Err("expected at most one year".into()) }
 }
@@ -582,8 +602,8 @@ mod tests {
                 "<!-- quorate: agent = \"none\" -->",
                 "header key `agent`: expected auto or empty or manual",
             ),
-            ("<!-- quorate: timeout = '500000000000y' -->", "expected at most one year"),
-            ("<!-- quorate: timeout = 3 -->", "expected a duration in quotes"),
+            ("<!-- quorate: timeout = '2y' -->", "expected at most one year"),
+            ("<!-- quorate: timeout = true -->", "expected a duration in quotes"),
             ("<!-- quorate: needs = \"loss\" -->", "`needs`: expected a list"),
             (
                 "<!-- quorate: needs = [\"gain\"] -->",
@@ -598,6 +618,7 @@ mod tests {
             ("<!-- quorate: language = 2, nodes = ['a', 'a'] -->", "`a` appears twice"),
             ("<!-- quorate: language = 2, nodes = ['all'] -->", "cannot name a node"),
             ("<!-- quorate: language = 2, image = 'a', packages = [] -->", "`image` excludes"),
+            ("<!-- quorate: language = 2, image = 'a', ssh = true -->", "`ssh` needs Debian's"),
             (
                 "<!-- quorate: cluster = \"page\", isolation = \"page\" -->",
                 "`cluster` and `isolation` mean the same; remove one",

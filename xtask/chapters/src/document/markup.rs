@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::block::Skipped;
-use super::{Frame, Source};
+use super::{Frame, Problem, Source};
 
 /// The start and the end of a comment, in HTML, MDX and Liquid.
 const COMMENTS: [(&str, &str); 4] =
@@ -279,4 +279,17 @@ pub(crate) fn starts_commands(line: &str) -> bool {
 /// Whether a line of a script is empty or a comment.
 pub(crate) fn is_remark(line: &str) -> bool {
     line.trim().is_empty() || line.trim_start().starts_with('#')
+}
+
+/// Reports a mark in a comment that this program does not read, such as `% quorate: skip`.
+pub(crate) fn foreign_mark(source: &Source, line: usize) -> Option<Problem> {
+    static FOREIGN: LazyLock<Regex> = LazyLock::new(|| {
+        let signs = r#"[%{</;][^\w`]*|\.\. +|\[[^\]]*\]: *(?:#|<>) *["'(] *"#;
+        Regex::new(&format!(r"(?i)^(?:{signs})quorate(?:-book)? *:")).expect("a constant")
+    });
+    let is_foreign = FOREIGN.is_match(margin(&source.lines[line]).1)
+        && Part::comment(&source.lines, line).is_none();
+    let text =
+        "this sort of comment is not read; write a header or a mark as `<!-- quorate: … -->`";
+    is_foreign.then(|| Problem::new(source.at(line), text))
 }

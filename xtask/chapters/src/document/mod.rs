@@ -3,6 +3,7 @@
 pub(crate) mod attributes;
 pub mod block;
 pub(crate) mod colour;
+pub(crate) mod databases;
 pub(crate) mod dialect;
 pub(crate) mod doubts;
 pub(crate) mod edit;
@@ -86,6 +87,12 @@ pub fn chapter(
     }
     if !is_ordinary_page(&header) {
         problems.extend(unseen::problems(&source, &spans));
+        let is_prose = |line: &usize| {
+            !source.lines[*line].starts_with("    ")
+                && !spans.iter().any(|(open, close)| (open..=close).contains(&line))
+        };
+        let prose = (0..source.lines.len()).filter(is_prose);
+        problems.extend(prose.filter_map(|line| markup::foreign_mark(&source, line)));
     }
     // mdBook gets the other pages as they are, and expands their includes.
     let is_left_alone = is_ordinary_page(&header) && blocks.is_empty();
@@ -539,6 +546,10 @@ impl Reader<'_> {
         if eventually.is_some() && exit == Some(None) {
             self.wrong("`eventually` with `exit=any` would match at once; remove one of them");
         }
+        let wait = self.duration("wait");
+        if wait.is_some() && (exit == Some(None) || mode != Mode::Run) {
+            self.wrong("`wait` cannot be combined with `exit=any`, `bg` or `stop`");
+        }
         let capture = self.capture();
         let terminal = self.terminal();
         if terminal.is_some() && mode != Mode::Run {
@@ -582,6 +593,8 @@ impl Reader<'_> {
             steps,
             mode,
             eventually,
+            wait,
+            follows_event: false,
             every,
             timeout,
             how,

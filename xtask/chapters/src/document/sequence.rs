@@ -26,7 +26,15 @@ fn follow<'a>(header: &'a Header, blocks: &mut [Block]) -> Sequence<'a> {
         background: BTreeMap::new(),
         problems: Vec::new(),
     };
-    blocks.iter_mut().for_each(|block| sequence.block(block));
+    let mut has_had_event = false;
+    for block in blocks {
+        sequence.block(block);
+        match &mut block.action {
+            Action::Event { .. } => has_had_event = true,
+            Action::Console(console) => console.follows_event = has_had_event,
+            _ => {}
+        }
+    }
     sequence
 }
 

@@ -115,7 +115,7 @@ fn every_mistake_is_reported_with_its_line() {
         (block("node=h1 id=A", "$ ls"), "id `A`: only a-z, 0-9 and - are allowed"),
         (block("node=h1 id=a", "ls"), "must start with `$ `"),
         (block("node=h1 id=a exit=x", "$ ls"), "`exit=x` is neither a number nor `any`"),
-        (block("node=h1 id=a timeout=5", "$ ls"), "attribute `timeout`: "),
+        (block("node=h1 id=a timeout=5x", "$ ls"), "attribute `timeout`: "),
         (block("node=h1 id=a match=exakt", "$ ls"), "`exakt`; did you mean `exact`?"),
         (block("node=h1 id=a eventually=5s exit=any", "$ ls"), "would match at once"),
         (block("node=h1 id=a eventually=5s", "$ ls\n$ ls"), "need exactly one command"),

@@ -12,6 +12,12 @@ const LOOKUP_FAILURES: [&str; 5] = [
     "Name or service not known",
     "bad address",
 ];
+/// What `ip`, `nft` and `iptables` print without network rights.
+const NETWORK_REFUSALS: [&str; 3] = [
+    "RTNETLINK answers: Operation not permitted",
+    "initialization failed: Operation not permitted",
+    "(you must be root)",
+];
 
 /// The next step after the unexpected exit code in `got`. `is_last` says whether this is the last
 /// command of its block.
@@ -61,6 +67,10 @@ pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) 
         format!(
             "the nodes reach only each other, unless the header has `internet = true`; {expect}"
         )
+    } else if !machines.ssh && has_printed("port 22: Connection refused") {
+        "no ssh server runs on the nodes; add `ssh = true` to the header".to_owned()
+    } else if !machines.net_admin && NETWORK_REFUSALS.into_iter().any(has_printed) {
+        "the node may not change its network; add `net_admin = true` to the header".to_owned()
     } else if !machines.systemd && got.command.contains("systemctl") {
         "systemd does not run on this node; add `systemd = true` to the header".to_owned()
     } else {

@@ -4,7 +4,7 @@ use similar::TextDiff;
 
 use super::{Drift, advice};
 use crate::document::pattern::{Checked, json};
-use crate::document::{Action, Block, Chapter, Console, Finding, Match, Op, Role, Step};
+use crate::document::{Action, Block, Chapter, Console, Finding, Match, Op, Role, Step, colour};
 use crate::record::{Seen, StepRecord};
 use lab::surroundings::Hint;
 
@@ -49,7 +49,11 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
         if wrong_exit.is_some() && dialect.stops_at_failure {
             let found = drift(step.line, what, printed(chapter, step, &got.lines));
             let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
-            return Some(Drift { next: advice::after_failure(chapter, got, is_last), ..found });
+            let mut next = advice::after_failure(chapter, got, is_last);
+            if !is_last && console.eventually.is_some() && console.wait.is_none() {
+                next.push_str("; to repeat only the last command, write `wait` for `eventually`");
+            }
+            return Some(Drift { next, ..found });
         }
         let (index, diff) = difference(chapter, console, step, &got.lines);
         let mut found = drift(index, what, diff);
@@ -109,23 +113,28 @@ pub(crate) fn misindented(console: &Console, step: &Step, lines: &[String]) -> V
         return Vec::new();
     }
     let pairs = console.pattern(&step.expected).and_then(|it| it.pairs(lines, console.how));
-    let depth = |line: &str| line.len() - line.trim_start_matches(' ').len();
     let mut found = Vec::new();
     for (line, checked) in pairs.unwrap_or_default().into_iter().enumerate() {
         let Checked::By(at) = checked else { continue };
-        let text = step.expected[at].trim();
-        let first = text.split(' ').next().unwrap_or(text);
-        let is_title = lines.get(line + 1).is_some_and(|next| next.starts_with("----"));
-        let has_columns = (text.contains("  ") || text.contains(" | ")) && !first.ends_with(':');
-        let is_value = first.starts_with(|c: char| c.is_ascii_digit() || c == '[')
-            || first.starts_with("{{re:");
-        let is_cell = is_title || has_columns || is_value;
-        let wanted = depth(&step.expected[at]);
-        if !is_cell && wanted >= 2 && wanted != depth(&lines[line]) {
+        if is_misindented(&step.expected[at], lines, line) {
             found.push((at, line));
         }
     }
     found
+}
+
+/// Whether an expected line that matches `lines[line]` has another indentation.
+pub(crate) fn is_misindented(expected: &str, lines: &[String], line: usize) -> bool {
+    let depth = |line: &str| line.len() - line.trim_start_matches(' ').len();
+    let text = expected.trim();
+    let first = text.split(' ').next().unwrap_or(text);
+    let is_title = lines.get(line + 1).is_some_and(|next| next.starts_with("----"));
+    let has_columns = (text.contains("  ") || text.contains(" | ")) && !first.ends_with(':');
+    let is_value =
+        first.starts_with(|c: char| c.is_ascii_digit() || c == '[') || first.starts_with("{{re:");
+    let is_cell = is_title || has_columns || is_value;
+    let wanted = depth(expected);
+    !is_cell && wanted >= 2 && wanted != depth(&lines[line])
 }
 
 /// Whether `accept` can leave the expected output of a step as it is.
@@ -290,4 +299,15 @@ pub(crate) fn has_shown_output(block: &Block, seen: &Seen) -> bool {
     let Some(console) = block.console() else { return true };
     let mut steps = console.steps.iter().zip(&seen.steps);
     steps.all(|(step, got)| unchecked(block, step) || fits(console, step, &got.lines))
+}
+
+/// The output without the lines around it that a page need not show.
+pub(crate) fn essential<'l>(console: &Console, step: &Step, lines: &'l [String]) -> &'l [String] {
+    if console.page.is_none() {
+        return lines;
+    }
+    let has_text = |line: &String| !colour::plain(line).trim().is_empty();
+    let lines = &lines[lines.iter().position(has_text).unwrap_or(lines.len())..];
+    let last = lines.iter().rposition(|line| has_text(line) && !step.remarks.contains(line));
+    &lines[..last.map_or(0, |last| last + 1)]
 }

@@ -1,6 +1,6 @@
 //! Finds what is wrong with a block although its exit codes and its output are right.
 
-use super::compare;
+use super::{client_errors, compare};
 use crate::document::syntax::{self, Command};
 use crate::document::{Block, Finding, Step};
 use crate::record::{Seen, Sign};
@@ -17,6 +17,7 @@ pub(crate) fn all(block: &Block, seen: &Seen) -> Vec<Finding> {
 pub(crate) fn of_run(block: &Block, seen: &Seen) -> Vec<Finding> {
     let Some(console) = block.console().filter(|it| !it.is_lenient) else { return Vec::new() };
     let mut findings = seen.findings.clone();
+    findings.extend(client_errors::finding(block, seen));
     for (step, got) in console.steps.iter().zip(&seen.steps) {
         if let Some((at, line)) = compare::misindented(console, step, &got.lines).first() {
             let text = format!("the output has another indentation: `{}`", got.lines[*line]);

@@ -13,6 +13,7 @@ const ADVICE: &str = "correct the command; if this answer is right, show it, or 
                       the block, like `http=404`";
 
 /// An error that one step of a block got.
+#[derive(Clone)]
 pub(crate) struct Error {
     step: usize,
     node: String,

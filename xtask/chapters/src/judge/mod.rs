@@ -6,6 +6,7 @@
 
 pub(crate) mod accept;
 mod advice;
+mod client_errors;
 pub(crate) mod compare;
 pub(crate) mod findings;
 pub(crate) mod http;
@@ -16,6 +17,9 @@ mod real_chapter_tests;
 pub(crate) mod servers;
 pub(crate) mod size;
 pub(crate) mod stale;
+#[cfg(test)]
+mod tests;
+pub(crate) mod units;
 
 use std::collections::BTreeSet;
 

@@ -8,7 +8,7 @@ use lab::{EventKind, Power};
 pub(crate) const SIGNALLED: [i64; 4] = [129, 130, 137, 143];
 
 /// A command with one of these words may ask a server to end, also on another node.
-const REQUESTS: [&str; 12] = [
+pub(crate) const REQUESTS: [&str; 12] = [
     "kill",
     "pkill",
     "killall",

@@ -44,6 +44,8 @@ pub struct Project {
     needs_flag: bool,
     /// Whether the user trusts the book with nodes that run systemd.
     pub allows_systemd: bool,
+    /// Whether the user trusts the book with nodes that may change their own network.
+    pub allows_net_admin: bool,
     /// What the command line says in place of the headers.
     pub overrides: Overrides,
     /// The files, if the user has named pages instead of a book.
@@ -140,7 +142,8 @@ impl Project {
             folder: inner.iter().map(|part| format!("{}/", part.to_string_lossy())).collect(),
             work: std::path::absolute(surroundings.cache.join(work))?,
             limit,
-            allows_systemd: own.is_some_and(|own| full.starts_with(own)),
+            allows_systemd: own.as_ref().is_some_and(|own| full.starts_with(own)),
+            allows_net_admin: own.is_some_and(|own| full.starts_with(own)),
             needs_flag: !is_own,
             root,
             settings,
@@ -167,6 +170,7 @@ impl Project {
             is_own: false,
             needs_flag: false,
             allows_systemd: false,
+            allows_net_admin: false,
             overrides: Overrides::default(),
             loose: Some(files),
             root,

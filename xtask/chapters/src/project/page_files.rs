@@ -13,6 +13,9 @@ use lab::paths::Exit;
 use lab::project::CHAPTER_HEADER;
 use lab::surroundings::Hint;
 
+/// The files of a directory that count. Those of other formats are only named as left out.
+const DOCUMENTS: [&str; 5] = [".md", ".mdx", ".rst", ".adoc", ".asciidoc"];
+
 /// A Markdown file.
 #[derive(Debug)]
 pub(crate) struct PageFile {
@@ -51,6 +54,12 @@ pub(crate) fn find(paths: &[PathBuf]) -> anyhow::Result<(Vec<PageFile>, Vec<Stri
             left.extend(
                 entries(&path).with_context(|| format!("cannot read {name}"))?.into_iter().rev(),
             );
+        } else if !is_markdown(&path) || !is_markdown(&full) {
+            let text = printable(&format!("{name} is not Markdown; a page ends in .md or .mdx"));
+            if is_named {
+                return Err(Exit::error(Exit::USAGE, text));
+            }
+            left_out.push(text);
         } else {
             found.push(PageFile { path: name, is_named });
         }
@@ -66,7 +75,9 @@ fn entries(directory: &Path) -> std::io::Result<BTreeSet<PathBuf>> {
         let name = entry.file_name().to_string_lossy().to_lowercase();
         let is_wanted = match entry.file_type()?.is_dir() {
             true => !name.starts_with('.') && name != "node_modules",
-            false => (name.ends_with(".md") || name.ends_with(".mdx")) && entry.path().is_file(),
+            false => {
+                DOCUMENTS.iter().any(|ending| name.ends_with(ending)) && entry.path().is_file()
+            }
         };
         found.extend(is_wanted.then(|| entry.path()));
     }
@@ -128,4 +139,38 @@ fn is_included_chapter(file: &Path) -> bool {
         }
     }
     false
+}
+
+/// Goes by the name of a file. If that names no format, the text must have a fence or a header.
+fn is_markdown(file: &Path) -> bool {
+    let extension = file.extension().unwrap_or_default().to_string_lossy().to_lowercase();
+    match extension.as_str() {
+        "md" | "mdx" | "markdown" | "mdown" | "mkd" | "mdoc" | "qmd" | "rmd" | "myst" => true,
+        "" | "txt" | "in" | "tmpl" | "j2" => {
+            text_of(file).lines().any(|it| it.starts_with("```") || it.starts_with(CHAPTER_HEADER))
+        }
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn file_of_another_format_is_refused_by_name() {
+        let folder = tempfile::tempdir().unwrap();
+        for name in ["a.rst", "a.adoc", "a.html", "Makefile"] {
+            let file = folder.path().join(name);
+            fs::write(&file, "    sudo ls").unwrap();
+            let error = find(&[file]).unwrap_err().to_string();
+            assert!(error.contains(&format!("{name} is not Markdown")), "{error}");
+        }
+
+        std::os::unix::fs::symlink("a.html", folder.path().join("link.md")).unwrap();
+        fs::write(folder.path().join("b.md"), "").unwrap();
+        let (pages, left_out) = find(&[folder.path().to_owned()]).unwrap();
+        assert_eq!((pages.len(), left_out.len()), (1, 3));
+    }
 }

@@ -41,6 +41,8 @@ pub(crate) struct Seen {
     pub(crate) date: Option<String>,
     /// What is wrong although no comparison shows it.
     pub(crate) findings: Vec<Finding>,
+    /// A unit of systemd that was started before the end of this block, and has failed.
+    pub(crate) failed_unit: Option<String>,
     /// Why the block could not finish, such as a timeout or a lost node.
     pub(crate) trouble: Option<String>,
 }
@@ -96,6 +98,42 @@ impl Answer {
             method: words.next()?.to_owned(),
             url: words.next()?.to_owned(),
             is_saved: words.next().is_some(),
+        })
+    }
+}
+
+/// The state of a unit of systemd.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Unit {
+    pub(crate) name: String,
+    /// Differs for each start. Empty before the first one.
+    pub(crate) invocation: String,
+    /// How often systemd has restarted it by itself.
+    pub(crate) restarts: u32,
+    pub(crate) state: String,
+    pub(crate) awaits_restart: bool,
+    /// `success`, or why its last run has failed.
+    pub(crate) result: String,
+    pub(crate) has_timer: bool,
+}
+
+impl Unit {
+    /// The properties that [`Self::parse`] reads.
+    pub(crate) const PROPERTIES: &str =
+        "Id,InvocationID,NRestarts,ActiveState,SubState,Result,TriggeredBy";
+
+    /// Reads one paragraph of `systemctl show`.
+    pub(crate) fn parse(lines: &[String]) -> Option<Unit> {
+        let values = BTreeMap::from_iter(lines.iter().filter_map(|line| line.split_once('=')));
+        let value = |key: &str| values.get(key).copied().unwrap_or_default();
+        Some(Unit {
+            name: (*values.get("Id")?).to_owned(),
+            invocation: value("InvocationID").to_owned(),
+            restarts: value("NRestarts").parse().unwrap_or(0),
+            state: value("ActiveState").to_owned(),
+            awaits_restart: value("SubState").contains("auto-restart"),
+            result: value("Result").to_owned(),
+            has_timer: value("TriggeredBy").contains(".timer"),
         })
     }
 }

@@ -223,7 +223,7 @@ mod tests {
         let project = Project::at(&parent.path().join("my guide")).expect("a book");
         let stale = build::texts(&project, false).expect_err("no record").to_string();
         let folder = std::fs::canonicalize(parent.path()).expect("a folder").join("my guide");
-        let command = format!("cargo xtask book --book '{}' bless --block a", folder.display());
+        let command = format!("cargo xtask book --book '{}' accept --block a", folder.display());
         assert!(stale.contains(&command), "{stale}");
     }
 

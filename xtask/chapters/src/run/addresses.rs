@@ -41,27 +41,82 @@ pub(super) fn has_any(header: &Header, text: &str) -> bool {
     has_own || (header.machines.is_some() && text.contains(BOOK_SUBNET))
 }
 
+/// The prefix length after an address, in either notation.
+fn prefix_length(found: &Captures<'_>) -> Option<u32> {
+    match found.name("mask") {
+        Some(mask) => Some(mask.as_str().parse::<Ipv4Addr>().ok()?.to_bits().leading_ones()),
+        None => found.name("length")?.as_str().parse().ok(),
+    }
+}
+
 /// Translates between the addresses of a text and those of the book.
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     to_book: BTreeMap<Ipv4Addr, String>,
     /// From the book's addresses, and from the networks that have been used, back to the text.
     to_text: Mutex<BTreeMap<String, String>>,
+    /// The addresses that the engine and the nodes have in the book.
+    taken: Vec<String>,
+    /// Whether the nodes can take further addresses.
+    has_net_admin: bool,
 }
 
 impl Addresses {
-    pub(super) fn of(header: &Header) -> Addresses {
+    /// `text` is the whole page, which can show an address first without its prefix length.
+    pub(super) fn of(header: &Header, text: &str) -> Addresses {
         let to_book =
             BTreeMap::from_iter(own(header).map(|(own, node)| (own, in_book(header, node))));
-        let to_text = to_book.iter().map(|(own, fixed)| (fixed.clone(), own.to_string())).collect();
-        Addresses { to_book, to_text: Mutex::new(to_text) }
+        let mut to_text =
+            to_book.iter().map(|(own, fixed)| (fixed.clone(), own.to_string())).collect();
+        let mut taken = Vec::from_iter(header.names.iter().map(|node| in_book(header, node)));
+        taken.push(format!("{BOOK_SUBNET}1"));
+        let has_net_admin = header.has_net_admin();
+        let addresses = Addresses { to_book, to_text: Mutex::default(), taken, has_net_admin };
+
+        for found in NUMBERS.captures_iter(text) {
+            addresses.host(&found, &mut to_text);
+        }
+        Addresses { to_text: Mutex::new(to_text), ..addresses }
+    }
+
+    /// The book's address for that of a node, or for a free one in the nodes' network. A free
+    /// address keeps its last number if it can.
+    fn host(&self, found: &Captures<'_>, to_text: &mut BTreeMap<String, String>) -> Option<String> {
+        let numbers = &found["numbers"];
+        let address: Ipv4Addr = numbers.parse().ok()?;
+        if let Some((known, _)) = to_text.iter().find(|(_, own)| *own == numbers) {
+            return Some(known.clone());
+        }
+        if numbers.starts_with(BOOK_SUBNET) || !self.is_neighbour(address, prefix_length(found)) {
+            return None;
+        }
+
+        let candidates = std::iter::once(address.octets()[3].max(1)).chain((2..255).rev());
+        let free = candidates
+            .map(|last| format!("{BOOK_SUBNET}{last}"))
+            .find(|it| !self.taken.contains(it) && !to_text.contains_key(it))?;
+        to_text.insert(free.clone(), numbers.to_owned());
+        Some(free)
+    }
+
+    /// Whether this is the address of a host in the same network as a node.
+    fn is_neighbour(&self, address: Ipv4Addr, prefix_length: Option<u32>) -> bool {
+        let length = match prefix_length {
+            Some(length @ 1..=31) => length,
+            // Without network rights, no node can take the address, so it is only data.
+            None | Some(32) if self.has_net_admin => 24,
+            _ => return false,
+        };
+        let network = |address: &Ipv4Addr| address.to_bits() & (u32::MAX << (32 - length));
+        address.to_bits() != network(&address)
+            && self.to_book.keys().any(|node| network(node) == network(&address))
     }
 
     pub(super) fn to_book(&self, text: &str) -> String {
         let mut to_text = self.to_text.lock().unwrap_or_else(PoisonError::into_inner);
         let translate = |found: &Captures<'_>| {
             let numbers = &found["numbers"];
-            if let Some(fixed) = numbers.parse().ok().and_then(|it| self.to_book.get(&it)) {
+            if let Some(fixed) = self.host(found, &mut to_text) {
                 return format!("{fixed}{}", &found[0][numbers.len()..]);
             }
             // Two networks of the text get different ones, so that each can be changed back.
@@ -84,13 +139,8 @@ impl Addresses {
             let known = numbers.split('.').count();
             let zeros = ".0".repeat(4_usize.checked_sub(known)?);
             (format!("{numbers}{zeros}").parse().ok()?, u32::try_from(known * 8).ok()?)
-        } else if let Some(mask) = found.name("mask") {
-            (
-                numbers.parse().ok()?,
-                mask.as_str().parse::<Ipv4Addr>().ok()?.to_bits().leading_ones(),
-            )
         } else {
-            (numbers.parse::<Ipv4Addr>().ok()?, found.name("length")?.as_str().parse().ok()?)
+            (numbers.parse::<Ipv4Addr>().ok()?, prefix_length(found)?)
         };
         let shift = 32_u32.checked_sub(length).filter(|shift| *shift < 32)?;
         let has = |address: &Ipv4Addr| address.to_bits() >> shift == start.to_bits() >> shift;
@@ -131,10 +181,28 @@ mod tests {
     use super::*;
 
     #[test]
+    fn free_address_stays_a_host_in_the_network_of_the_nodes() {
+        for (net_admin, own, fixed) in [
+            (false, "10.0.0.100 10.0.0.100/24 10.0.0.7", "10.91.1.100 10.91.1.100/24 10.0.0.7"),
+            (false, "10.0.3.9 netmask 255.255.0.0", "10.91.1.9 netmask 255.255.0.0"),
+            (true, "10.0.0.7 10.0.0.8/32 10.0.1.7", "10.91.1.7 10.91.1.8/32 10.0.1.7"),
+            (true, "10.0.0.1 10.0.0.11 10.0.0.0/24", "10.91.1.254 10.91.1.253 10.91.1.0/24"),
+        ] {
+            let page =
+                format!("<!-- quorate: net_admin = {net_admin}, hosts.'10.0.0.5' = 'h1' -->");
+            let page = crate::document::marks::read("p.md", &page, &|_| Ok(String::new())).unwrap();
+            let addresses = Addresses::of(&page.header, own);
+
+            assert_eq!(addresses.to_book(own), fixed);
+            assert_eq!(addresses.to_text(fixed), own);
+        }
+    }
+
+    #[test]
     fn addresses_and_their_networks_are_exchanged() {
         let page = "<!-- quorate: nodes = 2, hosts = { '10.0.0.1' = 'h1', '10.0.0.9' = 'h2' } -->";
         let page = crate::document::marks::read("p.md", page, &|_| Ok(String::new())).unwrap();
-        let addresses = Addresses::of(&page.header);
+        let addresses = Addresses::of(&page.header, "");
         for (own, fixed) in [
             ("10.0.0.1:80,10.0.0.1. 10.0.0.9/24", "10.91.1.11:80,10.91.1.11. 10.91.1.12/24"),
             ("10.0.0.10 110.0.0.1 1.10.0.0.1", "10.0.0.10 110.0.0.1 1.10.0.0.1"),

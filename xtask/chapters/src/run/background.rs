@@ -5,13 +5,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::commands::STEADY;
-use super::lines::essential;
+use super::commands::{Attempt, STEADY};
 use super::session::{Ended, Progress, Script, Session};
 use super::survival::Background;
 use super::{HOME, Runner, in_time, locked, shells};
 use crate::document::{Block, Console, Lifetime, Match, Step};
-use crate::judge::compare;
+use crate::judge::compare::{self, essential};
 use crate::record::Seen;
 
 /// The terminal of a background command.
@@ -35,7 +34,7 @@ impl Runner<'_> {
             return self.note(block, console, step, &[Ended::new(Progress::Done(0), lines)], seen);
         }
         if !earlier.is_empty() {
-            self.attempt(block, console, earlier, seen)?;
+            self.attempt(block, console, 0..earlier.len(), &mut Attempt::default(), seen)?;
             if compare::has_failed(block, seen) {
                 return Ok(());
             }

@@ -125,9 +125,11 @@ impl Real {
                 image: super::requirements::image(project, chapter, lab::ui::Ui::new(false, true))?,
                 systemd: settings.systemd,
                 internet: settings.internet,
+                net_admin: settings.net_admin,
+                ssh: settings.ssh,
             };
             let mut real = Real::of(Lab::of_machines(name, machines, logs)?, root, packages)?;
-            real.addresses = Addresses::of(header);
+            real.addresses = Addresses::of(header, &chapter.source.text());
             for path in &settings.programs {
                 let bytes = inputs::read(project, chapter, path)?;
                 let to = format!("/usr/local/bin/{}", path.rsplit('/').next().unwrap_or(path));

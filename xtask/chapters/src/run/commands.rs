@@ -1,19 +1,29 @@
 //! Runs the commands of a block, in a chapter of any version or in a page. They differ in how long
 //! a shell lives, which is the subject of [`super::shells`].
 
+use std::ops::Range;
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 
 use super::session::{Ended, Progress};
-use super::{Runner, captured_values, curl};
+use super::{Left, Runner, Shared, captured_values, curl};
 use crate::document::{Block, Console, Finding, Layout, Lifetime, Mode, Role, Step};
 use crate::judge::{compare, http};
 use crate::record::Seen;
 
 /// A new block that waits is done when its output has stayed the same for this time.
 pub(super) const STEADY: Duration = Duration::from_secs(2);
+
+/// What the steps of a block leave for its later steps.
+#[derive(Clone, Default)]
+pub(super) struct Attempt {
+    /// All that each node has printed.
+    whole: Vec<Ended>,
+    client: Option<Shared>,
+    http_errors: Vec<http::Error>,
+}
 
 impl Runner<'_> {
     pub(super) fn commands(
@@ -25,7 +35,7 @@ impl Runner<'_> {
     ) -> anyhow::Result<()> {
         self.raw.clear();
         let result = match &console.mode {
-            Mode::Run => self.repeat(block, console, is_new, seen),
+            Mode::Run => self.run_to_end(block, console, seen),
             Mode::Start(name) => self.begin(block, console, name, is_new, seen),
             Mode::Stop { name, signal } => self.end(block, console, name, signal, seen),
         };
@@ -46,24 +56,57 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Runs the block until its output is right, or until the time of `eventually` is over.
-    fn repeat(
+    /// Runs all steps. With `wait`, the last command is repeated apart from the others.
+    fn run_to_end(
         &mut self,
         block: &Block,
         console: &Console,
-        is_new: bool,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
-        let until = (Instant::now() + console.eventually.unwrap_or_default()).min(self.deadline);
-        let memory = self.left.memory.clone();
+        let last = if console.wait.is_some() { console.last_command() } else { 0 };
+        let mut attempt = Attempt::default();
+        if last > 0 {
+            self.repeat(block, 0..last, console.eventually, &mut attempt, seen)?;
+            if compare::has_failed(block, seen) {
+                return Ok(());
+            }
+        }
+        let limit = console.wait.or(console.eventually);
+        self.repeat(block, last..console.steps.len(), limit, &mut attempt, seen)
+    }
+
+    /// Runs these steps until their output is right, or until `limit` is over.
+    fn repeat(
+        &mut self,
+        block: &Block,
+        steps: Range<usize>,
+        limit: Option<Duration>,
+        attempt: &mut Attempt,
+        seen: &mut Seen,
+    ) -> anyhow::Result<()> {
+        let console = block.console().context("the block has no commands")?;
+        let until = (Instant::now() + limit.unwrap_or_default()).min(self.deadline);
+        let is_new = self.run.policy.new.contains(&self.index) && steps.end == console.steps.len();
+
+        // Each attempt starts from this state.
+        let first_attempt = attempt.clone();
+        let first_seen = seen.clone();
+        let Left { memory, jobs, states, .. } = self.left.clone();
+        let raw_lines = self.raw.len();
+
         let mut same_since = Instant::now();
         loop {
-            let before = std::mem::take(seen).steps;
-            self.left.memory = memory.clone();
-            self.left.jobs.retain(|job| job.block != self.index);
-            self.raw.clear();
+            let before = std::mem::replace(seen, first_seen.clone()).steps;
+            attempt.clone_from(&first_attempt);
+            self.left.memory.clone_from(&memory);
+            self.left.jobs.clone_from(&jobs);
+            self.raw.truncate(raw_lines);
+            if steps.start > 0 {
+                self.left.states.clone_from(&states);
+            }
+
             let began = Instant::now();
-            let result = self.attempt(block, console, &console.steps, seen);
+            let result = self.attempt(block, console, steps.clone(), attempt, seen);
             if seen.steps != before {
                 same_since = Instant::now();
             }
@@ -86,14 +129,15 @@ impl Runner<'_> {
         &mut self,
         block: &Block,
         console: &Console,
-        steps: &[Step],
+        steps: Range<usize>,
+        attempt: &mut Attempt,
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
-        let mut shells = self.open(block, console)?;
-        let mut whole = vec![Ended::new(Progress::Done(0), Vec::new()); self.nodes(block).len()];
-        let mut client = None;
-        let mut http_errors = Vec::new();
-        for (number, step) in steps.iter().enumerate() {
+        let mut shells = self.open(block, console, steps.clone())?;
+        let Attempt { whole, client, http_errors } = attempt;
+        whole.resize(self.nodes(block).len(), Ended::new(Progress::Done(0), Vec::new()));
+        for number in steps.clone() {
+            let step = &console.steps[number];
             let limit = self.time_left()?.min(console.timeout);
             if step.role != Role::Output {
                 self.tell(|audience| audience.command(&step.command));
@@ -101,15 +145,13 @@ impl Runner<'_> {
             let ended = match step.role {
                 Role::Output => {
                     if step.layout != Layout::Visible {
-                        for all in &mut whole {
-                            all.lines.retain(|line| !curl::is_meter(line));
-                        }
+                        whole.iter_mut().for_each(|all| curl::drop_meter(&mut all.lines));
                     }
-                    std::mem::take(&mut whole)
+                    std::mem::take(whole)
                 }
                 Role::Command => self.execute(block, console, step, &mut shells, limit)?,
                 Role::Dialogue | Role::Typed => {
-                    vec![self.converse(block, number, &mut client, limit, seen)?]
+                    vec![self.converse(block, number, client, limit, seen)?]
                 }
             };
             // The greeting of a client that starts in the prose is no output of the block.
@@ -132,7 +174,10 @@ impl Runner<'_> {
         }
 
         // A later step may show the error, so this waits for the end of the block.
-        if let Some(finding) = http_errors.iter().find_map(|it| it.finding(block, &seen.steps)) {
+        let goes_on = console.wait.is_some() && steps.end < console.steps.len();
+        if !goes_on
+            && let Some(finding) = http_errors.iter().find_map(|it| it.finding(block, &seen.steps))
+        {
             seen.findings.push(Finding { text: self.cluster.generalise(&finding.text), ..finding });
         }
         Ok(())

@@ -37,12 +37,38 @@ pub(super) fn open_notes() -> String {
 pub(super) const REPORT: &str = "[ -z \"$__http\" ] || while read -r __line; do \
     case $__line in http*) __mark \"sign $__line\";; esac; done <\"$__http\";";
 
-/// Whether a line belongs to the progress meter, which `curl` prints if it has no terminal.
-pub(super) fn is_meter(line: &str) -> bool {
+/// Removes the progress meter, which `curl` prints if it has no terminal.
+pub(super) fn drop_meter(lines: &mut Vec<String>) {
     static METER: LazyLock<Regex> = LazyLock::new(|| {
-        let row = r"(?: *[\d.]+[kMG]?){8}(?: +[-\d]+:[-\d]+:[-\d]+){3} +[\d.]+[kMG]?$";
+        let size = r"[\d.]+[kMGT]?";
+        let row = format!(r" *{size}(?: +{size}){{7}}(?: +[-\d]+:[-\d:]+){{0,3}} +{size} *$");
         Regex::new(&format!("^(?: +% Total +% Received| +Dload +Upload|{row})"))
             .expect("a constant")
     });
-    METER.is_match(line)
+
+    // Newer versions leave the times blank. Such a row is only numbers, so it needs its heading.
+    let mut has_heading = false;
+    lines.retain(|line| {
+        let is_meter = METER.is_match(line);
+        has_heading |= is_meter && line.contains(['%', ':', 'D']);
+        !(is_meter && has_heading)
+    });
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn meter_is_dropped_with_and_without_times() {
+        for times in ["--:--:-- 0:00:01 --:--:--", "   ", "00:01 00:01"] {
+            let row = format!("100 615 100 615 0 0 1.2M 0 {times} 0");
+            let numbers = "1 2 3 4 5 6 7 8 9";
+            let lines = [numbers, "  % Total  % Received", "  Dload  Upload", &row, "saved"];
+            let mut lines = lines.map(str::to_owned).to_vec();
+            drop_meter(&mut lines);
+            assert_eq!(lines, [numbers, "saved"]);
+        }
+    }
 }

@@ -12,6 +12,9 @@ use crate::record::Seen;
 
 /// With so many rows, no program starts a pager.
 const TERMINAL: (u16, u16) = (80, 10_000);
+/// `psql` also starts one for a wide table. A block without prompts claims no width.
+const WIDE_TERMINAL: (u16, u16) = (10_000, 10_000);
+
 const CTRL_D: &str = "\u{4}";
 /// After Ctrl-V, terminals and line editors take a tab as text, and complete nothing.
 const LITERAL_TAB: &str = "\u{16}\t";
@@ -56,7 +59,9 @@ impl Runner<'_> {
                 return Ok(Ended::new(Progress::Done(0), Vec::new()));
             }
             let script = self.script(&node, console, std::slice::from_ref(step))?;
-            let script = Script { terminal: Some(TERMINAL), is_dumb: true, ..script };
+            let is_wide = console.client().is_some_and(|client| client.session.is_some());
+            let size = if is_wide { WIDE_TERMINAL } else { TERMINAL };
+            let script = Script { terminal: Some(size), is_dumb: true, ..script };
             *running = Some(Arc::new(Mutex::new(Session::start(self.cluster, &node, &script)?)));
         }
         let shared = running.as_ref().context("no command takes this line")?;
@@ -83,8 +88,12 @@ impl Runner<'_> {
                     session.type_in(CTRL_D);
                     return Ok(Ended::new(session.finish(until).end, lines));
                 };
-                // `eventually` may have started the client before.
-                self.take_client(console).iter().for_each(OpenClient::kill);
+                // An earlier attempt may have kept this client, or have started another one.
+                if let Some(open) = self.take_client(console)
+                    && !Arc::ptr_eq(&open.session, shared)
+                {
+                    open.kill();
+                }
                 let seat = self.seat(&node, console);
                 self.left.clients.push(OpenClient {
                     seat,
@@ -120,7 +129,8 @@ impl Runner<'_> {
     ) -> anyhow::Result<Option<Progress>> {
         let prompt = console.page.as_ref().and_then(|page| page.prompt.as_ref());
         let is_prompt = |line: &str| {
-            let line = self.cluster.generalise(line);
+            // After an error, MariaDB rings the bell before its prompt.
+            let line = self.cluster.generalise(line.trim_start_matches('\u{fffd}'));
             prompt
                 .and_then(|it| it.find(&line))
                 .is_some_and(|it| line[it.end()..].trim().is_empty())

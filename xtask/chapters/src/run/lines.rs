@@ -80,7 +80,7 @@ impl<'a> Runner<'a> {
         for (index, one) in ended.iter().enumerate() {
             let written = self.as_written(block, step, nodes.get(index).map_or("", |it| it))?;
             let mut lines = Vec::new();
-            for line in essential(console, step, &one.lines) {
+            for line in compare::essential(console, step, &one.lines) {
                 self.raw.push(colour::plain(line));
                 lines.push(self.line_as(block, line, console.terminal.is_some(), written.as_ref()));
             }
@@ -213,17 +213,6 @@ impl<'a> Runner<'a> {
 
 fn compared(lines: &[Line]) -> Vec<String> {
     lines.iter().map(Line::compared).collect()
-}
-
-/// The output without the lines around it that a page need not show.
-pub(super) fn essential<'l>(console: &Console, step: &Step, lines: &'l [String]) -> &'l [String] {
-    if console.page.is_none() {
-        return lines;
-    }
-    let has_text = |line: &String| !colour::plain(line).trim().is_empty();
-    let lines = &lines[lines.iter().position(has_text).unwrap_or(lines.len())..];
-    let last = lines.iter().rposition(|line| has_text(line) && !step.remarks.contains(line));
-    &lines[..last.map_or(0, |last| last + 1)]
 }
 
 /// The exit code of a command, or why it has none.

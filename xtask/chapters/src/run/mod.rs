@@ -19,6 +19,7 @@ mod survival;
 #[cfg(test)]
 mod tests;
 mod traps;
+mod units;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -75,6 +76,7 @@ pub(crate) struct Left {
     background: Vec<survival::Background>,
     /// The jobs that commands have started with `&`.
     jobs: Vec<survival::Job>,
+    units: units::Units,
     /// How many output lines of each background command have been shown.
     shown: BTreeMap<String, usize>,
     /// The values that `capture=` has extracted from command output, by name. Later commands refer
@@ -161,7 +163,9 @@ pub(crate) fn resume(
         let is_new = run.policy.new.contains(&index);
         runner.index = index;
         runner.release(block);
+        runner.prepare_units(block);
         let seen = runner.block(block, is_new);
+        runner.watch_units(block);
         left.push(runner.left.clone());
         let has_failed = compare::has_failed(block, &seen);
         let is_judged = index >= run.blocks.start;
@@ -174,6 +178,7 @@ pub(crate) fn resume(
         observed.seen.insert(index, seen);
         let mut later = chapter.blocks.iter().take(run.blocks.end).skip(index + 1);
         let next = later.find(|it| !it.action.is_idle()).filter(|_| !stop);
+        runner.report_units(next, &mut observed);
         let has_died = runner.report_deaths(next, &mut observed);
         if stop || runner.is_stuck || (has_died && run.policy.stop != Stop::Never) {
             break;

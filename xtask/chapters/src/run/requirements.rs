@@ -49,11 +49,26 @@ pub(crate) fn check_allowed(project: &Project, chapter: &Chapter) -> anyhow::Res
             return Err(Exit::error(Exit::MISSING, crate::document::problem::printable(&text)));
         }
     }
+
+    let mut risks = Vec::new();
+    let mut flags = Vec::new();
     if header.has_systemd() && !project.allows_systemd {
-        let text = format!(
-            "{at}: nodes with systemd get the right SYS_ADMIN, with which their commands could \
-             control this machine; if you trust the book, pass --allow-systemd"
+        risks.push(
+            "nodes with systemd get the right SYS_ADMIN, with which their commands could control \
+             this machine",
         );
+        flags.push("--allow-systemd");
+    }
+    if header.has_net_admin() && !project.allows_net_admin {
+        risks.push(
+            "nodes with `net_admin` get the right NET_ADMIN, which opens more of this machine's \
+             kernel to their commands",
+        );
+        flags.push("--allow-net-admin");
+    }
+    if !flags.is_empty() {
+        let text =
+            format!("{at}: {}; if you trust the book, pass {}", risks.join("; "), flags.join(" "));
         return Err(Exit::error(Exit::USAGE, text));
     }
     Ok(())
@@ -63,10 +78,15 @@ pub(crate) fn check_allowed(project: &Project, chapter: &Chapter) -> anyhow::Res
 /// software names the line of the header.
 pub(crate) fn image(project: &Project, chapter: &Chapter, ui: Ui) -> anyhow::Result<String> {
     let Some(machines) = &chapter.header.machines else { return lab::image_key() };
+    let mut names = machines.packages.clone();
+    if machines.ssh {
+        names.extend(lab::SSH_PACKAGES.map(str::to_owned));
+    }
+
     let software = match &machines.image {
         Some(name) => Software::Image(name.clone()),
         None => Software::Debian(Packages {
-            names: machines.packages.iter().cloned().collect(),
+            names: names.into_iter().collect(),
             files: machines
                 .package_files
                 .iter()

@@ -37,6 +37,8 @@ pub(crate) struct Script {
     pub(crate) restore: Option<String>,
     /// The file in which the shell saves its state.
     pub(crate) save: Option<String>,
+    /// Whether another shell goes on with the block, and so needs all variables and functions.
+    pub(crate) is_continued: bool,
     /// Whether programs must not redraw the lines of the terminal.
     pub(crate) is_dumb: bool,
     /// Another user than root.
@@ -62,6 +64,9 @@ impl Script {
         for (number, (command, expected)) in self.commands.iter().enumerate() {
             let save = self.save.as_ref().filter(|_| number + 1 == self.commands.len());
             let save = save.map_or_else(String::new, |file| {
+                if self.is_continued {
+                    return copy_state(file);
+                }
                 format!("unset {COMMAND_MARK} SHLVL TERM; export PWD; export -p >|{file};")
             });
             let stop =

@@ -1,5 +1,6 @@
 //! Gives each command its shell: a new one, that of its block, or the lasting one of its node.
 
+use std::ops::Range;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -24,21 +25,24 @@ impl Runner<'_> {
         Ok(shell)
     }
 
-    /// Starts the shells that live for one attempt of this block.
+    /// Starts the shells that live for one attempt of these steps.
     pub(super) fn open(
         &mut self,
         block: &Block,
         console: &Console,
+        steps: Range<usize>,
     ) -> anyhow::Result<Vec<Session>> {
         let mut shells = Vec::new();
         if self.lifetime() != Lifetime::Block {
             return Ok(shells);
         }
         for node in self.nodes(block) {
-            let script = self.script(&node, console, &console.steps)?;
+            let script = self.script(&node, console, &console.steps[steps.clone()])?;
             let seat = (node, None);
-            let save = self.state_file(&seat);
-            let script = Script { save: Some(save.clone()), is_watched: true, ..script };
+            let is_continued = steps.end < console.steps.len();
+            let save = self.state_file(&seat) + if is_continued { "-start" } else { "" };
+            let script =
+                Script { is_continued, save: Some(save.clone()), is_watched: true, ..script };
             shells.push(self.start_shell(&seat.0, &script)?);
             self.left.states.insert(seat, save);
         }

@@ -173,7 +173,7 @@ fn difference_shows_its_place_and_ends_the_chapter() {
     for part in [
         "drift  c.md:6  block a  on h1  (exit 0, ",
         "    4 | $ cat f\n    5   same\n    6 - exported by h1\n      + exported by node h1\n",
-        "accept with: cargo xtask book bless --block a",
+        "accept with: cargo xtask book accept --block a",
     ] {
         assert!(report.contains(part), "{part:?} is not in\n{report}");
     }
@@ -403,7 +403,7 @@ proptest! {
         prop_assert_eq!(drifts(&chapter, &observed).len(), 1);
         let expected = format!("c.md:{}", 4 + at);
         prop_assert_eq!(drifts(&chapter, &observed)[0].at.to_string(), expected);
-        // `accept` writes the actual output into the chapter. A second `bless` must then find
+        // `accept` writes the actual output into the chapter. A second `accept` must then find
         // nothing to edit.
         let edits = accept::edits(&chapter, &observed.seen, &observed.again);
         let text = edit::apply(&chapter.source.text(), &edits.iter().collect::<Vec<_>>());

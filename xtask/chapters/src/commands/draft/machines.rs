@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
+use super::network;
 use super::scan::Page;
 use crate::document::markup::NamedPrompt;
 
@@ -49,15 +50,21 @@ pub(super) fn of(page: &Page<'_>) -> Machines {
             machines.add(prompt.host);
         }
     }
-    code.iter().for_each(|line| machines.read_hosts_line(line));
+    let text = page.lines.join("\n");
+    let floating = network::floating_addresses(&text);
+    for line in &code {
+        if !ADDRESS.find(line).is_some_and(|address| floating.contains(&address.as_str())) {
+            machines.read_hosts_line(line);
+        }
+    }
     if machines.names.is_empty() {
-        machines.add_numbered(&page.lines.join("\n"));
+        machines.add_numbered(&text);
         // `client1` and `client2` need their server, but `node1` may be the primary.
         if !machines.names.iter().any(|name| is_kind(name)) {
             machines.add_roles(&page.lines.join(" "));
         }
     }
-    machines.add_addresses(page, &code);
+    machines.add_addresses(page, &code, &floating);
     if machines.names.is_empty() {
         // "On all my servers" is an anecdote, and no instruction.
         let instructs = |text: &str| {
@@ -70,6 +77,7 @@ pub(super) fn of(page: &Page<'_>) -> Machines {
             if commands.any(|code| instructs(&code.prose.replace('\n', " "))) { 3 } else { 1 };
         machines.names = (1..=count).map(|number| format!("node{number}")).collect();
     }
+    machines.join_network_of(&floating);
     machines
 }
 
@@ -160,11 +168,12 @@ impl Machines {
     }
 
     /// Gives each address in the code to the node that its line names, or to the next free one.
-    fn add_addresses(&mut self, page: &Page<'_>, code: &[&String]) {
+    fn add_addresses(&mut self, page: &Page<'_>, code: &[&String], floating: &[&str]) {
+        let is_of_node = |address: &str| is_of_machine(address) && !floating.contains(&address);
         for line in page.lines {
             let found = Vec::from_iter(ADDRESS.find_iter(line).map(|it| it.as_str()));
             if let ([address], [node]) = (&found[..], &self.named_in(line)[..])
-                && is_of_machine(address)
+                && is_of_node(address)
                 && !self.hosts.contains_key(*address)
                 && !self.has_address(node)
             {
@@ -173,12 +182,30 @@ impl Machines {
         }
         let may_add = self.names.is_empty();
         for found in code.iter().flat_map(|line| ADDRESS.find_iter(line)) {
-            if is_of_machine(found.as_str()) && !self.hosts.contains_key(found.as_str()) {
+            if is_of_node(found.as_str()) && !self.hosts.contains_key(found.as_str()) {
                 let free = self.names.iter().find(|node| !self.has_address(node)).cloned();
                 let next = format!("node{}", self.names.len() + 1);
                 let node = if may_add { self.add(&next) } else { free };
                 self.hosts.extend(node.map(|node| (found.as_str().to_owned(), node)));
             }
+        }
+    }
+
+    /// If no node has an address, gives the first one an address beside a floating one. The other
+    /// nodes could not reach that otherwise.
+    fn join_network_of(&mut self, floating: &[&str]) {
+        let Some((network, _)) = floating.first().and_then(|it| it.rsplit_once('.')) else {
+            return;
+        };
+        if self.names.iter().any(|node| self.has_address(node)) {
+            return;
+        }
+
+        let mut candidates = (11..255).map(|last| format!("{network}.{last}"));
+        if let Some(address) =
+            candidates.find(|it| is_of_machine(it) && !floating.contains(&it.as_str()))
+        {
+            self.hosts.insert(address, self.names[0].clone());
         }
     }
 
@@ -218,7 +245,15 @@ impl Machines {
                 named => Some(named).filter(|named| !named.is_empty()),
             }
         };
-        PHRASE.captures_iter(&text).filter_map(place).last()
+
+        // In "run this on web to log into db", the command runs on web.
+        let mut last = None;
+        for sentence in text.split(". ") {
+            let (on, others): (Vec<_>, Vec<_>) =
+                PHRASE.captures_iter(sentence).partition(|found| found[0].starts_with(['o', 'O']));
+            last = others.into_iter().chain(on).rev().find_map(place).or(last);
+        }
+        last
     }
 
     /// The node whose address comes first in a command.

@@ -7,12 +7,15 @@ use regex::Regex;
 
 use super::clients::Session;
 use super::machines::{self, Machines};
+use super::network;
 use super::programs::{self, Kind};
 use super::scan::{self, Code, Page};
 use super::site::Site;
+use crate::document::databases::{Database, ends_statement};
+use crate::document::marks::editors::{self, Opened, Section};
 use crate::document::marks::places::nodes_in_comment;
 use crate::document::marks::sessions;
-use crate::document::markup::{FOR_CLIENTS, NamedPrompt};
+use crate::document::markup::{self, FOR_CLIENTS, NamedPrompt};
 use crate::document::syntax::{self, Command};
 use crate::document::values::placeholders;
 use crate::document::{Role, Step, attributes};
@@ -93,6 +96,7 @@ fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Option<String>> 
             && code.all_steps().first().is_some_and(|step| !step.is_checked);
         marks.push(mark.filter(|_| !code.has_mark));
     }
+    share_sessions(page, &mut marks);
     marks
 }
 
@@ -147,6 +151,10 @@ impl Author<'_> {
         let edited = std::mem::replace(&mut self.edited, opened.cloned());
         let node = self.node_word(self.place.clone()).map(|word| format!(" {word}"));
         let (node, language) = (node.unwrap_or_default(), code.part.language());
+        if let Some(mark) = file_below_editor(code, last_paragraph, &node) {
+            self.edited = None;
+            return Some(mark);
+        }
         if let Some(session) = code.session.as_ref().filter(|session| session.is_implied) {
             return Some(format!("run{node} {}", self.session_words(code, session)));
         }
@@ -202,6 +210,9 @@ impl Author<'_> {
             words.push(format!("bg={name}-{}", self.servers));
         } else if self.has_new_server && !starts_job && !may_fail {
             words.push("eventually=20s".to_owned());
+        }
+        if server.is_none() && !may_fail && code.session.is_none() && asks_after_change(steps) {
+            words.push("wait=20s".to_owned());
         }
         self.has_new_server = server.is_some() || starts_job;
         let needs_mark = !words.is_empty() || !code.part.is_shell();
@@ -285,6 +296,94 @@ fn file(code: &Code, text: &str, edited: Option<String>) -> Option<String> {
     Some(format!("file to={path}{how}"))
 }
 
+/// The mark for a block that shows an editor's command, and below it the text of the file.
+fn file_below_editor(code: &Code, text: &str, node: &str) -> Option<String> {
+    let sections = editors::divide(&code.part);
+    let is_command = |line: &String| markup::looks_like_command(line.trim_start_matches("# "));
+    let first = code.part.frame.body.iter().find(|line| !line.trim().is_empty())?;
+    let has_prompts = code.part.is_transcript() || NamedPrompt::of(first).is_some();
+    for Section { part, file } in &sections {
+        let body = &part.frame.body;
+        let is_unclear = if file.is_some() {
+            let is_script = code.part.is_shell() && !first.starts_with("# ");
+            body.is_empty() || (!has_prompts && (is_script || body.iter().any(is_command)))
+        } else {
+            let mut steps = code.all_steps().to_vec();
+            steps.retain(|step| (part.span.0 + 1..=part.span.1).contains(&step.line));
+            reason_to_skip(&steps).is_some()
+        };
+        if is_unclear {
+            return None;
+        }
+    }
+
+    let Opened { path, host } = sections.iter().find_map(|section| section.file.as_ref())?;
+    let has = |words: &[&str]| has_word(text, words);
+    let how = if path == "/etc/hosts" || (has(&["add", "append"]) && !has(&["create"])) {
+        " append"
+    } else if has(&["change", "uncomment"]) {
+        " replace"
+    } else {
+        ""
+    };
+    let node = if host.is_some() { "" } else { node };
+    let is_plain = !path.contains(['*', '?', '[', '{', '$', '~', '<', ' ', '\'', '"']);
+    is_plain.then(|| format!("file to={path}{how}{node}"))
+}
+
+fn has_word(text: &str, words: &[&str]) -> bool {
+    let mut own = text.split(|c: char| !c.is_alphanumeric());
+    own.any(|own| words.iter().any(|word| word.eq_ignore_ascii_case(own)))
+}
+
+/// Whether a block changes a cluster, and then asks for a result that may take a while.
+fn asks_after_change(steps: &[Step]) -> bool {
+    const CHANGES: [&str; 10] = [
+        "join",
+        "meet",
+        "probe",
+        "add",
+        "start",
+        "restart",
+        "promote",
+        "failover",
+        "replicaof",
+        "slaveof",
+    ];
+    const QUESTIONS: [&str; 11] = [
+        "status", "list", "ls", "members", "nodes", "peers", "info", "health", "show", "role",
+        "active",
+    ];
+    let [earlier @ .., last] = steps else { return false };
+    let changes = |step: &Step| has_word(&step.command, &CHANGES);
+    earlier.iter().any(changes) && !changes(last) && has_word(&last.command, &QUESTIONS)
+}
+
+/// Lets the blocks for one client on one node share a session. A restart of a server ends it.
+fn share_sessions(page: &Page<'_>, marks: &mut [Option<String>]) {
+    let mut sessions: BTreeMap<(usize, String), Vec<usize>> = BTreeMap::new();
+    let mut number = 1;
+    for (index, (code, mark)) in page.codes.iter().zip(&*marks).enumerate() {
+        let restarts = code.steps().iter().any(|it| has_word(&it.command, &["restart", "stop"]));
+        number += usize::from(restarts && sessions.keys().any(|(used, _)| *used == number));
+
+        let Some(mark) = mark.as_ref().filter(|_| code.session.is_none()) else { continue };
+        let Some(database) = client_in(mark).and_then(|it| Database::of(&it)) else { continue };
+        let last = sessions::statements(&code.part).last();
+        let is_whole = last.is_some_and(|it| !database.needs_semicolon || ends_statement(it));
+        if is_whole && !mark.contains("node=all") && !mark.contains(',') {
+            sessions.entry((number, mark.clone())).or_default().push(index);
+        }
+    }
+
+    for ((number, mark), blocks) in sessions.into_iter().filter(|(_, blocks)| blocks.len() > 1) {
+        let name = if number == 1 { String::new() } else { format!("={number}") };
+        for index in blocks {
+            marks[index] = Some(format!("{mark} session{name}"));
+        }
+    }
+}
+
 /// Whether a line starts like `mysql>` or `postgres=#`.
 fn has_client_prompt(code: &Code) -> bool {
     let mut firsts = code.part.frame.body.iter().filter_map(|line| line.split(' ').next());
@@ -333,6 +432,8 @@ pub(super) fn header(
 ) -> toml::Table {
     let (mut packages, mut values) = (BTreeSet::new(), BTreeSet::new());
     let mut has_systemd = false;
+    let mut has_ssh = false;
+    let mut has_net_admin = false;
     for (code, mark) in page.codes.iter().zip(marks) {
         let mark = mark.as_deref().unwrap_or_default();
         let runs = !mark.starts_with("skip");
@@ -341,6 +442,9 @@ pub(super) fn header(
             let calls = command.calls().filter(|it| runs || programs::kind(it) == Kind::Install);
             packages.extend(calls.flat_map(programs::packages).map(str::to_owned));
             has_systemd |= runs && command.runs_any(&["systemctl", "journalctl"]);
+            has_systemd |= runs && command.calls().any(network::needs_mounts);
+            has_ssh |= runs && command.calls().any(network::needs_ssh);
+            has_net_admin |= runs && command.calls().any(network::needs_net_admin);
             values.extend(placeholders(&step.command).filter(|_| runs).map(str::to_owned));
         }
         if let Some(client) = client_in(mark).filter(|_| code.session.is_some()) {
@@ -356,6 +460,13 @@ pub(super) fn header(
     let mut set = |key: &str, value: toml::Value| keys.insert(key.to_owned(), value);
     set("nodes", machines.names.clone().into());
     set("strict", true.into());
+    if has_ssh {
+        set("ssh", true.into());
+        packages.retain(|package| !lab::SSH_PACKAGES.contains(&package.as_str()));
+    }
+    if has_net_admin {
+        set("net_admin", true.into());
+    }
     if !packages.is_empty() {
         set("packages", Vec::from_iter(packages).into());
     }

@@ -3,6 +3,7 @@
 mod clients;
 mod machines;
 mod marks;
+mod network;
 mod programs;
 mod scan;
 mod site;
@@ -155,7 +156,7 @@ impl Draft<'_> {
 /// One line of TOML for each key, the most important ones first.
 fn key_lines(keys: &toml::Table) -> Vec<String> {
     const ORDER: &str =
-        "nodes strict packages programs systemd command_timeout timeout hosts values";
+        "nodes strict packages programs systemd ssh net_admin command_timeout timeout hosts values";
     ORDER.split(' ').filter_map(|key| Some(format!("{key} = {}", inline(keys.get(key)?)))).collect()
 }
 

@@ -1,9 +1,10 @@
 //! What a draft knows about the programs that tutorials use.
 
+use crate::document::marks::editors;
 use crate::document::syntax::program;
 
 /// Packages of Debian, each with the programs that tutorials start.
-const PACKAGES: [(&str, &str); 39] = [
+const PACKAGES: [(&str, &str); 43] = [
     ("apache2", "apache2ctl a2enmod a2ensite"),
     ("bind9-dnsutils", "dig nslookup"),
     ("chrony", "chronyd chronyc"),
@@ -17,6 +18,7 @@ const PACKAGES: [(&str, &str); 39] = [
     ("glusterfs-server", "gluster glusterd"),
     ("haproxy", "haproxy"),
     ("iperf3", "iperf3"),
+    ("iptables", "iptables ip6tables iptables-save iptables-restore"),
     ("jq", "jq"),
     ("keepalived", "keepalived"),
     ("mariadb-server", "mariadb mariadbd mysql mysqld"),
@@ -25,7 +27,9 @@ const PACKAGES: [(&str, &str); 39] = [
     ("mosquitto-clients", "mosquitto_pub mosquitto_sub"),
     ("nats-server", "nats-server"),
     ("nebula", "nebula nebula-cert"),
+    ("net-tools", "ifconfig netstat route"),
     ("netcat-openbsd", "nc"),
+    ("nftables", "nft"),
     ("nginx", "nginx"),
     ("nix-bin", "nix"),
     ("openssh-client", "ssh scp ssh-keygen ssh-copy-id"),
@@ -40,6 +44,7 @@ const PACKAGES: [(&str, &str); 39] = [
     ("ruby", "irb"),
     ("socat", "socat"),
     ("sqlite3", "sqlite3"),
+    ("ufw", "ufw"),
     ("valkey-server", "valkey-server valkey-cli"),
     ("wget", "wget"),
     ("wireguard-tools", "wg wg-quick"),
@@ -56,7 +61,8 @@ const DOWNLOADERS: &str = "docker docker-compose podman brew snap helm kubectl v
     pip pip3 pipx npm gem";
 const EDITORS: &str = "vi vim nano emacs editor less more top watch";
 
-fn has(list: &str, word: &str) -> bool {
+/// Whether a list with spaces has this word.
+pub(super) fn has(list: &str, word: &str) -> bool {
     list.split(' ').any(|it| it == word)
 }
 
@@ -87,7 +93,8 @@ pub(super) fn kind(words: &[String]) -> Kind {
         || (has("curl wget git", name) && arguments.iter().any(|it| is_public_address(it)))
     {
         Kind::Download
-    } else if has(EDITORS, name)
+    } else if editors::edited_file(words).is_some()
+        || has(EDITORS, name)
         || (has("mysql mariadb psql redis-cli python3 sqlite3", name) && arguments.is_empty())
     {
         Kind::Interactive
@@ -121,8 +128,7 @@ pub(super) fn packages(words: &[String]) -> Vec<&str> {
 
 /// The file that a call opens in an editor.
 pub(super) fn edited_file(words: &[String]) -> Option<&String> {
-    let (name, arguments) = program(words);
-    arguments.last().filter(|path| has("vi vim nano emacs editor", name) && path.starts_with('/'))
+    editors::edited_file(words).filter(|path| path.starts_with('/'))
 }
 
 /// Whether these words start a program that this module knows.

@@ -75,6 +75,13 @@ fn draft_finds_sessions_errors_and_outputs() {
         ("```sh|$ cat a|cat: a: Permission denied|$ ls|```", "run exit=any;"),
         ("```sh|shop list|```|It prints:|```|tea|```|```|shop add tea|```", "output; run;"),
         ("```sh|shop [OPTIONS]|```", "skip reason=\"it only shows the syntax\";"),
+        ("```sh|shop join a|shop members|```", "run wait=20s;"),
+        ("```sh|shop join a|shop add list|```", ""),
+        ("```sql|use a|```|```sql|b;|```", "run into=mysql session; run into=mysql session;"),
+        ("```sql|a;|```|```sh|db restart|```|```sql|b;|```", "run into=mysql; run into=mysql;"),
+        ("```|$ sudo vim /etc/a||b = 1|$ ls|```", "file to=/etc/a;"),
+        ("```|# vi /etc/hosts|::1 a|```|```sh|a|```", "file to=/etc/hosts append;"),
+        ("```sh|vim /etc/a|shop reload|```", "skip reason=\"it is interactive\";"),
         ("On all my servers, like host2:|```sh|a|```", ""),
         ("```sh|a|```|```yaml|# /etc/a/*.yml|b|```|Add to `/etc/c/*`:|```ini|d|```", ""),
     ] {
@@ -142,4 +149,10 @@ proptest! {
         let mut written = new.chars();
         prop_assert!(old.chars().filter(|c| !c.is_whitespace()).all(|c| written.any(|it| it == c)));
     }
+}
+
+#[test]
+fn block_runs_on_its_node_and_not_on_the_target() {
+    let added = comments("Run this on node2 to allow SSH into node1:|```sh|ssh-copy-id node1|```");
+    assert!(added.ends_with("ssh = true; run node=node2;"), "{added}");
 }

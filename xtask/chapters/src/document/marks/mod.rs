@@ -2,6 +2,7 @@
 
 mod chain;
 pub(crate) mod comments;
+pub(crate) mod editors;
 pub(crate) mod places;
 pub(crate) mod sessions;
 pub(crate) mod shared;
@@ -14,10 +15,12 @@ use std::collections::BTreeMap;
 use regex::Regex;
 
 pub(crate) use self::chain::relative;
+use self::editors::{Opened, Section};
 use self::places::{Divider, Share};
 use self::steps::Prompt;
 use super::attributes::{self, Attribute};
 use super::block::{Client, Failure, InPage, Skipped};
+use super::databases::{self, Database};
 use super::markup::{self, Part, is_remark, margin, starts_commands};
 use super::own_programs::OwnPrograms;
 use super::source::Read;
@@ -32,13 +35,13 @@ pub(super) const MARKS: [(&str, &str); 8] = [
     (
         "run",
         "node exit eventually every timeout match stderr capture bg prompt vary user split into \
-         lenient http",
+         lenient http wait session",
     ),
     ("output", "match vary"),
     ("expect", "match vary"),
     ("file", "to node mode owner append replace"),
     ("skip", "reason"),
-    ("setup", "node exit eventually every timeout stderr capture bg user lenient http"),
+    ("setup", "node exit eventually every timeout stderr capture bg user lenient http wait"),
     ("event", "event"),
     ("stop", "stop signal exit timeout"),
 ];
@@ -232,7 +235,7 @@ impl Words {
 
 /// [`sessions::join`] completes the client.
 fn new_client(command: &str, is_implied: bool) -> Client {
-    Client { command: command.to_owned(), is_implied, since: 0, stays_open: false }
+    Client { command: command.to_owned(), session: None, is_implied, since: 0, stays_open: false }
 }
 
 fn one(at: &At, message: impl Into<String>) -> Vec<Problem> {
@@ -262,6 +265,8 @@ impl Page<'_> {
             {
                 self.other_code.push((line, code));
             }
+            let is_code = self.other_code.last().is_some_and(|(_, code)| line <= code.span.1);
+            self.problems.extend(markup::foreign_mark(self.source, line).filter(|_| !is_code));
             return Ok(line);
         };
         if !comment.is_closed && (self.has_header() || comment.is_meant()) {
@@ -387,10 +392,7 @@ impl Page<'_> {
         match name {
             "run" => self.run(words, &code),
             "output" => self.output(words, &code, Layout::Visible),
-            "file" if has("to") => {
-                let label = format!("at line {}", code.span.0 + 1);
-                self.add(words.with("file", Some(&label)), &code, None)
-            }
+            "file" if has("to") => self.add_file(&words, &code),
             "file" => Err(one(&at, "`file` needs `to=/PATH`")),
             _ if has("reason") => self.add(words.with("norun", None), &code, None),
             _ => Err(one(&at, "`skip` needs `reason=\"...\"`")),
@@ -413,6 +415,9 @@ impl Page<'_> {
             return self.add_for_client(words, code, &client, InPage { prompt: own, ..page });
         }
 
+        if words.values.contains_key("session") {
+            return Err(one(&words.at, "`session` needs `into=COMMAND`"));
+        }
         let is_node = |host: &str| self.header.node_called(host).is_some();
         let prompt = Prompt::of(code, own.as_ref(), &is_node);
         let dialogue = own.clone().filter(|_| !matches!(prompt, Prompt::Own(_)));
@@ -495,6 +500,9 @@ impl Page<'_> {
         if command.trim().is_empty() || words.values.contains_key("split") {
             return Err(one(&words.at, "`into` needs a command, and no `split`"));
         }
+        if words.values.contains_key("session") {
+            return self.add_to_session(words, code, command, page);
+        }
         let Some(prompt) = &page.prompt else {
             return self.add(words, code, Some((vec![steps::fed(code, command)], page)));
         };
@@ -507,6 +515,84 @@ impl Page<'_> {
         words.check_dialogue()?;
         page.client = Some(new_client(command, true));
         self.add(words, code, Some((steps, page)))
+    }
+
+    /// Adds a block without prompts, whose lines are typed into a client that stays open.
+    fn add_to_session(
+        &mut self,
+        mut words: Words,
+        code: &Part,
+        command: &str,
+        mut page: InPage,
+    ) -> Result<(), Vec<Problem>> {
+        words.check_dialogue()?;
+        let database = Database::of(command);
+        page.prompt = page.prompt.or(database.map(|database| database.prompt.clone()));
+        if page.prompt.is_none() {
+            return Err(one(&words.at, "a `session` of this client needs its `prompt='REGEX'`"));
+        }
+        if self.nodes_of(&words).len() > 1 {
+            return Err(one(&words.at, "`session` needs exactly one node"));
+        }
+
+        let steps = sessions::typed_into(command, code);
+        let [_, .., last] = &steps[..] else {
+            return Err(one(&words.at, "the block has nothing to type"));
+        };
+        if database.is_some_and(|it| it.needs_semicolon)
+            && !databases::ends_statement(&last.command)
+        {
+            let text = "the client does not run this statement, because it has no end".to_owned();
+            page.findings.push(Finding::new(last.line, text, "add a semicolon"));
+        }
+        page.client = Some(Client { session: words.take("session"), ..new_client(command, true) });
+        self.add(words, code, Some((steps, page)))
+    }
+
+    /// Adds a block with the mark `file`. If it shows how an editor opens that file, only the text
+    /// below that command is saved, and the other commands run.
+    fn add_file(&mut self, words: &Words, code: &Part) -> Result<(), Vec<Problem>> {
+        let labelled = |words: Words, part: &Part| {
+            words.with("file", Some(&format!("at line {}", part.span.0 + 1)))
+        };
+        let to = words.values.get("to").cloned().flatten().unwrap_or_default();
+        let sections = editors::divide(code);
+        let is_meant = |it: &Opened| it.path.rsplit('/').next() == to.rsplit('/').next();
+        let Some(meant) = sections.iter().filter_map(|it| it.file.as_ref()).find(|it| is_meant(it))
+        else {
+            return self.add(labelled(words.clone(), code), code, None);
+        };
+
+        let mut only_node = words.clone();
+        only_node.values.retain(|key, _| key == "node");
+        let mut start = code.span.0;
+        for Section { part, file } in &sections {
+            let first = self.blocks.len();
+            if let Some(file) = file {
+                let mut words = if file.path == meant.path {
+                    words.clone()
+                } else {
+                    only_node.clone().with("to", Some(&file.path))
+                };
+                if let Some(host) = file.host.as_ref().filter(|_| self.header.names.len() > 1) {
+                    let node = self.header.node_called(host).unwrap_or(host);
+                    words.values.entry("node".to_owned()).or_insert(Some(node.clone()));
+                }
+                self.add(labelled(words, part), part, None)?;
+            } else {
+                self.run(only_node.clone(), part)?;
+            }
+
+            self.blocks[first].span.0 = start;
+            start = part.span.1 + 1;
+            // No comment `expect` can follow these commands, since they end within the fence.
+            if let Some(Action::Console(console)) = self.blocks.last_mut().map(|it| &mut it.action)
+                && let Some(page) = &mut console.page
+            {
+                page.code_start = None;
+            }
+        }
+        Ok(())
     }
 
     /// The nodes that a mark names.

@@ -3,6 +3,8 @@
 use regex::Regex;
 
 use crate::document::block::Client;
+use crate::document::databases::ends_statement;
+use crate::document::markup::{Part, is_remark};
 use crate::document::{Action, Block, Console, Role, Step};
 
 /// After one of these lines, no block can continue the session.
@@ -45,9 +47,12 @@ fn continued(earlier: &[Block], block: &Block) -> Option<usize> {
     let console = block.console()?;
     // A block that shows the client's greeting starts it anew.
     let client = console.client().filter(|it| it.is_implied && !console.steps[0].expects_text())?;
+    let name = |client: &Client| client.session.clone().unwrap_or_default();
     let is_same = |other: &Console| {
         other.user() == console.user()
-            && other.client().is_some_and(|it| it.command == client.command)
+            && other
+                .client()
+                .is_some_and(|it| it.command == client.command && name(it) == name(client))
     };
     let at = earlier
         .iter()
@@ -70,4 +75,37 @@ pub(crate) fn start_for(blocks: &[Block], mut first: usize) -> usize {
         }
     }
     first
+}
+
+/// The position of the line at which the last statement starts, if the client can take it again.
+pub(crate) fn last_statement(steps: &[Step]) -> Option<usize> {
+    let is_typed = |step: &Step| step.role == Role::Typed && !step.command.trim().is_empty();
+    let last = steps.iter().rposition(is_typed).filter(|_| is_left_open(steps))?;
+    if !ends_statement(&steps[last].command) {
+        return Some(last);
+    }
+    let is_complete = |step: &Step| step.role != Role::Typed || ends_statement(&step.command);
+    Some(steps[..last].iter().rposition(is_complete)? + 1)
+}
+
+/// The steps that start a client, and type a block without prompts into it.
+pub(super) fn typed_into(command: &str, code: &Part) -> Vec<Step> {
+    let step = |role, text: &str, line| Step {
+        role,
+        exit: None,
+        is_checked: false,
+        ..Step::new(text.to_owned(), line)
+    };
+    let mut steps = vec![step(Role::Dialogue, command, code.span.0)];
+    for (line, text) in (code.span.0 + 1..).zip(statements(code)) {
+        steps.push(step(Role::Typed, text, line));
+    }
+    steps
+}
+
+/// The lines of a block, without the comments and the empty lines at its end.
+pub(crate) fn statements(code: &Part) -> &[String] {
+    let is_code = |line: &String| !is_remark(line) && !line.trim_start().starts_with("--");
+    let body = &code.frame.body;
+    &body[..body.iter().rposition(is_code).map_or(0, |last| last + 1)]
 }

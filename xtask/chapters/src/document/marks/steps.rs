@@ -138,7 +138,7 @@ fn typed<'l>(prompt: &Regex, line: &'l str) -> Option<&'l str> {
 }
 
 /// Drops the lines around an output that need not be printed.
-pub(super) fn trim(step: &mut Step, is_before_command: bool) {
+pub(crate) fn trim(step: &mut Step, is_before_command: bool) {
     let is_optional = |line: &mut String| {
         matches!(line.trim(), "" | "$") || (is_before_command && line.starts_with("# "))
     };

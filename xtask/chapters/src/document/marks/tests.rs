@@ -258,3 +258,43 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn mark_that_cannot_work_is_reported() {
+    for (body, expected) in [
+        ("% quorate: skip", "is not read"),
+        ("[//]: # (quorate: skip)", "is not read"),
+        ("- {# quorate: skip #}", "is not read"),
+        ("<!- quorate: skip ->", "is not read"),
+        ("@run session@|```sh|a|```", "needs `into"),
+        ("@run session into=calc@|```|a|```", "needs its `prompt"),
+        ("@run wait=5 bg=a@|```sh|a|```", "cannot be combined"),
+    ] {
+        let problem = page("nodes = 1", body).unwrap_err()[0].to_string();
+        assert!(problem.starts_with("p.md:2: ") && problem.contains(expected), "{problem}");
+    }
+    assert!(page("nodes = 1", "# quorate: a tool|`% quorate: skip`||    % quorate: skip").is_ok());
+}
+
+#[test]
+fn session_goes_on_by_name_and_waits_at_its_last_statement() {
+    let block = |word| format!("@run into=psql {word} wait=60@|```sql|a;|b|c;|-- end|```|");
+    let body = ["session", "session=other", "session"].map(block).concat();
+    let blocks = page("nodes = 1", &body).unwrap().blocks;
+    let consoles = Vec::from_iter(blocks.iter().filter_map(Block::console));
+    assert_eq!(Vec::from_iter(consoles.iter().map(|it| it.client().unwrap().since)), [0, 1, 0]);
+    assert_eq!(consoles[0].steps[consoles[0].last_command()].command, "b");
+    assert_eq!(consoles[0].wait.unwrap().as_secs(), 60);
+}
+
+#[test]
+fn only_the_text_below_an_editor_is_saved() {
+    let body = "@file to=/a/b@|```|web# mkdir /a|web# vi /a/b||# why|c||db# nano d|e|db# ls|```";
+    let blocks = page("nodes = ['db', 'web']", body).unwrap().blocks;
+    let found = blocks.iter().map(|it| format!("{} {}", it.place_name(), it.first_command()));
+    assert_eq!(Vec::from_iter(found), ["web mkdir /a", "web /a/b", "db /root/d", "db ls"]);
+    assert_eq!(blocks[1].frame.body, ["# why", "c"]);
+
+    let script = page("nodes = 1", "@file to=/edit@|```|vi /a|b|```").unwrap();
+    assert_eq!(script.blocks[0].frame.body, ["vi /a", "b"]);
+}

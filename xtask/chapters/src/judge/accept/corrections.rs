@@ -1,9 +1,10 @@
 //! Corrects the wrong lines of output that a page shows, with real text.
 
-use super::{hidden, wildcards};
+use super::{BY_HAND, hidden, wildcards};
+use crate::document::marks::steps;
 use crate::document::markup::{NamedPrompt, is_remark};
 use crate::document::{Action, Block, Chapter, Console, Edit, Layout, Match, Op, Pattern, Step};
-use crate::judge::compare::{fits, is_right, misindented, missed_exit};
+use crate::judge::compare::{self, is_right, missed_exit};
 use crate::record::{Seen, StepRecord};
 
 const VARIES: &str = "the output differs between two runs; mask the values with `vary='REGEX'`, or \
@@ -41,14 +42,15 @@ pub(super) fn of(
             super::check_no_dialogue(chapter, step, got)?;
             new.expected.clear();
             let mut lines = Vec::new();
-            let moved = misindented(console, step, &got.lines);
             let written = |at: usize| chapter.source.lines[step.first + at].as_str();
             let own = |at: usize| written(at).get(frame.prefix.len()..).unwrap_or_default();
             for op in changes(console, step, got) {
                 match op {
-                    Op::Keep(at, line) if moved.contains(&(at, line)) => {
+                    Op::Keep(at, line)
+                        if compare::is_misindented(&step.expected[at], &got.lines, line) =>
+                    {
                         let depth = got.lines[line].len() - got.lines[line].trim_start().len();
-                        new.expected.push(step.expected[at].clone());
+                        new.expected.push(" ".repeat(depth) + step.expected[at].trim_start());
                         lines.push(frame.indented(&(" ".repeat(depth) + own(at).trim_start())));
                     }
                     Op::Keep(at, _) | Op::Gap(at, ..) => {
@@ -66,6 +68,7 @@ pub(super) fn of(
                         if (is_typed && page.output.is_none())
                             || line.trim().starts_with(&frame.mark)
                             || line.contains("{{re:")
+                            || line.trim() == "$"
                         {
                             return Err(format!(
                                 "the page cannot show `{line}` as output; write `...`"
@@ -86,12 +89,16 @@ pub(super) fn of(
             if lines.is_empty() {
                 return Err("none of these lines was printed; if that is right, remove them".into());
             }
+            steps::trim(&mut new, false);
+            if !is_right(console, &new, &got.lines) {
+                return Err(BY_HAND.to_owned());
+            }
             let mut at = chapter.source.at(0);
             at.line += step.first;
             edits.push(Edit { at, remove: step.expected.len(), lines });
         }
         let second = again.and_then(|again| again.steps.get(number));
-        if second.is_some_and(|it| it.exit == got.exit && !fits(console, &new, &it.lines)) {
+        if second.is_some_and(|it| it.exit == got.exit && !is_right(console, &new, &it.lines)) {
             return Err(VARIES.to_owned());
         }
     }

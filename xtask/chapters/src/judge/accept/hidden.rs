@@ -7,8 +7,9 @@ use similar::{Algorithm, DiffTag, capture_diff_slices};
 
 use super::{quote, varying};
 use crate::document::marks::comments::Expectation;
+use crate::document::marks::steps;
 use crate::document::markup::Part;
-use crate::document::{Action, Block, Chapter, Edit, Layout, Match, Mode};
+use crate::document::{Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Step};
 use crate::judge::compare::{has_failed, is_right};
 use crate::judge::findings;
 use crate::record::Seen;
@@ -49,8 +50,19 @@ pub(super) fn edit(
     let one = &seen.steps.get(number)?.lines;
     let other = again.and_then(|again| again.steps.get(number)).map_or(one, |it| &it.lines);
 
+    let fits_both = |new: &Expectation, how: Match| {
+        let console = Console { how, ..console.clone() };
+        let mut step = Step { expected: new.lines.clone(), ..step.clone() };
+        steps::trim(&mut step, false);
+        [one, other].iter().all(|lines| is_right(&console, &step, lines))
+    };
+
     let Some((first, last)) = page.expectation else {
         let new = expectation(one, other, seen.date.as_deref()?);
+        let how = if new.words.is_empty() { console.how } else { Match::Unordered };
+        if !fits_both(&new, how) {
+            return None;
+        }
         return Some(new.after(&chapter.source, page.code_start?, block.span.1));
     };
     if [one, other].iter().all(|lines| is_right(console, step, lines)) {
@@ -64,6 +76,9 @@ pub(super) fn edit(
         common(one, other)
     };
     let new = Expectation { lines, ..Expectation::read(&comment).ok()? };
+    if !fits_both(&new, console.how) {
+        return None;
+    }
     let at = chapter.source.at(first);
     Some(Edit { lines: new.written(&at.file, &comment.frame.prefix), at, remove: last - first + 1 })
 }

@@ -15,11 +15,16 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use self::quote::Frame;
-use super::Drift;
-use super::compare::{self, fits, has_failed, is_right, misindented, unchecked};
+use super::compare::{self, fits, has_failed, is_right, unchecked};
+use super::{Drift, client_errors};
 use crate::document::pattern::json;
 use crate::document::{Action, Block, Chapter, Console, Edit, Match, Mode, Op, Step};
 use crate::record::{ChapterRecord, Observed, Outputs, Seen, StepRecord};
+
+const LINES_DIFFER: &str = "the lines differ between two runs; write `...` for those that come and \
+                            go, or add `match=subset`";
+
+const BY_HAND: &str = "a check would reject the corrected lines; edit them or `match` by hand";
 
 /// Computes the edits that replace a chapter's expected output with the output of this run. `seen`
 /// is indexed by block position. `again` holds the output of a second run, if there was one.
@@ -29,15 +34,16 @@ pub(crate) fn edits(chapter: &Chapter, seen: &Outputs, again: &Outputs) -> Vec<E
         let (Action::Console(console), Some(seen)) = (&block.action, seen.get(&index)) else {
             continue;
         };
+        if obstacle(chapter, block, seen, again.get(&index)).is_some() {
+            continue;
+        }
         if !chapter.header.dialect.is_recorded {
             edits.extend(
                 corrections::of(chapter, block, seen, again.get(&index)).unwrap_or_default(),
             );
             continue;
         }
-        if obstacle(chapter, block, seen, again.get(&index)).is_some() {
-            continue;
-        }
+
         for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
             // If the exit code was unexpected, do not write the output into the chapter.
             if step.exit.is_some_and(|exit| exit != got.exit) {
@@ -45,12 +51,7 @@ pub(crate) fn edits(chapter: &Chapter, seen: &Outputs, again: &Outputs) -> Vec<E
             }
             let second = again.get(&index).and_then(|seen| seen.steps.get(number));
             let second = second.filter(|second| second.exit == got.exit).unwrap_or(got);
-            let both_fit = [got, second].iter().all(|got| is_right(console, step, &got.lines));
-            // An empty subset matches everything, but a page of version 2 would show nothing.
-            let shows_nothing = chapter.header.dialect.shows_real_values
-                && step.expected.is_empty()
-                && !got.lines.is_empty();
-            if unchecked(block, step) || (both_fit && !shows_nothing) {
+            if is_kept(chapter, block, step, [got, second]) {
                 continue;
             }
             let at = chapter.source.at(step.first);
@@ -73,12 +74,15 @@ pub(crate) fn obstacle(
     again: Option<&Seen>,
 ) -> Option<String> {
     let Action::Console(console) = &block.action else { return None };
+    if let Some(why) = [seen].into_iter().chain(again).find_map(|it| unasked_error(block, it)) {
+        return Some(why);
+    }
     if !chapter.header.dialect.is_recorded {
         return corrections::of(chapter, block, seen, again).err();
     }
     for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
         let second = again.and_then(|again| again.steps.get(number)).unwrap_or(got);
-        if unchecked(block, step) || [got, second].iter().all(|it| fits(console, step, &it.lines)) {
+        if is_kept(chapter, block, step, [got, second]) {
             continue;
         }
         if let Err(why) = check_no_dialogue(chapter, step, got) {
@@ -86,6 +90,14 @@ pub(crate) fn obstacle(
         }
         if console.how == Match::Exact && has_moved(&got.lines, &second.lines) {
             return Some("the lines come in another order each time; add `match=unordered`".into());
+        }
+        let new =
+            Step { expected: merged(console, step, &got.lines, &second.lines), ..step.clone() };
+        if !is_right(console, &new, &got.lines) {
+            return Some(BY_HAND.to_owned());
+        }
+        if second.exit == got.exit && !is_right(console, &new, &second.lines) {
+            return Some(LINES_DIFFER.to_owned());
         }
     }
     if !chapter.source.is_in_one_piece(block.span) {
@@ -106,6 +118,27 @@ pub(crate) fn obstacle(
     })?;
     Some(format!(
         "one run printed `{one}`, and the other `{other}`; if any line is right here, write `[..]`"
+    ))
+}
+
+/// Whether the expected output of a step stays, after these two runs.
+fn is_kept(chapter: &Chapter, block: &Block, step: &Step, runs: [&StepRecord; 2]) -> bool {
+    let Some(console) = block.console().filter(|_| !unchecked(block, step)) else { return true };
+    // An empty subset matches everything, but a page of version 2 would show nothing.
+    let shows_nothing = chapter.header.dialect.shows_real_values
+        && step.expected.is_empty()
+        && !runs[0].lines.is_empty();
+    !shows_nothing && runs.iter().all(|got| is_right(console, step, &got.lines))
+}
+
+/// Once the text showed such an error, no check would report it again.
+fn unasked_error(block: &Block, seen: &Seen) -> Option<String> {
+    if let Some((_, error)) = client_errors::unexpected(block, seen).first() {
+        return Some(format!("`{error}` is not recorded; {}", client_errors::ADVICE));
+    }
+    let unit = seen.failed_unit.as_ref()?;
+    Some(format!(
+        "{unit} does not work; correct that, or add `lenient` to the block that starts it"
     ))
 }
 
@@ -206,7 +239,6 @@ pub(crate) fn merged(
     };
     let written = |line: usize| both((&actual[line], &second[line]));
     let was_empty = step.expected.is_empty();
-    let moved = misindented(console, step, actual);
     let mut lines = Vec::new();
     for op in pattern.align(actual) {
         match op {
@@ -220,7 +252,7 @@ pub(crate) fn merged(
             Op::Keep(at, line) if has_same_words(&step.expected[at], &actual[line]) => {
                 lines.push(quote::printed(&actual[line]));
             }
-            Op::Keep(at, line) if moved.contains(&(at, line)) => {
+            Op::Keep(at, line) if compare::is_misindented(&step.expected[at], actual, line) => {
                 let depth = actual[line].len() - actual[line].trim_start().len();
                 lines.push(" ".repeat(depth) + step.expected[at].trim_start());
             }
@@ -270,8 +302,7 @@ fn refusal(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) 
         let next = if has_failed(block, again?) {
             "this happened only in the second run; if the block must wait, add `eventually=10s`"
         } else {
-            "the lines differ between two runs; write `...` for those that come and go, or add \
-             `match=subset`"
+            LINES_DIFFER
         };
         Some(Drift { next: next.to_owned(), ..compare::run(chapter, block, again?)? })
     };

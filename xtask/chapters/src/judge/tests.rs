@@ -1,0 +1,242 @@
+//! Tests the judge with prepared observations.
+
+use std::io;
+use std::time::Duration;
+
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+
+use super::accept::{self, hidden};
+use super::units::{self, Health};
+use super::{Drift, Policy, compare};
+use crate::document::redact::Memory;
+use crate::document::{self, Chapter, Role, Rules, Source, edit, marks};
+use crate::record::{Line, Observed, Outputs, Seen, StepRecord, Unit};
+
+fn page(text: &str) -> Chapter {
+    marks::read("p.md", text, &|_| Err(io::ErrorKind::NotFound.into()))
+        .unwrap_or_else(|problems| panic!("{problems:?}\n{text}"))
+}
+
+/// A page with these lines. `@` starts a mark, and `¶` ends a line.
+fn short_page(lines: &str) -> Chapter {
+    let line = |line: &str| match line.strip_prefix('@') {
+        Some(mark) => format!("<!-- quorate: {mark} -->\n"),
+        None => format!("{line}\n"),
+    };
+    page(&format!("@nodes = 2¶{lines}").split('¶').map(line).collect::<String>())
+}
+
+/// A run in which the last command of the last block prints these lines.
+fn printing(chapter: &Chapter, lines: &[&str]) -> Outputs {
+    let index = chapter.blocks.len() - 1;
+    let console = chapter.blocks[index].console().unwrap();
+    let last = console.steps.iter().rposition(|step| step.role != Role::Output).unwrap();
+    let lines = Vec::from_iter(lines.iter().map(|line| (*line).to_owned()));
+
+    let rules = Rules::default();
+    let mut seen = Seen { date: Some("2026-03-01".into()), ..Seen::default() };
+    for (number, step) in console.steps.iter().enumerate() {
+        let lines = compare::essential(console, step, if number < last { &[] } else { &lines });
+        let line = |text: &String| Line::of(rules.pieces(text, &[], &mut Memory::default()));
+        let real = Vec::from_iter(lines.iter().map(line));
+        let lines = real.iter().map(Line::compared).collect();
+        seen.steps.push(StepRecord { lines, ..StepRecord::default() });
+        seen.real.push(real);
+    }
+    Outputs::from([(index, seen)])
+}
+
+/// What a strict check reports.
+fn check(chapter: &Chapter, lines: &[&str]) -> String {
+    let observed = Observed { seen: printing(chapter, lines), ..Observed::default() };
+    let policy = Policy { is_strict: true, ..Policy::default() };
+    policy.judge(chapter, &observed).drifts.iter().map(Drift::report).collect()
+}
+
+fn accepted(chapter: &Chapter, first: &[&str], second: &[&str]) -> String {
+    let edits = accept::edits(chapter, &printing(chapter, first), &printing(chapter, second));
+    edit::apply(&chapter.source.text(), &Vec::from_iter(&edits))
+}
+
+#[test]
+fn error_of_a_client_fails_and_is_not_recorded() {
+    for (text, error) in [
+        ("@run into=psql¶```sql¶SELECT a || b;¶```", "ERROR:  no"),
+        ("@run into=mariadb session¶```sql¶a;¶```", "ERROR 1064 (42000): no"),
+        ("```sh¶su postgres -c 'psql -f a'¶```", "psql:a:1: ERROR:  no"),
+        ("```sh¶./setup¶```", "ERROR:  no"),
+        ("```sh¶$ redis-cli set a 1¶OK¶```", "READONLY You can't write"),
+        ("```sh¶$ sqlite3 <a¶[..]¶```", "Parse error near line 1: no"),
+        ("```sh¶$ psql <a¶ERROR:  permission denied¶```", "ERROR:  syntax error"),
+        ("@event kill h2¶```sh¶psql <a¶```", "ERROR:  syntax error"),
+        ("```sh¶redis-cli get a¶```", "CLUSTERDOWN The cluster is down"),
+    ] {
+        let mut chapter = short_page(text);
+        assert!(check(&chapter, &[error]).contains(error), "{text}");
+        hidden::collect(&mut chapter);
+        assert_eq!(accepted(&chapter, &[error], &[error]), chapter.source.text());
+    }
+}
+
+#[test]
+fn error_that_is_shown_expected_or_caused_passes() {
+    for (text, error) in [
+        ("```sh¶$ psql <a¶ERROR:  [..]¶```", "ERROR:  no"),
+        ("@run into=psql session¶```sql¶a;¶```¶@output¶```¶ERROR:  no¶```", "ERROR:  no"),
+        ("@run exit=any into=psql¶```sql¶a;¶```", "ERROR:  no"),
+        ("@run lenient¶```sh¶psql <a¶```", "ERROR:  no"),
+        ("```sh¶psql <a || true¶```", "ERROR:  no"),
+        ("```sh¶until psql -c a; do sleep 1; done¶```", "ERROR:  no"),
+        ("```sh¶tail log¶```", "ERROR:  no"),
+        ("```sh¶psql <a¶```", " ERROR:  in a cell"),
+        ("@event kill h2¶```sh¶redis-cli get a¶```", "CLUSTERDOWN The cluster is down"),
+    ] {
+        assert_eq!(check(&short_page(text), &[error]), "", "{text}");
+    }
+}
+
+fn shop(properties: &str) -> Unit {
+    let text = format!("Id=shop.service InvocationID=1 ActiveState=active {properties}");
+    Unit::parse(&Vec::from_iter(text.split(' ').map(str::to_owned))).unwrap()
+}
+
+#[test]
+fn unit_must_stay_up_for_longer_after_a_crash() {
+    for (properties, uptime, waited, expected) in [
+        ("", 0, 0, Health::Undecided),
+        ("", 2, 0, Health::Fine),
+        ("ActiveState=inactive", 0, 0, Health::Fine),
+        ("ActiveState=failed", 9, 0, Health::Failed),
+        ("NRestarts=3", 9, 9, Health::Undecided),
+        ("NRestarts=3", 10, 9, Health::Fine),
+        ("NRestarts=3", 3, 20, Health::KeepsCrashing),
+        ("SubState=auto-restart Result=signal", 60, 20, Health::KeepsCrashing),
+        ("SubState=auto-restart Result=success", 0, 0, Health::Fine),
+    ] {
+        let [uptime, waited] = [uptime, waited].map(Duration::from_secs);
+        assert_eq!(units::health(&shop(properties), uptime, waited), expected, "{properties}");
+    }
+}
+
+#[test]
+fn only_units_that_the_text_starts_are_watched() {
+    for (command, now, expected) in [
+        ("sudo systemctl enable --now shop", "", true),
+        ("systemctl stop shop; service shop start", "", true),
+        ("systemctl start shop; systemctl stop other", "", true),
+        ("./install", "InvocationID=2", true),
+        ("systemctl start shop; pkill -9 shop", "InvocationID=2", false),
+        ("systemctl start shopping", "ActiveState=failed", false),
+        ("ls", "InvocationID=2 NRestarts=1", false),
+        ("ls", "InvocationID=2 TriggeredBy=shop.timer", false),
+    ] {
+        let block = &short_page(&format!("```sh¶{command}¶```")).blocks[0];
+        assert_eq!(units::is_started_by(block, Some(&shop("")), &shop(now)), expected, "{command}");
+    }
+}
+
+#[test]
+fn unit_may_fail_only_where_the_text_says_so() {
+    for (later, expected) in [
+        ("```sh¶systemctl is-failed shop¶```", true),
+        ("@run exit=3¶```sh¶systemctl status shop¶```", true),
+        ("```sh¶$ systemctl --failed¶shop.service loaded failed¶```", true),
+        ("```sh¶systemctl is-failed shop¶systemctl reset-failed shop¶```", true),
+        ("```sh¶systemctl status shop || true¶```", false),
+        ("```sh¶systemctl is-failed other¶```", false),
+        ("@run node=h2¶```sh¶systemctl is-failed shop¶```", false),
+        ("@run exit=3¶```sh¶systemctl stop shop¶systemctl status shop¶```", false),
+    ] {
+        let chapter = short_page(&format!("```sh¶systemctl start shop¶```¶{later}"));
+        assert_eq!(units::may_fail(&chapter, 0, &"h1".into(), "shop.service"), expected, "{later}");
+    }
+}
+
+#[test]
+fn accept_indents_the_lines_that_it_keeps() {
+    let output = ["a:", "  b:", "    c: 1"];
+    let text = accepted(&short_page("```sh¶$ a¶a:¶  c: [..]¶```"), &output, &output);
+    assert!(text.contains("a:\n  b:\n    c: [..]\n"), "{text}");
+}
+
+#[test]
+fn accept_writes_no_empty_line_that_a_check_would_drop() {
+    let chapter = short_page("@run match=unordered¶```sh¶$ show¶{}¶```");
+    let output = ["  a", "", "a"];
+    assert_eq!(accepted(&chapter, &output, &output), chapter.source.text());
+}
+
+const SHOWN: [&str; 12] =
+    ["a", "b", "  a", "    a", "  a: 1", "    a: [..]", "a  b", "", "...", "[..]", "{}", "# a"];
+
+const PRINTED: [&str; 20] = [
+    "a",
+    "b",
+    "  a",
+    "    a",
+    "  a: 1",
+    "      a: 2",
+    "a    b",
+    "\ta",
+    "",
+    "...",
+    "[..]",
+    "{}",
+    "# a",
+    "$",
+    "$ a",
+    "> a",
+    "? 1",
+    "```",
+    "-->",
+    "at 2026-03-01T10:00:00Z",
+];
+
+/// Each place for expected output, as the text before and after it. The first is in a chapter.
+const FORMS: [(&str, &str); 5] = [
+    ("```console {id=a WORDS}\n$ show\n", "```"),
+    ("<!-- quorate: run WORDS -->\n```console\n$ show\n", "```"),
+    ("```sh\nshow\n```\n<!-- quorate: output WORDS -->\n```\n", "```"),
+    ("```sh\nshow\n```\n<!-- quorate: expect WORDS\n", "-->"),
+    ("<!-- quorate: run WORDS -->\n```sh\nshow\n```\n\n", ""),
+];
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
+
+    #[test]
+    fn check_passes_whatever_accept_has_written(
+        form in 0..FORMS.len(),
+        how in select(&["exact", "exact", "exact", "subset", "unordered", "json"][..]),
+        shown in prop::collection::vec(select(&SHOWN[..]), 0..5),
+        first in prop::collection::vec(select(&PRINTED[..]), 0..5),
+        change in prop::option::weighted(0.3, (0..5_usize, select(&PRINTED[..]))),
+    ) {
+        let read = |text: &str| match form {
+            0 => document::chapter("c", Source::of("c.md", text), &toml::Table::new()).unwrap(),
+            _ => page(text),
+        };
+        let (before, after) = FORMS[form];
+        let before = before.replace("WORDS", &format!("match={how}"));
+        let shown: String = shown.iter().flat_map(|line| [*line, "\n"]).collect();
+        let old = format!("<!-- quorate: language = 2 -->\n{before}{shown}{after}\n");
+
+        let mut second = first.clone();
+        match change {
+            Some((at, line)) if at < second.len() => second[at] = line,
+            Some((_, line)) => second.push(line),
+            None => {}
+        }
+
+        let mut chapter = read(&old);
+        hidden::collect(&mut chapter);
+        let new = accepted(&chapter, &first, &second);
+        if new != old {
+            let chapter = read(&new);
+            prop_assert_eq!(check(&chapter, &first) + &check(&chapter, &second), "", "{}", new);
+            prop_assert_eq!(accepted(&chapter, &first, &second), new);
+        }
+    }
+}
