@@ -2,6 +2,46 @@
 
 use crate::books::support::{Book, assert_has, run};
 
+/// Checks a page with further keys in its header, and returns the report.
+fn check_page(page: &str, keys: &str, flags: &str, code: i32) -> String {
+    let book = Book::empty("page");
+    book.write("page.md", page.replacen("quorate:", &format!("quorate: {keys}"), 1));
+    book.run(&format!("check {flags} page.md"), code)
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_node_owns_its_hosts_file_and_knows_its_full_name() {
+    check_page(include_str!("pages/own-hosts.md"), "", "", 0);
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_node_with_systemd_owns_its_hosts_file() {
+    check_page(include_str!("pages/own-hosts.md"), "systemd = true,", "--allow-systemd", 0);
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_nodes_have_ssh_with_their_own_host_keys() {
+    let page = include_str!("pages/ssh.md");
+    check_page(page, "", "", 0);
+    check_page(page, "systemd = true,", "--allow-systemd", 0);
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_net_admin_needs_consent_and_cuts_stop_multicast() {
+    let page = include_str!("pages/multicast.md");
+    let flags = "--allow-systemd --allow-net-admin";
+    assert_has(&check_page(page, "", "", 2), &[flags]);
+    assert_has(&check_page(page, "", "--allow-systemd", 2), &["pass --allow-net-admin"]);
+    check_page(page, "", flags, 0);
+}
+
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_root_has_usual_rights_and_files_arrive_unchanged() {
