@@ -1,0 +1,111 @@
+//! Joins the blocks that type into the same client.
+
+use regex::Regex;
+
+use crate::document::block::Client;
+use crate::document::databases::ends_statement;
+use crate::document::markup::{Part, is_remark};
+use crate::document::{Action, Block, Console, Role, Step};
+
+/// After one of these lines, no block can continue the session.
+const LAST_LINES: [&str; 8] = ["exit", "quit", "logout", "\\q", ":q", ":quit", ".quit", ".exit"];
+
+/// Whether the client is still at its prompt after these steps.
+pub(crate) fn is_left_open(steps: &[Step]) -> bool {
+    let Some(last) = steps.iter().rfind(|step| step.role != Role::Output) else { return false };
+    let line = last.command.trim().trim_end_matches([';', '(', ')']).to_lowercase();
+    last.role == Role::Typed && !LAST_LINES.contains(&line.as_str())
+}
+
+/// The last block with this prompt, if its client is still there.
+pub(super) fn with_prompt<'b>(blocks: &'b [Block], prompt: &Regex) -> Option<&'b Block> {
+    let has_prompt = |console: &Console| {
+        let own = console.page.as_ref().and_then(|page| page.prompt.as_ref());
+        own.is_some_and(|own| own.as_str() == prompt.as_str())
+    };
+    let block = blocks.iter().rfind(|block| block.console().is_some_and(has_prompt))?;
+    is_left_open(&block.console()?.steps).then_some(block)
+}
+
+/// Lets each block without its client's command continue the last session of that client, on the
+/// same node and as the same user.
+pub(super) fn join(blocks: &mut [Block]) {
+    for index in 0..blocks.len() {
+        let earlier = continued(&blocks[..index], &blocks[index]);
+        let mut since = index;
+        if let Some(client) = earlier.and_then(|at| client_of(&mut blocks[at])) {
+            client.stays_open = true;
+            since = client.since;
+        }
+        if let Some(client) = client_of(&mut blocks[index]) {
+            client.since = since;
+        }
+    }
+}
+
+fn continued(earlier: &[Block], block: &Block) -> Option<usize> {
+    let console = block.console()?;
+    // A block that shows the client's greeting starts it anew.
+    let client = console.client().filter(|it| it.is_implied && !console.steps[0].expects_text())?;
+    let name = |client: &Client| client.session.clone().unwrap_or_default();
+    let is_same = |other: &Console| {
+        other.user() == console.user()
+            && other
+                .client()
+                .is_some_and(|it| it.command == client.command && name(it) == name(client))
+    };
+    let at = earlier
+        .iter()
+        .rposition(|it| it.place == block.place && it.console().is_some_and(is_same))?;
+    is_left_open(&earlier[at].console()?.steps).then_some(at)
+}
+
+fn client_of(block: &mut Block) -> Option<&mut Client> {
+    let Action::Console(console) = &mut block.action else { return None };
+    console.page.as_mut()?.client.as_mut()
+}
+
+/// Where a run must start so that the blocks from `first` on have their whole sessions.
+pub(crate) fn start_for(blocks: &[Block], mut first: usize) -> usize {
+    for (index, block) in blocks.iter().enumerate().rev() {
+        if index >= first
+            && let Some(client) = block.console().and_then(Console::client)
+        {
+            first = first.min(client.since);
+        }
+    }
+    first
+}
+
+/// The position of the line at which the last statement starts, if the client can take it again.
+pub(crate) fn last_statement(steps: &[Step]) -> Option<usize> {
+    let is_typed = |step: &Step| step.role == Role::Typed && !step.command.trim().is_empty();
+    let last = steps.iter().rposition(is_typed).filter(|_| is_left_open(steps))?;
+    if !ends_statement(&steps[last].command) {
+        return Some(last);
+    }
+    let is_complete = |step: &Step| step.role != Role::Typed || ends_statement(&step.command);
+    Some(steps[..last].iter().rposition(is_complete)? + 1)
+}
+
+/// The steps that start a client, and type a block without prompts into it.
+pub(super) fn typed_into(command: &str, code: &Part) -> Vec<Step> {
+    let step = |role, text: &str, line| Step {
+        role,
+        exit: None,
+        is_checked: false,
+        ..Step::new(text.to_owned(), line)
+    };
+    let mut steps = vec![step(Role::Dialogue, command, code.span.0)];
+    for (line, text) in (code.span.0 + 1..).zip(statements(code)) {
+        steps.push(step(Role::Typed, text, line));
+    }
+    steps
+}
+
+/// The lines of a block, without the comments and the empty lines at its end.
+pub(crate) fn statements(code: &Part) -> &[String] {
+    let is_code = |line: &String| !is_remark(line) && !line.trim_start().starts_with("--");
+    let body = &code.frame.body;
+    &body[..body.iter().rposition(is_code).map_or(0, |last| last + 1)]
+}
