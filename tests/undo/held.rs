@@ -142,7 +142,6 @@ fn last_key_of_root_is_held() {
         return support::skip("needs root");
     }
     let home = nix::unistd::User::from_name("root").unwrap().unwrap().dir;
-    let home = nix::unistd::User::from_name("root").unwrap().unwrap().dir;
     let own_keys = std::fs::read_to_string(home.join(".ssh/authorized_keys")).unwrap_or_default();
     if own_keys.lines().any(|line| !line.is_empty() && !line.contains("command=\"")) {
         return support::skip_even_in_ci("root has other keys");
