@@ -37,6 +37,21 @@ fn undo_keeps_changed_files_and_used_data() {
 }
 
 #[test]
+fn release_returns_to_its_data_without_the_installer() {
+    let site = with(&[]);
+    pack(&site, "a", &["code", "data", "installer", "unused"]);
+    let archive = "archive: [{name: DIR/o, source: DIR/a.tar, once: [data, installer, unused]}]";
+    apply(&site, archive);
+    put(&site, "o/data", "mine");
+    fs::remove_file(site.path("o/installer")).unwrap();
+
+    apply(&site, "");
+    apply(&site, archive);
+    assert_eq!(names(&site), ["code", "data", "unused"]);
+    assert_eq!(site.read("o/data").unwrap(), "mine");
+}
+
+#[test]
 fn ledger_does_not_grow_with_the_paths_of_an_archive() {
     let site = with(&[]);
     pack(&site, "a", &["library/code"]);

@@ -73,6 +73,24 @@ impl Undo for Archives {
     }
 }
 
+/// The paths of `once` that the undo has not deleted, if any of them exists. A release that returns
+/// to its data must not bring back what the application has deleted, such as an installer.
+fn records_of_application(
+    records: Vec<Record>,
+    survey: &Survey,
+    removals: &[usize],
+) -> Vec<Record> {
+    let mut remaining = Vec::new();
+    let mut has_data = false;
+    for (index, record) in records.into_iter().enumerate() {
+        if record.once && removals.binary_search(&index).is_err() {
+            has_data |= survey[index].is_some();
+            remaining.push(Record { undo: None, ..record });
+        }
+    }
+    if has_data { remaining } else { Vec::new() }
+}
+
 struct Removal<'a> {
     job: &'a Job,
     id: ResourceId,
@@ -96,6 +114,7 @@ impl Removal<'_> {
         }
 
         let mut removals = Vec::new();
+        let mut remaining = Vec::new();
         if let Some(mut root) = unless_gone(Root::source(self.directory))? {
             let survey = survey(&mut root, &mut manifest, true, &cx.cancel)?;
             removals = self.choose(&manifest.records, &survey);
@@ -105,11 +124,16 @@ impl Removal<'_> {
                 write::remove_all(&mut root, &manifest.records, &removals, cx)?;
                 CHANGES.places().add_tree(self.directory);
             }
+            remaining = records_of_application(manifest.records, &survey, &removals);
         }
 
         if cx.apply && is_last {
-            await_changes().map_err(io::Error::other)?;
-            state_file::remove(&file)?;
+            if remaining.is_empty() {
+                await_changes().map_err(io::Error::other)?;
+                state_file::remove(&file)?;
+            } else {
+                Manifest { records: remaining, ..Manifest::default() }.save(&file)?;
+            }
         }
         Ok(self.effect(!removals.is_empty()))
     }
