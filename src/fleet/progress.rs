@@ -6,9 +6,9 @@ use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 
-use crate::colour::{Palette, Tone};
 use super::ask::plain_up_to;
 use super::{CommandError, EXIT_INTERRUPTED};
+use crate::colour::{Palette, Tone};
 use crate::stderr::tell;
 use quorate_base::task;
 

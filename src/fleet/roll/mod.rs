@@ -230,10 +230,7 @@ impl Roll<'_> {
     }
 
     /// The hosts whose pause keeps the job away, each with a sentence for the user.
-    async fn obstructing_pauses(
-        &self,
-        known: &Known,
-    ) -> BTreeMap<HostName, String> {
+    async fn obstructing_pauses(&self, known: &Known) -> BTreeMap<HostName, String> {
         let mut pauses = BTreeMap::new();
         for (name, host) in known.among(&self.hosts(Stage::NotStarted)) {
             let Some(pause) = host.status().and_then(|status| status.paused.as_ref()) else {

@@ -80,8 +80,7 @@ pub fn next(
     match well(report, allow_gap) {
         Err(why) => NextRestart::Wait(why),
         Ok(()) if !calm => NextRestart::Wait(
-            "the cluster is healthy; waiting until it has stayed healthy for --pause"
-                .into(),
+            "the cluster is healthy; waiting until it has stayed healthy for --pause".into(),
         ),
         Ok(()) => NextRestart::Restart(first.host.clone()),
     }
@@ -266,8 +265,7 @@ mod tests {
         assert_eq!(
             waits,
             NextRestart::Wait(
-                "the cluster is healthy; waiting until it has stayed healthy for --pause"
-                    .into()
+                "the cluster is healthy; waiting until it has stayed healthy for --pause".into()
             )
         );
     }
