@@ -129,7 +129,13 @@ impl Agent {
         }
         let Gating { machine, reboot, maintenance, .. } = &self.gate;
         update(reboot, machine.state(&Subject::Reboot));
-        update(maintenance, machine.state(&Subject::Maintenance));
+        let mut state = machine.state(&Subject::Maintenance);
+        if let Some(DrainState::Drained(text)) = &mut state
+            && let Some(warning) = self.maintenance_warning()
+        {
+            *text = format!("{text}; {warning}");
+        }
+        update(maintenance, state);
         self.apply_desired().await;
     }
 

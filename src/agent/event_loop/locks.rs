@@ -259,12 +259,22 @@ impl Agent {
         Some(self.locks.locker().map_or(Wait::Asking, Locker::wait).to_string())
     }
 
+    /// Tells the operator who drains this host that another one is out of service too.
+    pub(super) fn maintenance_warning(&self) -> Option<String> {
+        let Wait::Held { lock, holder } = self.locks.locker()?.wait() else { return None };
+        let lock = mention(&Names::from([lock]));
+        Some(format!("warning: {holder} holds {lock}, so it may be out of service too"))
+    }
+
     /// The line of a holder's status.
     pub(super) fn lock_message(&self) -> Option<String> {
         let locker = self.locks.locker()?;
         let held = mention(&locker.stored()?.locks);
         Some(match (self.unrecovered(), locker.error()) {
-            (Some(id), _) => format!("this host holds {held} until {id} is healthy"),
+            (Some(id), _) => format!(
+                "this host holds {held} until {id} is healthy; `quorate events` shows how its \
+                 restart went"
+            ),
             (None, Some(error)) => format!("this host still holds {held}, because {error}"),
             (None, None) => format!("this host holds {held}"),
         })
