@@ -40,6 +40,18 @@ cluster with only one voter, that voter saves the snapshots. The agent also trie
 snapshot before `quorate cluster remove` and before the cluster size is reduced. If this snapshot \
 fails, the agent reports the failure and continues with the change.";
 
+const FETCH_HELP: &str = "\
+Examples:
+  quorate cluster snapshot fetch ssh://admin@h1 backup.db
+
+The command logs in as root, or uses sudo without a password. Only you can read the new file.
+
+Exit codes:
+  0    the file is a complete snapshot
+  1    no file was written
+  2    invalid command line
+  130  interrupted";
+
 /// Arguments of `cluster snapshot`.
 #[derive(clap::Args)]
 #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
@@ -53,6 +65,7 @@ enum Verb {
     /// Save a snapshot
     Save(Common),
     /// Save a snapshot on a voter, and copy it to this machine over ssh
+    #[command(after_help = FETCH_HELP)]
     Fetch(Fetch),
     /// List the snapshots of this host
     List(Common),

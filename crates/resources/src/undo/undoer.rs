@@ -67,7 +67,7 @@ enum AfterSave {
     #[default]
     Nothing,
     Plan,
-    Run(Plan),
+    Run(Box<Plan>),
 }
 
 #[derive(Default)]
@@ -209,7 +209,7 @@ impl Undoer {
 
         let revision = std::mem::take(&mut plan.revision);
         let mut effects = reports(ledger.entries, &revision);
-        effects.push(self.save(revision, AfterSave::Run(plan)));
+        effects.push(self.save(revision, AfterSave::Run(Box::new(plan))));
         effects
     }
 

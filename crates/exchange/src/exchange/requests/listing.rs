@@ -366,7 +366,8 @@ mod tests {
         let key = key.unwrap().public();
         let at = keys::seal_key(&HostName::parse("web1").unwrap());
         parts.keys.entries = vec![entry(at, crate::exchange::sealing::encode(&key), 60)];
-        let sealable = |parts: &StoredSite| hosts(parts).iter().filter(|one| one.sealable).count();
+        let sealable =
+            |parts: &StoredSite| hosts(parts, &[]).iter().filter(|one| one.sealable).count();
         assert_eq!(sealable(&parts), 1);
         parts.keys.entries[0].revision = 40;
         assert_eq!(sealable(&parts), 0, "written before authentication was enabled");
