@@ -28,5 +28,5 @@ echo "edits=$(cat /etc/sudoers /home/guest/.ssh/authorized_keys /srv/releases/no
 
 # shellcheck disable=SC2094 # The first `status` is no file.
 quorate status >status
-echo "converged=$(grep -q 'times in a row' status || sed -n 's/^converged *//p' status)"
+echo "converged=$(grep -q 'times in a row' status || sed -n 's/^converged *//p' status | cut -d, -f1)"
 echo "failed=$(grep -E ' failed: | waits for ' status | tr '\n' ' ')"
