@@ -60,13 +60,13 @@ Examples:
   quorate host reboot --on all --dry-run   only print the order
   quorate host reboot --on all --serial 5 --if-needed
 
-A host goes down only while all members are healthy. A member is always alone, and the leader is \
-the last of them. Each host must return and converge without a new failure.";
+A host goes down only while all members are healthy. Members reboot one at a time, with the \
+leader last. Each host must return and converge without a new failure.";
 
 const UPGRADE_HELP: &str = "\
 Examples:
   quorate host upgrade --on all --package quorate.deb
-  quorate host upgrade --on all --version 0.4.0
+  quorate host upgrade --on all --version 0.7.0
   quorate host upgrade --package quorate.deb ssh://h1 ssh://h2 ssh://h3
                        upgrade agents that are too old, or that do not start
   quorate host upgrade --on all --etcd etcd-v3.5.30-linux-amd64.tar.gz
