@@ -35,13 +35,13 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("hostname", "the name of the machine; default: the resource's name"),
     FieldDef::text(
         "static_hostname",
-        "the name in `/etc/hostname`; default: `hostname`; an empty text leaves it alone",
+        "the name in `/etc/hostname`; default: `hostname`; an empty string leaves it unchanged",
     ),
     FieldDef::text(
         "transient_hostname",
-        "the name in the running kernel; default: `hostname`; an empty text leaves it alone",
+        "like `static_hostname`, for the name in the running kernel",
     ),
-    FieldDef::text("pretty_hostname", "a free text for people, kept in `/etc/machine-info`"),
+    FieldDef::text("pretty_hostname", "a descriptive name, stored in `/etc/machine-info`"),
 ];
 
 /// The kind `hostname`.

@@ -8,10 +8,8 @@ use quorate_base::spec::Fields;
 pub const KINDS: [&str; 2] = ["exec", "svc"];
 const NAME_LENGTH_MAX: usize = 100;
 
-pub(super) const FIELD: FieldDef = FieldDef::text(
-    "lock",
-    "the name of a lock across hosts; hosts that name the same lock restart one at a time",
-);
+pub(super) const FIELD: FieldDef =
+    FieldDef::text("lock", "the name of a restart lock; hosts with the same lock take turns");
 
 /// The lock that a resource names.
 pub fn of<'f>(kind: &str, fields: &'f Fields) -> Option<&'f str> {

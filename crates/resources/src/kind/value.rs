@@ -26,11 +26,8 @@ pub const ANY: &str = "any";
 /// export can set it.
 pub const SECRET: &str = "(secret)";
 
-const FIELDS: &[FieldDef] = &[FieldDef {
-    name: ANY,
-    ty: FieldType::Str,
-    doc: "the value, as text; without this field, nothing is sent",
-}];
+const FIELDS: &[FieldDef] =
+    &[FieldDef { name: ANY, ty: FieldType::Str, doc: "the string to hold" }];
 
 const SENDS: &[FieldDef] = &[
     FieldDef { name: "any", ty: FieldType::Str, doc: "the value" },

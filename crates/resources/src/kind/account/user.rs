@@ -16,7 +16,7 @@ use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`exists` (the default) or `absent`, which keeps the home directory"),
-    FieldDef::list("groups", "the names of further groups of the user"),
+    FieldDef::list("groups", "the user's supplementary groups"),
     FieldDef::text("shell", "absolute path of the login shell"),
     FieldDef::text("homedir", "absolute path of the home directory"),
     FieldDef::flag("system", "create an account for a service: a low uid, and no home directory"),
@@ -27,12 +27,13 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::int("gid", "the number of the primary group, instead of `group`"),
     FieldDef::text(
         "membership",
-        "`minimum` (the default) only adds `groups`; `inclusive` also leaves all other groups",
+        "`minimum` (the default) adds the user to `groups`; `inclusive` also removes the user \
+         from other groups",
     ),
     FieldDef::flag(
         "managehome",
-        "create the home directory of a new user; default: true, except with `system`; if given \
-         as true, also move the old directory to a new `homedir`, or create a missing one",
+        "create a new user's home directory; default: true, except with `system`. An explicit \
+         `true` also moves or creates the home of an existing user",
     ),
     FieldDef::flag("allowduplicateuid", "accept a `uid` that another user has"),
 ];

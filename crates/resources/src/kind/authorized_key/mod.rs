@@ -42,7 +42,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`exists` (the default) or `absent`, which removes the key"),
     FieldDef::text("key", "the public key in base64, instead of `content`"),
     FieldDef::text("type", "the type of `key`, such as `ssh-ed25519`; default: the key's own type"),
-    FieldDef::text("comment", "the text after `key`"),
+    FieldDef::text("comment", "the comment at the end of the line"),
     FieldDef::list("options", "the options before the key, such as `restrict`"),
     FieldDef::text(
         "file",

@@ -31,8 +31,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     FieldDef::text("accuracysec", "how late systemd may start the job; default: `1min`"),
     FieldDef::text(
         "trigger",
-        "the meaning of `time`: `OnCalendar` (the default), `OnActiveSec`, `OnBootSec`, \
-         `OnStartupSec`, `OnUnitActiveSec` or `OnUnitInactiveSec`",
+        "the systemd timer setting that `time` is written to; default: `OnCalendar`",
     ),
     FieldDef::text("description", "the text that `systemctl status` shows"),
     FieldDef::text(

@@ -102,9 +102,9 @@ pub(super) const FIELDS: &[FieldDef] = &[
         "watchfiles",
         "absolute paths; the resource runs when a path or one of its direct entries changes",
     ),
-    text("send_output", "the value to send as `output` until the command has run once"),
-    text("send_stdout", "the value to send as `stdout` until the command has run once"),
-    text("send_stderr", "the value to send as `stderr` until the command has run once"),
+    text("send_output", "the `output` that `recv` delivers until the command has run once"),
+    text("send_stdout", "like `send_output`, for `stdout`"),
+    text("send_stderr", "like `send_output`, for `stderr`"),
     restart_lock::FIELD,
 ];
 

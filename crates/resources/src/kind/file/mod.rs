@@ -77,8 +77,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "state",
         ty: FieldType::Str,
-        doc: "`exists`, `absent` or `undefined` (the default, which creates the file only if its \
-              content is set)",
+        doc: "`exists` creates the path and `absent` deletes it; by default, a file is created \
+              only if you give its content",
     },
     FieldDef {
         name: "content",
@@ -94,7 +94,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "template",
         ty: FieldType::Str,
-        doc: "a template whose result becomes the content; in a site, it is Jinja",
+        doc: "the path of a Jinja template file that produces the content",
     },
     FieldDef {
         name: "fragments",
@@ -105,7 +105,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef {
         name: "recurse",
         ty: FieldType::Bool,
-        doc: "copy, purge or remove everything in the directory, or else set its owner and mode",
+        doc: "apply the resource to everything inside the directory too",
     },
     FieldDef {
         name: "purge",
@@ -139,10 +139,14 @@ const FIELDS: &[FieldDef] = &[
     },
     FieldDef::text(
         "dirmode",
-        "the mode of the directories in a tree; default: `mode`, with `x` where it has `r`",
+        "with `recurse`: the mode of directories; default: `mode`, plus `x` for everyone who may \
+         read",
     ),
     FieldDef::text("url", "an HTTP or HTTPS URL to download the content from; needs `sha256`"),
-    FieldDef::text("sha256", "the digest of the download; a file with this digest stays as it is"),
+    FieldDef::text(
+        "sha256",
+        "the checksum of the download; a file that already matches is not downloaded again",
+    ),
     super::validate::FIELD,
 ];
 

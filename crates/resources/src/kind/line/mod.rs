@@ -52,12 +52,18 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("regexp", "a pattern; `content` replaces the last matching line"),
     FieldDef::flag(
         "backrefs",
-        r"fill `\1` in `content` from `regexp`; add nothing without a match",
+        r"let `content` use groups of `regexp`, such as `\1`; if no line matches, nothing is added",
     ),
-    FieldDef::text("insertafter", "a pattern; missing lines go below its last match"),
-    FieldDef::text("insertbefore", "a pattern, or `BOF` for the start; missing lines go above it"),
-    FieldDef::flag("firstmatch", "use the first match of each pattern"),
-    FieldDef::text("marker", "the line around a block; `{mark}` becomes `BEGIN` and `END`"),
+    FieldDef::text("insertafter", "add new lines below the last line that matches this pattern"),
+    FieldDef::text(
+        "insertbefore",
+        "like `insertafter`, but above that line; `BOF` means the start of the file",
+    ),
+    FieldDef::flag("firstmatch", "use the first line that matches a pattern, instead of the last"),
+    FieldDef::text(
+        "marker",
+        "a comment line to write above and below `content`; `{mark}` becomes `BEGIN` and `END`",
+    ),
     super::validate::FIELD,
 ];
 

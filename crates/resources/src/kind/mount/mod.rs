@@ -33,12 +33,12 @@ const FSTAB: &str = "/etc/fstab";
 const FIELDS: &[FieldDef] = &[
     FieldDef::text(
         "device",
-        "what to mount at the resource's name, such as `/dev/sdb1`, `UUID=…` or `server:/export`",
+        "the device to mount, such as `/dev/sdb1`, `UUID=…` or `server:/export`",
     ),
     FieldDef::text("type", "the type of the file system; default: `auto`, or `none` with `bind`"),
-    FieldDef::map("options", "the mount options; an option without a value has the value `true`"),
+    FieldDef::map("options", "the mount options; write a flag as `nodev: true`"),
     FieldDef::text("state", "`exists` (the default) or `absent`, which unmounts"),
-    FieldDef::int("passno", "the order of the checks at boot; default: 0, for no check"),
+    FieldDef::int("passno", "the `fsck` order at boot; default: 0, for no check"),
     FieldDef::int("freq", "the fifth field in `/etc/fstab`, for `dump`; default: 0"),
 ];
 

@@ -20,11 +20,7 @@ use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef { name: "body", ty: FieldType::Str, doc: "the message" },
-    FieldDef {
-        name: "priority",
-        ty: FieldType::Str,
-        doc: "`Emerg`, `Alert`, `Crit`, `Err`, `Warning`, `Notice`, `Info` (default) or `Debug`",
-    },
+    FieldDef { name: "priority", ty: FieldType::Str, doc: "the severity; default: `Info`" },
     FieldDef {
         name: "fields",
         ty: FieldType::StrMap,

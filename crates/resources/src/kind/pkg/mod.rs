@@ -58,11 +58,11 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("source", "a local `.deb` or `.rpm` file with this package"),
     FieldDef::flag(
         "allowdowngrade",
-        "allow an older version to replace the installed one; the default with `source`",
+        "allow an older version to replace the installed one; default: true only with `source`",
     ),
     FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
-    FieldDef::flag("allownonfree", "has no effect; accepted for graphs of mgmt"),
-    FieldDef::flag("allowunsupported", "has no effect; accepted for graphs of mgmt"),
+    FieldDef::flag("allownonfree", "ignored; exists for compatibility with mgmt"),
+    FieldDef::flag("allowunsupported", "ignored; exists for compatibility with mgmt"),
 ];
 
 /// The kind `pkg`.

@@ -37,18 +37,27 @@ const RECOVERY_INTERVAL: Duration = Duration::from_secs(3);
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::int("port", "a TCP port that must accept a connection"),
-    FieldDef::text("host", "the host of `port`; default: `127.0.0.1`"),
+    FieldDef::text("host", "with `port`: the address to connect to; default: `127.0.0.1`"),
     FieldDef::text("url", "a URL that must answer a GET"),
-    FieldDef::text("status", "the accepted statuses; default: 200 to 299"),
-    FieldDef::text("contains", "a text that the answer must contain"),
+    FieldDef::text("status", "the accepted HTTP status codes; default: 200 to 299"),
+    FieldDef::text("contains", "a string that the first MiB of the response must contain"),
     FieldDef::text("path", "a file or socket that must exist"),
-    FieldDef::text("state", "`absent` waits for the opposite; default: `exists`"),
-    FieldDef::int("timeout", "seconds until the probe fails; default: 60"),
+    FieldDef::text(
+        "state",
+        "`absent` waits until the port, URL or path is unavailable; default: `exists`",
+    ),
+    FieldDef::int("timeout", "seconds to wait for the first successful check; default: 60"),
     FieldDef::text("certificate", "a PEM file with the server's certificate or its authority"),
     FieldDef::text("every", "keep checking at this interval, such as `2s`"),
-    FieldDef::int("fall", "so many failed checks in a row make it unhealthy; default: 3"),
-    FieldDef::int("rise", "so many passed checks in a row make it healthy again; default: 1"),
-    FieldDef::text("check_timeout", "the time for one check; default: `every`, within 2s to 10s"),
+    FieldDef::int("fall", "how many consecutive failures make the probe unhealthy; default: 3"),
+    FieldDef::int(
+        "rise",
+        "how many consecutive successes make the probe healthy again; default: 1",
+    ),
+    FieldDef::text(
+        "check_timeout",
+        "the time limit for one check; default: the value of `every`, but between 2s and 10s",
+    ),
 ];
 
 /// The kind `probe`.

@@ -39,8 +39,8 @@ const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::text(
         "format",
-        "`json`, `toml`, a dialect such as `shell`, or `ini`, which chooses the dialect; default: \
-         `json` or `toml` if the file has this suffix, or `ini`",
+        "the syntax of the file; default: `json` or `toml` for files with that suffix, and \
+         otherwise `ini`, which detects the dialect",
     ),
     FieldDef::text("state", "`exists` (the default) or `absent`, which removes the setting"),
     super::validate::FIELD,

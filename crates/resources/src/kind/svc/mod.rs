@@ -34,10 +34,7 @@ use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("state", "`running` or `stopped`; default: leave it as it is"),
-    FieldDef::text(
-        "startup",
-        "`enabled` or `disabled`: whether the unit starts at boot; default: leave it as it is",
-    ),
+    FieldDef::text("startup", "whether the unit starts at boot; default: leave it as it is"),
     FieldDef::text(
         "refresh",
         "what a refresh does: `reload` (the default; restarts a unit that cannot reload), \
@@ -45,7 +42,8 @@ const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::list(
         "config",
-        "more files and directories of the service; a resource that changes one refreshes it",
+        "additional configuration paths; the service is refreshed when a resource changes one of \
+         them",
     ),
     FieldDef::flag("session", "manage a unit of the agent's own user, as `systemctl --user` does"),
     super::restart_lock::FIELD,

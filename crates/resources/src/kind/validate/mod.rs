@@ -40,8 +40,7 @@ const LIMITS: Limits = Limits { time: Some(Duration::from_secs(60)), signal: Sig
 
 pub(super) const FIELD: FieldDef = FieldDef::text(
     VALIDATE,
-    "a command that must accept each change; `%s` is the new file; without `%s`, the command \
-     judges the files in place",
+    "a command that tests each change, such as `visudo -cf %s`; if it fails, the old file is kept",
 );
 
 /// The command of a resource that belongs to a set.

@@ -258,9 +258,9 @@ fn common_key(key: &str) -> Value {
     match key {
         "name" => reference(
             "name",
-            "the name; the prefix `@@` exports the resource without applying it here",
+            "the name of the resource; the prefix `@@` exports it without applying it on this host",
         ),
-        "meta" => reference("meta", "meta parameters, which all kinds have"),
+        "meta" => reference("meta", "options for how the agent runs the resource, such as retries"),
         "recv" => json!({"description": "fields that get their values from other resources",
             "type": ["object", "null"], "additionalProperties": {"$ref": "#/$defs/sender"}}),
         "hidden" => reference("bool", "export the resource, but do not apply it on this host"),

@@ -28,16 +28,16 @@ pub(super) fn hosts() -> Value {
 /// a pattern, a list of conditions, or a map with one key such as `regex` or `not`.
 pub(super) fn matcher() -> Value {
     let one = |key: &'static str| match key {
-        "in" => reference("texts", "one of these texts"),
+        "in" => reference("texts", "one of these strings"),
         "exists" => reference("bool", "whether the label exists"),
         "not" => reference(
             "matcher",
             "the value must not match this pattern; a missing label or \
              field never matches, even with `not`",
         ),
-        "is" => reference("name", "exactly this text"),
+        "is" => reference("name", "exactly this string"),
         "glob" => reference("name", "a pattern with `*`, `?`, `[a-c]` and `{a,b}`"),
-        "regex" => reference("name", "a regular expression that matches the whole text"),
+        "regex" => reference("name", "a regular expression that must match the whole value"),
         _ => Value::Null,
     };
     let mut map = object(&select::MATCHER_KEYS, one, &[]);
@@ -75,7 +75,10 @@ pub(super) fn where_key(key: &str) -> Value {
 pub(super) fn term(key: &str) -> Value {
     match key {
         "to" => reference("hosts", "hosts that may collect the export; default: all; `[]`: none"),
-        "channel" => reference("text", "the channel to publish in; default: `default`"),
+        "channel" => reference(
+            "text",
+            "only collect rules with the same `channel` see the export; default: `default`",
+        ),
         "as" => reference("text", "a template for the name under which the resource is exported"),
         "labels" => reference("map", "labels for selecting this export in a collect rule"),
         "set" => {
@@ -94,12 +97,18 @@ pub(super) fn term(key: &str) -> Value {
             reference("text", "publish only while this `probe[NAME]` or `svc[NAME]` is healthy")
         }
         "service" => json!({"type": ["string", "array", "null"], "items": {"type": "string"},
-            "description": "with `while`: each `svc` or `exec` that drains the export before it \
-                restarts the service; default: the nearest `svc` before the check"}),
-        "drain" => reference("text", "how long a restart waits for the collectors; default: `30s`"),
-        "linger" => {
-            reference("text", "how long a drained restart waits for open requests; default: `1s`")
-        }
+            "description": "with `while`: withdraw the export before this `svc` or `exec` \
+                restarts the service; default: the nearest `svc` that runs before the health \
+                check"}),
+        "drain" => reference(
+            "text",
+            "with `while`: how long a restart of the service waits for the collecting hosts to \
+             stop using the export; default: `30s`",
+        ),
+        "linger" => reference(
+            "text",
+            "an extra wait after `drain`, so that open requests can finish; default: `1s`",
+        ),
         "when" => json!({"enum": ["ready", "declared", null],
             "description": "when to publish: `ready` (the default: after the resources that it \
                  depends on have succeeded) or `declared` (immediately)"}),
@@ -132,8 +141,7 @@ fn rule_key(key: &str) -> Value {
         "channel" => channels,
         "pattern" => reference(
             "text",
-            "like `into`, for short-form rules, which have only `kind` and \
-                 `pattern` (as in mgmt)",
+            "mgmt's name for `into`; a rule with `pattern` has only one other key, `kind`",
         ),
         "rule" => {
             reference("text", "the name of the rule, used in messages and in `rule:ID` references")
@@ -144,7 +152,8 @@ fn rule_key(key: &str) -> Value {
         "where" => reference("where", "conditions that exports must meet"),
         "final" => reference(
             "bool",
-            "if true, later rules skip the exports that this rule selects; default: true",
+            "hide the selected exports from later rules; default: true, except for a site's \
+             rules with `gather`",
         ),
         "take" => reference("texts", "exported fields to keep; all others are dropped"),
         "drop" => reference("texts", "exported fields to drop"),
@@ -210,11 +219,7 @@ fn rule_key(key: &str) -> Value {
             "the collected resources run after these resources (`KIND[NAME]`) \
                  or rules (`rule:ID`)",
         ),
-        "before" => reference(
-            "texts",
-            "the collected resources run before these resources (`KIND[NAME]`) \
-                 or rules (`rule:ID`)",
-        ),
+        "before" => reference("texts", "like `after`, but the collected resources run first"),
         "notify" => reference(
             "texts",
             "like `before`, but also refreshes the listed resources when a \

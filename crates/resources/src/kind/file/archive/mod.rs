@@ -61,18 +61,21 @@ pub(crate) const ARCHIVE: &str = "archive";
 const DEFAULT_MAX_MB: i64 = 4096;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("path", "the directory; default: the resource's name"),
+    FieldDef::text("path", "the directory to unpack into; default: the resource's name"),
     FieldDef::text("source", "a local archive"),
     FieldDef::text("url", "an archive to download; needs `sha256` or `sha512`"),
-    FieldDef::text("sha256", "the digest of the archive"),
-    FieldDef::text("sha512", "the digest of the archive, instead of `sha256`"),
-    FieldDef::int("strip_components", "how many leading directories to drop"),
-    FieldDef::list("include", "unpack only these stripped paths or patterns"),
-    FieldDef::list("exclude", "stripped paths or patterns to leave out"),
-    FieldDef::list("once", "stripped paths or patterns to unpack once, and then leave alone"),
+    FieldDef::text("sha256", "the checksum of the archive"),
+    FieldDef::text("sha512", "an alternative to `sha256`"),
+    FieldDef::int("strip_components", "how many leading directories to remove from each path"),
+    FieldDef::list("include", "unpack only these paths or patterns"),
+    FieldDef::list(
+        "exclude",
+        "paths or patterns to skip, and to delete if they were unpacked earlier",
+    ),
+    FieldDef::list("once", "paths or patterns to unpack once, and never repair or upgrade"),
     FieldDef::text("owner", "user name or numeric id"),
     FieldDef::text("group", "group name or numeric id"),
-    FieldDef::text("mode", "the mode of the files; default: the archive's"),
+    FieldDef::text("mode", "the mode of the files; default: as stored in the archive"),
     FieldDef::int("max_mb", "the limit for the unpacked size; default: 4096"),
 ];
 

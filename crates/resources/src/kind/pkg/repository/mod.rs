@@ -37,15 +37,21 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("url", "the address of the packages"),
-    FieldDef::text("suites", "needed for apt, such as `stable` or `./`"),
-    FieldDef::text("components", "for apt, such as `main contrib`"),
-    FieldDef::map("options", "further entries, such as `Architectures` or `priority`"),
-    FieldDef::text("key", "the public key itself"),
+    FieldDef::text("url", "the base URL of the repository"),
+    FieldDef::text("suites", "apt's suites, such as `stable` or `./`; omit this field for dnf"),
+    FieldDef::text("components", "apt's components, such as `main contrib`"),
+    FieldDef::map(
+        "options",
+        "other settings of the repository, such as `Architectures` or `priority`",
+    ),
+    FieldDef::text("key", "the text of the public signing key"),
     FieldDef::text("key_file", "a local file with the key"),
     FieldDef::text("key_url", "a key to download; needs `fingerprint` or `sha256`"),
-    FieldDef::text("fingerprint", "the fingerprints of all its keys, with commas"),
-    FieldDef::text("sha256", "the digest of the key's file"),
+    FieldDef::text(
+        "fingerprint",
+        "the expected fingerprint of each signing key, separated by commas",
+    ),
+    FieldDef::text("sha256", "the checksum of the key file"),
     FieldDef::text("state", "`exists` (the default) or `absent`"),
 ];
 
