@@ -1,6 +1,7 @@
 //! Measures the file descriptors, wake-ups, memory and system calls that an agent needs for many
 //! resources. The tests do not measure durations, so their limits apply on any machine.
 
+use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -51,13 +52,24 @@ fn number(file: &Path, name: &str) -> u64 {
     first.and_then(|word| word.parse().ok()).unwrap_or(0)
 }
 
-/// Counts the voluntary context switches of all threads of a process.
-fn switches(id: i32) -> u64 {
-    let threads = std::fs::read_dir(process(id).join("task")).expect("a process");
-    threads
-        .map(|thread| thread.expect("a thread").path().join("status"))
-        .map(|status| number(&status, "voluntary_ctxt_switches:"))
-        .sum()
+/// The voluntary context switches of each thread of a process.
+fn switches(id: i32) -> BTreeMap<PathBuf, u64> {
+    let mut counts = BTreeMap::new();
+    for thread in std::fs::read_dir(process(id).join("task")).expect("a process") {
+        let status = thread.expect("a thread").path().join("status");
+        let count = number(&status, "voluntary_ctxt_switches:");
+        counts.insert(status, count);
+    }
+    counts
+}
+
+/// The wake-ups between two readings of [`switches`]. `None` if a thread has started or ended,
+/// because an idle thread takes its count with it when it ends.
+fn wake_ups(before: &BTreeMap<PathBuf, u64>, after: &BTreeMap<PathBuf, u64>) -> Option<u64> {
+    if !before.keys().eq(after.keys()) {
+        return None;
+    }
+    after.values().zip(before.values()).map(|(after, before)| after.checked_sub(*before)).sum()
 }
 
 #[test]
@@ -74,7 +86,7 @@ fn idle_agent_with_1000_files_stays_asleep() {
     wait_for("three seconds with at most 10 wake-ups", || {
         let before = switches(agent.pid());
         std::thread::sleep(Duration::from_secs(3));
-        (switches(agent.pid()) - before <= 10).then_some(())
+        wake_ups(&before, &switches(agent.pid())).filter(|count| *count <= 10)
     });
 }
 
