@@ -117,18 +117,30 @@ struct Json {
     level: String,
     msg: String,
     error: Option<String>,
+    /// Whether etcd is connected to the member that the line is about.
+    #[serde(rename = "remote-peer-active")]
+    is_peer_active: Option<bool>,
 }
 
 /// Parses one line. Not every line is JSON: etcd 3.4 reports invalid flags as plain text, because
 /// its logger has not started yet.
 pub fn read(text: &str) -> Line {
-    let (level, message) = match serde_json::from_str::<Json>(text) {
-        Ok(Json { level, msg, error: Some(error) }) if !error.is_empty() => {
+    let json = serde_json::from_str::<Json>(text);
+    let is_peer_down = json.as_ref().is_ok_and(|json| json.is_peer_active == Some(false));
+    let (level, message) = match json {
+        Ok(Json { level, msg, error: Some(error), .. }) if !error.is_empty() => {
             (level, format!("{msg}: {error}"))
         }
         Ok(Json { level, msg, .. }) => (level, msg),
         Err(_) => ("error".into(), text.trim().into()),
     };
+
+    // Messages for a member that is down pile up, although nothing is slow. The agent reports the
+    // unreachable host by its name.
+    if is_peer_down {
+        return Line { level, message, class: None };
+    }
+
     let lower = format!("{text}\n{message}").to_lowercase();
     let class = PHRASES.iter().find(|(phrase, _)| lower.contains(phrase)).map(|(_, class)| *class);
     Line { level, message, class }
@@ -216,6 +228,20 @@ mod tests {
             let line = read(text);
             assert_eq!((line.level.as_str(), line.class), (level, class), "{text}");
         }
+    }
+
+    #[test]
+    fn dropped_message_is_a_delay_only_if_its_receiver_is_up() {
+        let class = |is_active: bool| {
+            let line = serde_json::json!({
+                "level": "warn",
+                "msg": "dropped internal Raft message since sending buffer is full",
+                "remote-peer-active": is_active,
+            });
+            read(&line.to_string()).class
+        };
+        assert_eq!(class(true), Some(Class::Slow));
+        assert_eq!(class(false), None);
     }
 
     #[test]
