@@ -1,4 +1,6 @@
-//! The live picture of a cluster: follows the nodes, and answers the requests of its page.
+//! The live picture of a cluster: follows it, and answers the requests of its page.
+//!
+//! A [`Picture`] follows test nodes through their engine. [`of_source`] takes any other source.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -9,7 +11,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use lab::engine::Engine;
-use lab::view::{Button, Follower, History, Observation, Story, What, now_ms};
+use lab::view::{Button, Details, Follower, History, Observation, Story, What, now_ms};
 use serde_json::Value;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -28,7 +30,29 @@ pub(crate) struct Click {
 /// Gets the message of a command, which is empty after a success, or the reason why none has run.
 pub(crate) type Answer = oneshot::Sender<Result<String, &'static str>>;
 
-/// A cluster, and the steps that its page has to show.
+/// The page asks for the details of a host.
+pub(crate) struct DetailsRequest {
+    /// Unchecked text from the page.
+    pub(crate) host: String,
+    /// Without a click, the page needs only the exports, and no host may be asked.
+    pub(crate) is_click: bool,
+    pub(crate) answer: oneshot::Sender<Details>,
+}
+
+/// A picture without buttons. Returns the routes that need the token. If the observations end, the
+/// page shows a lost connection.
+pub(crate) fn of_source(
+    observations: mpsc::Receiver<Observation>,
+    requests: mpsc::Sender<DetailsRequest>,
+) -> (Router, Narrator) {
+    let history = watch::Sender::<History>::default();
+    let routes = Router::new()
+        .route("/steps", get(steps).with_state(history.clone()))
+        .route("/host/{name}", get(request_details).with_state(requests));
+    (routes, Narrator { source: Source::Channel(observations), story: Story::default(), history })
+}
+
+/// A cluster of test nodes, and the steps that its page has to show.
 #[derive(Clone)]
 pub(crate) struct Picture {
     pub(crate) engine: Engine,
@@ -45,27 +69,51 @@ impl Picture {
     /// The routes that need the token.
     pub(crate) fn routes(&self) -> Router {
         Router::new()
-            .route("/steps", get(steps))
+            .route("/steps", get(steps).with_state(self.history.clone()))
             .route("/host/{name}", get(host))
             .route("/act", post(act))
             .layer(DefaultBodyLimit::max(BODY_MAX))
             .with_state(Arc::new(self.clone()))
     }
 
-    /// Begins a new history. The cluster need not exist yet.
+    /// Begins a new history. The cluster need not exist yet. It has buttons if someone takes clicks.
     pub(crate) async fn follow(&self) -> Narrator {
         let (follower, known) = Follower::start(&self.engine, &self.cluster).await;
-        let (story, first) = Story::begin(known, now_ms(), true);
+        let (story, first) = Story::begin(known, now_ms(), !self.clicks.is_closed());
         let mut history = History::default();
         history.push(first);
         self.history.send_replace(history);
-        Narrator { follower, story, history: self.history.clone() }
+        Narrator { source: Source::Nodes(follower), story, history: self.history.clone() }
+    }
+}
+
+/// Where observations come from.
+enum Source {
+    Nodes(Follower),
+    Channel(mpsc::Receiver<Observation>),
+    Closed,
+}
+
+impl Source {
+    async fn next(&mut self) -> Option<Vec<Observation>> {
+        match self {
+            Source::Nodes(follower) => follower.next().await,
+            Source::Channel(channel) => {
+                if let Some(observation) = channel.recv().await {
+                    return Some(vec![observation]);
+                }
+                *self = Source::Closed;
+                // An empty snapshot has no contact.
+                Some(vec![Observation::now(What::Store(Box::default()))])
+            }
+            Source::Closed => None,
+        }
     }
 }
 
 /// Adds what happens in a cluster to the history of its picture.
 pub(crate) struct Narrator {
-    follower: Follower,
+    source: Source,
     story: Story,
     history: watch::Sender<History>,
 }
@@ -76,11 +124,21 @@ impl Narrator {
         let wait = self.story.due().map(|due| due.saturating_sub(now_ms()));
         tokio::select! {
             biased;
-            Some(observations) = self.follower.next() => {
+            Some(observations) = self.source.next() => {
                 observations.into_iter().for_each(|it| self.story.push(it, now_ms()));
             }
             () = tokio::time::sleep(wait.map_or(Duration::MAX, Duration::from_millis)) => {}
         }
+        self.publish();
+    }
+
+    /// Adds an observation about the whole cluster, such as a banner.
+    pub(crate) fn tell(&mut self, what: What) {
+        self.story.push(Observation::now(what), now_ms());
+        self.publish();
+    }
+
+    fn publish(&mut self) {
         let steps = self.story.steps(now_ms());
         if !steps.is_empty() {
             self.history.send_modify(|all| steps.into_iter().for_each(|it| all.push(it)));
@@ -89,8 +147,7 @@ impl Narrator {
 
     /// Names the command that causes the next steps. An empty one takes that back.
     pub(crate) fn note(&mut self, command: String) {
-        let t = now_ms();
-        self.story.push(Observation { t, host: String::new(), what: What::Command(command) }, t);
+        self.tell(What::Command(command));
     }
 
     /// The button that a click means, or why it must not run. One command runs at a time.
@@ -105,14 +162,19 @@ impl Narrator {
 
     /// Ends the commands in the nodes.
     pub(crate) async fn end(self) {
-        self.follower.end().await;
+        if let Source::Nodes(follower) = self.source {
+            follower.end().await;
+        }
     }
 }
 
 /// Sends one line of JSON for each step after `?after=N`.
-async fn steps(State(picture): State<Arc<Picture>>, RawQuery(query): RawQuery) -> Response {
+async fn steps(
+    State(history): State<watch::Sender<History>>,
+    RawQuery(query): RawQuery,
+) -> Response {
     let after = query.and_then(|query| query.strip_prefix("after=")?.parse().ok()).unwrap_or(0);
-    server::stream(picture.history.subscribe(), after, |history, last| {
+    server::stream(history.subscribe(), after, |history, last| {
         let mut lines = String::new();
         for step in history.after(*last) {
             lines.extend([serde_json::to_string(step).unwrap_or_default().as_str(), "\n"]);
@@ -125,6 +187,21 @@ async fn steps(State(picture): State<Arc<Picture>>, RawQuery(query): RawQuery) -
 /// Sends the log of a host, its exports, and why it collects what it does.
 async fn host(State(picture): State<Arc<Picture>>, Path(name): Path<String>) -> Response {
     server::json(&lab::view::details(&picture.engine, &picture.cluster, &name).await)
+}
+
+/// Passes a request for details on to the source. The page adds `?click` after a click.
+async fn request_details(
+    State(requests): State<mpsc::Sender<DetailsRequest>>,
+    Path(host): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let is_click = query.as_deref() == Some("click");
+    let (answer, details) = oneshot::channel();
+    drop(requests.send(DetailsRequest { host, is_click, answer }).await);
+    match details.await {
+        Ok(details) => server::json(&details),
+        Err(_) => StatusCode::SERVICE_UNAVAILABLE.into_response(),
+    }
 }
 
 /// Runs the command of a button. The answer is empty, or says why the command has failed.

@@ -40,6 +40,13 @@ pub fn now_ms() -> u64 {
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
 }
 
+impl Observation {
+    /// An observation about the whole cluster, at the present time.
+    pub fn now(what: What) -> Observation {
+        Observation { t: now_ms(), host: String::new(), what }
+    }
+}
+
 /// Yields the observations of one cluster, which need not exist yet.
 #[derive(Debug)]
 pub struct Follower {
@@ -213,11 +220,12 @@ impl Watcher {
         } else if power == Power::Running && reader.is_none() {
             let words = ["timeout", "-s", "KILL", LIFETIME].into_iter().chain(EVENTS.split(' '));
             let argv = words.chain(node::agent_flags(container)).map(str::to_owned).collect();
+            let is_unlikely = node::is_foreign(container) && old.is_none();
             let agent = Agent {
                 host: name.clone(),
                 numbered,
                 is_expected: old.is_some() || !node::is_manual(container),
-                longest_pause: if node::is_foreign(container) { FOREIGN_PAUSE } else { PAUSES.1 },
+                longest_pause: if is_unlikely { FOREIGN_PAUSE } else { PAUSES.1 },
                 sender: self.sender.clone(),
                 newest: (since, 0),
                 status: None,
@@ -289,6 +297,7 @@ impl Agent {
             if self.read(&engine, &id, request.clone()).await == Some(true) {
                 (pause, heard) = (PAUSES.0, Instant::now());
                 self.is_expected = true;
+                self.longest_pause = PAUSES.1;
             } else if !self.is_expected || heard.elapsed() >= PATIENCE / 2 {
                 self.report(Status { role: Role::NoAgent, ..Status::default() }).await;
             }

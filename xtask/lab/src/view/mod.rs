@@ -1,34 +1,38 @@
-//! The cluster as a picture that moves: for `cargo xtask cluster view`, and for recordings.
+//! The cluster as a picture that moves: for test nodes, for real clusters, and for recordings.
 //!
-//! Data flows one way. `follow` reads the nodes and the engine, and yields [`Observation`]s. A
-//! [`Story`] turns them into [`Step`]s. The scripts in `page/` add the steps up, and draw the sum.
-//! Only the [`details()`] of a host are read on request.
+//! Data flows one way. `follow` reads the nodes and the engine, and yields [`Observation`]s. Those
+//! of a real cluster are [`Snapshot`]s of its store. A [`Story`] turns them into [`Step`]s. The
+//! scripts in `page/` add the steps up, and draw the sum. Only the [`Details`] of a host are read
+//! on request.
 
 mod details;
 mod follow;
 mod history;
 mod node;
 mod observation;
+mod snapshot;
 mod story;
 
-pub use details::{Details, details};
+pub use details::{Answers, Details, details};
 pub use follow::{Follower, now_ms};
 pub use history::History;
-pub use observation::{Observation, What, plain, recording};
+pub use observation::{Banner, Observation, Port, Tone, What, plain, recording};
+pub use snapshot::{Contact, HostReport, Rollout, Snapshot};
 pub use story::{Button, FIRST_DEPLOY, Step, Story};
 
 /// The styles of the picture. They apply only below an element of the class `view`.
 pub const STYLE: &str = include_str!("page/style.css");
-/// The script that draws a picture.
-pub const DRAW: &str = include_str!("page/draw.js");
+/// The scripts that draw a picture.
+pub const DRAW: &str = concat!(include_str!("page/draw.js"), include_str!("page/system.js"));
 /// The script that plays steps, and starts the recordings of a page. It needs [`DRAW`].
 pub const TIME: &str = include_str!("page/time.js");
 
 /// The files of the live page, each with its path and its media type.
-pub const FILES: [(&str, &str, &str); 6] = [
+pub const FILES: [(&str, &str, &str); 7] = [
     ("/", "text/html; charset=utf-8", include_str!("page/index.html")),
     ("/style.css", "text/css; charset=utf-8", STYLE),
-    ("/draw.js", "text/javascript; charset=utf-8", DRAW),
+    ("/draw.js", "text/javascript; charset=utf-8", include_str!("page/draw.js")),
+    ("/system.js", "text/javascript; charset=utf-8", include_str!("page/system.js")),
     ("/time.js", "text/javascript; charset=utf-8", TIME),
     ("/details.js", "text/javascript; charset=utf-8", include_str!("page/details.js")),
     ("/buttons.js", "text/javascript; charset=utf-8", include_str!("page/buttons.js")),

@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::snapshot::Snapshot;
+
 /// The version of the formats of observations and steps.
 pub(super) const VERSION: u32 = 1;
 /// How many resources of a host the picture has.
@@ -43,6 +45,46 @@ pub enum What {
     Event(Event),
     /// The status of an agent.
     Status(Box<Status>),
+    /// The store of a real cluster.
+    Store(Box<Snapshot>),
+    /// What has become of the site that the user edits. It replaces the last banner.
+    Banner(Banner),
+    /// All forwarded ports.
+    Ports(Vec<Port>),
+}
+
+/// A message above the picture.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Banner {
+    /// Decides its colour and its sign.
+    pub tone: Tone,
+    /// One line.
+    pub title: String,
+    /// Any number of lines, such as a mistake with its place. They keep their columns.
+    pub text: String,
+}
+
+/// The kinds of [`Banner`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Tone {
+    /// Something is under way.
+    Progress,
+    /// It has succeeded.
+    Done,
+    /// The user has to correct something.
+    Mistake,
+}
+
+/// A port of a node that is forwarded to the loopback address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Port {
+    /// The node.
+    pub host: String,
+    /// The port in the node.
+    pub port: u16,
+    /// The port on this machine.
+    pub local: u16,
 }
 
 /// The settings of a cluster.
@@ -193,6 +235,27 @@ pub struct Status {
     /// The number of resources that are left out.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) more: usize,
+    /// The host's roles in the site.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) roles: Vec<String>,
+    /// Its groups in the site.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) groups: Vec<String>,
+    /// The hosts whose exports it uses.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) collects_from: BTreeSet<String>,
+    /// Whether it holds back exports with `while`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) drained: bool,
+    /// Whether `quorate pause` holds.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) paused: bool,
+    /// Whether resources that are not listed are running or pending.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) busy: bool,
+    /// The agent's word for a problem that the listed resources may not show.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) problem: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -238,6 +301,7 @@ impl Status {
     pub(super) fn of(line: &Value) -> Status {
         let text = |value: &Value| value.as_str().map(plain);
         let word = |value: &Value| text(value).unwrap_or_default();
+        let words = |key: &str| line[key].as_array().into_iter().flatten().map(word);
         let count = |value: &Value| value.as_u64().and_then(|it| usize::try_from(it).ok());
         let (cluster, deploy) = (&line["cluster"], &line["deploy"]);
         let member =
@@ -263,6 +327,26 @@ impl Status {
             exports: count(&line["exports"]).unwrap_or_default(),
             resources: resources.iter().take(RESOURCES_MAX).map(resource).collect(),
             more: resources.len().saturating_sub(RESOURCES_MAX),
+            roles: words("roles").collect(),
+            groups: words("groups").collect(),
+            collects_from: words("collects_from").collect(),
+            drained: line["drained"] == true,
+            paused: line["paused"].is_object(),
+            busy: false,
+            problem: text(&deploy["problem"]).filter(|problem| problem != "resources"),
+        }
+    }
+
+    /// Whether the site gives the host a role or a group.
+    pub(super) fn has_place(&self) -> bool {
+        !self.roles.is_empty() || !self.groups.is_empty()
+    }
+
+    /// A host that cannot name its roles stays where it was in the picture.
+    pub(super) fn keep_place(&mut self, before: &Status) {
+        if !self.has_place() {
+            self.roles.clone_from(&before.roles);
+            self.groups.clone_from(&before.groups);
         }
     }
 }

@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures_util::StreamExt as _;
 use tokio::time::timeout;
 
-pub use self::report::Details;
-use self::report::{Answers, LOG_LINES_MAX};
+use self::report::LOG_LINES_MAX;
+pub use self::report::{Answers, Details};
 use super::node;
 use crate::cluster::plan::labels;
 use crate::cluster::{find, lock};

@@ -3,10 +3,11 @@
 //! The agent itself keeps the secrets of a site out of its answers and its log. This file also
 //! hides the keys and tokens that a user has written into an ordinary field.
 
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use regex::Regex;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use crate::view::plain;
@@ -33,7 +34,7 @@ static SECRETS: LazyLock<Regex> = LazyLock::new(|| {
 });
 
 /// What a click on a host shows. `page/details.js` has the same types.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Details {
     /// The oldest line comes first.
     log: Vec<String>,
@@ -41,9 +42,13 @@ pub struct Details {
     exports: List,
     /// What its rules have decided about the exports of all hosts.
     collects: List,
+    /// For a real host: the error of each failed resource. The store has only their IDs.
+    errors: BTreeMap<String, String>,
+    /// For a real host: why its errors and its log are missing.
+    note: String,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct List {
     entries: Vec<Entry>,
     /// Why the list is empty or incomplete.
@@ -65,11 +70,17 @@ struct Row {
 }
 
 /// The output of the agent's commands. A document is null if it is missing or incomplete.
-pub(super) struct Answers {
-    status: Value,
-    collect: Value,
-    exports: Value,
-    events: Vec<String>,
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Answers {
+    /// Of `quorate status --json`.
+    pub status: Value,
+    /// Of `quorate collect explain --json`.
+    pub collect: Value,
+    /// Of `quorate exports list --json`.
+    pub exports: Value,
+    /// The lines of `quorate events`.
+    pub events: Vec<String>,
 }
 
 impl Answers {
@@ -90,7 +101,12 @@ impl Answers {
 impl Details {
     /// The details of a node whose agent cannot be asked.
     pub(super) fn unavailable(why: &str, log: &[String]) -> Details {
-        Details { log: shown_log(log), exports: List::empty(why), collects: List::empty(why) }
+        Details {
+            log: shown_log(log),
+            exports: List::empty(why),
+            collects: List::empty(why),
+            ..Details::default()
+        }
     }
 
     /// The details of a running node.
@@ -98,9 +114,23 @@ impl Details {
         let Some(host) = answers.status["host"].as_str() else {
             return Details::unavailable("No agent is responding on this node.", log);
         };
-        let unanswered =
-            || List::empty("The agent cannot reach the store, or the list is too large to show.");
+        // An agent that the user has started logs to its own terminal, but it keeps its events.
+        let log = if log.is_empty() { &answers.events } else { log };
+        let why_not = "The agent cannot reach the store, or the list is too large to show.";
+        Details { log: shown_log(log), ..Details::lists(host, answers, why_not) }
+    }
 
+    /// The details of a host in a real cluster. `why_not` stands in for each missing answer.
+    pub fn of_store(host: &str, answers: &Answers, why_not: &str) -> Details {
+        let note = plain(why_not);
+        let lists = Details::lists(host, answers, &note);
+        let failed = items(&answers.status["resources"]).filter(|it| it["error"].is_string());
+        let errors = failed.take(ENTRIES_MAX).map(|it| (shown(&it["id"]), shown(&it["error"])));
+        Details { log: shown_log(&answers.events), errors: errors.collect(), note, ..lists }
+    }
+
+    fn lists(host: &str, answers: &Answers, why_not: &str) -> Details {
+        let unanswered = || List::empty(why_not);
         let exports = answers.exports["exports"].as_array().map_or_else(unanswered, |all| {
             let own = Vec::from_iter(all.iter().filter(|it| it["from"] == host));
             List::of(&own, export, "This host does not export anything.")
@@ -110,10 +140,7 @@ impl Details {
             all.sort_by_key(|it| it["state"] == "unmatched");
             List::of(&all, decision, "There are no exports for this host to collect.")
         });
-
-        // An agent that the user has started logs to its own terminal, but it keeps its events.
-        let log = if log.is_empty() { &answers.events } else { log };
-        Details { log: shown_log(log), exports, collects }
+        Details { exports, collects, ..Details::default() }
     }
 }
 

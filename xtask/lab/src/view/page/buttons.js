@@ -1,11 +1,14 @@
-// The live page: reads the steps from the toolkit, and has the two regions with buttons.
-/* global html, below, counted, roleOf, update, createPlayer, createDetails */
+// The live page: reads the steps from the toolkit, and has the banners, the selected host and
+// the deploys.
+/* global html, below, counted, roleOf, byName, update, isAtWork, systemLink, createPlayer, createDetails */
 "use strict";
 
 /** The toolkit sends a line every 15 s. After this many milliseconds without one, it is gone. */
 const SILENCE = 30000;
 /** The pause before the page connects again, in milliseconds. */
 const RETRY = 2000;
+/** A longer list of names ends with a count. */
+const NAMES_MAX = 6;
 const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
 
 /** @type {(id: string) => HTMLElement} */
@@ -18,37 +21,82 @@ const theme = options.get("theme");
 document.body.classList.toggle("beside", isBeside);
 if (theme === "dark" || theme === "light") document.documentElement.style.colorScheme = theme;
 
-const details = createDetails(part, headers);
+const details = createDetails(part, headers, () => player.redraw());
 
 /** @type {(id: string, buttons?: Button[]) => void} */
 const drawButtons = (id, buttons = []) => update(part(id), buttons.map(({ word, node, label, command }, at) =>
   html("button", { "data-key": at, "data-word": word, "data-node": node, "title": `cargo xtask ${command}` },
     label, html("code", {}, command))));
 
-/** @type {Listener} */
-const drawHost = (picture, name) => {
-  /** @type {Host} */
-  const host = picture.get(`host/${name}`) || { role: "The nodes will appear here." };
-  /** @type {Runs} */
-  const runs = picture.get(`runs/${name}`) || {};
-  /** @type {[string, Resource][]} */
-  const resources = below(picture, `resource/${name}/`);
+/** @type {(id: string, banner?: Banner) => void} */
+const drawBanner = (id, banner) => {
+  part(id).className = `banner ${banner ? banner.tone : ""}`;
+  const lines = banner && banner.lines ? [html("pre", {}, banner.lines.join("\n"))] : [];
+  update(part(id), banner ? [html("b", {}, banner.title), ...lines] : []);
+};
+
+/** @type {(described: Described, hosts: Described[]) => HTMLElement[]} */
+const drawFacts = ({ name, host, site }, hosts) => {
+  /** @type {(names?: string[]) => string} */
+  const listed = (names = []) => {
+    const first = [...names].sort(byName).slice(0, NAMES_MAX).join(", ");
+    return names.length > NAMES_MAX ? `${first} and ${names.length - NAMES_MAX} more` : first;
+  };
+  const collectors = hosts.filter((it) => (it.site.sources || []).includes(name)).map((it) => it.name);
+  const facts = [["Roles", listed(site.roles)], ["Groups", listed(site.groups)],
+    ["Collects from", listed(site.sources)], ["Collected by", listed(collectors)]];
+  const items = facts.filter(([, text]) => text).map(([title, text]) => html("li", {}, html("span", {}, `${title} `), text));
+  if (site.ports && !host.down) items.push(html("li", {}, html("span", {}, "Ports"), ...site.ports.map(systemLink)));
+  return items;
+};
+
+/**
+ * Says what the list of a real host's resources leaves out.
+ * @type {(described: Described) => string}
+ */
+const explainRealHost = ({ host, health, resources }) => {
+  const answer = details.answer();
+  if (health.kind === "unknown") return "The state of this host is unknown.";
+  if (host.down) return "The agent of this host is not connected to the cluster.";
+  if (!resources.length) return health.kind === "failed" ? `This host reports a problem: ${health.text}.` : "No resource has failed.";
+  if (answer && resources.every(([id]) => answer.errors[id])) return "";
+  return answer && answer.note || "Click the host to load its errors.";
+};
+
+/** @type {(described: Described | undefined, hosts: Described[], isReal: boolean) => void} */
+const drawHost = (described, hosts, isReal) => {
+  part("selected").hidden = !described;
+  if (!described) return;
+  const { name, host, runs, health } = described;
+  const { errors } = isReal && details.answer() || { errors: undefined };
+  const isUnknown = host.down || health.kind === "unknown";
+  update(part("facts"), drawFacts(described, hosts));
+
+  const resources = [...described.resources];
+  // The answer of a real host can have failures that the store does not name.
+  if (errors && described.site.problem && (host.more || !resources.length)) {
+    const unnamed = Object.keys(errors).filter((id) => resources.every(([known]) => known !== id));
+    for (const id of unnamed) resources.push([id, { state: "failed" }]);
+  }
   resources.sort(([, one], [, other]) => Number(other.state === "failed") - Number(one.state === "failed"));
   if (runs.rejected) resources.unshift([runs.file ? "graph file" : "deploy", { state: "failed", error: runs.rejected }]);
   update(part("who"), [new Text(name), html("span", {}, ` ${roleOf(host)}${host.reason ? `: ${host.reason}` : ""}`)]);
   drawButtons("host-buttons", host.buttons);
-  const rows = resources.map(([id, { state, from, error }]) => {
+  const rows = resources.map(([id, { state, from, error = errors && errors[id] }]) => {
     const words = `${state.replace("-", " ")}${from ? `, from ${from}` : ""}${error ? `: ${error}` : ""}`;
-    return html("li", { class: host.down ? "" : state }, html("code", {}, id), html("span", {}, host.down ? "unknown" : words));
+    return html("li", { class: isUnknown ? "" : state }, html("code", {}, id), html("span", {}, isUnknown ? "unknown" : words));
   });
-  const note = host.more ? `and ${host.more} more` : name && !rows.length ? "This host has no resources." : "";
-  update(part("resources"), [...rows, html("li", { class: "quiet" }, note)]);
+  const unlisted = (host.more || 0) - (isReal ? resources.length - described.resources.length : 0);
+  const more = unlisted > 0 ? `and ${unlisted} more${isReal ? " that have failed or are blocked" : ""}` : "";
+  const note = isReal ? explainRealHost(described) : rows.length ? "" : "This host has no resources.";
+  update(part("resources"), [...rows, ...[more, note].filter(Boolean).map((text) => html("li", { class: "quiet" }, text))]);
 };
 
 /** @type {(picture: Picture, id: string, deploy: Deploy) => HTMLElement} */
 const drawDeploy = (picture, id, { state, step, steps = [], message, error }) => {
   const chips = steps.map((hosts, at) => {
-    const isDone = hosts.length && (at + 1 < step || (!error && state !== "running"));
+    const isReached = hosts.length || picture.get("cluster").contact;
+    const isDone = isReached && (at + 1 < step || (at + 1 === step && !error && state !== "running"));
     const isOpen = !isDone && at + 1 === step;
     const [kind, sign] = isDone ? ["done", " \u2713"] : isOpen && error ? ["failed", " \u2715"]
       : isOpen && state !== "rolled back" ? ["running", " \u2026"] : ["", ""];
@@ -61,20 +109,26 @@ const drawDeploy = (picture, id, { state, step, steps = [], message, error }) =>
   return html("li", {}, html("b", {}, `deploy ${id}`), ...chips, message || "", html("em", {}, result), error ? html("p", {}, error) : "");
 };
 
-const player = createPlayer(part("player"), (picture, selected) => {
+const player = createPlayer(part("player"), (picture, hosts, selected) => {
   /** @type {Cluster} */
-  const { name, leader, voters, buttons, storeless, foreign } = picture.get("cluster");
+  const cluster = picture.get("cluster");
+  const { name, leader, voters, buttons, storeless, contact } = cluster;
   document.title = `quorate: ${name}`;
   part("name").textContent = name;
-  part("summary").textContent = storeless ? ""
+  part("summary").textContent = storeless || (contact && (contact !== "live" || !voters[1])) ? ""
     : `${voters[0]} of ${counted(voters[1], "voter")}, ${leader ? `${leader} is the leader` : "no leader"}`;
-  drawHost(picture, selected);
-  details.select(selected, Boolean(foreign));
+  details.select(selected, cluster);
+  drawHost(hosts.find((host) => host.name === selected), hosts, Boolean(contact));
+  part("log-tab").textContent = contact ? "Events" : "Log";
+  document.body.classList.toggle("at-work", isAtWork(picture));
+  document.body.classList.toggle("real", Boolean(contact));
   document.body.classList.toggle("storeless", Boolean(storeless));
   drawButtons("deploy-buttons", buttons);
   const deploys = below(picture, "deploy/").reverse().map(([id, deploy]) => drawDeploy(picture, id, deploy));
   update(part("deploys"), deploys);
   part("deploys-title").textContent = deploys.length ? "Deploys" : "Something to try";
+  // A real cluster needs the left column for its hosts, and has few details on the right.
+  if (contact && !part("selected").nextElementSibling) part("selected").after(part("deploys-section"));
   // Beside a book, the text says what to try.
   part("deploys-section").hidden = !deploys.length && (isBeside || !buttons);
 });
@@ -93,10 +147,28 @@ part("player").addEventListener("click", async ({ target, detail }) => {
   document.body.removeAttribute("aria-busy");
 });
 
-/** @type {(text: string, isLost: boolean) => void} */
-const report = (text, isLost) => {
-  part("connection").textContent = text;
-  part("connection").classList.toggle("lost", isLost);
+/** For each way to be out of touch: the word in the header, and the warning. */
+const OUTAGES = new Map([
+  ["no-quorum", ["no quorum", "The cluster has lost quorum, so the state of the hosts is unknown."]],
+  ["lost", ["connection lost", "The connection to the cluster is lost, so the state of the hosts is unknown."]],
+  ["no-server", ["disconnected", "This page has lost its connection. Check that its command is still running in your terminal."]],
+  ["no-token", ["disconnected", "This link is not valid. Open the one shown in your terminal."]],
+]);
+
+/**
+ * The newest state of the cluster. Warnings and banners ignore which step the reader looks at.
+ * @type {{contact?: string, why?: string}}
+ */
+let present = {};
+
+/** @type {(state: typeof present) => void} */
+const report = ({ contact = "live", why }) => {
+  const [word, title] = OUTAGES.get(contact) || ["connected", ""];
+  update(part("connection"), [new Text(word)]);
+  part("connection").classList.toggle("lost", Boolean(title));
+  document.body.classList.toggle("stale", Boolean(title));
+  drawBanner("outage", title ? { tone: "mistake", title, lines: why ? [why] : undefined } : undefined);
+  player.setOutOfTouch(Boolean(title));
 };
 
 /**
@@ -108,8 +180,8 @@ const follow = async (after) => {
   let [last, rest, watchdog] = [after, "", 0];
   try {
     const response = await fetch(`steps?after=${after}`, { headers, signal: connection.signal });
-    if (!response.ok || !response.body) return report("This link is not valid. Open the one shown in your terminal.", true);
-    report("connected", false);
+    if (!response.ok || !response.body) return report({ contact: "no-token" });
+    report(present);
     const [reader, decoder] = [response.body.getReader(), new TextDecoder()];
     for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
       clearTimeout(watchdog);
@@ -122,13 +194,18 @@ const follow = async (after) => {
       last = steps[steps.length - 1].n;
       player.add(steps);
       details.notice(steps);
+      for (const { set } of steps) {
+        if (set.cluster) present = /** @type {Cluster} */ (set.cluster);
+        if (set.banner) drawBanner("banner", /** @type {Banner} */ (set.banner));
+      }
+      report(present);
     }
   } catch (error) {
     if (!(error instanceof TypeError || error instanceof DOMException)) throw error;
   }
   clearTimeout(watchdog);
   connection.abort();
-  report("disconnected", true);
+  report({ contact: "no-server" });
   setTimeout(() => follow(last), RETRY);
 };
 addEventListener("hashchange", () => location.reload());

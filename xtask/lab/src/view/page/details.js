@@ -1,4 +1,5 @@
 // The tabs of the selected host. Its exports, decisions and log always show the present.
+// A real host is asked only on a click. Between clicks, only its exports follow the store.
 /* global html, update */
 /* exported createDetails */
 "use strict";
@@ -6,7 +7,8 @@
 /**
  * @typedef {{title: string, summary: string, rows: {name: string, text: string}[]}} DetailsEntry
  * @typedef {{entries: DetailsEntry[], note: string}} DetailsList
- * @typedef {{log: string[], exports: DetailsList, collects: DetailsList}} Details
+ * @typedef {{log: string[], exports: DetailsList, collects: DetailsList, errors: Record<string, string>,
+ *   note: string}} Details
  */
 
 /** @type {(list: DetailsList) => HTMLElement[]} */
@@ -19,8 +21,9 @@ const drawEntries = ({ entries, note }) => [
 /**
  * @param {(id: string) => HTMLElement} part Finds an element of the page.
  * @param {Record<string, string>} headers
+ * @param {() => void} onAnswer Called when a real host has answered.
  */
-const createDetails = (part, headers) => {
+const createDetails = (part, headers, onAnswer) => {
   const log = part("log");
   let host = "";
   // A request starts processes in the node, so none is sent before the reader shows interest.
@@ -28,21 +31,27 @@ const createDetails = (part, headers) => {
   /** @type {Set<string>} */
   const loading = new Set();
   let isStale = false;
+  let isReal = false;
+  let isClicked = false;
+  /** @type {Details | undefined} */
+  let answer;
 
   /** @type {(text: string) => void} */
   const say = (text) => {
     for (const id of ["exports", "collects", "log"]) update(part(id), [html("li", { class: "quiet" }, text)]);
   };
 
-  /** @type {(details: Details) => void} */
-  const draw = (details) => {
+  /** @type {(details: Details, isComplete: boolean) => void} */
+  const draw = (details, isComplete) => {
     update(part("exports"), drawEntries(details.exports));
+    if (!isComplete) return;
     update(part("collects"), drawEntries(details.collects));
 
-    const isAtEnd = log.scrollTop + log.clientHeight >= log.scrollHeight - 4;
     const lines = details.log.map((line) => html("li", {}, line.replace(/^[\d-]{10}T([\d:]{8})[\d.]*Z/, "$1")));
-    update(log, lines.length ? lines : [html("li", { class: "quiet" }, "This node has not logged anything.")]);
-    if (isAtEnd) log.scrollTop = log.scrollHeight;
+    const note = lines.length ? "The newest line comes first." : details.note || "This node has not logged anything.";
+    update(log, [html("li", { class: "quiet" }, note), ...lines.reverse()]);
+    answer = details;
+    if (isReal) onAnswer();
   };
 
   /** Sends one request at a time for each host, so that a slow host delays no other. */
@@ -52,9 +61,11 @@ const createDetails = (part, headers) => {
     const asked = host;
     loading.add(asked);
     isStale = false;
-    fetch(`host/${encodeURIComponent(asked)}`, { headers })
+    const asksHost = isReal && isClicked;
+    isClicked = false;
+    fetch(`host/${encodeURIComponent(asked)}${asksHost ? "?click" : ""}`, { headers })
       .then((response) => response.json())
-      .then((details) => asked === host && draw(details))
+      .then((details) => asked === host && draw(details, asksHost || !isReal))
       .catch(() => asked === host && say("The details could not be loaded. Click the host to try again."))
       .finally(() => {
         loading.delete(asked);
@@ -69,7 +80,7 @@ const createDetails = (part, headers) => {
       panel.hidden = panel.id !== id;
       tab.setAttribute("aria-pressed", String(!panel.hidden));
     }
-    log.scrollTop = log.scrollHeight;
+    isClicked = id !== "exports";
     isWanted = true;
     refresh();
   };
@@ -80,16 +91,23 @@ const createDetails = (part, headers) => {
   });
   part("player").addEventListener("hostchosen", () => {
     isWanted = true;
-    if (!loading.has(host)) refresh();
+    isClicked = true;
+    if (isReal && !answer) say("Loading\u2026");
+    if (isReal || !loading.has(host)) refresh();
   });
 
   return {
-    /** @type {(name: string, hasOnlyLog: boolean) => void} */
-    select(name, hasOnlyLog) {
+    /** What the selected host has last answered. */
+    answer: () => answer,
+    /** @type {(name: string, cluster: Cluster) => void} */
+    select(name, { foreign: hasOnlyLog, contact }) {
+      isReal = Boolean(contact);
       part("tabs").hidden = hasOnlyLog || !name;
       if (name !== host) {
         host = name;
-        say(name ? "Loading\u2026" : "");
+        answer = undefined;
+        isClicked = false;
+        say(!name ? "" : isReal ? "Click the host to load this." : "Loading\u2026");
         refresh();
       }
       if (hasOnlyLog && log.hidden) open("log");
@@ -99,7 +117,7 @@ const createDetails = (part, headers) => {
      * @type {(steps: Step[]) => void}
      */
     notice(steps) {
-      if (steps.some(({ about = [], go, set }) => about.includes(host) || go.length || set.cluster)) refresh();
+      if (isReal || steps.some(({ about = [], go, set }) => about.includes(host) || go.length || set.cluster)) refresh();
     },
   };
 };

@@ -1,18 +1,27 @@
-// Draws a picture: the sum of some steps. Text from hosts only ever becomes text nodes.
-/* exported drawCluster, sendParcels */
+// Describes the hosts of a picture, which is the sum of some steps, and draws the ring of voters.
+// Text from hosts only ever becomes text nodes.
+/* exported hostsOf, drawCluster, sendParcels */
 "use strict";
 
 /**
  * The values of a picture's keys. A field that is false or empty is left out.
  * @typedef {{word: string, node: string, label: string, command: string}} Button
  * @typedef {{name: string, leader?: string, voters: number[], exports: number, focus?: string,
- *   storeless?: boolean, foreign?: boolean, buttons?: Button[]}} Cluster The key `cluster`.
+ *   storeless?: boolean, foreign?: boolean, contact?: string, why?: string, buttons?: Button[]}} Cluster
+ *   The key `cluster`. Only a real cluster has `contact`.
  * @typedef {{role: string, election?: string, reason?: string, ring?: boolean, down?: boolean,
- *   trouble?: boolean, more?: number, buttons?: Button[]}} Host The keys `host/H`.
+ *   trouble?: boolean, votes?: boolean, isolated?: boolean, more?: number, buttons?: Button[]}} Host The keys `host/H`.
  * @typedef {{id?: number, file?: boolean, rejected?: string}} Runs The keys `runs/H`.
  * @typedef {{state: string, from?: string, error?: string}} Resource The keys `resource/H/ID`.
  * @typedef {{state: string, step: number, steps?: string[][], message?: string, error?: string}}
  *   Deploy The keys `deploy/N`.
+ * @typedef {{host: string, port: number, local: number}} Port
+ * @typedef {{roles?: string[], groups?: string[], sources?: string[], former?: string[], drained?: boolean,
+ *   paused?: boolean, busy?: boolean, problem?: string, ports?: Port[]}} Site The keys `site/H`.
+ * @typedef {{tone: string, title: string, lines?: string[]}} Banner The key `banner`.
+ * @typedef {{filter: string, isStale: boolean}} Viewpoint
+ *   What the reader looks for, and whether the picture may be out of date.
+ * @typedef {ReturnType<typeof describe>} Described
  * @typedef {Map<string, any>} Picture
  * @typedef {Record<string, string | number | boolean>} Attributes
  * @typedef {Map<string, {x: number, y: number}>} Places
@@ -22,6 +31,17 @@
 const DOTS = 9;
 /** How long a parcel travels, in milliseconds. */
 const TRAVEL = 800;
+/** The kinds of health, the most urgent first. */
+const HEALTH_ORDER = ["failed", "down", "drained", "paused", "busy", "unknown", "healthy"];
+/** What an agent means by the word for its problem. */
+const HOST_PROBLEMS = new Map([
+  ["store", "the store was replaced"],
+  ["graph", "rejects its graph file"],
+  ["stale", "part of the site has an error"],
+  ["resources", "a resource is failing or blocked"],
+  ["exports", "an export is held"],
+  ["undo", "an undo is held"],
+]);
 
 /** @type {<T extends Element>(made: T, attributes: Attributes, inner: (Node | string)[]) => T} */
 const filled = (made, attributes, inner) => {
@@ -37,15 +57,19 @@ const svg = (tag, attributes = {}, ...inner) =>
 
 /**
  * Replaces the children that differ. The keyboard's focus stays on the element with the same key.
- * @type {(parent: Element, children: Node[]) => void}
+ * With `isDeep`, only their differing parts are replaced, so that a click on another part is not lost.
+ * @type {(parent: Element, children: Node[], isDeep?: boolean) => void}
  */
-const update = (parent, children) => {
+const update = (parent, children, isDeep = false) => {
   const focused = parent.contains(document.activeElement) && document.activeElement;
   const key = focused && focused.getAttribute("data-key");
   const old = [...parent.childNodes];
   children.forEach((child, at) => {
-    if (!old[at]) parent.append(child);
-    else if (!old[at].isEqualNode(child)) old[at].replaceWith(child);
+    const present = old[at];
+    if (!present) return parent.append(child);
+    if (present.isEqualNode(child)) return;
+    if (isDeep && present instanceof Element && present.cloneNode().isEqualNode(child.cloneNode())) update(present, [...child.childNodes], true);
+    else present.replaceWith(child);
   });
   old.slice(children.length).forEach((child) => child.remove());
   const same = key && parent.querySelector(`[data-key="${CSS.escape(key)}"]`);
@@ -66,43 +90,96 @@ const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
 /** @type {(host: Host) => string} */
 const roleOf = (host) => host.election === "candidate" ? "asks for votes" : host.election || host.role;
 
+/** @type {(cluster: Cluster) => boolean} */
+const isStoreStuck = ({ contact, leader, storeless }) => contact ? contact !== "live" : !leader && !storeless;
+
 /**
- * Collects what a disc and a tile both show.
+ * The one thing that an operator should know about a host.
+ * @type {(host: Host, site: Site, runs: Runs, resources: [string, Resource][]) => {kind: string, text: string}}
+ */
+const healthOf = (host, site, runs, resources) => {
+  const failed = resources.filter(([, it]) => it.state === "failed").map(([id]) => id);
+  /** @type {(state: string) => boolean} */
+  const has = (state) => resources.some(([, it]) => it.state === state);
+
+  if (host.trouble) return { kind: "down", text: host.role };
+  if (host.isolated) return { kind: "down", text: "cut off" };
+  if (failed.length) return { kind: "failed", text: `${failed[0]}${failed.length > 1 ? " and others" : ""} failed` };
+  if (runs.rejected) return { kind: "failed", text: runs.file ? "rejects its graph file" : "rejects a deploy" };
+  if (site.problem) return { kind: "failed", text: HOST_PROBLEMS.get(site.problem) || site.problem };
+  if (site.paused) return site.drained ? { kind: "drained", text: "drained, paused" } : { kind: "paused", text: "paused" };
+  if (host.role === "starting") return { kind: "busy", text: host.role };
+  if (["no agent", "running", "removed"].includes(host.role)) return { kind: "unknown", text: host.role };
+  if (site.busy || has("running") || has("pending")) return { kind: "busy", text: "applying" };
+  if (site.drained) return { kind: "drained", text: "drained" };
+  if (has("blocked")) return { kind: "busy", text: "waiting" };
+  return { kind: "healthy", text: has("would-change") ? "healthy, with drift" : "healthy" };
+};
+
+/**
+ * Collects what each drawing of a host shows.
  * @param {Picture} picture
  * @param {string} name
- * @param {string} selected
+ * @param {Viewpoint} viewpoint
+ * @param {number} newest The newest deploy that is not rolled back.
  */
-const describe = (picture, name, selected) => {
+const describe = (picture, name, { filter, isStale }, newest) => {
+  /** @type {Site} */
+  const site = picture.get(`site/${name}`) || {};
   /** @type {Host} */
   const host = picture.get(`host/${name}`);
   /** @type {Runs} */
   const runs = picture.get(`runs/${name}`) || {};
   /** @type {[string, Resource][]} */
   const resources = below(picture, `resource/${name}/`);
-  const states = resources.map(([, it]) => host.down ? "unknown" : it.state);
+  const states = resources.map(([, it]) => host.down || isStale ? "unknown" : it.state);
   const failures = states.filter((it) => it === "failed").length + (runs.rejected && !host.down ? 1 : 0);
-  const [newest] = below(picture, "deploy/").filter(([, it]) => it.state !== "rolled back").pop() || [];
   const source = runs.id ? `deploy ${runs.id}` : runs.file ? "local file" : "";
-  const isOk = !host.down && states.every((it) => ["ok", "failed"].includes(it));
-  const classes = [host.election, host.trouble && "trouble", !host.down && runs.id === Number(newest) && "newest"];
-  const count = counted(resources.length + (host.more || 0), "resource");
+
+  const health = isStale ? { kind: "unknown", text: "unknown" } : healthOf(host, site, runs, resources);
+  const isProblem = health.kind === "failed" || health.kind === "down";
+  const standsOut = isProblem || health.kind === "drained" || health.kind === "paused";
+  const words = [name, ...site.roles || [], ...site.groups || [], host.role, roleOf(host), source, health.kind, health.text];
+  const searched = [...words, isProblem ? "problems" : ""].join("\n").toLowerCase();
+  const isWanted = filter.toLowerCase().split(",").some((part, at) => (!at || part.trim()) && searched.includes(part.trim()));
+
+  const isOk = health.kind === "healthy";
+  const classes = [host.election, host.trouble && "trouble", !host.down && runs.id === newest && "newest"];
+  // The store of a real cluster lists only the resources that have failed.
+  const count = !picture.get("cluster").contact && counted(resources.length + (host.more || 0), "resource");
+  const label = [name, roleOf(host), source, count, failures ? `${failures} failed` : health.text];
   const attributes = {
-    "class": ["host", failures ? "failed" : isOk && "ok", ...classes].filter(Boolean).join(" "),
+    "class": ["host", health.kind === "failed" ? "failed" : isOk && "ok", ...classes].filter(Boolean).join(" "),
     "data-key": name,
     "data-host": name,
-    "aria-pressed": name === selected,
-    "aria-label": [name, roleOf(host), source, count, failures && `${failures} failed`].filter(Boolean).join(", "),
+    "aria-pressed": false,
+    "aria-label": [...new Set(label)].filter(Boolean).join(", "),
   };
-  return { host, runs, resources, states, failures, source, isOk, attributes };
+  return { name, host, site, runs, resources, states, source, health, isOk, isProblem, standsOut, isWanted, attributes };
+};
+
+/** @type {(picture: Picture, viewpoint: Viewpoint) => Described[]} */
+const hostsOf = (picture, viewpoint) => {
+  const [newest] = below(picture, "deploy/").filter(([, it]) => it.state !== "rolled back").pop() || [];
+  return below(picture, "host/").map(([name]) => describe(picture, name, viewpoint, Number(newest)));
+};
+
+/**
+ * A host that is only busy keeps its place, or a deploy would shuffle all of them.
+ * @type {(hosts: Described[]) => Described[]}
+ */
+const problemsFirst = (hosts) => {
+  /** @type {(host: Described) => number} */
+  const rank = ({ health }) => Math.min(HEALTH_ORDER.indexOf(health.kind), HEALTH_ORDER.indexOf("busy"));
+  return [...hosts].sort((one, other) => rank(one) - rank(other));
 };
 
 /** @type {(x: number, y: number) => SVGElement} */
 const failureMark = (x, y) => svg("g", { transform: `translate(${x} ${y})` },
   svg("circle", { class: "dot failed", r: 10 }), svg("path", { class: "cross", d: "M-4-4L4 4M-4 4L4-4" }));
 
-/** @type {(picture: Picture, name: string, selected: string, x: number, y: number) => SVGElement} */
-const disc = (picture, name, selected, x, y) => {
-  const { host, resources, states, failures, source, isOk, attributes } = describe(picture, name, selected);
+/** @type {(described: Described, x: number, y: number) => SVGElement} */
+const disc = ({ name, host, resources, states, health, source, isOk, attributes }, x, y) => {
   const dots = resources.length > DOTS ? [svg("path", { class: `bar ${isOk ? "ok" : ""}`, d: "M-40-24A47 47 0 0 1 40-24" })]
     : resources.map(([id, resource], at) => {
       const angle = (at - (resources.length - 1) / 2) * 0.4;
@@ -112,35 +189,31 @@ const disc = (picture, name, selected, x, y) => {
       return resource.from ? svg("rect", { class: kind, x: dx - 5, y: dy - 5, width: 10, height: 10, rx: 2 }, title)
         : svg("circle", { class: kind, cx: dx, cy: dy, r: 5.5 }, title);
     });
-  if (failures && (resources.length > DOTS || !states.includes("failed"))) dots.push(failureMark(44, 14));
+  if (health.kind === "failed" && (resources.length > DOTS || !states.includes("failed"))) dots.push(failureMark(44, 14));
   return svg("g", { ...attributes, role: "button", tabindex: 0, transform: `translate(${x} ${y})` },
     svg("circle", { class: "halo", r: 64 }),
     svg("circle", { class: "disc", r: 35 }), ...dots,
-    svg("text", { class: name.length > 5 ? "name long" : "name", y: source ? -7 : 0 }, name),
+    svg("text", { class: name.length > 5 ? "name long" : "name", y: source ? -7 : 0 }, name.length > 16 ? `${name.slice(0, 15)}\u2026` : name),
     svg("text", { class: "runs", y: 11 }, source),
     svg("text", { class: "role", y: 49 }, roleOf(host)));
 };
 
-/** @type {(picture: Picture, name: string, selected: string) => HTMLElement} */
-const tile = (picture, name, selected) => {
-  const { host, runs, failures, attributes } = describe(picture, name, selected);
-  return html("li", {}, html("button", attributes, html("small", { class: "runs" }, runs.id ? `#${runs.id}` : ""),
-    html("span", { class: "name" }, name), html("small", {}, failures ? "\u2715 failed" : host.role)));
-};
+/** @type {(described: Described) => HTMLElement} */
+const tile = ({ name, host, runs, health, attributes }) => html("li", {}, html("button", attributes,
+  html("span", { class: "name" }, name), html("small", { class: "runs" }, runs.id ? `#${runs.id}` : ""),
+  html("small", {}, health.kind === "failed" ? "\u2715 failed" : host.role)));
 
 /**
  * Draws the ring with the store, and the tiles. Returns the places for parcels.
- * @type {(ring: SVGElement, tiles: HTMLElement, picture: Picture, selected: string) => Places}
+ * @type {(ring: SVGElement, tiles: HTMLElement, picture: Picture, hosts: Described[]) => Places}
  */
-const drawCluster = (ring, tiles, picture, selected) => {
+const drawCluster = (ring, tiles, picture, hosts) => {
   /** @type {Cluster} */
   const cluster = picture.get("cluster");
-  /** @type {[string, Host][]} */
-  const hosts = below(picture, "host/");
-  const members = hosts.filter(([, host]) => host.ring);
+  const members = hosts.filter(({ host }) => host.ring);
   const seats = Math.max(cluster.storeless ? 1 : 3, members.length);
   const radius = seats > 5 ? 140 : 124;
-  const isWide = ring.clientWidth > 520;
+  const isWide = ring.clientWidth > 470;
   // One or two nodes without a store stand in a row.
   const isRow = seats < 3;
   const centre = { x: isWide ? 300 : 222, y: isRow ? 68 : radius + 68 };
@@ -150,7 +223,7 @@ const drawCluster = (ring, tiles, picture, selected) => {
     y: Math.round(centre.y - radius * Math.cos(2 * Math.PI * seat / seats)),
   });
   const height = members.length === 1 && hosts.length > 1 ? centre.y + 84 : place(Math.floor(seats / 2)).y + 68;
-  const links = members.flatMap(([one, a], i) => members.flatMap(([other, b], j) => {
+  const links = members.flatMap(({ name: one, host: a }, i) => members.flatMap(({ name: other, host: b }, j) => {
     if (j <= i || [a, b].some((host) => host.down || host.role === "starting")) return [];
     const [from, to] = [place(i), place(j)];
     const isCut = picture.has(`link/${one}/${other}`) || picture.has(`link/${other}/${one}`);
@@ -160,17 +233,17 @@ const drawCluster = (ring, tiles, picture, selected) => {
     return isCut ? [line, svg("path", { class: "gap", d: "M-4-9V9M4-9V9", transform })] : [line];
   }));
   const store = cluster.storeless ? svg("g") : svg("g", { transform: `translate(${centre.x} ${centre.y})` },
-    svg("rect", { class: cluster.leader ? "store" : "store stuck", x: -44, y: -22, width: 88, height: 44, rx: 8 }),
+    svg("rect", { class: isStoreStuck(cluster) ? "store stuck" : "store", x: -44, y: -22, width: 88, height: 44, rx: 8 }),
     svg("text", { y: -8 }, "store"),
-    cluster.leader ? svg("text", { y: 9 }, counted(cluster.exports, "export"))
-      : svg("text", { y: 9, class: "wrong" }, "no writes"));
-  const discs = members.map(([name], seat) => disc(picture, name, selected, place(seat).x, place(seat).y));
+    !isStoreStuck(cluster) ? svg("text", { y: 9 }, counted(cluster.exports, "export"))
+      : svg("text", { y: 9, class: "wrong" }, cluster.contact === "lost" ? "unknown" : "no writes"));
+  const discs = members.map((member, seat) => disc(member, place(seat).x, place(seat).y));
   ring.setAttribute("viewBox", `0 0 ${2 * centre.x} ${height}`);
   update(ring.children[0], [svg("g", {}, ...links), store, ...discs]);
-  update(tiles, hosts.filter(([, host]) => !host.ring).map(([name]) => tile(picture, name, selected)));
+  update(tiles, problemsFirst(hosts.filter(({ host, isWanted }) => isWanted && !host.ring)).map(tile));
   /** @type {Places} */
   const places = new Map([["store", centre], ["", { x: centre.x, y: height - 30 }]]);
-  members.forEach(([name], seat) => places.set(name, place(seat)));
+  members.forEach(({ name }, seat) => places.set(name, place(seat)));
   return places;
 };
 

@@ -1,11 +1,11 @@
 // Plays steps: keeps them, shows one at a time, and has the time bar and the list of sentences.
-/* global html, svg, below, drawCluster, sendParcels */
+/* global html, svg, update, below, counted, HEALTH_ORDER, isStoreStuck, hostsOf, problemsFirst, drawCluster, drawSystem, sendParcels */
 "use strict";
 
 /**
  * @typedef {{n: number, t: number, run?: string, say: string, set: Record<string, unknown>,
  *   go: string[][], about?: string[], whole?: boolean, isStuck?: boolean}} Step
- * @typedef {(picture: Picture, selected: string) => void} Listener
+ * @typedef {(picture: Picture, hosts: Described[], selected: string) => void} Listener
  */
 
 /** How many steps are kept. Older ones are added into the first. */
@@ -16,6 +16,8 @@ const WAITING_MAX = 8;
 const [SHORTEST, LONGEST] = [1500, 2500];
 /** The same time while the live page is several steps behind the cluster. */
 const CATCH_UP_STEP = 500;
+/** A picture with more hosts than this has a filter. */
+const UNFILTERED_MAX = 10;
 const ICONS = {
   back: "M2 2h2v12H2zM14 2v12L5 8z",
   next: "M12 2h2v12h-2zM2 2v12l9-6z",
@@ -27,8 +29,26 @@ const ICONS = {
 const clock = (ms) => ms < 3600000 ? (ms / 1000).toFixed(1) : new Date(ms).toISOString().slice(11, 19);
 
 /**
- * Puts a player at the start of `root`. With a listener it is live: it follows new steps, and a
- * click selects a host.
+ * Whether the picture shows the user's own servers or site. It then teaches nothing, and so it shows
+ * each step at once.
+ * @type {(picture: Picture) => boolean}
+ */
+const isAtWork = (picture) => picture.has("banner") || Boolean(picture.get("cluster").contact);
+
+/**
+ * Counts the hosts by their health. With a filter, each count is a button that sets it.
+ * @type {(hosts: Described[], filter: HTMLInputElement) => HTMLElement[]}
+ */
+const drawTally = (hosts, filter) => HEALTH_ORDER.flatMap((kind) => {
+  const count = hosts.filter(({ health }) => health.kind === kind).length;
+  if (!count) return [];
+  if (filter.hidden) return [html("span", { "data-health": kind }, `${count} ${kind}`)];
+  return [html("button", { "data-health": kind, "data-key": kind, "aria-pressed": filter.value === kind }, `${count} ${kind}`)];
+});
+
+/**
+ * Puts a player at the start of `root`, or of its two columns. With a listener it is live: it
+ * follows new steps, and a click selects a host.
  * @param {HTMLElement} root
  * @param {Listener} [listener]
  */
@@ -40,6 +60,11 @@ const createPlayer = (root, listener) => {
   /** @type {Picture} */
   let picture = new Map();
   let [at, timer, origin, chosen, isStuck] = [0, 0, 0, "", false];
+  // The subject that the reader has switched to: "System" or "Cluster".
+  let subject = "";
+  let hasRoles = false;
+  let isReal = false;
+  let isOutOfTouch = false;
 
   /** @type {(name: keyof ICONS, label: string) => HTMLElement} */
   const control = (name, label) => html("button", { "class": name, "aria-label": label, "title": label },
@@ -53,16 +78,63 @@ const createPlayer = (root, listener) => {
   const slider = /** @type {HTMLInputElement} */ (html("input", { "type": "range", "aria-label": "Step" }));
   const list = html("ol");
   const time = html("div", { class: "time" }, back, play, next, html("div", { class: "track" }, bar, slider), listener ? now : "");
-  const stage = html("section", { "class": "stage", "aria-label": "Cluster" }, ring, tiles, caption, time);
-  root.prepend(stage, html("section", { "class": "story", "aria-label": "What happened" },
-    listener ? html("h2", {}, "What happened") : "", list));
+  const system = html("div", { class: "system" }, html("div"), svg("svg"));
+  const subjects = [["System", "Hosts by role, and who collects from whom"], ["Cluster", "The voters, their leader and the store"]]
+    .map(([name, title]) => html("button", { title, "data-subject": name }, name));
+  const tally = html("div", { class: "tally" });
+  const filter = /** @type {HTMLInputElement} */ (html("input",
+    { "type": "search", "placeholder": "Filter hosts", "aria-label": "Filter hosts", "title": "A name, role or state. Separate several with commas." }));
+  const tools = html("div", { class: "tools" }, html("div", { class: "subjects" }, ...subjects), tally, filter);
+  const remark = html("p", { class: "remark" });
+  const stage = html("section", { "class": "stage", "aria-label": "Hosts" }, tools,
+    html("div", { class: "scene" }, system, ring, tiles, remark), caption, time);
+  const unfold = html("button", { "class": "unfold", "aria-expanded": false });
+  const story = html("section", { "class": "history", "aria-label": "What happened" },
+    html("div", { class: "heading" }, html(listener ? "h2" : "b", {}, "What happened"), unfold), html("div", { class: "story" }, list));
+  const [left = root, right = root] = root.querySelectorAll(".column");
+  right.prepend(story);
+  left.prepend(stage);
 
+  /** Returns the places for parcels, if the ring is shown. */
   const draw = () => {
-    const names = below(picture, "host/").map(([name]) => name);
-    const wishes = [chosen, picture.get("cluster").focus, names[0]];
-    const selected = listener && wishes.find((name) => names.includes(name)) || "";
-    if (listener) listener(picture, selected);
-    return drawCluster(ring, tiles, picture, selected);
+    /** @type {Cluster} */
+    const cluster = picture.get("cluster");
+    const isStale = isOutOfTouch || (isReal && isStoreStuck(cluster));
+    const all = hostsOf(picture, { filter: filter.value, isStale });
+    const names = (isReal ? problemsFirst(all) : all).map(({ name }) => name);
+    const selected = listener && [chosen, cluster.focus, names[0]].find((name) => name && names.includes(name)) || "";
+    for (const host of all) host.attributes["aria-pressed"] = host.name === selected;
+    if (listener) listener(picture, all, selected);
+
+    const isSystem = subject ? subject === "System" : hasRoles || isAtWork(picture);
+    root.classList.toggle("stale", isStale);
+    stage.classList.toggle("of-system", isSystem);
+    subjects.forEach((button) => button.setAttribute("aria-pressed", String((button.dataset.subject === "System") === isSystem)));
+    tools.hidden = Boolean(cluster.foreign) && !isSystem;
+    filter.hidden = all.length <= UNFILTERED_MAX && !filter.value;
+    const isLeaderless = isSystem && !isStale && isStoreStuck(cluster);
+    update(tally, [...isLeaderless ? [html("span", { "data-health": "failed" }, "no leader")] : [], ...drawTally(all, filter)]);
+    remark.textContent = all.length && !all.some((host) => host.isWanted) ? "No host matches the filter." : "";
+
+    drawSystem(system, isSystem ? all : []);
+    const places = drawCluster(ring, tiles, picture, isSystem ? [] : all);
+    return isSystem ? undefined : places;
+  };
+
+  /** The list has no scroll bar. It shows the steps around the present one, or all of them. */
+  const revealStep = () => {
+    const line = /** @type {HTMLElement} */ (list.children[at]);
+    const isUnfolded = story.classList.contains("unfolded");
+    unfold.textContent = isUnfolded ? "Show fewer" : `Show all ${counted(steps.length, "step")}`;
+    unfold.hidden = !isUnfolded && list.scrollHeight <= list.clientHeight;
+    list.scrollTop = Math.min(line.offsetTop, line.offsetTop + line.offsetHeight + 40 - list.clientHeight);
+    list.classList.toggle("cut-above", list.scrollTop > 0 && list.scrollTop < line.offsetTop);
+    list.classList.toggle("cut-below", list.scrollTop + list.clientHeight < list.scrollHeight - 1);
+  };
+  const redraw = () => {
+    if (!steps.length) return;
+    draw();
+    revealStep();
   };
 
   /** @type {(to: number, moves?: boolean) => void} */
@@ -83,14 +155,17 @@ const createPlayer = (root, listener) => {
     const places = draw();
     if (at === before && list.querySelector(".here") === list.children[at]) return;
     const isCalm = matchMedia("(prefers-reduced-motion: reduce)").matches;
-    sendParcels(ring, places, moves && !isCalm ? steps[at].go : []);
+    sendParcels(ring, places || new Map(), places && moves && !isCalm ? steps[at].go : []);
     caption.textContent = steps[at].say;
     slider.value = String(at);
     slider.setAttribute("aria-valuetext", steps[at].say);
     list.querySelectorAll(".here").forEach((line) => line.removeAttribute("class"));
-    const line = /** @type {HTMLElement} */ (list.children[at]);
-    line.className = "here";
-    list.scrollTop = Math.min(line.offsetTop, line.offsetTop + line.offsetHeight + 60 - list.clientHeight);
+    list.children[at].className = "here";
+    revealStep();
+  };
+
+  const labelLiveButton = () => {
+    now.textContent = mode !== "live" ? "Go live" : isOutOfTouch ? "Waiting" : "\u25cf Live";
   };
 
   /** @type {(to: typeof mode) => void} */
@@ -101,7 +176,7 @@ const createPlayer = (root, listener) => {
     const label = mode === "paused" ? "Play" : "Pause";
     play.setAttribute("aria-label", play.title = label);
     play.children[0].children[0].setAttribute("d", mode === "paused" ? ICONS.play : ICONS.pause);
-    now.textContent = mode === "live" ? "\u25cf Live" : "Go live";
+    labelLiveButton();
   };
 
   /** Shows the next step, if there is one, and waits for the one after it. */
@@ -121,14 +196,18 @@ const createPlayer = (root, listener) => {
       list.replaceChildren();
     }
     const cluster = /** @type {Cluster | undefined} */ (step.set.cluster);
-    isStuck = cluster ? !cluster.leader && !cluster.storeless : isStuck;
+    isStuck = cluster ? isStoreStuck(cluster) : isStuck;
+    isReal = cluster ? Boolean(cluster.contact) : isReal;
+    // A site with roles or groups is the subject of all steps, also of those before its deploy.
+    hasRoles = hasRoles || below(new Map(Object.entries(step.set)), "site/").some(([, it]) => it && (it.roles || it.groups));
     if (!step.say && steps.length) {
       Object.assign(steps[steps.length - 1].set, step.set);
     } else {
       steps.push(step);
       const commands = step.run ? step.run.split("\n").map((line) => html("code", {}, `$ ${line}`)) : [];
+      const when = isReal ? new Date(step.t).toTimeString().slice(0, 8) : clock(step.t - origin);
       list.append(html("li", {}, html("button", { tabindex: -1 },
-        html("time", {}, clock(step.t - origin)), html("span", {}, ...commands, step.say))));
+        html("time", {}, when), html("span", {}, ...commands, step.say))));
     }
     steps[steps.length - 1].isStuck = isStuck;
     if (steps.length > STEPS_MAX) {
@@ -149,7 +228,9 @@ const createPlayer = (root, listener) => {
       step.isStuck !== isHigh ? "" : isHigh ? `M${x} 0h.9v12h-.9z` : `M${x} 3h.9v6h-.9z`).join("")));
     // A page that has just connected begins at the present.
     if (more.some((step) => step.whole)) show(listener ? steps.length - 1 : 0);
+    else if (mode === "live" && isAtWork(picture)) show(steps.length - 1, true);
     else if (mode !== "paused") show(at);
+    else revealStep();
     if (mode === "live" && !timer) advance();
   };
 
@@ -195,9 +276,37 @@ const createPlayer = (root, listener) => {
     // In a book, the arrow keys would turn the page.
     event.stopPropagation();
   });
-  addEventListener("resize", () => steps.length && draw());
+  subjects.forEach((button) => button.addEventListener("click", () => {
+    subject = button.dataset.subject || "";
+    redraw();
+  }));
+  filter.addEventListener("input", redraw);
+  tally.addEventListener("click", ({ target }) => {
+    if (!(target instanceof HTMLButtonElement)) return;
+    filter.value = filter.value === target.dataset.health ? "" : target.dataset.health || "";
+    redraw();
+  });
+  unfold.addEventListener("click", () => {
+    unfold.setAttribute("aria-expanded", String(story.classList.toggle("unfolded")));
+    revealStep();
+  });
+  // The time bar is as wide as the picture, and its height never changes.
+  new ResizeObserver(() => requestAnimationFrame(redraw)).observe(time);
+
+  /**
+   * While the page is out of touch with the cluster, no step shows a healthy host.
+   * @type {(isNow: boolean) => void}
+   */
+  const setOutOfTouch = (isNow) => {
+    if (isOutOfTouch === isNow) return;
+    isOutOfTouch = isNow;
+    labelLiveButton();
+    redraw();
+  };
+
+  filter.hidden = true;
   setMode(mode);
-  return { add, goLive };
+  return { add, goLive, redraw, setOutOfTouch };
 };
 
 // A recording in a book has its steps in an attribute, and their sentences in a list.

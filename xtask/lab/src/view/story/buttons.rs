@@ -82,6 +82,11 @@ fn is_idle(host: &Host) -> bool {
 
 /// With `has_both`, the list has both changes. The page may still show the earlier one.
 pub(super) fn of_cluster(world: &World, has_both: bool) -> Vec<Button> {
+    // An example must not replace the site that the user is editing.
+    if world.banner.is_some() {
+        return Vec::new();
+    }
+
     // Plain processes would write the files of the example on the user's own machine.
     let can_share = world.has_store() && !world.settings.local && !world.settings.manual;
     if can_share && world.hosts.values().all(is_idle) {

@@ -63,7 +63,11 @@ pub(super) fn groups<'a>(burst: &'a [Observation], world: &World) -> Vec<Vec<Mem
                 outdated.remove(host);
                 continue;
             }
-            What::Cluster(_) | What::Command(_) => groups.place(Key::Cluster, 0),
+            What::Cluster(_)
+            | What::Command(_)
+            | What::Store(_)
+            | What::Banner(_)
+            | What::Ports(_) => groups.place(Key::Cluster, 0),
             What::Cuts(_) => {
                 // A command records its cuts one by one. Only the result counts.
                 let place = groups.place(Key::Cuts, 0);

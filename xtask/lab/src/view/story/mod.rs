@@ -3,10 +3,12 @@
 //! Observations that follow each other closely are a burst. `causes` sorts a burst into groups, one
 //! for each cause. `world` applies a group and returns the news, and `words` makes a sentence of
 //! them. `picture` describes the world as keys and values; a step has those that have changed.
+//! A snapshot of a real cluster is complete, so it waits for no burst. `store` finds its news.
 
 mod buttons;
 mod causes;
 mod picture;
+mod store;
 #[cfg(test)]
 mod tests;
 mod words;
@@ -67,6 +69,8 @@ pub struct Story {
     waiting: Vec<Observation>,
     /// The times at which the first and the last of them have arrived.
     arrivals: Option<(u64, u64)>,
+    /// The observations that belong to no burst, and are told at once.
+    immediate: Vec<Observation>,
     /// The commands that no step has named yet, with their times.
     commands: Vec<(u64, String)>,
     /// The number and the time of the last step.
@@ -86,7 +90,7 @@ impl Story {
         }
         story.world.forget_history();
         let hosts = story.world.hosts.keys().cloned().collect();
-        let step = Step { say: words::opening(&story.world), whole: true, ..Step::default() };
+        let step = Step { say: words::opening(&story.world), ..Step::default() };
         let step = story.complete(step, now, &hosts);
         (story, step)
     }
@@ -104,6 +108,7 @@ impl Story {
     pub fn push(&mut self, observation: Observation, now: u64) {
         match observation.what {
             What::Command(command) => self.commands.push((observation.t, command)),
+            What::Store(_) | What::Banner(_) | What::Ports(_) => self.immediate.push(observation),
             What::Event(_) if observation.t < self.began => {}
             _ => {
                 let place = self.waiting.partition_point(|it| it.t <= observation.t);
@@ -115,6 +120,9 @@ impl Story {
 
     /// The time at which [`Story::steps`] has something to tell.
     pub fn due(&self) -> Option<u64> {
+        if !self.immediate.is_empty() {
+            return Some(0);
+        }
         let end = self.waiting[..self.burst_length()].last()?.t + SILENCE;
         let complete = self.arrivals.map(|(first, last)| (last + SILENCE).min(first + LATENESS));
         Some(end.max(complete.unwrap_or_default()))
@@ -123,6 +131,9 @@ impl Story {
     /// Tells the bursts that have ended by the time `now`.
     pub fn steps(&mut self, now: u64) -> Vec<Step> {
         let mut steps = Vec::new();
+        for observation in &std::mem::take(&mut self.immediate) {
+            steps.extend(self.tell(&[causes::Member { observation, is_outdated: false }]));
+        }
         while self.due().is_some_and(|due| due <= now) {
             let burst = Vec::from_iter(self.waiting.drain(..self.burst_length()));
             self.world.look_ahead(&burst);
@@ -181,7 +192,11 @@ impl Story {
             go: words::travels(&news, &self.world),
             ..Step::default()
         };
-        let hosts = group.iter().map(|member| member.observation.host.clone()).collect();
+        let hosts = if self.world.is_real() {
+            self.world.hosts.keys().chain(self.shown.keys()).cloned().collect()
+        } else {
+            group.iter().map(|member| member.observation.host.clone()).collect()
+        };
         let last = self.last;
         let step = self.complete(step, t, &hosts);
         if step.say.is_empty() && step.set.is_empty() {
@@ -195,7 +210,8 @@ impl Story {
     /// `hosts` can have changed.
     fn complete(&mut self, step: Step, t: u64, hosts: &BTreeSet<String>) -> Step {
         let hosts = hosts.iter().filter(|host| !host.is_empty());
-        let about = hosts.clone().cloned().collect();
+        let about =
+            if self.world.is_real() { Vec::new() } else { hosts.clone().cloned().collect() };
         let resources = hosts.map(|host| (host.as_str(), picture::resources(&self.world, host)));
         let mut set = Picture::new();
         for (part, new) in resources.chain([("", picture::cluster(&self.world, self.has_buttons))])
@@ -210,6 +226,6 @@ impl Story {
         // The status at the end of a burst is later than the first events of the next one can be.
         let t = if step.say.is_empty() { self.last.1 } else { t.max(self.last.1) };
         self.last = (self.last.0 + 1, t);
-        Step { n: self.last.0, t, set, about, ..step }
+        Step { n: self.last.0, t, set, about, whole: self.last.0 == 1, ..step }
     }
 }

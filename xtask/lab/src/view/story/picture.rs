@@ -1,10 +1,15 @@
 //! Describes the world as the keys and values that `page/draw.js` draws. Its types list the fields.
 
+use std::collections::BTreeSet;
+
 use serde_json::{Value, json};
 
 use super::world::{Deploy, Host, World, sorted};
 use super::{Picture, buttons};
-use crate::view::observation::{Power, Role, VERSION};
+use crate::view::observation::{Banner, Power, Role, VERSION, plain};
+
+/// A longer banner would push the picture far down. The terminal has all of it.
+const BANNER_LINES_MAX: usize = 40;
 
 /// Everything except the resources.
 pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
@@ -26,8 +31,10 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
         let is_down = if world.has_store() { !host.is_alive() } else { !world.is_running(name) };
         let role = match status.role {
             Role::Starting | Role::NoAgent if is_foreign && !is_down => "running",
+            _ if is_down && world.is_real() => "offline",
             _ => role(host),
         };
+        let is_cut_from_most = world.cut_count(name) * 2 >= world.hosts.len();
         let reason = status.reason.as_ref().filter(|_| !is_down && status.role != Role::Waiting);
         put(
             format!("host/{name}"),
@@ -37,6 +44,8 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
                 "reason": reason,
                 "ring": ring.contains(name.as_str()),
                 "down": is_down,
+                "isolated": election != Some("leader") && is_cut_from_most,
+                "votes": world.members.get(name) == Some(&Role::Voter),
                 "trouble": is_down || host.lacks_quorum || status.role == Role::Blocked,
                 "more": Some(status.more).filter(|more| *more > 0),
                 "buttons": has_buttons.then(|| buttons::of_host(world, name)),
@@ -45,6 +54,13 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
         let runs =
             json!({"id": status.deploy, "file": status.has_file, "rejected": status.rejected});
         put(format!("runs/{name}"), runs);
+        put(format!("site/{name}"), site(world, name, host));
+    }
+    if let Some(Banner { tone, title, text }) = &world.banner {
+        let mut lines = text.lines().map(plain);
+        let mut shown = Vec::from_iter(lines.by_ref().take(BANNER_LINES_MAX));
+        shown.extend(lines.next().map(|_| "…".to_owned()));
+        put("banner".to_owned(), json!({"tone": tone, "title": plain(title), "lines": shown}));
     }
     for (id, one) in &world.deploys {
         put(format!("deploy/{id}"), deploy(one));
@@ -64,6 +80,8 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
             "name": world.settings.name,
             "storeless": !world.has_store(),
             "foreign": is_foreign,
+            "contact": world.contact,
+            "why": world.contact_error,
             "leader": world.leader,
             "voters": [world.voters().filter(is_up).count(), world.voters().count()],
             "exports": world.hosts.iter().map(|(name, it)| exports(world, name, it)).sum::<usize>(),
@@ -72,6 +90,33 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
         }),
     );
     picture
+}
+
+/// The part that a host plays in the user's system.
+fn site(world: &World, name: &str, host: &Host) -> Value {
+    let status = &host.status;
+    let others = |names: &BTreeSet<String>| {
+        let nodes = names.iter().map(|it| world.node(it));
+        Vec::from_iter(nodes.filter(|it| it != name && world.hosts.contains_key(it)))
+    };
+    let mut sources = others(&status.collects_from);
+    // Older agents and recordings name an exporting host only with each resource.
+    if status.collects_from.is_empty() && host.former_sources.is_empty() && !status.has_place() {
+        sources = others(&status.resources.values().filter_map(|it| it.from.clone()).collect());
+    }
+    let ports = world.ports.iter().filter(|it| it.host == name);
+
+    json!({
+        "roles": status.roles,
+        "groups": status.groups,
+        "sources": sources,
+        "former": others(&host.former_sources),
+        "drained": status.drained,
+        "paused": status.paused,
+        "busy": status.busy,
+        "problem": status.problem,
+        "ports": Vec::from_iter(ports),
+    })
 }
 
 /// The resources of one host.
@@ -101,6 +146,9 @@ fn role(host: &Host) -> &'static str {
 
 /// The exports of a host that is down expire. They count while another host still has one.
 fn exports(world: &World, name: &String, host: &Host) -> usize {
+    if world.is_real() {
+        return host.status.exports;
+    }
     let running = world.hosts.values().filter(|it| it.power == Power::Running);
     let mut resources = running.flat_map(|it| it.status.resources.values());
     let is_live =
@@ -112,7 +160,7 @@ fn state(deploy: &Deploy) -> &'static str {
     match deploy {
         Deploy { is_rolled_back: true, .. } => "rolled back",
         Deploy { failure: Some(_), .. } => "failed",
-        Deploy { step: (step, steps), .. } if step < steps => "running",
+        Deploy { step: (step, steps), .. } if step < steps || deploy.is_awaited => "running",
         _ => "done",
     }
 }

@@ -316,6 +316,35 @@ fn example_is_offered_only_while_all_graphs_are_empty() {
     assert!(!is_offered([0, 1, 0]));
 }
 
+#[test]
+fn drained_backend_loses_its_line() {
+    let balancer = |t, sources: &[&str]| {
+        let line = json!({"host": "h2", "role": "voter", "roles": ["lb"], "collects_from": sources,
+            "resources": [{"id": "file[a]", "from": ["h3"]}]});
+        seen(t, "h2", "status", json!(Status::of(&line)))
+    };
+    let (_, steps) = tell([balancer(100, &["h2", "h3"]), balancer(2_000, &["h2"])]);
+    assert_eq!(steps[1].set["site/h2"], json!({"roles": ["lb"], "sources": ["h3"]}));
+    assert_eq!(steps[2].set["site/h2"], json!({"roles": ["lb"], "former": ["h3"]}));
+    assert_eq!(steps[2].say, "h2 stops collecting from h3.");
+}
+
+#[test]
+fn older_agent_gets_its_lines_from_its_resources() {
+    let (_, steps) = tell([status(100, "h2", "h1", json!([{"id": "file[a]", "from": ["h3"]}]))]);
+    assert_eq!(sum(&steps)["site/h2"], json!({"sources": ["h3"]}));
+}
+
+#[test]
+fn banner_keeps_its_lines_and_ends_the_example_deploys() {
+    let banner = json!({"tone": "mistake", "title": "No", "text": "site.yaml:3\n  ^\u{1b}"});
+    let ports = json!([{"host": "h2", "port": 80, "local": 8080}]);
+    let (story, steps) = tell([seen(1, "", "banner", banner), seen(1, "", "ports", ports.clone())]);
+    assert_eq!(sum(&steps)["banner"]["lines"], json!(["site.yaml:3", "  ^\u{fffd}"]));
+    assert_eq!(sum(&steps)["site/h2"]["ports"], ports);
+    assert!(story.buttons().iter().all(|button| !button.node.is_empty()));
+}
+
 fn any_observation() -> impl Strategy<Value = Observation> {
     const EVENTS: [&str; 12] = [
         "role changed voter",

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::world::{World, sorted};
 use crate::ui::counted;
 use crate::view::observation::{Cause, Power, Role};
+use crate::view::snapshot::Contact;
 
 /// The place of the store in the picture.
 const STORE: &str = "store";
@@ -19,6 +20,11 @@ const NOTICEABLE: u64 = 100;
 /// Something that is worth a sentence. A step tells its news in this order.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum News {
+    /// The sentence about the first snapshot of a real cluster.
+    Opening(String),
+    Contact(Contact),
+    /// Whether the agent of a real host is connected to the store.
+    Online(bool),
     /// The state of a node, and its state before.
     Power(Power, Option<Power>),
     Link {
@@ -53,6 +59,8 @@ pub(super) enum News {
     Changes(Option<Cause>, String),
     Leaves(String),
     WorksAgain(String),
+    /// Whether the host collects from another one again, or no longer.
+    CollectsFrom(bool, String),
 }
 
 /// A sentence, without its hosts and its objects.
@@ -85,7 +93,7 @@ impl News {
     /// Whether the sentence of `other` already covers this news.
     fn is_part_of(&self, other: &News) -> bool {
         match self {
-            News::Stored(..) => matches!(other, News::Applies(..)),
+            News::Stored(_, step) => matches!(other, News::Applies(_, at) if at.1 == step.1),
             News::Changes(..) | News::WorksAgain(_) => {
                 matches!(other, News::Applies(..) | News::Returns(_))
             }
@@ -98,6 +106,7 @@ impl News {
         match self {
             News::Link { other: it, .. }
             | News::Exports(_, it)
+            | News::CollectsFrom(_, it)
             | News::Restores(it, _)
             | News::Changes(_, it)
             | News::Leaves(it) => Some(it),
@@ -118,6 +127,16 @@ impl News {
             _ => format!("Step {step} of {steps}: "),
         };
         match self {
+            News::Opening(sentence) => alone(sentence.trim_end_matches('.').to_owned()),
+            News::Contact(Contact::Live) => alone("The cluster is reachable and has quorum".into()),
+            News::Contact(Contact::NoQuorum) => {
+                alone("The cluster has lost quorum and cannot accept writes".into())
+            }
+            News::Contact(Contact::Lost) => alone("The connection to the cluster is lost".into()),
+            News::Online(true) => of("is", "are", " online"),
+            News::Online(false) => of("is", "are", " offline"),
+            News::CollectsFrom(true, _) => of("collects from", "collect from", " again"),
+            News::CollectsFrom(false, _) => of("stops collecting from", "stop collecting from", ""),
             News::Power(Power::Running, None) => of("starts", "start", ""),
             News::Power(Power::Running, Some(Power::Paused)) => {
                 of("is unfrozen", "are unfrozen", "")
@@ -228,7 +247,7 @@ fn fill(Phrase { before, verb, after }: Phrase, news: &[&(News, String)], world:
     };
     let objects = sorted(news.iter().filter_map(|(news, _)| news.object()));
     let objects = match news {
-        [(News::Link { .. }, _), ..] => list(&objects, HOSTS_MAX, "host"),
+        [(News::Link { .. } | News::CollectsFrom(..), _), ..] => list(&objects, HOSTS_MAX, "host"),
         [(News::Restores(id, detail), _)] => format!("{id}: {detail}"),
         _ if objects.is_empty() || news.len() == hosts.len() * objects.len() => {
             list(&objects, RESOURCES_MAX, "resource")
@@ -247,7 +266,7 @@ fn fill(Phrase { before, verb, after }: Phrase, news: &[&(News, String)], world:
     };
     let words = [subject.as_str(), if hosts.len() == 1 { one } else { many }, &objects];
     let words = Vec::from_iter(words.into_iter().filter(|word| !word.is_empty()));
-    format!("{before}{}{}.", words.join(" "), after.trim_end_matches(['.', ' ']))
+    format!("{before}{}{}.", words.join(" "), after.trim_end_matches(['.', ':', ' ']))
 }
 
 /// The sentence of the first step.
@@ -257,6 +276,7 @@ pub(super) fn opening(world: &World) -> String {
         _ if world.hosts.is_empty() => "The cluster has no hosts yet.".to_owned(),
         _ if !world.has_store() => format!("Watching {}.", counted(world.hosts.len(), "node")),
         Some(leader) => format!("The cluster has {hosts}, and {leader} is the leader."),
+        None if world.is_real() => format!("The cluster has {hosts}."),
         None => format!("The cluster has {hosts} but no leader."),
     }
 }

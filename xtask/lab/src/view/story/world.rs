@@ -6,14 +6,15 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::words::News;
 use crate::view::observation::{
-    Action, Cause, Event, Kind, Observation, Power, RESOURCES_MAX, Resource, Role, Settings, State,
-    Status, What,
+    Action, Banner, Cause, Event, Kind, Observation, Port, Power, RESOURCES_MAX, Resource, Role,
+    Settings, State, Status, What,
 };
+use crate::view::snapshot::Contact;
 
 /// How many deploys the picture has.
-const DEPLOYS_MAX: usize = 5;
+pub(super) const DEPLOYS_MAX: usize = 5;
 /// More steps of one deploy are not shown. A test cluster has no more nodes.
-const STEPS_MAX: u32 = 31;
+pub(super) const STEPS_MAX: u32 = 31;
 /// A cluster has no more voters.
 const VOTERS_MAX: usize = 7;
 /// An agent probes the members once a second. So its status can name the old leader for this many
@@ -37,8 +38,13 @@ pub(super) struct World {
     pub(super) candidates: BTreeSet<String>,
     /// The host of the newest failure.
     pub(super) focus: Option<String>,
+    /// Only a real cluster has this. Test nodes are watched directly.
+    pub(super) contact: Option<Contact>,
+    pub(super) contact_error: Option<String>,
+    pub(super) banner: Option<Banner>,
+    pub(super) ports: Vec<Port>,
     /// The role of each member.
-    members: BTreeMap<String, Role>,
+    pub(super) members: BTreeMap<String, Role>,
     /// The node of each member ID, and of each name of an agent.
     nodes: BTreeMap<String, String>,
     /// The exporting host of each collected resource, from the statuses that are not applied yet.
@@ -59,6 +65,8 @@ pub(super) struct Host {
     /// The last status, and what events have changed since.
     pub(super) status: Status,
     pub(super) exports: BTreeSet<String>,
+    /// The hosts that it no longer collects from.
+    pub(super) former_sources: BTreeSet<String>,
     /// Whether the story has said that the host has no quorum.
     pub(super) lacks_quorum: bool,
     /// The time at which the host has applied its deploy.
@@ -78,6 +86,10 @@ pub(super) struct Deploy {
     pub(super) hosts: BTreeMap<String, u32>,
     pub(super) is_rolled_back: bool,
     pub(super) failure: Option<Failure>,
+    /// In a real cluster: whether a host has yet to converge on the deploy.
+    pub(super) is_awaited: bool,
+    /// In a real cluster: whether all hosts have done so. Later failures are not the deploy's.
+    pub(super) has_succeeded: bool,
 }
 
 /// The first failure of a deploy.
@@ -124,7 +136,12 @@ impl World {
         }
     }
 
-    fn node(&self, name: &str) -> String {
+    /// Whether all that is known comes from the store of a real cluster.
+    pub(super) fn is_real(&self) -> bool {
+        self.contact.is_some()
+    }
+
+    pub(super) fn node(&self, name: &str) -> String {
         self.nodes.get(name).map_or(name, String::as_str).to_owned()
     }
 
@@ -195,10 +212,26 @@ impl World {
                 self.settings = settings.clone();
                 Vec::new()
             }
+            What::Store(snapshot) => return self.apply_snapshot(snapshot),
+            What::Banner(banner) => {
+                self.banner = Some(banner.clone());
+                return Vec::new();
+            }
+            What::Ports(ports) => {
+                self.ports.clone_from(ports);
+                return Vec::new();
+            }
             What::Power(power) => own(self.switch(host, *power)),
             What::Cuts(cuts) => self.cut(cuts),
             What::Status(status) if self.is_running(host) => {
-                own(self.update(host, status, is_outdated, t))
+                let sources = self.host(host).status.collects_from.clone();
+                let mut news = own(self.update(host, status, is_outdated, t));
+                let changes = self.host(host).compare_sources(&sources);
+                // Without roles, the picture opens with the voters, and shows no such lines.
+                if status.has_place() {
+                    news.extend(changes.into_iter().map(|it| (it, host.to_owned())));
+                }
+                news
             }
             What::Event(event) if self.hosts.contains_key(host) => match event.kind {
                 Kind::Role => own(self.take_role(host, event)),
@@ -246,7 +279,8 @@ impl World {
             self.hosts.remove(name);
         }
         if self.hosts.is_empty() {
-            *self = World { settings: self.settings.clone(), ..World::default() };
+            let banner = self.banner.take();
+            *self = World { settings: self.settings.clone(), banner, ..World::default() };
         }
         Some(News::Power(power, before))
     }
@@ -289,6 +323,9 @@ impl World {
         }
         let host = self.host(name);
         let old = std::mem::replace(&mut host.status, Status { leads, ..new.clone() });
+        if matches!(new.role, Role::NoAgent | Role::Starting) {
+            host.status.keep_place(&old);
+        }
         host.lacks_quorum &= new.role == Role::Waiting;
         if is_outdated {
             (host.status.deploy, host.status.resources) = (old.deploy, old.resources);
@@ -548,6 +585,21 @@ impl Host {
     /// The IDs of the failed resources.
     pub(super) fn failed(&self) -> impl Iterator<Item = &String> {
         self.status.resources.iter().filter(|(_, it)| it.state == State::Failed).map(|(id, _)| id)
+    }
+
+    /// Notes which hosts it has stopped collecting from, and which of them are back.
+    pub(super) fn compare_sources(&mut self, before: &BTreeSet<String>) -> Vec<News> {
+        let mut news = Vec::new();
+        for source in before.difference(&self.status.collects_from) {
+            self.former_sources.insert(source.clone());
+            news.push(News::CollectsFrom(false, source.clone()));
+        }
+        for source in self.status.collects_from.difference(before) {
+            if self.former_sources.remove(source) {
+                news.push(News::CollectsFrom(true, source.clone()));
+            }
+        }
+        news
     }
 
     /// Sets a resource. If the picture is full, only a failure gets a place.

@@ -1,0 +1,202 @@
+//! Applies a snapshot of a real cluster to the world. The news are its differences from the last.
+//!
+//! A snapshot without a live contact changes no host and no deploy. The page shows them as unknown,
+//! and the next live snapshot tells what has happened in between.
+
+#[cfg(test)]
+mod tests;
+
+use super::words::News;
+use super::world::{DEPLOYS_MAX, Deploy, Failure, Host, STEPS_MAX, World};
+use crate::view::observation::{Power, RESOURCES_MAX, Resource, Role, State, Status, plain};
+use crate::view::snapshot::{Contact, HostReport, Rollout, Snapshot};
+
+impl World {
+    /// Returns the news, each with its host.
+    pub(super) fn apply_snapshot(&mut self, snapshot: &Snapshot) -> Vec<(News, String)> {
+        let mut news = Vec::new();
+        if self.contact.replace(snapshot.contact) != Some(snapshot.contact) {
+            news.push((News::Contact(snapshot.contact), String::new()));
+        }
+        self.contact_error = snapshot.why.as_deref().map(plain);
+        if !snapshot.name.is_empty() {
+            self.settings.name = plain(&snapshot.name);
+        }
+        if snapshot.contact != Contact::Live {
+            self.leader = None;
+            return news;
+        }
+
+        let is_first = self.hosts.is_empty();
+        let leader = snapshot.leader.as_deref().map(plain);
+        if leader != self.leader {
+            news.extend(leader.clone().map(|leader| (News::Leads(None), leader)));
+            self.leader = leader;
+        }
+        news.extend(self.replace_hosts(snapshot));
+        news.extend(self.replace_deploys(snapshot, is_first));
+
+        if is_first && !self.hosts.is_empty() {
+            return vec![(News::Opening(super::words::opening(self)), String::new())];
+        }
+        news
+    }
+
+    fn replace_hosts(&mut self, snapshot: &Snapshot) -> Vec<(News, String)> {
+        let mut news = Vec::new();
+        let mut known = std::mem::take(&mut self.hosts);
+        self.members.clear();
+
+        for (name, report) in &snapshot.hosts {
+            let name = plain(name);
+            let old = known.remove(&name);
+            let was_online = old.as_ref().is_some_and(Host::is_alive);
+            let mut host = old.unwrap_or_default();
+            let before = std::mem::replace(&mut host.status, status(report));
+            host.power = if report.online { Power::Running } else { Power::Stopped };
+
+            // A host names its failed resources only while it has converged.
+            if report.failed.is_empty() && report.problem.as_deref() == Some("resources") {
+                host.status.resources.clone_from(&before.resources);
+                host.status.more = report.failures.saturating_sub(before.resources.len());
+            }
+
+            let mut own = Vec::new();
+            if was_online != report.online {
+                own.push(News::Online(report.online));
+            }
+            if report.online {
+                own.extend(differences(&before, &host.status, report));
+                own.extend(host.compare_sources(&before.collects_from));
+            } else {
+                host.status.keep_place(&before);
+                host.status.deploy = report.deploy.or(before.deploy);
+            }
+            if own.iter().any(|it| matches!(it, News::Fails(..) | News::Rejects(..))) {
+                self.focus = Some(name.clone());
+            }
+            if matches!(host.status.role, Role::Voter | Role::Learner) {
+                self.members.insert(name.clone(), host.status.role);
+            }
+            news.extend(own.into_iter().map(|it| (it, name.clone())));
+            self.hosts.insert(name, host);
+        }
+
+        news.extend(known.into_keys().map(|name| (News::Role(Role::Removed, None), name)));
+        news
+    }
+
+    fn replace_deploys(&mut self, snapshot: &Snapshot, is_first: bool) -> Vec<(News, String)> {
+        let mut news = Vec::new();
+        let mut known = std::mem::take(&mut self.deploys);
+        let mut rollouts = Vec::from_iter(&snapshot.deploys);
+        rollouts.sort_by_key(|it| std::cmp::Reverse(it.id));
+
+        for rollout in rollouts.into_iter().take(DEPLOYS_MAX) {
+            let mut deploy = known.remove(&rollout.id).unwrap_or_default();
+            let (step, steps) = rollout.step.unwrap_or((1, 1));
+            let step = (step.clamp(1, STEPS_MAX), steps.clamp(1, STEPS_MAX));
+            if rollout.rolled_back && !deploy.is_rolled_back {
+                news.push((News::RolledBack(rollout.id), String::new()));
+            } else if step > deploy.step {
+                news.push((News::Stored(rollout.id, step), String::new()));
+            }
+
+            deploy.step = step;
+            deploy.message = rollout.message.as_deref().map(plain);
+            deploy.is_rolled_back = rollout.rolled_back;
+            follow_hosts(&mut deploy, rollout, snapshot, is_first);
+            self.deploys.insert(rollout.id, deploy);
+        }
+        news
+    }
+}
+
+/// The store names only the resources that have failed, and has no error texts.
+fn status(report: &HostReport) -> Status {
+    let failed = |id: &String| (plain(id), Resource { state: State::Failed, ..Default::default() });
+    Status {
+        role: Role::of(&report.role),
+        deploy: report.deploy,
+        has_file: report.has_file,
+        rejected: report.rejected.as_ref().map(|(_, why)| plain(why)),
+        exports: report.exports,
+        resources: report.failed.iter().take(RESOURCES_MAX).map(failed).collect(),
+        more: report.failures.saturating_sub(report.failed.len()),
+        roles: report.roles.iter().map(|it| plain(it)).collect(),
+        groups: report.groups.iter().map(|it| plain(it)).collect(),
+        collects_from: report.collects_from.iter().map(|it| plain(it)).collect(),
+        drained: report.drained,
+        paused: report.paused,
+        busy: !report.converged,
+        problem: report.problem.as_deref().map(plain),
+        ..Status::default()
+    }
+}
+
+fn differences(old: &Status, new: &Status, report: &HostReport) -> Vec<News> {
+    let mut news = Vec::new();
+    match new.deploy {
+        Some(id) if new.deploy > old.deploy => news.push(News::Applies(id, (1, 1))),
+        Some(id) if new.deploy < old.deploy => news.push(News::Returns(id)),
+        _ => {}
+    }
+    if let Some((id, why)) = report.rejected.as_ref().filter(|_| new.rejected != old.rejected) {
+        news.push(News::Rejects(*id, plain(why)));
+    }
+    if new.role == Role::Voter && old.role != Role::Voter {
+        news.push(News::Role(Role::Voter, None));
+    }
+    if new.paused != old.paused {
+        news.push(News::Pauses(new.paused));
+    }
+
+    for id in new.resources.keys().filter(|id| !old.resources.contains_key(*id)) {
+        news.push(News::Fails(id.clone(), String::new()));
+    }
+    // A resource that is missing from an incomplete list may still be failing.
+    if new.more == 0 {
+        for id in old.resources.keys().filter(|id| !new.resources.contains_key(*id)) {
+            news.push(News::WorksAgain(id.clone()));
+        }
+    }
+    news
+}
+
+/// Finds the hosts of each step, whether one is still at work, and whether one has failed.
+fn follow_hosts(deploy: &mut Deploy, rollout: &Rollout, snapshot: &Snapshot, is_first: bool) {
+    let is_last_step = deploy.step.0 >= deploy.step.1;
+    // Nothing says whether a failure from before the first snapshot has come with the deploy.
+    deploy.has_succeeded |= is_first && is_last_step;
+    deploy.is_awaited = false;
+    if !deploy.is_rolled_back {
+        deploy.failure = None;
+    }
+
+    for (name, report) in &snapshot.hosts {
+        let host = plain(name);
+        let runs_it = report.deploy == Some(rollout.id);
+        let rejection = report.rejected.as_ref().filter(|(id, _)| *id == rollout.id);
+        let step = match rollout.hosts.get(name) {
+            Some(step) => (*step).clamp(1, STEPS_MAX),
+            None if runs_it || rejection.is_some() => deploy.step.0,
+            None => continue,
+        };
+        deploy.hosts.entry(host.clone()).or_insert(step);
+        if !report.online || report.has_file || step > deploy.step.0 {
+            continue;
+        }
+
+        let is_on_trial = runs_it && !deploy.has_succeeded;
+        deploy.is_awaited |= report.deploy < Some(rollout.id) || (is_on_trial && !report.converged);
+        if let Some((_, why)) = rejection {
+            deploy.failure.get_or_insert(Failure { host, resource: None, error: plain(why) });
+        } else if let Some(id) = report.failed.first().filter(|_| is_on_trial) {
+            let error = format!("{} has failed", plain(id));
+            deploy.failure.get_or_insert(Failure { host, resource: None, error });
+        }
+    }
+
+    let is_calm = !deploy.is_awaited && deploy.failure.is_none();
+    deploy.has_succeeded |= is_last_step && is_calm && !deploy.hosts.is_empty();
+}
