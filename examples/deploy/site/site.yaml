@@ -1,3 +1,4 @@
+language: 3
 graph: site
 resources:
   file:

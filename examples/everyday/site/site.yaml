@@ -4,6 +4,7 @@ groups:
   web: [h2, h3]
   stage: [h3]
 roles:
+- users
 - chores
 - etc-hosts
 - known-hosts
@@ -12,17 +13,11 @@ roles:
 - {role: certificate, hosts: [h1]}
 - {role: web, hosts: {groups: web}}
 - {role: tls, hosts: {groups: web}}
-- {role: db-client, hosts: {groups: web}}
-- {role: db-user, hosts: {groups: web}}
-- {role: db-grants, hosts: [h1]}
 vars:
   vpn: {h1: 10.8.0.1, h2: 10.8.0.2, h3: 10.8.0.3}
   sites: [shop, blog]
-  db_password:
   domain: example.org
 overrides:
 - hosts: {groups: stage}
   set: {domain: stage.example.org}
   add: {sites: [preview]}
-- hosts: {groups: web}
-  secrets: {db_password: secrets/db.age}
