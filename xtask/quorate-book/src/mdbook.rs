@@ -1,5 +1,7 @@
 //! Connects the rendered chapters to mdBook, as a project and as a preprocessor.
 
+mod search;
+
 use std::path::Path;
 use std::process::ExitCode;
 
@@ -49,7 +51,8 @@ pub(crate) fn build(project: &Project, texts: Option<Texts>, out: &Path) -> anyh
     if let Some(texts) = texts {
         book.with_preprocessor(Recorded { texts, checked: render::checked_lines(project)? });
     }
-    book.build()
+    book.build()?;
+    search::add_keys(&book.build_dir_for("html"))
 }
 
 /// Rejects the preprocessors and renderers that are programs on this machine.

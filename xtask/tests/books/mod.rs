@@ -8,5 +8,6 @@ mod honesty;
 mod nodes;
 mod pages;
 mod publishing;
+mod search;
 pub(crate) mod support;
 mod writing;
