@@ -62,7 +62,7 @@ fn maps(definition: &Value) -> Vec<&serde_json::Map<String, Value>> {
         .collect()
 }
 
-/// Describes in words what a field accepts, such as `text or list`.
+/// Describes in words what a field accepts, such as `string or list`.
 fn form(field: &Value, definitions: &Value) -> String {
     let mut all = forms(field, definitions);
     let mut seen = BTreeSet::new();
@@ -74,14 +74,14 @@ fn form(field: &Value, definitions: &Value) -> String {
     }
 }
 
-/// Lists what a field accepts: types such as `text`, and literal values such as `true`. The list
+/// Lists what a field accepts: types such as `string`, and literal values such as `true`. The list
 /// may contain duplicates.
 fn forms(field: &Value, definitions: &Value) -> Vec<String> {
     if let Some(name) = field["$ref"].as_str().and_then(|path| path.rsplit('/').next()) {
         return match name {
             "bool" => vec!["true".to_owned(), "false".to_owned()],
             "int" | "rate" => vec!["number".to_owned()],
-            "name" | "kind" => vec!["text".to_owned()],
+            "name" | "kind" => vec!["string".to_owned()],
             other => forms(&definitions[other], definitions),
         };
     }
@@ -99,7 +99,6 @@ fn kind(word: &str) -> &str {
     match word {
         "array" => "list",
         "object" => "map",
-        "string" => "text",
         other => other,
     }
 }
@@ -134,8 +133,8 @@ mod tests {
 
     #[test]
     fn a_part_of_the_schema_becomes_one_line_for_each_field() {
-        assert_eq!(lines("resource-noop"), Ok(vec!["comment\ttext\ta `remark`".to_owned()]));
-        assert_eq!(lines("resource"), Ok(vec!["name\ttext\tthe name".to_owned()]));
+        assert_eq!(lines("resource-noop"), Ok(vec!["comment\tstring\ta `remark`".to_owned()]));
+        assert_eq!(lines("resource"), Ok(vec!["name\tstring\tthe name".to_owned()]));
         let rule = ["allow\tlist\tconsents", "gone\t`forget` or `freeze`\twhat then"];
         assert_eq!(lines("rule"), Ok(rule.map(str::to_owned).to_vec()));
         assert_eq!(lines("hosts"), Ok(vec!["labels\tmap\tall match".to_owned()]));
@@ -146,7 +145,7 @@ mod tests {
     #[test]
     fn table_lists_all_forms_of_a_field_and_its_nested_keys() {
         let wanted = [
-            "hosts\ttext or map\twhere",
+            "hosts\tstring or map\twhere",
             "wait\t`never` or map\thow long",
             "wait.max\tnumber\tat most",
         ];

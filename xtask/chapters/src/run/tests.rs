@@ -371,7 +371,7 @@ fn generated_output_is_recorded_and_shown() {
     let observed = run(&chapter, &cluster);
     assert_eq!(reports(&drifts(&chapter, &observed)), "");
     let record = renew::record(&chapter, &observed.seen, &ChapterRecord::default(), &files());
-    assert_eq!(record.blocks[0].steps[0].lines, ["as\ttext\t"]);
+    assert_eq!(record.blocks[0].steps[0].lines, ["as\tstring\t"]);
     assert_eq!(record.blocks[1].steps[0].lines, ["<svg>10.91.1.11</svg>"]);
     let files = files();
     let sources = Sources::of(&record, &files, &PARSED_RULES);
