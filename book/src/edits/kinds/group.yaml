@@ -1,0 +1,3 @@
+resources:
+  group:
+  - {name: developers, gid: 2000}

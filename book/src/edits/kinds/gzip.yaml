@@ -1,0 +1,3 @@
+resources:
+  gzip:
+  - {name: /var/backups/nginx.tar.gz, input: /var/backups/nginx.tar}

@@ -1,0 +1,3 @@
+resources:
+  hostname:
+  - name: "{{ me.host }}.example.org"

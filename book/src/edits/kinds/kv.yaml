@@ -1,0 +1,3 @@
+resources:
+  kv:
+  - {name: schema-version, value: 42, skiplessthan: true}

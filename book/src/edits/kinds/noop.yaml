@@ -1,0 +1,6 @@
+resources:
+  noop:
+  - {name: tools, after: ["pkg[git]", "pkg[make]"]}
+  pkg:
+  - name: git
+  - name: make

@@ -1,0 +1,3 @@
+resources:
+  print:
+  - {name: groups, msg: "This host is in {{ me.groups }}"}

@@ -1,0 +1,3 @@
+resources:
+  sysctl:
+  - {name: vm.swappiness, value: 10}

@@ -1,0 +1,3 @@
+resources:
+  tar:
+  - {name: /var/backups/nginx.tar, inputs: [/etc/nginx/]}

@@ -1,0 +1,3 @@
+resources:
+  value:
+  - {name: backend, any: "{{ me.facts.ip }}:8080", export: true}
