@@ -4,10 +4,11 @@ resources:
   file:
   - name: /tmp/notes/
     state: exists
-  - name: "@@note-{{ me.host }}"
-    path: /tmp/notes/{{ me.host }}
+  - name: /tmp/notes/{{ me.host }}
     content: "all is well\n"
+    export: true
 collect:
 - rule: notes
   kind: file
+  self: exclude
   into: /tmp/notes/
