@@ -54,6 +54,11 @@ Main keys of the JSON output:
   graph.stale: why parts of a site keep their last result, if any do
   resources:   one entry for each resource
 
+Keys that are absent if they are empty or false:
+  roles, groups: the roles and groups of this host in its site
+  collects_from: the hosts whose exports this host uses
+  drained:       true if an export with `while` is withdrawn
+
 Main keys of a resource:
   id:            KIND[NAME]
   state:         `pending`, `running`, `ok`, `would-change`, `failed` or

@@ -18,7 +18,7 @@ use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::{counted, shown, shown_up_to};
 use quorate_base::spec::rule::mention;
 use quorate_exchange::exchange::convergence::{
-    ConvergenceRecord, DeployStatus, FAILED_MAX, Problem, WHY_MAX,
+    ConvergenceRecord, DeployStatus, FAILED_MAX, NAMES_MAX, Problem, WHY_MAX,
 };
 use quorate_exchange::questions::Willingness;
 use quorate_resources::engine::{Event, State, VertexView};
@@ -236,7 +236,20 @@ impl Agent {
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
         record.answers = Some(answers.into());
         self.acknowledge(&mut record);
+        self.describe_for_view(&mut record);
         self.exchange.publish_convergence(record.with_deploy(self.deploy_status()));
+    }
+
+    fn describe_for_view(&self, record: &mut ConvergenceRecord) {
+        let first = |names: &[String]| names[..names.len().min(NAMES_MAX)].to_vec();
+        record.roles = first(self.desired.source().roles());
+        record.groups = first(self.desired.source().groups());
+        record.drained = self.gate.machine.is_drained();
+
+        let exporters = self.desired.planner().exporters();
+        if !self.desired.program().collect.is_empty() && exporters.len() <= NAMES_MAX {
+            record.collects_from = Some(exporters.to_vec());
+        }
     }
 
     fn update_wait(&mut self) {

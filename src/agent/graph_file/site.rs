@@ -37,6 +37,9 @@ pub struct LoadedSite {
     /// What that expansion says about undoing, and the facts that it has read.
     undo: Arc<UndoPolicy>,
     facts: Arc<Facts>,
+    /// The roles and the groups of the host in that expansion.
+    roles: Vec<String>,
+    groups: Vec<String>,
     /// Why the newest expansion had no program.
     error: Option<FileRefused>,
     /// The queries of mcl that had no answer in the newest expansion.
@@ -111,6 +114,8 @@ impl LoadedSite {
             version: 0,
             undo: Arc::default(),
             facts: Arc::default(),
+            roles: Vec::new(),
+            groups: Vec::new(),
             error: None,
             awaited: Vec::new(),
         }
@@ -191,6 +196,14 @@ impl ParsedFile {
 
     pub(crate) fn undo_policy(&self) -> Option<&Arc<UndoPolicy>> {
         Some(&self.site.as_ref()?.undo)
+    }
+
+    pub(crate) fn roles(&self) -> &[String] {
+        self.site.as_ref().map_or(&[], |site| &site.roles)
+    }
+
+    pub(crate) fn groups(&self) -> &[String] {
+        self.site.as_ref().map_or(&[], |site| &site.groups)
     }
 
     /// The facts that the program was made of.
@@ -312,6 +325,8 @@ impl ParsedFile {
         site.awaited = memo.mcl.awaited();
         let undo = memo.undo.clone();
         let version = memo.version;
+        let roles = memo.roles.clone();
+        let groups = memo.groups.clone();
         drop(memo);
 
         let Some(program) = &new.program else { return Err(new.findings) };
@@ -320,6 +335,8 @@ impl ParsedFile {
             self.program = site.with_rules(program)?;
         }
         site.undo = undo;
+        site.roles = roles;
+        site.groups = groups;
         site.version = version;
         site.facts = facts.clone();
         site.last = Some(Arc::new(new));

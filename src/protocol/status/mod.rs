@@ -104,6 +104,18 @@ pub struct Status {
     pub unpublished: Option<usize>,
     /// The number of resources that the host has collected.
     pub collected: usize,
+    /// The roles that the site gives the host directly, in their order.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<String>,
+    /// The site's groups that contain the host.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// The hosts whose exports this host uses.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub collects_from: Vec<String>,
+    /// Whether the host withholds an export with `while`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
     /// The number of exports that were checked against the collect rules in the last update.
     /// Unchanged exports are not checked again.
     pub judged: usize,

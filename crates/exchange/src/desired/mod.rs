@@ -109,6 +109,7 @@ pub struct Planner {
     misnamed: Option<String>,
     /// The resources that this host has collected from other hosts and now applies.
     collected: Arc<Vec<Collected>>,
+    exporters: Arc<Vec<String>>,
     /// The edges that the rules have added to the graph.
     edges: Arc<[EdgeSpec]>,
     implied_edges: Arc<ImpliedEdges>,
@@ -163,6 +164,14 @@ impl MadeOf {
             && self.me == *input.me
             && self.overrides == *input.overrides
     }
+}
+
+fn exporters_of(collected: &[Collected]) -> Vec<String> {
+    let mut hosts = BTreeSet::new();
+    for resource in collected.iter().filter(|resource| !resource.gone) {
+        hosts.extend(&resource.from);
+    }
+    hosts.into_iter().map(ToString::to_string).collect()
 }
 
 impl Planner {
@@ -245,6 +254,7 @@ impl Planner {
 
         messages.extend(self.misnamed.clone());
         self.made_of = Some(MadeOf::new(&input));
+        self.exporters = Arc::new(exporters_of(&resources));
         self.collected = Arc::new(resources);
         self.kept_hosts = collection.kept_hosts;
         Ok(Plan {
@@ -357,6 +367,11 @@ impl Planner {
     /// The resources that this host has collected from other hosts and now applies.
     pub fn collected(&self) -> &[Collected] {
         &self.collected
+    }
+
+    /// The sorted names of the hosts from which these resources come, without removals.
+    pub fn exporters(&self) -> &[String] {
+        &self.exporters
     }
 
     /// See [`Collection::kept_hosts`].

@@ -50,6 +50,19 @@ pub struct ConvergenceRecord {
     /// Nothing has failed, and all that is left to do waits for the `min` of a rule with `block`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocked: bool,
+    /// The first [`NAMES_MAX`] roles of the host in its site. Only `quorate view` reads this key
+    /// and the following ones, which older agents leave out.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<String>,
+    /// The same for its groups.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub groups: Vec<String>,
+    /// The hosts whose exports it uses. Absent without rules, or if they exceed [`NAMES_MAX`].
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub collects_from: Option<Vec<String>>,
+    /// Whether it withholds an export with `while`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
 }
 
 /// The time in which an agent changes nothing, after `quorate pause`.
@@ -151,6 +164,9 @@ pub struct RejectedDeploy {
 
 /// The maximum number of failed resources that a host lists in its record.
 pub const FAILED_MAX: usize = 10;
+/// The maximum number of roles, groups or exporting hosts in a record. Without a limit, hosts that
+/// all collect from each other would write N × N names after each change.
+pub const NAMES_MAX: usize = 32;
 /// The maximum length of the reason for a rejected deploy, in characters.
 pub const WHY_MAX: usize = 300;
 
@@ -181,6 +197,10 @@ impl ConvergenceRecord {
             acks: Vec::new(),
             rule_wait: None,
             blocked: false,
+            roles: Vec::new(),
+            groups: Vec::new(),
+            collects_from: None,
+            drained: false,
         }
     }
 

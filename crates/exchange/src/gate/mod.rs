@@ -277,6 +277,11 @@ impl Gate {
         !host.should_run(service) || self.backends.iter().all(is_published)
     }
 
+    /// Whether an export that the site declares with `while` is withdrawn.
+    pub fn is_drained(&self) -> bool {
+        self.backends.keys().any(|export| self.offers.get(export) == Some(&Offer::Withdraw))
+    }
+
     /// Whether a step has nothing to decide.
     pub fn is_unused(&self) -> bool {
         self.backends.is_empty()

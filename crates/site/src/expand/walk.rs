@@ -41,6 +41,12 @@ pub struct Memo {
     /// Whether the last expansion needs an agent with the ability `units`.
     #[doc(hidden)]
     pub needs_units: bool,
+    /// The roles that the site itself has given the host in the last expansion, in their order.
+    #[doc(hidden)]
+    pub roles: Vec<String>,
+    /// The groups of that host.
+    #[doc(hidden)]
+    pub groups: Vec<String>,
 }
 
 impl Memo {
@@ -130,6 +136,8 @@ impl Source {
             Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
         };
         memo.needs_units = walk.placed.iter().any(|placed| placed.expanded.needs_units);
+        memo.roles = walk.outer_roles();
+        memo.groups = walk.values.groups.iter().map(|group| (*group).to_owned()).collect();
         let failures = super::assertions::failures(&walk);
         if !failures.is_empty() {
             return Expansion { findings: failures, ..Expansion::default() };
@@ -211,6 +219,19 @@ impl Walk<'_> {
             outputs,
             ..self.values.scope(self.source)
         }
+    }
+
+    /// The roles that the site uses directly. The name of a use is left out, because a template
+    /// can put a secret into it.
+    fn outer_roles(&self) -> Vec<String> {
+        let mut names = Vec::new();
+        for frame in &self.frames {
+            let name = &self.source.roles[frame.role].name;
+            if matches!(frame.parent, Some((0, _))) && !names.contains(name) {
+                names.push(name.clone());
+            }
+        }
+        names
     }
 
     /// The name of a use, as `role:` writes it. Empty for the site.
