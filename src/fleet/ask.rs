@@ -217,8 +217,13 @@ impl<'a> Asking<'a> {
 
 /// Fails if this command may not ask. After that, an error leaves open whether a host was asked.
 pub(super) async fn check_right(store: &dyn Store) -> Result<(), CommandError> {
+    try_right(store).await.map_err(refusal)
+}
+
+/// Deletes a key that never exists. That changes nothing, but needs the right to ask.
+pub(super) async fn try_right(store: &dyn Store) -> Result<(), StoreError> {
     let then = vec![Op::Delete { key: questions::prefix() }];
-    store.txn(Txn { when: Vec::new(), then }).await.map(drop).map_err(refusal)
+    store.txn(Txn { when: Vec::new(), then }).await.map(drop)
 }
 
 pub(super) fn unreadable() -> String {

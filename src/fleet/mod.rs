@@ -22,6 +22,7 @@ pub(crate) mod setup;
 pub(crate) mod ssh;
 pub(crate) mod subscription;
 pub(crate) mod summary;
+pub(crate) mod view;
 pub(crate) mod voter;
 
 pub(crate) use self::error::{CommandError, EXIT_HOSTS, EXIT_INTERRUPTED, UNEXPECTED_ANSWER};

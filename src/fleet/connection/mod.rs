@@ -98,6 +98,14 @@ impl Connected {
         self.store = connect(self.access.clone());
     }
 
+    /// The name of the cluster on this machine, or else one of its addresses.
+    pub(crate) fn title(&self) -> String {
+        let urls = &self.access.urls;
+        let is_used = |known: &Remembered| known.seeds.iter().any(|seed| urls.contains(seed));
+        let name = certificate::remembered().into_iter().find(is_used).map(|known| known.name);
+        name.or_else(|| urls.first().cloned()).unwrap_or_default()
+    }
+
     /// Tells the user which cluster a command is about to change, if there is a choice.
     pub(crate) fn announce(&self) {
         self.name.iter().for_each(|name| tell(format_args!("cluster   {name}\n")));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 use zeroize::Zeroizing;
 
-use super::etcd::rpc::Rpc;
+use super::etcd::rpc::{Member, Rpc};
 use super::requests::READ;
 use super::{Context, now_seconds, topology};
 use crate::etcd_store::{Access, Endpoints, EtcdStore, Exported};
@@ -44,11 +44,14 @@ pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
     Arc::new(open(access).0)
 }
 
-/// Makes the report of `quorate cluster status` on a machine without an agent. Returns `None` if no
-/// member answers.
-pub async fn report(access: StoreAccess) -> Option<Report> {
+/// Asks the members for their status, which needs no quorum. Returns `None` if no member answers.
+pub async fn probe(access: StoreAccess) -> Option<ClusterView> {
     let urls = access.urls.clone();
-    let (store, credentials) = open(access);
+    let (_, credentials) = open(access);
+    Some(ClusterView::of(&probed_members(&urls, credentials).await?))
+}
+
+async fn probed_members(urls: &[String], credentials: Arc<Access>) -> Option<Vec<Member>> {
     let rpc = Rpc::new(credentials);
     let lists = join_all(urls.iter().map(|url| rpc.members(url))).await;
     let (cluster, mut members) = lists.into_iter().flatten().next()?;
@@ -56,6 +59,15 @@ pub async fn report(access: StoreAccess) -> Option<Report> {
     for (status, member) in join_all(probes).await.into_iter().zip(&mut members) {
         member.status = status.filter(|it| it.cluster == cluster && it.member == member.id);
     }
+    Some(members)
+}
+
+/// Makes the report of `quorate cluster status` on a machine without an agent. Returns `None` if no
+/// member answers.
+pub async fn report(access: StoreAccess) -> Option<Report> {
+    let urls = access.urls.clone();
+    let (store, credentials) = open(access);
+    let members = probed_members(&urls, credentials).await?;
     let records = topology::records(&store, &Records::for_requests(), READ).await.ok();
 
     let now = now_seconds();

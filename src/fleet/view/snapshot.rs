@@ -1,0 +1,171 @@
+//! Describes a cluster for the picture. `xtask/lab/src/view/snapshot.rs` explains the keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value, json};
+
+use super::mirror::{Mirror, Outage};
+use quorate_base::ident::HostName;
+use quorate_base::spec::HostSelector;
+use quorate_cluster::Role;
+use quorate_cluster::records::keys::{self as records, ControllerRecord, EndpointsRecord, PerHost};
+use quorate_exchange::deploy::progress::{HostState, KnownHost};
+use quorate_exchange::deploy::{self, DeployRecord, Deploys};
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_template::matching::Hosts;
+
+/// How many of the newest deploys the picture has.
+const DEPLOYS_MAX: usize = 5;
+
+/// `None` until the store has been read, or has failed to answer.
+pub(super) fn of(mirror: &Mirror) -> Option<Value> {
+    match &mirror.outage {
+        Some(Outage::NoQuorum(why)) => Some(json!({"contact": "no-quorum", "why": why})),
+        Some(Outage::Lost(why)) => Some(json!({"contact": "lost", "why": why})),
+        None => mirror.is_current().then(|| Cluster::new(mirror).describe()),
+    }
+}
+
+struct Cluster<'a> {
+    mirror: &'a Mirror,
+    hosts: BTreeMap<HostName, KnownHost>,
+    deploys: Deploys,
+    voters: Vec<String>,
+    offers: Vec<Offer<'a>>,
+}
+
+/// Exports of one host that have the same topic and the same recipients.
+struct Offer<'a> {
+    from: &'a HostName,
+    topic: String,
+    to: &'a HostSelector,
+    recipients: Option<Hosts>,
+    count: usize,
+}
+
+fn offers(mirror: &Mirror) -> Vec<Offer<'_>> {
+    let mut offers: Vec<Offer<'_>> = Vec::new();
+    for export in mirror.exports().iter() {
+        let from = &export.address.from;
+        let topic = export.address.slot().to_string();
+        if let Some(last) = offers.last_mut()
+            && (last.from, &last.topic, last.to) == (from, &topic, &export.to)
+        {
+            last.count += 1;
+        } else {
+            let recipients = Hosts::new(&export.to).ok();
+            offers.push(Offer { from, topic, to: &export.to, recipients, count: 1 });
+        }
+    }
+    offers
+}
+
+impl<'a> Cluster<'a> {
+    fn new(mirror: &'a Mirror) -> Self {
+        let voters = mirror.value(&records::endpoints()).and_then(records::read::<EndpointsRecord>);
+        let voters = voters.map(|record| record.list).unwrap_or_default();
+        Cluster {
+            mirror,
+            hosts: mirror.hosts(),
+            deploys: Deploys::new(&mirror.below(&deploy::prefix()).entries),
+            voters: voters.into_iter().map(|voter| voter.host).collect(),
+            offers: offers(mirror),
+        }
+    }
+
+    fn describe(&self) -> Value {
+        let mut hosts = Map::new();
+        for (name, host) in &self.hosts {
+            hosts.insert(name.to_string(), self.host(name, host));
+        }
+
+        let mut deploys = Vec::new();
+        for (id, record) in self.deploys.iter().rev().take(DEPLOYS_MAX) {
+            deploys.insert(0, self.rollout(id, record));
+        }
+
+        // The controller runs on the leader's host.
+        let controller = self.mirror.value(&records::controller());
+        let leader = controller.and_then(records::read::<ControllerRecord>).map(|it| it.host);
+        json!({"contact": "live", "leader": leader, "hosts": hosts, "deploys": deploys})
+    }
+
+    fn host(&self, name: &HostName, host: &KnownHost) -> Value {
+        let silent = ConvergenceRecord::without_digest(0, false);
+        let record = host.record.as_ref().unwrap_or(&silent);
+        let status = host.status().cloned().unwrap_or_default();
+        let state = HostState::of(name, host, &self.deploys);
+        let is_behind = matches!(state, HostState::Busy(_) | HostState::Kept(_));
+
+        // Older agents report neither roles nor groups.
+        let mut groups = record.groups.clone();
+        if groups.is_empty() && record.roles.is_empty() {
+            groups.extend(self.mirror.settings(name).labels().get("role").cloned());
+        }
+
+        let offers = self.offers.iter().filter(|offer| offer.from == name);
+        json!({
+            "role": self.role(name).as_str(),
+            "online": host.online,
+            "roles": record.roles,
+            "groups": groups,
+            "collects_from": self.exporters(name, record),
+            "exports": offers.map(|offer| offer.count).sum::<usize>(),
+            "drained": record.drained || status.paused.as_ref().is_some_and(|pause| pause.drain),
+            "deploy": status.id,
+            "has_file": !host.follows(),
+            "converged": record.converged && !is_behind,
+            "paused": status.paused.is_some(),
+            "failed": status.failed,
+            "failures": status.failures,
+            "problem": status.problem,
+            "rejected": status.rejected.map(|rejected| (rejected.id, rejected.why)),
+        })
+    }
+
+    fn role(&self, name: &HostName) -> Role {
+        if self.voters.iter().any(|voter| voter == name.as_str()) {
+            Role::Voter
+        } else if self.mirror.value(&PerHost::Volunteer.of(name.as_str())).is_some() {
+            Role::Volunteer
+        } else {
+            Role::Client
+        }
+    }
+
+    /// If a host does not list its exporting hosts, all count that offer it one of its topics.
+    fn exporters(&self, name: &HostName, record: &ConvergenceRecord) -> Value {
+        if let Some(listed) = &record.collects_from {
+            return json!(listed);
+        }
+
+        let settings = self.mirror.settings(name);
+        let mut exporters = BTreeSet::new();
+        for offer in &self.offers {
+            if record.collects.as_ref().is_some_and(|topics| topics.contains(&offer.topic))
+                && offer.recipients.as_ref().is_some_and(|it| it.has(name, settings.labels()))
+            {
+                exporters.insert(offer.from.as_str());
+            }
+        }
+        json!(exporters)
+    }
+
+    fn rollout(&self, id: u64, record: &DeployRecord) -> Value {
+        let mut hosts = Map::new();
+        for (name, host) in &self.hosts {
+            if host.follows()
+                && let Some(step) = self.mirror.step_of(id, name)
+            {
+                hosts.insert(name.to_string(), step.into());
+            }
+        }
+        json!({
+            "id": id,
+            "message": record.message,
+            "step": record.step.zip(record.steps),
+            "hosts": hosts,
+            "rolled_back": record.rolled_back.is_some(),
+        })
+    }
+}
