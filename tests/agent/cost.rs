@@ -35,7 +35,7 @@ fn at_rest(site: &Site, n: usize) -> Agent {
         // The agent counts as idle once it has not woken up for 100 ms.
         std::thread::sleep(Duration::from_millis(100));
         let now = Some(switches(agent.pid()));
-        (std::mem::replace(&mut before, now) == now).then_some(())
+        (std::mem::replace(&mut before, now.clone()) == now).then_some(())
     });
     agent
 }
