@@ -60,7 +60,9 @@ impl Sequence<'_> {
                 "the chapter has no header `<!-- quorate: nodes = N -->` in its first line",
             );
         }
-        if self.header.making == Making::Page && matches!(block.place, Place::Nodes(_) | Place::All)
+        if self.header.making == Making::Page
+            && matches!(block.place, Place::Nodes(_) | Place::All)
+            && !matches!(block.action, Action::File(_))
         {
             self.wrong(at, "a chapter with cluster = \"page\" may run only `host` blocks");
         }

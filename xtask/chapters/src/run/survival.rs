@@ -84,6 +84,12 @@ impl Left {
         runs
     }
 
+    /// Whether the latest background command of this name has ended, perhaps with its node.
+    pub(crate) fn has_ended(&self, name: &str) -> bool {
+        let command = self.background.iter().rfind(|it| it.name == name);
+        command.is_some_and(|it| locked(&it.session).peek(Instant::now()).is_some())
+    }
+
     /// Kills the servers that these blocks have started.
     pub(super) fn end_servers(&mut self, cluster: &dyn Cluster, blocks: &Range<usize>) {
         for command in self.background.extract_if(.., |it| blocks.contains(&it.block)) {

@@ -1,17 +1,20 @@
 //! All that the tour's page shows of its nodes, and which block runs next. Pure.
 //!
-//! The page keeps nothing itself, so a second tab and a reloaded one show the same.
+//! The browser keeps only drafts and the reading position, so a second tab and a reloaded one show
+//! the same.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
-use chapters::commands::tour::protocol::{Job, Line, Mark, Order, Report, Verdict};
+use chapters::commands::tour::protocol::{Edit, Job, Line, Mark, Order, Report, Verdict};
 use chapters::commands::tour::{Outline, Role};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 /// How many of the worker's last lines the page shows.
 const PROGRESS_LINES_MAX: usize = 12;
+/// How many earlier commands the command line keeps, with their outputs.
+const HISTORY_MAX: usize = 100;
 
 /// What the reader asks for.
 #[derive(Debug, Deserialize)]
@@ -19,12 +22,17 @@ const PROGRESS_LINES_MAX: usize = 12;
 pub(super) enum Wish {
     /// Start the page's nodes, unless they run.
     Start,
-    /// Give the page new nodes.
+    /// Give the page new nodes. The reader has agreed to lose their work on the old ones.
     Reset,
     Run {
         block: usize,
-        /// The reader's version of a file.
+        /// The reader's version of a file or of the commands.
         edited: Option<String>,
+        /// See [`Edit::base`].
+        base: Option<String>,
+        /// See [`Edit::overwrites`].
+        #[serde(default)]
+        overwrites: bool,
         /// Whether to run the earlier blocks first. `None` if the reader was not asked yet.
         earlier: Option<bool>,
     },
@@ -45,6 +53,8 @@ pub(super) enum Refusal {
     Busy,
     /// So many earlier blocks have not run, so the reader must choose.
     EarlierBlocks(usize),
+    /// The reader has worked on the nodes of another page, and must agree to their removal.
+    WorkWouldBeLost,
 }
 
 impl fmt::Display for Refusal {
@@ -54,7 +64,11 @@ impl fmt::Display for Refusal {
                 "The blocks run in containers. Start Docker or Podman, and then restart the tour."
             }
             Refusal::NotInTheBook => "The book has nothing to run there.",
-            Refusal::NotEditable => "Only files can be edited.",
+            Refusal::NotEditable => "Only files can be edited, and plain commands on a node.",
+            Refusal::WorkWouldBeLost => {
+                "You have edited files or typed commands on the nodes of another page. Starting \
+                 this page deletes those nodes, with your edits."
+            }
             Refusal::NotStarted => "Start the nodes of this page first.",
             Refusal::Busy => "This is still running.",
             Refusal::EarlierBlocks(1) => "The block before this one has not run yet.",
@@ -84,8 +98,10 @@ pub(super) enum Effect {
 pub(super) struct Board {
     nodes: Nodes,
     entries: BTreeMap<Job, Entry>,
-    /// The positions of the blocks that wait for their turn.
-    queue: VecDeque<usize>,
+    /// The positions of the blocks that wait for their turn, with the reader's changes.
+    queue: VecDeque<(usize, Edit)>,
+    /// The typed commands before the latest one. They outlive the nodes.
+    history: VecDeque<Entry>,
     /// Rises with each change of an entry.
     version: u64,
 }
@@ -97,6 +113,8 @@ struct Nodes {
     page: String,
     phase: Phase,
     has_picture: bool,
+    /// Whether the reader has applied an edit or typed a command.
+    has_work: bool,
     progress: VecDeque<String>,
 }
 
@@ -116,6 +134,9 @@ struct Entry {
     state: State,
     lines: Vec<Line>,
     edited: Option<String>,
+    /// Where a typed command runs.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    nodes: Vec<String>,
     #[serde(skip)]
     version: u64,
 }
@@ -148,12 +169,19 @@ impl Board {
         let has_nodes = self.has_nodes(page);
         match wish {
             Wish::Start if has_nodes => Ok(Vec::new()),
+            Wish::Start | Wish::Run { .. } if !has_nodes && self.nodes.has_work => {
+                Err(Refusal::WorkWouldBeLost)
+            }
             Wish::Start | Wish::Reset => Ok(vec![self.replace_nodes(page)]),
-            Wish::Run { block, edited, earlier } => self.enqueue(page, block, edited, earlier),
-            _ if !has_nodes || self.nodes.phase != Phase::Ready => Err(Refusal::NotStarted),
+            Wish::Run { block, edited, base, overwrites, earlier } => {
+                self.enqueue(page, block, Edit { text: edited, base, overwrites }, earlier)
+            }
+            _ if !self.is_ready(&page.path) => Err(Refusal::NotStarted),
             Wish::Type { .. } if self.is_open(Job::Typed) => Err(Refusal::Busy),
             Wish::Type { nodes, command } => {
-                self.begin(Job::Typed);
+                self.archive_typed();
+                self.nodes.has_work = true;
+                self.begin(Job::Typed).nodes.clone_from(&nodes);
                 Ok(vec![Effect::Order(Order::Typed { nodes, command })])
             }
             Wish::Stop(job) => Ok(vec![Effect::Order(Order::Stop(job))]),
@@ -173,6 +201,7 @@ impl Board {
             News::WorkerEnded => {
                 self.nodes.phase = Phase::Failed;
                 self.nodes.has_picture = false;
+                self.nodes.has_work = false;
                 self.queue.clear();
                 let open = self.entries.keys().copied().filter(|job| self.is_open(*job));
                 for job in Vec::from_iter(open) {
@@ -186,8 +215,29 @@ impl Board {
     /// The nodes, and the entries that are newer than the version `seen`. Advances `seen`.
     pub(super) fn changes(&self, seen: &mut u64) -> Value {
         let changed = Vec::from_iter(self.entries.iter().filter(|(_, it)| it.version > *seen));
+        let history = self.history.iter().filter(|it| it.version > *seen);
+        let history = Vec::from_iter(history.map(|it| (it.version, it)));
         *seen = self.version;
-        json!({"nodes": self.nodes, "entries": changed})
+        json!({"nodes": self.nodes, "entries": changed, "history": history})
+    }
+
+    /// Whether the nodes belong to this page, and take orders.
+    pub(super) fn is_ready(&self, page: &str) -> bool {
+        self.nodes.page == page && self.nodes.phase == Phase::Ready
+    }
+
+    fn archive_typed(&mut self) {
+        let Some(mut entry) = self.entries.remove(&Job::Typed) else { return };
+        if entry.state.is_open() {
+            entry.state = State::Finished(Verdict::new(Mark::Differs, "Stopped"));
+        }
+        self.version += 1;
+        entry.version = self.version;
+
+        if self.history.len() == HISTORY_MAX {
+            self.history.pop_front();
+        }
+        self.history.push_back(entry);
     }
 
     fn note_report(&mut self, report: Report) {
@@ -203,14 +253,14 @@ impl Board {
                 entry.lines = lines;
             }
             Report::Finished(job, verdict) => {
-                if verdict.mark == Mark::Failed && job != Job::Typed {
-                    for later in std::mem::take(&mut self.queue) {
+                if matches!(verdict.mark, Mark::Failed | Mark::Conflict) && job != Job::Typed {
+                    for (later, _) in std::mem::take(&mut self.queue) {
                         self.change(Job::Block(later)).state = State::Cancelled;
                     }
                 }
                 self.change(job).state = State::Finished(verdict);
             }
-            Report::Caused(_) => {}
+            Report::Caused(_) | Report::Opened(_) => {}
         }
     }
 
@@ -229,6 +279,7 @@ impl Board {
             phase: Phase::Starting,
             ..Nodes::default()
         };
+        self.archive_typed();
         self.entries.clear();
         self.queue.clear();
         Effect::ReplaceNodes(page.clone())
@@ -238,11 +289,16 @@ impl Board {
         &mut self,
         page: &Outline,
         block: usize,
-        edited: Option<String>,
+        edit: Edit,
         earlier: Option<bool>,
     ) -> Result<Vec<Effect>, Refusal> {
         match page.roles.get(block) {
-            Some(Role::Commands) if edited.is_some() => return Err(Refusal::NotEditable),
+            Some(Role::Commands)
+                if edit.text.is_some() && !page.editable_commands.contains(&block) =>
+            {
+                return Err(Refusal::NotEditable);
+            }
+            Some(Role::HiddenFile) if edit.overwrites && edit.text.is_none() => {}
             Some(Role::Commands | Role::File) => {}
             _ => return Err(Refusal::NotInTheBook),
         }
@@ -262,9 +318,11 @@ impl Board {
         }
         for index in blocks {
             self.change(Job::Block(index)).state = State::Queued;
-            self.queue.push_back(index);
+            self.queue
+                .push_back((index, if index == block { edit.clone() } else { Edit::default() }));
         }
-        self.change(Job::Block(block)).edited = edited;
+        self.nodes.has_work |= edit.text.is_some();
+        self.change(Job::Block(block)).edited = edit.text;
         effects.extend(self.next_block());
         Ok(effects)
     }
@@ -274,12 +332,12 @@ impl Board {
         if is_busy || self.nodes.phase != Phase::Ready {
             return None;
         }
-        let index = self.queue.pop_front()?;
-        let edited = self.begin(Job::Block(index)).edited.clone();
-        Some(Effect::Order(Order::Block { index, edited }))
+        let (index, edit) = self.queue.pop_front()?;
+        self.begin(Job::Block(index)).edited.clone_from(&edit.text);
+        Some(Effect::Order(Order::Block { index, edit }))
     }
 
-    fn begin(&mut self, job: Job) -> &Entry {
+    fn begin(&mut self, job: Job) -> &mut Entry {
         let entry = self.change(job);
         entry.state = State::Running;
         entry.lines.clear();
@@ -326,7 +384,7 @@ mod tests {
 
     fn page(path: &str) -> Outline {
         let roles = vec![Commands, Shown, File, HiddenFile, HiddenCommands, Commands];
-        Outline { path: path.to_owned(), digest: String::new(), roles }
+        Outline { path: path.to_owned(), digest: String::new(), roles, editable_commands: vec![5] }
     }
 
     fn started() -> Board {
@@ -337,7 +395,16 @@ mod tests {
     }
 
     fn run(block: usize, earlier: Option<bool>) -> Wish {
-        Wish::Run { block, edited: None, earlier }
+        Wish::Run { block, edited: None, base: None, overwrites: false, earlier }
+    }
+
+    fn edit(block: usize) -> Wish {
+        let edited = Some("x".to_owned());
+        Wish::Run { block, edited, base: None, overwrites: false, earlier: Some(true) }
+    }
+
+    fn typed() -> Wish {
+        Wish::Type { nodes: vec!["h1".into()], command: "ls".into() }
     }
 
     /// Lets each block end with `mark`, and returns the blocks that have run.
@@ -385,7 +452,7 @@ mod tests {
         assert_eq!(first, Ok(vec![Effect::ReplaceNodes(page("a"))]));
         assert_eq!(board.grant(&page("a"), Wish::Start), Ok(Vec::new()));
         assert_eq!(board.grant(&page("a"), run(0, None)), Err(Refusal::Busy));
-        let order = Order::Block { index: 0, edited: None };
+        let order = Order::Block { index: 0, edit: Edit::default() };
         assert_eq!(board.note(News::Report(Report::Ready)), [Effect::Order(order)]);
     }
 
@@ -393,15 +460,55 @@ mod tests {
     fn page_never_uses_the_nodes_of_another() {
         let mut board = started();
         board.grant(&page("a"), run(5, Some(true))).unwrap();
-        let typed = Wish::Type { nodes: vec!["h1".into()], command: "ls".into() };
-        assert_eq!(board.grant(&page("b"), typed), Err(Refusal::NotStarted));
+        assert_eq!(board.grant(&page("b"), typed()), Err(Refusal::NotStarted));
         assert_eq!(board.grant(&page("b"), Wish::Start), Ok(vec![Effect::ReplaceNodes(page("b"))]));
         assert_eq!(board.note(News::Report(Report::Ready)), []);
     }
 
     #[test]
-    fn only_files_with_a_button_take_the_readers_text() {
-        let edit = |block| Wish::Run { block, edited: Some("x".into()), earlier: Some(true) };
+    fn other_page_asks_before_it_deletes_work() {
+        for work in [edit(2), typed()] {
+            let mut board = started();
+            board.grant(&page("a"), work).unwrap();
+            for wish in [Wish::Start, run(0, None)] {
+                assert_eq!(board.grant(&page("b"), wish), Err(Refusal::WorkWouldBeLost));
+            }
+            assert!(board.is_ready("a"));
+
+            board.grant(&page("b"), Wish::Reset).unwrap();
+            assert!(board.grant(&page("c"), Wish::Start).is_ok());
+        }
+    }
+
+    #[test]
+    fn conflict_stops_the_blocks_that_wait() {
+        let mut board = started();
+        blocks_after(&mut board, run(0, None), Mark::Passed).unwrap();
+        assert_eq!(blocks_after(&mut board, run(5, Some(true)), Mark::Conflict), Ok(vec![2]));
+        assert_eq!(blocks_after(&mut board, run(5, None), Mark::Passed), Ok(vec![3, 4, 5]));
+    }
+
+    #[test]
+    fn newest_outputs_outlive_the_nodes() {
+        let mut board = started();
+        for number in 0..=HISTORY_MAX {
+            board.grant(&page("a"), typed()).unwrap();
+            board.note(News::Report(Report::Printed(Job::Typed, Line::Output(number.to_string()))));
+            board.note(News::Report(Report::Finished(Job::Typed, Verdict::new(Mark::Passed, ""))));
+        }
+        board.grant(&page("b"), Wish::Reset).unwrap();
+
+        let mut seen = 0;
+        let changes = board.changes(&mut seen);
+        assert_eq!(changes["history"].as_array().unwrap().len(), HISTORY_MAX);
+        assert_eq!(changes["history"][0][1]["lines"][0]["text"], "1");
+        assert_eq!(board.changes(&mut seen)["history"], json!([]));
+    }
+
+    #[test]
+    fn only_editable_blocks_take_the_readers_text() {
+        let first = Order::Block { index: 0, edit: Edit::default() };
+        assert_eq!(started().grant(&page("a"), edit(5)), Ok(vec![Effect::Order(first)]));
         assert_eq!(started().grant(&page("a"), edit(0)), Err(Refusal::NotEditable));
         for block in [1, 3, 4, usize::MAX] {
             assert_eq!(started().grant(&page("a"), edit(block)), Err(Refusal::NotInTheBook));

@@ -129,6 +129,7 @@ async fn serve(
         book: book.clone(),
         board: board.subscribe(),
         requests: request_sender,
+        cluster: cluster.clone(),
         has_containers: picture.is_some(),
         allows_systemd,
     });
@@ -177,9 +178,7 @@ impl Guide {
         loop {
             tokio::select! {
                 _ = stop.race(std::future::pending::<anyhow::Result<()>>()) => return,
-                Some(Request { page, wish, answer }) = requests.recv() => {
-                    let _page_has_left = answer.send(self.grant(&page, wish));
-                }
+                Some(request) = requests.recv() => self.answer(request),
                 Some(click) = clicks.recv() => {
                     if let Some(visit) = &self.visit {
                         visit.click(click);
@@ -189,6 +188,21 @@ impl Guide {
                     let mut effects = Vec::new();
                     self.board.send_modify(|board| effects = board.note(news));
                     self.carry_out(effects);
+                }
+            }
+        }
+    }
+
+    fn answer(&mut self, request: Request) {
+        match request {
+            Request::Wish { page, wish, answer } => {
+                let _page_has_left = answer.send(self.grant(&page, wish));
+            }
+            Request::OpenFile { page, block, answer } => {
+                if let Some(visit) = &self.visit
+                    && self.board.borrow().is_ready(&page)
+                {
+                    visit.open_file(block, answer);
                 }
             }
         }

@@ -1,16 +1,18 @@
 //! The nodes of one page, from their start to their removal.
 //! See [`chapters::commands::tour::worker`].
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::os::fd::OwnedFd;
 
 use chapters::commands::tour::Outline;
-use chapters::commands::tour::protocol::{Assignment, Order, Report};
+use chapters::commands::tour::protocol::{Assignment, Opened, Order, Report};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines, Split};
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
 use tokio::process::{Child, Command};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
+use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
 use super::board::News;
@@ -26,6 +28,7 @@ pub(super) struct Visit {
 enum Input {
     Order(Order),
     Click(Click),
+    OpenFile(usize, oneshot::Sender<Opened>),
 }
 
 impl Visit {
@@ -34,7 +37,12 @@ impl Visit {
         let (inputs, input_receiver) = mpsc::unbounded_channel();
         let (news_sender, news) = mpsc::unbounded_channel();
         let task = tokio::spawn(async move {
-            let mut relay = Relay { inputs: input_receiver, news: news_sender, answer: None };
+            let mut relay = Relay {
+                inputs: input_receiver,
+                news: news_sender,
+                answer: None,
+                editors: VecDeque::new(),
+            };
             if let Err(why) = relay.run(outline, &picture, previous).await {
                 relay.tell(News::Progress(format!("error: {why:#}")));
             }
@@ -48,6 +56,10 @@ impl Visit {
     pub(super) fn order(&self, order: Order) {
         // If the worker has ended, the board is about to learn that.
         drop(self.inputs.send(Input::Order(order)));
+    }
+
+    pub(super) fn open_file(&self, block: usize, answer: oneshot::Sender<Opened>) {
+        drop(self.inputs.send(Input::OpenFile(block, answer)));
     }
 
     pub(super) fn click(&self, click: Click) {
@@ -66,6 +78,8 @@ struct Relay {
     news: UnboundedSender<News>,
     /// Waits for the result of a button of the picture.
     answer: Option<Answer>,
+    /// Wait for their files, the oldest first.
+    editors: VecDeque<oneshot::Sender<Opened>>,
 }
 
 impl Relay {
@@ -109,6 +123,10 @@ impl Relay {
                 input = self.inputs.recv() => match input {
                     Some(Input::Order(order)) => worker.send(&order).await,
                     Some(Input::Click(click)) => self.press(click, worker, narrator).await,
+                    Some(Input::OpenFile(block, answer)) => {
+                        self.editors.push_back(answer);
+                        worker.send(&Order::OpenFile(block)).await;
+                    }
                     None => return,
                 },
                 Ok(Some(line)) = worker.output.next_segment() => self.tell_progress(&line),
@@ -117,6 +135,11 @@ impl Relay {
                         Ok(Report::Caused(result)) => {
                             if let Some(answer) = self.answer.take() {
                                 drop(answer.send(Ok(result.err().unwrap_or_default())));
+                            }
+                        }
+                        Ok(Report::Opened(file)) => {
+                            if let Some(editor) = self.editors.pop_front() {
+                                drop(editor.send(file));
                             }
                         }
                         Ok(report) => self.tell(News::Report(report)),

@@ -3,10 +3,14 @@
 //! A [`Book`] has the texts that the browser shows. The nodes of a page belong to a process of
 //! their own, the [`worker`], which runs what the server orders.
 
+mod edits;
 mod mistakes;
 pub mod protocol;
+mod toolkit;
 mod transcript;
 pub mod worker;
+
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 
@@ -32,6 +36,8 @@ pub struct Book {
 pub struct Listed {
     path: String,
     title: String,
+    /// The title of the part of the book that has the page.
+    part: Option<String>,
 }
 
 /// What the server must know to run the blocks of a page.
@@ -43,6 +49,8 @@ pub struct Outline {
     pub digest: String,
     /// The role of each block.
     pub roles: Vec<Role>,
+    /// The positions of the blocks whose commands the reader may change.
+    pub editable_commands: Vec<usize>,
 }
 
 impl Book {
@@ -64,8 +72,14 @@ impl Book {
 
     /// All pages, in the order of the book.
     pub fn contents(&self) -> Vec<Listed> {
+        let mut parts = BTreeMap::new();
+        if self.project.is_book() {
+            let summary = self.project.read(&self.project.page_path("SUMMARY.md"));
+            parts = prose::parts(&summary.unwrap_or_default());
+        }
         let listed = |page: &Page| Listed {
             path: page.path.clone(),
+            part: parts.get(&page.path).cloned(),
             title: prose::title(&tour::lines(&self.project, page)).unwrap_or(page.path.clone()),
         };
         self.pages.iter().map(listed).collect()
@@ -83,7 +97,14 @@ impl Book {
             return None;
         }
         let roles = Vec::from_iter(chapter.blocks.iter().map(|block| Role::of(chapter, block)));
-        Some(Outline { path: path.to_owned(), digest: digest(&chapter.source.lines), roles })
+        let is_editable = |at: &usize| tour::editable_commands(&chapter.blocks[*at]).is_some();
+        let editable_commands = (0..roles.len()).filter(is_editable).collect();
+        Some(Outline {
+            path: path.to_owned(),
+            digest: digest(&chapter.source.lines),
+            roles,
+            editable_commands,
+        })
     }
 
     fn page(&self, path: &str) -> Option<&Page> {

@@ -21,9 +21,11 @@ pub enum Order {
     Block {
         /// Its position in the chapter.
         index: usize,
-        /// The reader's version of a file.
-        edited: Option<String>,
+        /// What the reader has changed.
+        edit: Edit,
     },
+    /// Reads the file of the block at this position. The answers come in the same order.
+    OpenFile(usize),
     /// Runs the reader's own command at once.
     Typed {
         /// The nodes that run it, one after the other.
@@ -36,6 +38,29 @@ pub enum Order {
     /// Stops a typed command, or the repetitions of a block.
     Stop(Job),
 }
+
+/// The reader's changes to a block.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Edit {
+    /// Their version of the file or of the commands.
+    pub text: Option<String>,
+    /// See [`OpenedFile::base`].
+    pub base: Option<String>,
+    /// Whether they have agreed to lose the changes in the node's file.
+    pub overwrites: bool,
+}
+
+/// A file for the editor.
+#[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenedFile {
+    /// The text to edit.
+    pub text: String,
+    /// The node's file when the editor was opened. Apply keeps what has changed there since.
+    pub base: String,
+}
+
+/// `None` if the editor has to start with the book's text. The error is a sentence for the reader.
+pub type Opened = Result<Option<OpenedFile>, String>;
 
 /// Something that has output and a verdict.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -58,6 +83,8 @@ pub enum Report {
     Repeated(Job, Vec<Line>),
     /// The job is over. A command in the background may still print.
     Finished(Job, Verdict),
+    /// The answer to [`Order::OpenFile`].
+    Opened(Opened),
     /// The result of an event.
     Caused(Result<(), String>),
 }
@@ -85,12 +112,20 @@ pub struct Verdict {
     pub difference: Vec<String>,
     /// What is wrong with an edited file.
     pub mistakes: Vec<Mistake>,
+    /// Whether the nodes have got a file, even one with mistakes.
+    pub is_saved: bool,
 }
 
 impl Verdict {
     /// A verdict without details.
     pub fn new(mark: Mark, sentence: impl Into<String>) -> Verdict {
-        Verdict { mark, sentence: sentence.into(), difference: Vec::new(), mistakes: Vec::new() }
+        Verdict {
+            mark,
+            sentence: sentence.into(),
+            difference: Vec::new(),
+            mistakes: Vec::new(),
+            is_saved: false,
+        }
     }
 }
 
@@ -104,6 +139,8 @@ pub enum Mark {
     Differs,
     /// It has not worked.
     Failed,
+    /// A file was not saved, because the reader's edits would be lost.
+    Conflict,
 }
 
 /// A finding of `quorate check`.

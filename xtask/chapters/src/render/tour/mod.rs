@@ -10,7 +10,10 @@ use serde::Serialize;
 
 use super::chapter::Sources;
 use super::escape;
-use crate::document::{Action, Block, Chapter, Console, Language, Making, Mode, markup, source};
+use crate::document::block::Role as StepRole;
+use crate::document::{
+    Action, Block, Chapter, Console, Language, Making, Mode, Place, markup, source,
+};
 use crate::project::{Page, Project, inputs, records};
 use crate::render::{self};
 
@@ -26,6 +29,8 @@ pub struct Text {
     /// Whether one of the blocks starts the nodes.
     starts_itself: bool,
     has_systemd: bool,
+    /// Whether `cargo xtask cluster` can reach the nodes.
+    has_toolkit: bool,
     /// Whether the blocks show recorded output, which the reader's own can replace.
     is_recorded: bool,
 }
@@ -40,6 +45,8 @@ struct Part {
     verb: &'static str,
     /// The whole text of a file that the reader can edit.
     file: Option<String>,
+    /// The commands, if the reader can edit them.
+    commands: Option<String>,
 }
 
 pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result<Text> {
@@ -75,7 +82,14 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
         };
         let file = if role == Role::File { of_file(project, chapter, block) } else { None };
         let html = prose::html(&markdown, &|_| None);
-        blocks.push(Part { id: block.label(), role, html, verb, file });
+        blocks.push(Part {
+            id: block.label(),
+            role,
+            html,
+            verb,
+            file,
+            commands: editable_commands(block),
+        });
     }
 
     let markdown = prose::with_places(&lines(project, page), &chapter.blocks);
@@ -85,6 +99,7 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
         nodes: chapter.header.names.clone(),
         starts_itself: chapter.header.making == Making::Page,
         has_systemd: chapter.header.has_systemd(),
+        has_toolkit: chapter.header.needs_toolkit(),
         is_recorded,
     })
 }
@@ -113,6 +128,23 @@ pub(crate) fn of_file(project: &Project, chapter: &Chapter, block: &Block) -> Op
     String::from_utf8(inputs::read(project, chapter, &file.path).ok()?).ok()
 }
 
+/// The commands of a block, if the reader may change them. They must run in a shell on a node.
+pub(crate) fn editable_commands(block: &Block) -> Option<String> {
+    let console = block.console()?;
+    if !matches!(block.place, Place::Nodes(_) | Place::All) || console.mode != Mode::Run {
+        return None;
+    }
+    let mut commands = Vec::new();
+    for step in &console.steps {
+        match step.role {
+            StepRole::Command => commands.push(step.command.as_str()),
+            StepRole::Output => {}
+            StepRole::Dialogue | StepRole::Typed => return None,
+        }
+    }
+    Some(commands.join("\n"))
+}
+
 /// Renders a block that has no record.
 fn as_written(chapter: &Chapter, block: &Block) -> String {
     let place = match &block.action {
@@ -137,7 +169,7 @@ fn as_written(chapter: &Chapter, block: &Block) -> String {
     if text.is_empty() {
         text = block.first_command();
     }
-    render::chapter::pre("", &escape(&place), "text", &escape(&text))
+    render::chapter::pre("", &escape(&place), &block.language, &escape(&text))
 }
 
 /// An image of the book as a data URL, in which it can neither run scripts nor load anything.

@@ -7,9 +7,9 @@ use std::sync::LazyLock;
 use pulldown_cmark::{Event, Options, Parser, Tag, TagEnd};
 use regex::Regex;
 
-use crate::document::Block;
 use crate::document::marks::after_front_matter;
 use crate::document::markup::Part;
+use crate::document::{Block, source};
 
 /// The indentation of the text in a tab or an admonition of MkDocs.
 const BOX_INDENT: &str = "    ";
@@ -27,6 +27,19 @@ pub(crate) fn title(lines: &[String]) -> Option<String> {
         }
     }
     Some(title)
+}
+
+/// The title of each page's part in a `SUMMARY.md`, by the path of the page.
+pub(crate) fn parts(summary: &str) -> BTreeMap<String, String> {
+    let mut parts = BTreeMap::new();
+    // A heading in the first line is the title of the summary itself.
+    for part in summary.trim_start().split("\n# ").skip(1) {
+        let title = part.lines().next().unwrap_or_default().trim();
+        for link in source::links(part) {
+            parts.insert(link.trim_start_matches("./").to_owned(), title.to_owned());
+        }
+    }
+    parts
 }
 
 /// Replaces each block with an empty element that has its position, and drops the marks.
@@ -118,6 +131,12 @@ mod tests {
         let text = format!("---\ntitle: x\n---\n<!-- quorate: nodes = 1 -->\n{body}");
         let page = crate::document::marks::read("a.md", &text, &|_| Ok(String::new())).unwrap();
         html(&with_places(&page.source.lines, &page.blocks), &|_| None).replace('\n', "")
+    }
+
+    #[test]
+    fn pages_belong_to_the_part_above_them() {
+        let found = parts("# Summary\n\n[A](a.md)\n\n# Start\n\n- [B](./b.md)\n");
+        assert_eq!(Vec::from_iter(found), [("b.md".to_owned(), "Start".to_owned())]);
     }
 
     #[test]

@@ -32,7 +32,7 @@ fn engine_foreign_request_runs_nothing() {
         &["Host: localhost", token, "Origin: null"],
     ];
     let requests = "POST /wish/a.md,GET /book,GET /text/a.md,GET /board,POST /view/act,\
-        GET /view/steps,GET /view/host/h1";
+        GET /file/a.md/0,GET /view/steps,GET /view/host/h1";
     for headers in foreign {
         for request in requests.split(',') {
             let response = tour.send(request, headers, &run(0, None).to_string());

@@ -1,5 +1,6 @@
 //! Tests the tour: in Chromium as a reader takes it, and with requests that its page never sends.
 
+mod experiments;
 mod guards;
 mod reading;
 
@@ -139,8 +140,9 @@ impl Page {
     fn gets_mark(&mut self, job: &str, wanted: &str) {
         let state = eventually(|| {
             let state = self.value(&format!("document.querySelector({job:?})?.dataset.state"));
-            let is_over =
-                ["passed", "differs", "failed", "cancelled"].iter().any(|it| state == *it);
+            let is_over = ["passed", "differs", "failed", "conflict", "cancelled"]
+                .iter()
+                .any(|it| state == *it);
             if is_over { Ok(state) } else { Err(format!("{job} is {state}")) }
         });
         assert_eq!(
@@ -154,7 +156,7 @@ impl Page {
     /// Runs each block that has not run yet, and expects the book's output.
     #[track_caller]
     fn click_through(&mut self) {
-        self.shows(".run", "Run");
+        self.click("#text h1");
         let next = "document.querySelector('.block[data-state=idle]:has(.run)')";
         for number in 0.. {
             if self.value(&format!("{next} && ({next}.id = 'b{number}')")).is_null() {
@@ -167,6 +169,7 @@ impl Page {
 
     /// Selects the text `old` in a field, and types over it.
     fn type_over(&mut self, field: &str, old: &str, new: &str) {
+        self.click(field);
         let select = format!(
             "(it => {{ const at = it.value.indexOf({old:?}); it.focus(); \
              it.setSelectionRange(at, at + {}); return at; }})(document.querySelector({field:?}))",

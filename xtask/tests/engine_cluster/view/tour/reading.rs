@@ -78,6 +78,7 @@ fn engine_tabs_reloads_and_kills_leave_no_stray_nodes() {
     page.click(".run");
     page.shows("[data-state=running] .output", "42");
     page.click("#reset");
+    page.click("#consent .discard");
     page.shows("[data-state=idle] .run", "Run");
     page.shows("#phase", "Ready");
     let second = tour.objects();
@@ -124,11 +125,11 @@ fn engine_all_pages_of_the_first_three_parts_pass() {
     need_engine();
     let Some(mut page) = Page::blank() else { return };
     let summary = include_str!("../../../../../book/src/SUMMARY.md");
-    let parts = summary.split("\n# ").skip(1).take(3);
+    let parts = summary.split("\n# ").take(4);
     let titles = parts.flat_map(str::lines).filter_map(|line| line.split(['[', ']']).nth(1));
     let mut tour = Tour::start(xtask(&["tour"]));
     page.0.go(&tour.url).unwrap();
-    for title in titles {
+    for title in titles.skip(1) {
         eprintln!("{title}");
         page.shows("[rel=next]", title);
         let next = page.value("document.querySelector('[rel=next]').href");

@@ -1,5 +1,5 @@
 // A plain editor for a file, with line numbers. It marks the lines that have mistakes.
-/* global html, update */
+/* global html, update, colouredYaml */
 /* exported createEditor */
 "use strict";
 
@@ -8,9 +8,10 @@
 /**
  * @param {string} name The name of the file, for screen readers.
  * @param {string} text
+ * @param {boolean} isYaml
  * @param {() => void} apply Is called for Ctrl-Enter.
  */
-const createEditor = (name, text, apply) => {
+const createEditor = (name, text, isYaml, apply) => {
   const field = /** @type {HTMLTextAreaElement} */ (
     html("textarea", { "aria-label": name, "wrap": "off", "spellcheck": false, "autocapitalize": "off" }));
   const lines = html("ol", { "aria-hidden": true });
@@ -18,15 +19,15 @@ const createEditor = (name, text, apply) => {
   /** @type {Mistake[]} */
   let marked = [];
 
-  // The list lies behind the field. Each item repeats its line invisibly, so that a message begins where the line ends.
+  // The list lies behind the field, whose own text is invisible. Each item shows a line in colour, and then its mistake.
   const drawLines = () => {
     const texts = field.value.split("\n");
     if (texts.length !== field.rows) marked = [];
     field.rows = texts.length;
-    update(lines, texts.map((line, at) => {
+    update(lines, (isYaml ? colouredYaml(texts) : texts.map((line) => [line])).map((pieces, at) => {
       const mistake = marked.find((it) => Math.min(it.line || 0, texts.length) === at + 1);
-      if (!mistake) return html("li");
-      return html("li", { class: mistake.is_error ? "error" : "warning" }, html("span", {}, line), `  \u2190 ${mistake.text}`);
+      const line = html("div", {}, html("code", {}, ...pieces), mistake ? `  \u2190 ${mistake.text}` : "");
+      return html("li", mistake ? { class: mistake.is_error ? "error" : "warning" } : {}, line);
     }));
   };
 
@@ -48,11 +49,19 @@ const createEditor = (name, text, apply) => {
     }));
   };
 
+  /** @type {(text: string) => void} */
+  const setText = (text) => {
+    if (field.value === text) return;
+    field.value = text;
+    drawLines();
+  };
+
+  field.addEventListener("scroll", () => lines.style.setProperty("text-indent", `${-field.scrollLeft}px`));
   field.addEventListener("input", drawLines);
   field.addEventListener("keydown", (event) => {
     if (event.key === "Enter" && (event.ctrlKey || event.metaKey)) apply();
   });
   field.value = text;
   drawLines();
-  return { root: html("div", {}, html("div", { class: "editor" }, lines, field), list), field, showMistakes };
+  return { root: html("div", {}, html("div", { class: "editor" }, lines, field), list), field, setText, showMistakes };
 };

@@ -1,19 +1,21 @@
 // One page of the tour: loads its text, and follows the server's board, which has the nodes and the results of all blocks.
-/* global html, counted, createPlayer, harmlessCopy, addAnchors, action, createBlock, createResult */
+/* global html, counted, createPlayer, harmlessCopy, addAnchors, action, askReader, createBlock, createPrompt */
+/* global colourYamlBlocks, keepPosition, fetchPatiently, reloadIfIncomplete */
 "use strict";
 
 /**
- * @typedef {{path: string, title: string}} Listed
- * @typedef {{contents: Listed[], why_no_nodes: string | null, why_no_systemd: string | null}} Book
+ * @typedef {{path: string, title: string, part: string | null}} Listed
+ * @typedef {{contents: Listed[], cluster: string, why_no_nodes: string | null, why_no_systemd: string | null}} Book
  * @typedef {{html: string, blocks: Part[], nodes: string[], starts_itself: boolean, has_systemd: boolean,
- *   is_recorded: boolean}} PageText
- * @typedef {{generation: number, page: string, phase: string, has_picture: boolean, progress: string[]}} Nodes
- * @typedef {{nodes: Nodes, entries: [Job, Entry][]}} Changes
+ *   has_toolkit: boolean, is_recorded: boolean}} PageText
+ * @typedef {{generation: number, page: string, phase: string, has_picture: boolean, has_work: boolean, progress: string[]}} Nodes
+ * @typedef {{nodes: Nodes, entries: [Job, Entry][], history: [number, Entry][]}} Changes
  */
 
 /** The pause before the page connects again, in milliseconds. */
-const RECONNECT_DELAY = 2000;
+const RECONNECT_DELAY = 500;
 const NO_ANSWER = "The tour has stopped. Start it again in your terminal, and open its new link.";
+const INTERRUPTED = "The connection to the tour was interrupted. If nothing happens, try again.";
 const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
 const query = new URLSearchParams(location.search);
 
@@ -22,7 +24,8 @@ const element = (id) => /** @type {HTMLElement} */ (document.getElementById(id))
 
 /** @type {(path: string, options?: RequestInit) => Promise<Response>} */
 const request = async (path, options) => {
-  const response = await fetch(path, { headers, ...options }).catch(() => Promise.reject(new Error(NO_ANSWER)));
+  const failure = options && options.method === "POST" ? INTERRUPTED : NO_ANSWER;
+  const response = await fetchPatiently(path, { headers, ...options }).catch(() => Promise.reject(new Error(failure)));
   if (response.status === 413) throw new Error("This text is larger than the limit of 1 MiB.");
   if (!response.ok) throw new Error(await response.text());
   return response;
@@ -58,7 +61,9 @@ const drawTheme = () => {
  */
 const chooseNode = ({ target }) => {
   const host = /** @type {Element} */ (target).closest("[data-host]");
-  if (host) /** @type {HTMLSelectElement} */ (element("node")).value = host.getAttribute("data-host") || "";
+  if (!host) return;
+  /** @type {HTMLSelectElement} */ (element("node")).value = host.getAttribute("data-host") || "";
+  element("node").dispatchEvent(new Event("change"));
 };
 
 /** @type {(isShown: boolean) => void} */
@@ -66,7 +71,15 @@ const drawPicture = (isShown) => {
   if (!isShown) return element("picture").replaceChildren();
   if (element("picture").hasChildNodes()) return;
   const frame = html("iframe", { src: `view/?beside&theme=${theme()}${location.hash}`, title: "Live picture" });
-  frame.addEventListener("load", () => frames[0].addEventListener("click", chooseNode, true));
+  frame.addEventListener("load", () => {
+    // The browser's own error page belongs to another origin.
+    if (!(/** @type {HTMLIFrameElement} */ (frame).contentDocument)) {
+      setTimeout(() => frame.isConnected && element("picture").append(frame), RECONNECT_DELAY);
+      return;
+    }
+    reloadIfIncomplete(frames[0]);
+    frames[0].addEventListener("click", chooseNode, true);
+  });
   element("picture").append(frame);
 };
 
@@ -74,7 +87,10 @@ const drawPicture = (isShown) => {
 const drawNavigation = (contents, path) => {
   /** @type {(page: Listed, text: string, attributes: Attributes) => HTMLElement} */
   const link = (page, text, attributes) => html("a", { href: addressOf(page.path), ...attributes }, text);
-  for (const page of contents) element("contents").append(html("li", {}, link(page, page.title, { "aria-current": page.path === path })));
+  for (const part of new Set(contents.map((page) => page.part))) {
+    const links = contents.filter((page) => page.part === part).map((page) => link(page, page.title, { "aria-current": page.path === path }));
+    element("contents").append(html("section", {}, part ? html("h2", {}, part) : "", html("ul", {}, ...links.map((it) => html("li", {}, it)))));
+  }
 
   const at = contents.findIndex((page) => page.path === path);
   if (at < 0) return;
@@ -106,7 +122,7 @@ const drawText = (text, linker, abilities) => {
   article.classList.toggle("has-records", text.is_recorded);
   // The blocks of pages that must run before this one have no place in its text.
   const top = html("div");
-  article.append(top, harmlessCopy(text.html, linker));
+  article.replaceChildren(top, harmlessCopy(text.html, linker));
   const places = text.blocks.map((_, index) => article.querySelector(`[data-block="${index}"]`));
 
   const blocks = text.blocks.map((part, index) => {
@@ -127,32 +143,19 @@ const drawText = (text, linker, abilities) => {
     if (code.parentElement && !(code.textContent || "").trim()) code.parentElement.remove();
   }
   addAnchors(article);
+  colourYamlBlocks(article);
   return blocks;
 };
 
-/** @type {(nodes: string[], wish: Wisher) => ReturnType<typeof createResult>} */
-const drawPrompt = (nodes, wish) => {
-  const choice = /** @type {HTMLSelectElement} */ (element("node"));
-  const command = /** @type {HTMLInputElement} */ (element("command"));
-  choice.append(...nodes.map((node) => new Option(node)));
-  if (nodes.length > 1) choice.append(new Option("all nodes", ""));
-
-  const result = createResult(element("prompt"), "typed", wish);
-  const hide = action("Hide the output", "hide", () => {
-    result.show();
-    command.focus();
-  });
-  element("prompt").prepend(result.output, html("div", { class: "controls" }, result.sentence, result.stop, hide));
-  element("prompt").addEventListener("submit", async (event) => {
-    event.preventDefault();
-    command.select();
-    const { refusal } = await wish({ type: { nodes: choice.value ? [choice.value] : nodes, command: command.value } });
-    if (refusal) result.sentence.textContent = refusal;
-  });
-  command.addEventListener("keydown", ({ key, ctrlKey }) => {
-    if (key === "c" && ctrlKey && !result.stop.hidden) result.stop.click();
-  });
-  return result;
+/**
+ * Adds the name of the tour's cluster to the commands in the prose that copy a file out of a node.
+ * @type {(cluster: string) => void}
+ */
+const nameCluster = (cluster) => {
+  for (const code of element("text").querySelectorAll(":not(pre) > code")) {
+    const found = /^(cargo xtask cluster cp) (h\d+:.*)/.exec(code.textContent || "");
+    if (found) code.textContent = `${found[1]} --name ${cluster} ${found[2]}`;
+  }
 };
 
 /** @type {(text: PageText, phase: string, other?: Listed) => string} */
@@ -162,7 +165,7 @@ const phaseSentence = (text, phase, other) => {
   if (phase === "starting") return text.starts_itself ? "Preparing the image for the nodes" : `Starting ${nodes}`;
   if (phase === "ready") return text.starts_itself ? "The blocks of this page start and remove its nodes." : "Ready. Click Run below a block.";
   const own = text.starts_itself ? "Click Run below the first block to begin." : `This page runs on ${nodes}, in containers on your machine.`;
-  return other ? `${own} That will remove the nodes of \u201c${other.title}\u201d.` : own;
+  return other ? `${own} Starting will remove the nodes of \u201c${other.title}\u201d, with any edits on them.` : own;
 };
 
 /**
@@ -185,13 +188,15 @@ const followBoard = async (draw) => {
       for (const line of lines.filter(Boolean)) draw(JSON.parse(line));
     }
   } catch (error) {
-    if (!signal.aborted) {
+    // A stream that breaks off throws a TypeError. The next attempt shows whether the tour has stopped.
+    if (!signal.aborted && !(error instanceof TypeError)) {
+      drawPicture(false);
       element("alert").textContent = NO_ANSWER;
       element("phase").textContent = "Not connected";
     }
   }
   connection.abort();
-  drawPicture(false);
+  if (document.hidden) drawPicture(false);
   if (document.hidden) document.addEventListener("visibilitychange", () => followBoard(draw), { once: true });
   else setTimeout(() => followBoard(draw), RECONNECT_DELAY);
 };
@@ -202,23 +207,42 @@ const drawPage = (book, path, text) => {
   const wish = (what) => request(`wish/${encodeURIComponent(path)}`, { method: "POST", body: JSON.stringify(what) })
     .then((response) => response.json(), (error) => ({ refusal: error.message }));
   const whyLocked = book.why_no_nodes || (text.has_systemd && book.why_no_systemd) || "";
-  const blocks = drawText(text, createLinker(book.contents, path), { wish, canRun: !book.why_no_nodes, canEdit: !whyLocked });
+  /** @type {Nodes | undefined} */
+  let shownNodes;
+  const blocks = drawText(text, createLinker(book.contents, path), {
+    wish, path, canRun: !book.why_no_nodes, canEdit: !whyLocked,
+    currentNodes: () => `${book.cluster} ${shownNodes ? shownNodes.generation : 0}`,
+    openFile: async (block) => (await request(`file/${encodeURIComponent(path)}/${block}`)).json(),
+  });
+  nameCluster(book.cluster);
 
   element("cluster").hidden = !text.blocks.some(({ role }) => role === "commands" || role === "file");
   element("locked").textContent = whyLocked;
+  const anchor = element("text").querySelector(`[data-anchor="${CSS.escape(query.get("at") || "")}"]`);
+  const holdPosition = keepPosition(element("text"), path, anchor);
   if (element("cluster").hidden || book.why_no_nodes) return;
+  const typed = createPrompt(book.cluster, text, wish, holdPosition);
 
-  const typed = drawPrompt(text.nodes, wish);
-  element("start").addEventListener("click", () => wish("start"));
-  element("reset").addEventListener("click", () => {
-    blocks.forEach((block) => block.closeEditor());
-    wish("reset");
+  /** @type {(sentence: string) => void} */
+  const askToReset = (sentence) => askReader(element("consent"), sentence, action("Delete the nodes", "discard", () => wish("reset")));
+  element("start").addEventListener("click", async () => {
+    const { refusal, needs_reset } = await wish("start");
+    if (refusal && needs_reset) askToReset(refusal);
   });
+  element("reset").addEventListener("click", () => {
+    if (shownNodes && shownNodes.has_work) askToReset("Reset deletes the nodes, with your edits on them. Open editors keep their text.");
+    else wish("reset");
+  });
+  const refreshEditors = () => shownNodes && blocks.forEach((block) => block.refresh());
+  // The reader may come back from a shell in which they have changed a file.
+  addEventListener("focus", refreshEditors);
 
-  let generation = 0;
-  followBoard(({ nodes, entries }) => {
-    if (nodes.generation !== generation) {
-      generation = nodes.generation;
+  /** @type {(changes: Changes) => void} */
+  const drawChanges = ({ nodes, entries, history }) => {
+    const areNew = !shownNodes || nodes.generation !== shownNodes.generation;
+    shownNodes = nodes;
+    if (areNew) {
+      element("consent").replaceChildren();
       [...blocks, typed].forEach((result) => result.show());
       drawPicture(false);
     }
@@ -234,7 +258,11 @@ const drawPage = (book, path, text) => {
     element("prompt").hidden = phase !== "ready" || Boolean(whyLocked);
     drawPicture(isOurs && nodes.has_picture);
     for (const [job, entry] of isOurs ? entries : []) (job === "typed" ? typed : blocks[job.block]).show(entry);
-  });
+    typed.addHistory(history);
+    if (areNew || entries.some(([, entry]) => entry.verdict)) refreshEditors();
+  };
+  // The first changes bring all earlier outputs, which move the text.
+  followBoard((changes) => shownNodes ? drawChanges(changes) : holdPosition(() => drawChanges(changes)));
 };
 
 const load = async () => {
@@ -243,8 +271,6 @@ const load = async () => {
   const path = query.get("page") || book.contents[0].path;
   drawNavigation(book.contents, path);
   drawPage(book, path, await (await request(`text/${encodeURIComponent(path)}`)).json());
-  const anchor = element("text").querySelector(`[data-anchor="${CSS.escape(query.get("at") || "")}"]`);
-  if (anchor) anchor.scrollIntoView();
 };
 
 element("theme").addEventListener("click", () => {

@@ -3,14 +3,17 @@
 //! Its standard input is a socket to the server. When that closes, it removes the nodes and exits,
 //! whatever it is doing. So a reset, the next page, Ctrl-C and a killed server are the same to it.
 
+mod files;
+mod power;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::fd::AsFd as _;
 use std::os::unix::net::UnixStream;
 use std::process::ExitCode;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
@@ -18,23 +21,27 @@ use anyhow::{Context as _, bail, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::protocol::{Assignment, Job, Mark, Order, Report, Verdict};
+use self::files::NodeFile;
+use super::NEEDS_ALLOW_SYSTEMD;
+use super::edits::Versions;
+use super::protocol::{Assignment, Edit, Job, Mark, Order, Report, Verdict};
+use super::toolkit::ToolkitCommand;
 use super::transcript::{Secrets, Transcript, words};
-use super::{NEEDS_ALLOW_SYSTEMD, mistakes};
-use crate::document::{Action, Block, Chapter, Mode, Place, Rules, digest};
+use crate::document::{Action, Block, Chapter, Mode, Place, Rules, Step, digest};
 use crate::judge::{Drift, Policy, Stop, compare};
 use crate::project::{Project, documents, inputs, records};
 use crate::record::Seen;
-use crate::render::tour::of_file;
+use crate::render::tour::editable_commands;
 use crate::run::cluster::Cluster as _;
 use crate::run::single::{self, Audience};
 use crate::run::{Left, Real, Run};
-use lab::ui::counted;
 
 /// While no block runs, the output of background commands is passed on in this interval.
 const BACKGROUND_INTERVAL: Duration = Duration::from_millis(250);
 /// How many lines of a difference the page gets.
 const DIFFERENCE_LINES_MAX: usize = 100;
+/// The exit code of a command that was killed.
+const KILLED: i64 = 137;
 
 /// Starts the nodes and carries out the orders. `allows_systemd` is the reader's own flag.
 pub fn run(project: &Project, allows_systemd: bool) -> anyhow::Result<ExitCode> {
@@ -70,9 +77,11 @@ pub fn run(project: &Project, allows_systemd: bool) -> anyhow::Result<ExitCode> 
         rules: Arc::new(records::rules(project, chapter.header.language)?),
         cluster: Real::named(project, chapter, assignment.cluster)?,
         allows_systemd,
-        has_taken_text: AtomicBool::new(false),
+        texts_taken: AtomicUsize::new(0),
+        versions: Mutex::default(),
         reports,
     };
+    worker.follow_files(&BTreeMap::new());
     worker.reports.send(Report::Ready)?;
     worker.dispatch(orders);
     Ok(ExitCode::SUCCESS)
@@ -84,15 +93,16 @@ struct Worker<'a> {
     rules: Arc<Rules>,
     cluster: Real,
     allows_systemd: bool,
-    /// Whether a node has got an edited file or a typed command.
-    has_taken_text: AtomicBool,
+    /// How many edits and typed commands the nodes have got.
+    texts_taken: AtomicUsize,
+    versions: Mutex<BTreeMap<NodeFile, Versions>>,
     reports: Sender<Report>,
 }
 
 /// A block that waits for its turn.
 struct Turn {
     index: usize,
-    edited: Option<String>,
+    edit: Edit,
     transcript: Arc<Transcript>,
 }
 
@@ -104,12 +114,21 @@ impl Worker<'_> {
             scope.spawn(move || self.run_blocks(&turn_receiver));
             for order in orders {
                 match order {
-                    Order::Block { index, edited } => {
+                    Order::Block { index, edit } => {
                         let transcript = self.transcript_of_block(index);
                         transcripts.insert(Job::Block(index), transcript.clone());
-                        drop(turns.send(Turn { index, edited, transcript }));
+                        drop(turns.send(Turn { index, edit, transcript }));
                     }
-                    Order::Typed { nodes, command } => {
+                    Order::OpenFile(index) => {
+                        let file = self.open_file(index).map_err(|why| format!("{why:#}"));
+                        drop(self.reports.send(Report::Opened(file)));
+                    }
+                    Order::Typed { mut nodes, command } => {
+                        if let Some(ToolkitCommand::Exec { nodes: named, .. }) =
+                            ToolkitCommand::parse(&command)
+                        {
+                            nodes = self.named_or_all(&named);
+                        }
                         let transcript =
                             Transcript::new(Job::Typed, self.reports.clone(), nodes.len(), None);
                         transcripts.insert(Job::Typed, transcript.clone());
@@ -119,7 +138,7 @@ impl Worker<'_> {
                         });
                     }
                     Order::Event(event) => {
-                        scope.spawn(move || self.reports.send(Report::Caused(self.cause(&event))));
+                        scope.spawn(move || self.reports.send(Report::Caused(self.press(&event))));
                     }
                     Order::Stop(job) => {
                         if let Some(transcript) = transcripts.get(&job) {
@@ -146,6 +165,19 @@ impl Worker<'_> {
         block.place.nodes(&self.cluster.nodes())
     }
 
+    fn named_or_all(&self, nodes: &[String]) -> Vec<String> {
+        if nodes.is_empty() { self.cluster.nodes() } else { nodes.to_vec() }
+    }
+
+    /// The nodes without which a block cannot work.
+    fn needed_nodes(&self, block: &Block) -> Vec<String> {
+        match toolkit_command(block) {
+            Some(ToolkitCommand::Exec { nodes, .. }) => nodes,
+            _ if matches!(block.action, Action::Event { .. }) => Vec::new(),
+            _ => self.nodes_of(block),
+        }
+    }
+
     fn run_blocks(&self, turns: &Receiver<Turn>) {
         let mut left = Left::default();
         let mut edits = BTreeMap::new();
@@ -169,72 +201,118 @@ impl Worker<'_> {
 
     /// The words that the reader has added to the file of a block.
     fn new_words(&self, turn: &Turn) -> BTreeSet<String> {
-        let Some(edited) = &turn.edited else { return BTreeSet::new() };
-        &words(edited) - &words(&self.original(&self.chapter.blocks[turn.index]))
-    }
-
-    fn original(&self, block: &Block) -> String {
-        of_file(self.project, self.chapter, block).unwrap_or_default()
+        let block = &self.chapter.blocks[turn.index];
+        match (&block.action, &turn.edit.text) {
+            (Action::File(_), Some(edited)) => &words(edited) - &words(&self.original(block)),
+            _ => BTreeSet::new(),
+        }
     }
 
     fn run_block(&self, turn: &Turn, left: &mut Left) -> anyhow::Result<Verdict> {
-        let mut block = self.chapter.blocks[turn.index].clone();
-        if let Some(text) = &turn.edited {
-            ensure!(matches!(block.action, Action::File(_)), "only a file can be edited");
+        let block = &self.chapter.blocks[turn.index];
+        if turn.edit.text.is_some() {
             self.admit_text()?;
-            block.frame.body = text.lines().map(str::to_owned).collect();
         }
-        if self.has_taken_text.load(Ordering::SeqCst) && brings_values_to_the_machine(&block) {
+        let texts_taken = self.texts_taken.load(Ordering::SeqCst);
+        if texts_taken > 0 && brings_values_to_the_machine(block) {
             bail!(
                 "This block would run on your machine with a value from nodes that you have \
                  changed. Reset the page to run it."
             );
         }
-
-        let is_strict = self.project.overrides.is_strict(self.chapter);
-        let run = Run {
-            rules: &self.rules,
-            read: &|path| match &turn.edited {
-                Some(text) => Ok(text.clone().into_bytes()),
-                None => inputs::read(self.project, self.chapter, path),
-            },
-            policy: &Policy { stop: Stop::Never, is_strict, ..Policy::default() },
-            blocks: turn.index..turn.index + 1,
-            progress: &|_| {},
-        };
-        let audience = turn.transcript.clone();
-        let seen = single::block(self.chapter, &block, &self.cluster, &run, left, audience);
-        let drifts = run.policy.judge_block(self.chapter, turn.index, &seen).drifts;
-        let mut verdict = for_reader(&block, &seen, drifts.first());
-        if verdict.mark == Mark::Differs && turn.transcript.shows_edit() {
-            verdict.sentence = "Your edit has arrived, so this differs from the book".to_owned();
+        if !self.files_of(block).is_empty() {
+            return self.apply_file(turn, left);
         }
-        if verdict.mark == Mark::Passed && turn.edited.is_some() {
-            self.check_file(&self.chapter.blocks[turn.index], &mut verdict)?;
+
+        let states = self.states();
+        let event = event_of(block);
+        if let Some(verdict) = event.as_ref().and_then(|event| states.instead_of(event)) {
+            return Ok(verdict);
+        }
+        let needed = self.needed_nodes(block);
+        let waits = block.console().is_some_and(|console| console.eventually.is_some());
+        // A block that waits may be waiting for a reboot.
+        if let Some(obstacle) = states.obstacle(&needed)
+            && (!waits || needed.iter().any(|node| states.is_down(node)))
+        {
+            bail!("Not run: {obstacle}");
+        }
+
+        // While a block waits or the reader types, a change of a file counts as the reader's.
+        let before = (!waits && turn.edit.text.is_none()).then(|| self.read_files(&states));
+        let verdict = self.run_and_judge(turn, left)?;
+        if let Some(before) = before
+            && texts_taken == self.texts_taken.load(Ordering::SeqCst)
+        {
+            self.follow_files(&before);
+        }
+
+        if let Some(event) = event {
+            self.check_start(&event)?;
         }
         Ok(verdict)
     }
 
-    /// Adds the mistakes in the node's copy of a file to its verdict.
-    fn check_file(&self, block: &Block, verdict: &mut Verdict) -> anyhow::Result<()> {
-        let Action::File(file) = &block.action else { return Ok(()) };
-        let (Some(path), Some(node)) = (&file.to, self.nodes_of(block).pop()) else {
-            return Ok(());
-        };
-        if !self.chapter.header.needs_toolkit() {
-            return Ok(());
+    fn run_and_judge(&self, turn: &Turn, left: &mut Left) -> anyhow::Result<Verdict> {
+        let mut block = self.chapter.blocks[turn.index].clone();
+        let edited = turn.edit.text.as_deref();
+        let is_file = matches!(block.action, Action::File(_));
+        let own_commands = edited.filter(|_| !is_file);
+        if let Some(commands) = own_commands {
+            replace_commands(&mut block, commands)?;
         }
 
-        let original = self.original(block);
-        let output =
-            self.cluster.exec(&node, &mistakes::script(path, &original), lab::STEP_LIMIT)?;
-        verdict.mistakes = mistakes::in_output(path, &output.lines);
-        let errors = verdict.mistakes.iter().filter(|mistake| mistake.is_error).count();
-        if errors > 0 {
-            verdict.mark = Mark::Failed;
-            verdict.sentence += &format!(", but it has {}", counted(errors, "mistake"));
+        let mode = block.console().map(|console| &console.mode);
+        let had_ended = matches!(mode, Some(Mode::Stop { name, .. }) if left.has_ended(name));
+        let seen = self.execute(turn, &block, edited.filter(|_| is_file), left);
+        let mut drifts = Vec::new();
+        if own_commands.is_none() {
+            drifts = self.policy().judge_block(self.chapter, turn.index, &seen).drifts;
         }
-        Ok(())
+        let mut verdict = for_reader(&block, &seen, drifts.first());
+        if verdict.mark == Mark::Passed {
+            verdict.is_saved = is_file;
+            return Ok(verdict);
+        }
+        if had_ended {
+            return Ok(Verdict::new(Mark::Differs, "The command had already ended"));
+        }
+        if verdict.mark == Mark::Differs && turn.transcript.shows_edit() {
+            verdict.sentence = "Your edit has arrived, so this differs from the book".to_owned();
+        }
+
+        let states = if seen.trouble.is_some() { self.settled_states() } else { self.states() };
+        if let Some(obstacle) = states.obstacle(&self.needed_nodes(&block)) {
+            bail!("Interrupted: {obstacle}");
+        }
+        if let Some(obstacle) = states.obstacle(&self.running_in_the_book(turn.index)) {
+            verdict.sentence += &format!(". Note that {obstacle}");
+        }
+        Ok(verdict)
+    }
+
+    fn policy(&self) -> Policy {
+        let is_strict = self.project.overrides.is_strict(self.chapter);
+        Policy { stop: Stop::Never, is_strict, ..Policy::default() }
+    }
+
+    /// Runs `block` in place of the book's. `file` replaces the text that it saves.
+    fn execute(&self, turn: &Turn, block: &Block, file: Option<&str>, left: &mut Left) -> Seen {
+        let mut block = block.clone();
+        if let Some(text) = file {
+            block.frame.body = text.lines().map(str::to_owned).collect();
+        }
+        let run = Run {
+            rules: &self.rules,
+            read: &|path| match file {
+                Some(text) => Ok(text.as_bytes().to_vec()),
+                None => inputs::read(self.project, self.chapter, path),
+            },
+            policy: &self.policy(),
+            blocks: turn.index..turn.index + 1,
+            progress: &|_| {},
+        };
+        single::block(self.chapter, &block, &self.cluster, &run, left, turn.transcript.clone())
     }
 
     fn run_typed(
@@ -245,15 +323,39 @@ impl Worker<'_> {
     ) -> anyhow::Result<Verdict> {
         self.admit_text()?;
         audience.command(command);
-        let states = self.cluster.states().unwrap_or_default();
+        let script = match ToolkitCommand::parse(command) {
+            Some(_) if !self.chapter.header.needs_toolkit() => command.to_owned(),
+            None => command.to_owned(),
+            Some(ToolkitCommand::Exec { script, .. }) => script,
+            Some(ToolkitCommand::Event(event)) => {
+                if let Some(verdict) = self.states().instead_of(&event) {
+                    return Ok(verdict);
+                }
+                self.cause(&event)?;
+                return Ok(Verdict::new(Mark::Passed, "Done"));
+            }
+            Some(ToolkitCommand::Other) => bail!(
+                "This command is for your machine, but this line only reaches the nodes. Type it \
+                 in a terminal: QUORATE_CLUSTER={} {command}",
+                self.cluster.lab().name()
+            ),
+        };
+
         let mut failures = Vec::new();
         for node in nodes {
-            let state = states.iter().find(|state| state.name == *node);
-            if state.is_none_or(|it| it.state != lab::engine::State::Running) {
-                failures.push(format!("{node} is not running"));
+            let needed = std::slice::from_ref(node);
+            if let Some(obstacle) = self.states().obstacle(needed) {
+                failures.push(obstacle);
                 continue;
             }
-            match single::typed(&self.cluster, node, command, &audience)? {
+            let exit = single::typed(&self.cluster, node, &script, &audience);
+            if matches!(exit, Err(_) | Ok(None | Some(KILLED)))
+                && let Some(obstacle) = self.settled_states().obstacle(needed)
+            {
+                failures.push(format!("Interrupted: {obstacle}"));
+                continue;
+            }
+            match exit? {
                 Some(0) => {}
                 Some(code) => failures.push(format!("exit code {code} on {node}")),
                 None => return Ok(Verdict::new(Mark::Differs, "Stopped")),
@@ -267,14 +369,49 @@ impl Worker<'_> {
     /// page can start other nodes than its header names.
     fn admit_text(&self) -> anyhow::Result<()> {
         ensure!(self.allows_systemd || !self.cluster.lab().has_systemd()?, NEEDS_ALLOW_SYSTEMD);
-        self.has_taken_text.store(true, Ordering::SeqCst);
+        self.texts_taken.fetch_add(1, Ordering::SeqCst);
         Ok(())
     }
 
-    fn cause(&self, words: &[String]) -> Result<(), String> {
+    /// Carries out a button of the picture.
+    fn press(&self, words: &[String]) -> Result<(), String> {
         let event = lab::Event::parse(words)?;
-        self.cluster.cause(&event).map_err(|why| format!("{why:#}"))
+        self.cause(&event).map_err(|why| format!("{why:#}"))
     }
+}
+
+/// The first command of a block for the reader's machine, unless it is meant to fail.
+fn toolkit_command(block: &Block) -> Option<ToolkitCommand> {
+    let step = block.console()?.steps.first()?;
+    if block.place != Place::Host || step.exit != Some(0) {
+        return None;
+    }
+    ToolkitCommand::parse(&step.command)
+}
+
+/// The event of a block that does nothing else.
+fn event_of(block: &Block) -> Option<lab::Event> {
+    match (&block.action, toolkit_command(block)) {
+        (Action::Event { event, .. }, _) => Some(event.clone()),
+        (Action::Console(console), Some(ToolkitCommand::Event(event)))
+            if console.steps.len() == 1 =>
+        {
+            Some(event)
+        }
+        _ => None,
+    }
+}
+
+/// Makes a block run the reader's commands once, whatever they print.
+fn replace_commands(block: &mut Block, commands: &str) -> anyhow::Result<()> {
+    ensure!(editable_commands(block).is_some(), "this block cannot be edited");
+    if let Action::Console(console) = &mut block.action {
+        let step = Step::new(commands.trim_end().to_owned(), block.span.0);
+        console.steps = vec![Step { is_checked: false, ..step }];
+        console.eventually = None;
+        console.wait = None;
+    }
+    Ok(())
 }
 
 /// Whether a block for the reader's machine uses a value that an earlier block has captured.
@@ -294,6 +431,9 @@ fn for_reader(block: &Block, seen: &Seen, drift: Option<&Drift>) -> Verdict {
     }
     if compare::has_failed(block, seen) {
         let code = seen.steps.last().map_or(0, |step| step.exit);
+        if code == 0 {
+            return Verdict::new(Mark::Differs, "This has worked for you, but fails in the book");
+        }
         return Verdict::new(Mark::Failed, format!("The book does not expect exit code {code}"));
     }
     if let Some(drift) = drift {
