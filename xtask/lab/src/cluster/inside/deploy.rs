@@ -9,7 +9,7 @@ use super::command;
 use super::command::Output;
 use crate::cluster::args::Global;
 use crate::cluster::plan::cuts::{self, Cut};
-use crate::cluster::plan::names;
+use crate::cluster::plan::{labels, names};
 use crate::cluster::{find, lock};
 use crate::engine::{Engine, FileEntry, NO_LIMIT, State};
 use crate::interrupt::Stop;
@@ -23,6 +23,8 @@ const GIT: &str = ".git";
 /// 16 MiB. A directory between 16 and 64 MiB is still copied, so that the user sees the error from
 /// `quorate deploy`. That error lists the largest files.
 const BYTES_MAX: u64 = 64 << 20;
+/// The kinds of resources that need apt, systemd, `useradd` or Ruby, which small nodes lack.
+const DEBIAN_KINDS: [&str; 7] = ["pkg", "repository", "svc", "cron", "user", "group", "puppet"];
 
 /// A directory that has been read into memory, to be copied to a node.
 #[derive(Debug, PartialEq, Eq)]
@@ -130,8 +132,28 @@ pub(crate) async fn deploy(
         return Err(Exit::error(u8::try_from(output.exit).unwrap_or(Exit::FAILED), text));
     }
     output.lines.iter().for_each(|line| println!("{line}"));
+    let is_small = !engine.is_local() && labels::get(&node.labels, labels::OS) != "debian";
+    if output.exit != 0
+        && is_small
+        && let Some(kind) = output.lines.iter().find_map(|line| failed_debian_kind(line))
+    {
+        let name = names::flag(&global.name);
+        eprintln!(
+            "note: `{kind}` needs nodes with Debian, but these have only BusyBox. Run one of:\n  \
+             cargo xtask cluster{name} up --recreate --os debian --deploy DIR\n  \
+             cargo xtask dev DIR --allow-systemd"
+        );
+    }
     removed?;
     Ok(ExitCode::from(u8::try_from(output.exit).unwrap_or(Exit::FAILED)))
+}
+
+/// The kind that needs Debian, if a line of `quorate deploy` reports `KIND[NAME] failed` for one.
+fn failed_debian_kind(line: &str) -> Option<&str> {
+    let failures = line.match_indices("] failed");
+    let mut kinds =
+        failures.filter_map(|(end, _)| line[..end].rsplit_once('[')?.0.rsplit([' ', '"']).next());
+    kinds.find(|kind| DEBIAN_KINDS.contains(kind))
 }
 
 /// Whether no host of the cluster follows deploys.
@@ -185,6 +207,18 @@ mod tests {
     use std::fs;
 
     use super::*;
+
+    #[test]
+    fn only_failures_of_system_kinds_ask_for_debian() {
+        for (line, kind) in [
+            ("h1 h2  pkg[nginx] failed: this host has neither apt nor dnf", Some("pkg")),
+            ("h1  svc[nginx] failed: this host does not run systemd", Some("svc")),
+            (r#"[{"text":"file[/a] failed"},{"text":"user[ann] failed"}]"#, Some("user")),
+            ("h1  file[/etc/group] failed: it comes before svc[a]", None),
+        ] {
+            assert_eq!(failed_debian_kind(line), kind, "{line}");
+        }
+    }
 
     #[test]
     fn directory_is_sent_without_that_of_git() {
