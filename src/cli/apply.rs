@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::check;
@@ -20,11 +21,13 @@ use crate::fleet::ssh::{self, Destination, Input, Package, Session};
 use crate::fleet::summary::Summary;
 use crate::stderr::tell;
 use quorate_base::collections::CollectMap as _;
+use quorate_base::diag::Sources;
 use quorate_base::facts::Facts;
 use quorate_base::ident::{HostName, shown};
 use quorate_base::secrets::age;
 use quorate_cluster::tls::Secret;
 use quorate_exchange::questions::Decision;
+use quorate_resources::graph::Program;
 use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
@@ -282,13 +285,18 @@ impl Args {
 }
 
 /// Returns what a host gets from a site, and prints the findings.
-pub(super) fn program_of(
+pub(super) fn program_of(site: &Path, host: &Listed) -> Result<Program, CommandError> {
+    program_with_sources(site, host).map(|(program, _)| program)
+}
+
+/// Also returns the files to which the places in the program refer.
+pub(super) fn program_with_sources(
     site: &Path,
     Listed { me, facts }: &Listed,
-) -> Result<quorate_resources::graph::Program, CommandError> {
+) -> Result<(Program, Arc<Sources>), CommandError> {
     let file = check::graph_file(site, Some(&me.host));
     let checked = check::program(&file, || Ok(Listed { me: me.clone(), facts: facts.clone() }));
-    let (program, _) =
+    let (program, sources) =
         checked.map_err(|error| error.or_say(format!("the site has mistakes for {}", me.host)))?;
-    Ok(quorate_resources::graph::Program::clone(&program.on_host(me)))
+    Ok((Program::clone(&program.on_host(me)), sources))
 }

@@ -257,7 +257,7 @@ pub(super) fn read_graph(path: &Path) -> Result<String, String> {
 }
 
 /// All graph files of a directory. Any other path is itself the graph file.
-fn graph_files(path: &Path) -> BTreeSet<PathBuf> {
+pub(super) fn graph_files(path: &Path) -> BTreeSet<PathBuf> {
     let is_graph = |path: &PathBuf| {
         let is_yaml = path.extension().is_some_and(|extension| extension == "yaml");
         path.ends_with(SITE_FILE) || (is_yaml && layout::has_graph_name(path))

@@ -21,11 +21,13 @@ mod cancel;
 mod check;
 mod cluster;
 mod collect;
+mod companion;
 mod complete;
 mod connection;
 mod control;
 mod copy;
 mod deploy;
+mod dev;
 mod events;
 mod explain;
 mod exports;
@@ -59,8 +61,10 @@ mod status;
 mod test;
 mod tips;
 mod tls;
+mod trial;
 mod undo;
 mod variables;
+mod view;
 mod watch;
 
 /// The configuration was rejected, or a runtime error occurred.
@@ -112,12 +116,14 @@ enum Command {
     New(new::Args),
     /// Run the agent, which keeps a site or a graph applied
     Run(Box<run::Args>),
-    /// List all mistakes in a graph file or a site, without running it
+    /// Check a graph file or a site for mistakes, without running it
     Check(check::Args),
     /// Show what a deploy would change on each host
     Plan(Box<deploy::Plan>),
     /// Show where a variable or a resource of a site comes from
     Explain(explain::Args),
+    /// Run a site in containers, and deploy it each time you save
+    Dev(Box<dev::Args>),
     /// Try a site on hosts in containers
     Test(Box<test::Args>),
     /// Apply a site once, to this machine or over ssh, without an agent
@@ -134,6 +140,8 @@ enum Command {
     Cancel(Box<cancel::Args>),
     /// Show what the agents of this or other hosts are doing
     Status(Box<status::Args>),
+    /// Show the hosts, their health and the deploys live in a browser
+    View(Box<view::Args>),
     /// List what has changed or failed, and why
     Events(Box<events::Args>),
     /// Print the content of a file from before the agent replaced it
@@ -215,6 +223,7 @@ fn dispatch(args: Vec<OsString>) -> CommandResult {
         Command::Check(args) => check::run(&args),
         Command::Plan(args) => deploy::run_plan(*args),
         Command::Explain(args) => explain::run(&args),
+        Command::Dev(one) => dev::run(&one, &args[1..]),
         Command::Test(args) => test::run(&args),
         Command::Apply(args) => apply::run(&args),
         Command::Init(args) => setup::init(&args),
@@ -224,6 +233,7 @@ fn dispatch(args: Vec<OsString>) -> CommandResult {
         Command::Cancel(args) => cancel::run(&args),
         Command::Facts => Completed::json(&crate::agent::facts::read().to_json()),
         Command::Status(args) => status::run(&args),
+        Command::View(args) => view::run(&args),
         Command::Events(args) => events::run(&args),
         Command::Copy(args) => copy::run(&args),
         Command::Retry(args) if args.all => control::run(&args.common, Query::RetryAll),

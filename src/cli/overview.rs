@@ -4,9 +4,9 @@ use clap::Command;
 
 const GROUPS: [(&str, &[&str]); 6] = [
     ("Every day", &["check", "plan", "apply", "deploy", "status"]),
-    ("Write a site", &["new", "explain", "test", "graph", "schema"]),
+    ("Write a site", &["new", "dev", "explain", "test", "graph", "schema"]),
     ("Set up servers", &["host", "init", "join", "login", "cluster", "run"]),
-    ("See what happens", &["events", "copy", "collect", "exports"]),
+    ("See what happens", &["view", "events", "copy", "collect", "exports"]),
     ("Intervene", &["exec", "cancel", "retry", "undo", "pause", "resume", "lock", "state"]),
     ("Other", &["completions"]),
 ];

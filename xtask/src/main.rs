@@ -12,7 +12,7 @@ use std::process::ExitCode;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use lab::{cluster, doctor, engine, image, paths};
-use viewer::{tour, view};
+use viewer::{dev, tour, view};
 
 mod bench;
 mod book;
@@ -37,6 +37,8 @@ enum Verb {
     Cluster(cluster::Args),
     /// Read the book in a browser, and run its commands on your own nodes
     Tour(tour::OwnArgs),
+    /// Run your own site in containers, and deploy it each time you save
+    Dev(dev::OwnArgs),
     /// Build the container image that the nodes run
     Image(image::Args),
     /// Check whether this machine can run clusters, the examples and the book's commands
@@ -67,6 +69,7 @@ fn main() -> ExitCode {
     let result = match Cli::parse().verb {
         Verb::Cluster(args) => cluster::run(args, examples::described, view::run),
         Verb::Tour(args) => tour::run_own(args),
+        Verb::Dev(args) => dev::run_own(&args),
         Verb::Image(args) => image::run(args),
         Verb::Doctor(args) => doctor::run(args),
         Verb::Examples(args) => examples::run(args),

@@ -7,10 +7,12 @@ use crate::cli::Cli;
 use crate::cli::tips::SYNONYMS;
 
 /// Flags that look like another spelling of a shared idea, but mean something else.
-const OTHER_IDEAS: [&str; 9] = [
+const OTHER_IDEAS: [&str; 11] = [
     "check --hosts",
     "deploy status --check",
     "cluster history --limit",
+    "dev --host",
+    "dev --hosts",
     "exec --timeout",
     "explain --hosts",
     "graph --format",

@@ -104,7 +104,7 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
 fn next_steps(directory: &Path) -> [(&'static str, String); 4] {
     let site = word(directory);
     [
-        ("list all mistakes, after each edit", format!("quorate check {site}")),
+        ("look for mistakes, after each edit", format!("quorate check {site}")),
         ("see where a value comes from", format!("quorate explain {site} web07 vars.workers")),
         (
             "apply the site once; it writes only below /tmp/quorate-demo",

@@ -46,6 +46,13 @@ impl Ui {
         }
     }
 
+    /// Like [`Ui::line`], while another thread may be showing a bar. The bar moves down.
+    pub fn line_over_bar(&self, about: &str, text: &str) {
+        // A bar fills its line with spaces, so the cursor is at the end of that line.
+        let erase = if self.bars { "\r\x1b[2K" } else { "" };
+        self.line(&format!("{erase}{about:<10}"), text);
+    }
+
     /// Starts a phase with a progress bar of `total` parts. If `total` is 0, a spinner is shown
     /// instead.
     pub fn phase(&self, about: &str, total: u64) -> Phase {

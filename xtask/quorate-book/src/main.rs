@@ -126,6 +126,12 @@ enum Verb {
     /// Run the stages of `quorate test`
     #[command(hide = true)]
     Site(site::Args),
+    /// Serve the page of `quorate view`
+    #[command(hide = true)]
+    View(viewer::real::Args),
+    /// Run the nodes and the page of `quorate dev`
+    #[command(hide = true)]
+    Dev(viewer::dev::Args),
     /// Run as a preprocessor of mdBook
     Preprocess {
         /// mdBook's question whether this preprocessor works with a renderer
@@ -187,6 +193,8 @@ fn run(cli: Cli) -> anyhow::Result<ExitCode> {
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),
         Verb::List { paths, json } => list::run(open(&paths)?, json),
         Verb::Site(args) => site::run(&args, cli.allow_systemd, cli.allow_net_admin),
+        Verb::View(args) => viewer::real::run(&args),
+        Verb::Dev(args) => viewer::dev::run(&args, cli.allow_systemd, cli.allow_net_admin),
         Verb::Doctor(args) => lab::doctor::for_books(args),
         Verb::Clean { all } => lab::clean(all),
         Verb::Preprocess { words } => mdbook::preprocess(words.get(1).map(String::as_str)),

@@ -1,6 +1,6 @@
 //! The containers of `quorate test`: forms a cluster of the user's hosts, and runs the stages.
 //!
-//! `src/cli/test.rs` of the agent describes the input.
+//! `src/cli/trial.rs` of the agent describes the input.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;
@@ -11,22 +11,14 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, ensure};
 use lab::paths::Exit;
 use lab::ui::{Ui, counted};
-use lab::{Debian, Event, Lab, Machines, quoted};
+use lab::{Debian, Event, Lab, Machines};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use viewer::trial::{self, COMMAND_LIMIT, DEPLOY, NOT_TESTED};
 
-/// The time limit of one command in a node.
-const LIMIT: Duration = Duration::from_secs(660);
-/// The kinds that would change the engine's machine, or fail in a container.
-const NOT_TESTED: [&str; 3] = ["sysctl", "mount", "hostname"];
 /// The resources that have work to do after each boot.
 const AT_EACH_BOOT: [&str; 7] =
     ["svc[", "msg[", "print[", "timer[", "noop[", "file[/run/", "file[/tmp/"];
-/// Unpacks the sites, and encrypts their secrets with a new key.
-const UNPACK: &str = r#"cd /var/lib/quorate-test; tar -xmf sites.tar
-[ -d secrets ] || exit 0
-apt-get -qq install age; age-keygen -o key; cd secrets
-find . -type f -exec sh -c 'age -e -i ../key "$1" >"../$1"' sh {} \;"#;
 
 /// Arguments of `site`.
 #[derive(clap::Args)]
@@ -41,7 +33,6 @@ pub(crate) struct Args {
 
 #[derive(Deserialize)]
 struct Plan {
-    v: u32,
     /// The labels of each host.
     hosts: BTreeMap<String, BTreeMap<String, String>>,
     packages: Vec<String>,
@@ -92,13 +83,9 @@ struct Test<'a> {
 /// Runs the command.
 pub(crate) fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow::Result<ExitCode> {
     ensure!(allows_systemd, "the nodes run systemd; pass --allow-systemd");
-    let mut line = String::new();
-    std::io::stdin().read_line(&mut line)?;
-    let plan = serde_json::from_str(&line).ok().filter(|plan: &Plan| plan.v == 1);
-    let plan =
-        plan.context("quorate and quorate-book do not fit; install the same version of both")?;
-    let mut archive = Vec::new();
-    std::io::stdin().read_to_end(&mut archive)?;
+    let mut bundle = Vec::new();
+    std::io::stdin().read_to_end(&mut bundle)?;
+    let (plan, archive) = trial::read_bundle::<Plan>(&bundle)?;
 
     let ui = Ui::new(plan.json, false);
     let names: Vec<String> = plan.hosts.keys().cloned().collect();
@@ -108,9 +95,10 @@ pub(crate) fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow:
         packages: plan.packages.iter().flat_map(|name| lab::package_name(name)).collect(),
     };
     let machines = Machines { names, internet: plan.online, net_admin, ..Machines::default() };
-    let lab = Lab::of_servers(machines, args.agent.clone(), &debian, ui)?;
+    let name = format!("site-{}", std::process::id());
+    let lab = Lab::of_servers(name, machines, args.agent.clone(), &debian, ui)?;
     let test = Test { lab, plan: &plan, args, first };
-    let stages = test.stages(&archive, ui);
+    let stages = test.stages(archive, ui);
     if plan.keep {
         for (number, host) in (1..).zip(plan.hosts.keys()) {
             eprintln!(
@@ -159,41 +147,26 @@ impl Test<'_> {
 
     /// Runs a script that must succeed.
     fn sh(&self, host: &str, script: &str) -> anyhow::Result<String> {
-        let output = self.lab.exec(host, &format!("set -e; {script}"), LIMIT)?;
-        let text = output.lines.join("\n");
-        ensure!(output.exit == 0, "{}", format!("exit code {}\n{text}", output.exit).trim_end());
-        Ok(text)
+        trial::sh(&self.lab, host, script)
     }
 
     /// Returns the lines of JSON that a command of the agent prints.
     fn ask<T: DeserializeOwned>(&self, host: &str, words: &str) -> anyhow::Result<Vec<T>> {
-        let lines = self.lab.exec(host, &format!("quorate {words} --json"), LIMIT)?.lines;
+        let lines = self.lab.exec(host, &format!("quorate {words} --json"), COMMAND_LIMIT)?.lines;
         Ok(lines.iter().flat_map(|line| serde_json::from_str(line)).collect())
     }
 
     fn prepare(&self, archive: &[u8]) -> anyhow::Result<String> {
-        let settings =
-            format!("[Service]\nEnvironment=QUORATE_NOOP_KINDS={}\n", NOT_TESTED.join(","));
         for (host, labels) in &self.plan.hosts {
-            let file = "/etc/systemd/system/quorate.service.d/test.conf";
-            self.lab.upload(host, file, settings.as_bytes(), 0o644)?;
             if host == self.first {
-                self.sh(
-                    host,
-                    "quorate init --json --ideal-cluster-size 1 --address $(hostname -i)",
-                )?;
+                trial::create_cluster(&self.lab, host, 1)?;
             } else {
-                let token = self.sh(self.first, "quorate cluster token --with-seeds")?;
-                self.lab.upload(host, "/root/token", token.as_bytes(), 0o600)?;
-                self.sh(host, "quorate join --no-server --token-file /root/token")?;
+                trial::join(&self.lab, host, self.first, "--no-server")?;
             }
-            for (key, value) in labels {
-                let label = quoted(&format!("{key}={value}"));
-                self.sh(self.first, &format!("quorate host label -- {} {label}", quoted(host)))?;
-            }
+            trial::label(&self.lab, host, self.first, labels)?;
         }
-        self.lab.upload(self.first, "/var/lib/quorate-test/sites.tar", archive, 0o600)?;
-        self.sh(self.first, UNPACK)?;
+        trial::must_succeed(trial::unpack_and_run(&self.lab, self.first, archive, "true")?)?;
+
         let cluster = format!("a cluster of {}", counted(self.plan.hosts.len(), "host"));
         if !self.plan.has_old {
             return Ok(cluster);
@@ -202,13 +175,11 @@ impl Test<'_> {
     }
 
     fn deploy(&self, site: &str) -> anyhow::Result<String> {
-        let flags = "--wait 600 --allow-undo 100000 --age-identity key";
         // The nodes hold no data of value. An older quorate does not ask for this consent.
         let asks = self.sh(self.first, "quorate deploy --help")?.contains("--allow-undocmd");
         let consent = if asks { "--allow-undocmd all" } else { "" };
 
-        let script = format!("cd /var/lib/quorate-test; quorate deploy {flags} {consent} {site}/");
-        self.sh(self.first, &script)
+        self.sh(self.first, &format!("{DEPLOY} --wait 600 {consent} {site}/"))
     }
 
     /// Waits until a host has converged, and returns its resources.
@@ -218,7 +189,7 @@ impl Test<'_> {
             if let Some(Status { converged: true, resources }) = self.ask(host, "status")?.pop() {
                 return Ok(resources);
             }
-            ensure!(start.elapsed() < LIMIT, "{host} does not converge");
+            ensure!(start.elapsed() < COMMAND_LIMIT, "{host} does not converge");
             std::thread::sleep(Duration::from_millis(250));
         }
     }

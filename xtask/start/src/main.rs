@@ -19,7 +19,7 @@ const _: Option<&str> = option_env!("QUORATE_CHECKOUT");
 
 /// The subcommands that start agents. For these subcommands, the first build of the toolkit also
 /// builds the agent.
-const START_AGENTS: [&str; 6] = ["cluster", "tour", "examples", "book", "chaos", "test"];
+const START_AGENTS: [&str; 7] = ["cluster", "tour", "dev", "examples", "book", "chaos", "test"];
 
 /// The whole toolkit.
 const TOOLKIT: &str = "xtask";
@@ -170,6 +170,7 @@ fn plan(arguments: &[OsString], built: &[&str], is_agent_given: bool) -> Plan {
     let prefetch = match subcommand {
         "cluster" => Some(arguments[1..].to_vec()),
         "tour" => Some(vec!["up".into(), "--quiet".into(), "--engine=docker".into()]),
+        "dev" => Some(["up", "--quiet", "--engine=docker", "--os=debian"].map(Into::into).into()),
         _ => None,
     };
     if prefetch.is_some() && toolkit != CLUSTER {
@@ -254,10 +255,11 @@ mod tests {
 
     #[test]
     fn first_build_has_only_what_the_command_needs() {
-        let cases: [(&str, &[&str], bool, &[&str]); 13] = [
+        let cases: [(&str, &[&str], bool, &[&str]); 14] = [
             ("cluster exec h1 -- view", &[CLUSTER, AGENT], false, &[CLUSTER]),
             ("cluster view", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
             ("cluster up --example etcd1", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
+            ("dev site", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
             ("tour", &[], false, &[TOOLKIT, AGENT, CLUSTER]),
             ("cluster up", &[], false, &[CLUSTER, AGENT]),
             ("test", &[], false, &[TOOLKIT, AGENT]),

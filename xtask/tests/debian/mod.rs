@@ -4,6 +4,7 @@
 //! full tier runs these tests. A node takes seconds to start, so related cases share one test.
 
 mod account;
+mod dev;
 mod dialects;
 mod draining;
 mod histories;

@@ -109,7 +109,7 @@ fn limits_speed() -> bool {
 
 /// Checks a limit on speed; see [`limits_speed`].
 #[track_caller]
-fn assert_within(what: &str, seconds: f64, took: Duration) {
+pub(crate) fn assert_within(what: &str, seconds: f64, took: Duration) {
     let took = took.as_secs_f64();
     eprintln!("{what}: {took:.2} s of {seconds} s");
     assert!(took < seconds || !limits_speed(), "{what} took {took:.2} s, more than {seconds} s");

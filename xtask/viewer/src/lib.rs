@@ -7,7 +7,10 @@ extern crate lab;
 
 mod address;
 mod browser;
+pub mod dev;
 mod picture;
+pub mod real;
 mod server;
 pub mod tour;
+pub mod trial;
 pub mod view;

@@ -49,6 +49,7 @@ mod read;
 mod samples;
 mod slips;
 mod survey;
+mod trial_hosts;
 mod undo_keys;
 mod values;
 mod variables;

@@ -38,10 +38,10 @@ mod shells;
 mod switch;
 mod workshop;
 
-pub use self::exec::Attachment;
+pub use self::exec::{Attachment, Terminal};
 pub(crate) use changes::Change;
 pub use endpoint::Endpoint;
-pub(crate) use exec::{ExecRequest, OUTPUT_LIMIT, Terminal};
+pub(crate) use exec::{ExecRequest, OUTPUT_LIMIT};
 pub use files::FileEntry;
 pub use helper::HelperSpec;
 pub use limits::Limits;

@@ -4,17 +4,20 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
+use std::sync::PoisonError;
 
+use anyhow::Context as _;
 use futures_util::future::join_all;
 
 use super::{
     Agent, ENDING, Event, EventKind, Lab, LabSpec, Lease, Machines, Packages, Power, STEP_LIMIT,
-    remember, runtime, undisturbed, watch_signals,
+    progress, remember, runtime, undisturbed, up_options, wanted, watch_signals,
 };
 use crate::cluster::inside::shell;
 use crate::cluster::lock;
 use crate::cluster::network::partition::Scene;
 use crate::cluster::nodes::down;
+use crate::cluster::nodes::up::{self, UpOptions};
 use crate::cluster::plan::{labels, leftovers};
 use crate::engine::{Engine, HelperSpec, State};
 use crate::image::debian::installed::{self, Builder};
@@ -75,11 +78,20 @@ pub fn update_machines(ui: Ui) -> anyhow::Result<()> {
     build(ui, async |builder| builder.base(true).await).map(drop)
 }
 
+/// Downloads packages and their dependencies for Debian nodes that already run. Returns the path of
+/// a tar archive that has them in `srv/repo`.
+///
+/// # Errors
+/// Fails if Debian lacks one of the packages, or if the mirror does not answer.
+pub fn package_archive(packages: &BTreeSet<&str>, ui: Ui) -> anyhow::Result<PathBuf> {
+    build(ui, async |_| image::debian::repository(packages, &ui).await)
+}
+
 /// The installing container counts as a cluster, so that it is removed after a signal or by `gc`.
-fn build(
+fn build<T>(
     ui: Ui,
-    work: impl AsyncFnOnce(&Builder<'_>) -> anyhow::Result<String>,
-) -> anyhow::Result<String> {
+    work: impl AsyncFnOnce(&Builder<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     watch_signals();
     let name = format!("image-{}", std::process::id());
     // Other threads may still build under this name, so it is never forgotten.
@@ -142,6 +154,7 @@ impl Lab {
     /// # Errors
     /// The same as for [`Lab::up`].
     pub fn of_servers(
+        name: String,
         machines: Machines,
         agent: PathBuf,
         debian: &Debian,
@@ -155,7 +168,30 @@ impl Lab {
         })?;
         let machines = Machines { image, systemd: true, ..machines };
         let logs = crate::surroundings::get().cache.join("logs");
-        Lab::of_machines(format!("site-{}", std::process::id()), machines, logs)
+        Lab::of_machines(name, machines, logs)
+    }
+
+    /// Starts one more machine like the others. Their `/etc/hosts` stays as it is.
+    ///
+    /// # Errors
+    /// Fails if the lab is full, or if the node does not start.
+    pub fn add_machine(&self, name: &str) -> anyhow::Result<()> {
+        let mut machines = self.machines.clone().context("the lab has no machines")?;
+        machines.names = self.nodes();
+        machines.names.push(name.to_owned());
+        let number = u8::try_from(machines.names.len())?;
+        anyhow::ensure!(number <= 30, "cannot add {name}: a cluster has at most 30 nodes");
+
+        let spec = LabSpec { nodes: number, voters: number, ..self.spec.clone() };
+        let image = machines.image.clone();
+        let wanted = wanted(&spec, Some(&machines), !machines.internet, image.clone(), image);
+        // To wait for the whole cluster would fail if another node is off.
+        let options = UpOptions { wait: None, ..up_options(&spec) };
+        let _lock = lock::lock(self.name())?;
+        undisturbed(up::add(&self.engine, &wanted, &options, &[number], (&ENDING.1, &progress())))?;
+
+        self.added.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
+        self.wait_for_systemd(&[name.to_owned()])
     }
 
     /// Makes an event happen. Returns when the nodes that it starts are ready.

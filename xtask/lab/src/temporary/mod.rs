@@ -22,7 +22,9 @@ use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
-pub use self::machines::{NodeState, Software, clean, machine_image, update_machines};
+pub use self::machines::{
+    NodeState, Software, clean, machine_image, package_archive, update_machines,
+};
 pub use self::process::{Next, Process};
 pub use self::recorder::Recorder;
 pub use self::ssh::SSH_PACKAGES;
@@ -42,7 +44,7 @@ use crate::cluster::plan::{Conflict, labels, leftovers, limits, names};
 use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
 pub use crate::engine::{Attachment, Power, STEP_LIMIT, quoted};
-use crate::engine::{Container, Engine, ExecRequest};
+use crate::engine::{Container, Engine, ExecRequest, Terminal};
 pub use crate::image::debian::installed::Packages;
 use crate::image::{self, Given};
 pub use crate::image::{Debian, package_name};
@@ -90,6 +92,8 @@ pub struct Lab {
     spec: LabSpec,
     /// The nodes, if they run other software than the agent.
     machines: Option<Machines>,
+    /// The host names of the machines that were added after the start.
+    added: Mutex<Vec<String>>,
     engine: Engine,
     gone: bool,
 }
@@ -116,7 +120,7 @@ impl Lab {
         names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
         remember(&spec.name);
         match undisturbed(make(&spec, machines.as_ref(), internal)) {
-            Ok(engine) => Ok(Lab { spec, machines, engine, gone: false }),
+            Ok(engine) => Ok(Lab { spec, machines, added: Mutex::default(), engine, gone: false }),
             Err(failure) => {
                 forget(&spec.name);
                 Err(failure)
@@ -151,7 +155,9 @@ impl Lab {
             anyhow::Ok(engine)
         };
         match runtime()?.block_on(prepare) {
-            Ok(engine) => Ok(Lab { spec, machines: None, engine, gone: false }),
+            Ok(engine) => {
+                Ok(Lab { spec, machines: None, added: Mutex::default(), engine, gone: false })
+            }
             Err(failure) => {
                 wait_if_ending();
                 forget(name);
@@ -169,7 +175,10 @@ impl Lab {
     /// The host names of the nodes, sorted by number.
     pub fn nodes(&self) -> Vec<String> {
         match &self.machines {
-            Some(machines) => machines.names.clone(),
+            Some(machines) => {
+                let added = self.added.lock().unwrap_or_else(PoisonError::into_inner);
+                machines.names.iter().chain(&*added).cloned().collect()
+            }
             None => (1..=self.spec.nodes).map(names::node).collect(),
         }
     }
@@ -184,6 +193,27 @@ impl Lab {
             let id = self.container(node)?;
             Ok(command::in_open_shell(&self.engine, &id, command, timeout).await?)
         })
+    }
+
+    /// Like [`Lab::exec`], for a command that reads `input`.
+    pub fn exec_with_input(
+        &self,
+        node: &str,
+        script: &str,
+        input: &[u8],
+        timeout: Duration,
+    ) -> anyhow::Result<Output> {
+        let id = self.container(node)?;
+        let words = [script.to_owned()];
+        Ok(runtime()?.block_on(command::typed(&self.engine, &id, &words, Some(input), timeout))?)
+    }
+
+    /// Starts a shell script in a node, and returns its input and output. Needs the [`runtime`].
+    pub async fn attach(&self, node: &str, script: &str) -> anyhow::Result<Terminal> {
+        let argv = ["sh", "-c", script].map(str::to_owned).to_vec();
+        let request = ExecRequest { argv, env: Vec::new() };
+        let attachment = Attachment { has_input: true, ..Attachment::default() };
+        Ok(self.engine.attach(&self.container(node)?, request, attachment).await?)
     }
 
     /// Runs a shell command in a node, on a terminal of this width and height. Returns the exit
@@ -225,6 +255,21 @@ impl Lab {
         })
     }
 
+    /// Reads a file from the disk of a node, which need not run. `None` if the file is missing.
+    pub fn download(&self, node: &str, path: &str) -> anyhow::Result<Option<Vec<u8>>> {
+        let archive = match runtime()?.block_on(self.engine.download(&self.container(node)?, path))
+        {
+            Err(failure) if failure.trouble == crate::engine::Trouble::Missing => return Ok(None),
+            other => other?,
+        };
+        let mut archive = tar::Archive::new(archive.as_slice());
+        let mut bytes = Vec::new();
+        if let Some(entry) = archive.entries()?.next() {
+            std::io::copy(&mut entry?, &mut bytes)?;
+        }
+        Ok(Some(bytes))
+    }
+
     /// Returns the lines that the node's main process has printed. Standard output and standard
     /// error are mixed in the order in which the container engine received them.
     pub fn logs(&self, node: &str) -> anyhow::Result<Vec<String>> {
@@ -252,7 +297,8 @@ impl Lab {
         self.remove()
     }
 
-    fn remove(&self) -> anyhow::Result<()> {
+    /// Like [`Lab::down`], for a lab that other threads still hold.
+    pub fn remove(&self) -> anyhow::Result<()> {
         runtime()?.block_on(remove_cluster(&self.engine, &self.spec.name))?;
         forget(&self.spec.name);
         Ok(())
@@ -318,8 +364,25 @@ async fn make(
             (image.tag, image.key)
         }
     };
+    let wanted = wanted(spec, machines, internal, image, image_key);
+    let made = up::up(&engine, &wanted, &up_options(spec), stop, &ui).await?;
+    if made.nodes == 0 {
+        let text = format!("cluster {} already exists and is in use", spec.name);
+        return Err(Conflict::Foreign(text).into_error(&spec.name));
+    }
+    Ok(engine)
+}
+
+fn wanted(
+    spec: &LabSpec,
+    machines: Option<&Machines>,
+    internal: bool,
+    image: String,
+    image_key: String,
+) -> Wanted {
+    let debian = spec.debian.as_ref();
     let is_small = debian.is_none() && machines.is_none();
-    let wanted = Wanted {
+    Wanted {
         cluster: spec.name.clone(),
         nodes: spec.nodes,
         voters: spec.voters,
@@ -335,26 +398,23 @@ async fn make(
         site: Site::default(),
         image,
         image_key,
-    };
+    }
+}
+
+fn up_options(spec: &LabSpec) -> UpOptions {
     let mut files: BTreeMap<String, Vec<crate::engine::FileEntry>> = BTreeMap::new();
     for file in &spec.files {
         let entries = copy::entries(&file.path, &file.bytes, 0o644);
         files.entry(file.node.clone()).or_default().extend(entries);
     }
-    let manner = UpOptions {
+    UpOptions {
         wait: Some(Wait::WhileProgress(STEP_LIMIT)),
         keep_on_failure: false,
         goal: Goal::All,
         parallel: limits::PARALLEL,
         files,
         logs: spec.logs.clone(),
-    };
-    let made = up::up(&engine, &wanted, &manner, stop, &ui).await?;
-    if made.nodes == 0 {
-        let text = format!("cluster {} already exists and is in use", spec.name);
-        return Err(Conflict::Foreign(text).into_error(&spec.name));
     }
-    Ok(engine)
 }
 
 /// Whether new labs say what they are doing.
@@ -419,7 +479,7 @@ pub fn agent(words: &[&str]) -> anyhow::Result<String> {
 }
 
 /// The Tokio runtime that all labs in this process share.
-fn runtime() -> anyhow::Result<&'static Runtime> {
+pub fn runtime() -> anyhow::Result<&'static Runtime> {
     static RUNTIME: OnceLock<std::io::Result<Runtime>> = OnceLock::new();
     let made = RUNTIME.get_or_init(|| {
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()

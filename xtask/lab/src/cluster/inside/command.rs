@@ -70,7 +70,7 @@ pub(crate) async fn program(
 }
 
 /// Runs what the user has typed: a single word is a line for the shell.
-pub(super) async fn typed(
+pub(crate) async fn typed(
     engine: &Engine,
     id: &str,
     command: &[String],

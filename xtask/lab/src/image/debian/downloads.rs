@@ -66,7 +66,9 @@ pub(super) async fn repository(
         .with_context(|| format!("{} is damaged; delete it", system.display()))?;
     let build = async |apt: &Apt| {
         download(apt, &installed, "install", &names).await?;
-        apt.script(&format!("umask 022; REPOSITORY=repo; set -- debs/*.deb\n{REPO_ADD}")).await?;
+        // There is no file if the system already has all of the packages.
+        let files = r#"mkdir repo; set -- debs/*.deb; [ -e "$1" ] || exit 0"#;
+        apt.script(&format!("umask 022; REPOSITORY=repo; {files}\n{REPO_ADD}")).await?;
         let repository = apt.result("repo").await?;
         let built = repository.with_extension("tar");
         let mut layer = tar::Builder::new(File::create(&built)?);

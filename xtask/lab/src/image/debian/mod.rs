@@ -76,7 +76,8 @@ impl Debian {
         archive::key(format!("{layers}{:?}{RUNTIME:?}", configuration()).as_bytes())
     }
 
-    fn offered(&self) -> BTreeSet<&str> {
+    /// All packages that the repository offers, without their dependencies.
+    pub fn offered(&self) -> BTreeSet<&str> {
         self.packages.iter().map(String::as_str).chain(OFFERED).collect()
     }
 }
@@ -130,9 +131,14 @@ pub(super) fn prepare(debian: &Debian, given: Given) -> anyhow::Result<Prepared>
 /// Builds the layers that hold Debian and its packages, unless the target folder has them.
 pub(super) async fn prefetch(engine: &Engine, debian: &Debian, ui: &Ui) -> anyhow::Result<()> {
     check(engine)?;
+    repository(&debian.offered(), ui).await.map(drop)
+}
+
+/// Returns the layer with these packages. Builds it if the target folder lacks it.
+pub(crate) async fn repository(packages: &BTreeSet<&str>, ui: &Ui) -> anyhow::Result<PathBuf> {
     let _lock = downloads::lock().await?;
     let system = downloads::system(ui).await?;
-    downloads::repository(&system, &debian.offered(), ui).await.map(drop)
+    downloads::repository(&system, packages, ui).await
 }
 
 /// Builds the image and loads it into the engine.

@@ -1,0 +1,7 @@
+language: 3
+graph: my-site
+gone: remove
+groups:
+  web: [web1, web2, web3]
+roles:
+- {role: web, hosts: {groups: web}}

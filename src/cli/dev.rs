@@ -1,0 +1,168 @@
+//! `quorate dev` hands its command line to `quorate-book dev`, which has the containers. After each
+//! save, that program runs `quorate dev --pack` to check and read the site.
+//!
+//! Nothing here connects to an agent or a store, so the operator's login is never used.
+
+use std::collections::BTreeSet;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use serde_json::json;
+
+use super::flags::{self, Flag, Shared as _};
+use super::outcome::{CommandResult, Completed};
+use super::request::CommandError;
+use super::trial::{Bundle, NodeFlags, as_node};
+use super::{check, companion};
+use crate::fleet::deploy::source;
+use quorate_base::ident::HostName;
+use quorate_exchange::deploy::SITE_FILE;
+use quorate_site::expand;
+use quorate_template::matching::ThisHost;
+
+/// The hosts for a site that names none.
+const PLAIN_HOSTS: [&str; 3] = ["h1", "h2", "h3"];
+/// More nodes could overload a laptop, so the user must ask for them.
+const DEFAULT_HOSTS_MAX: usize = 12;
+
+const HELP: &str = "\
+Examples:
+  quorate dev --allow-systemd         run the site in this directory
+  quorate dev site/ --allow-systemd --host web1,role=web --host db1
+
+Each host becomes a container with Debian 13. That needs Docker or Podman, and the package \
+quorate-book. By default, the hosts are those that the site names. If it names more than eight, \
+only three with the same groups and roles start. A site that names none gets h1, h2 and h3.
+
+Each save is checked and deployed, without asking about harmful changes. If the check finds a \
+mistake, the last good version keeps running. TCP ports of the nodes are forwarded to 127.0.0.1. \
+The command never uses your login or an agent on this machine. Ctrl-C removes the nodes.
+
+`sysctl`, `mount` and `hostname` resources only report what they would change.
+
+Exit codes:
+  1    the nodes have not started
+  2    invalid command line
+  3    quorate-book or the container engine is missing
+  5    the port is in use
+  130  interrupted";
+
+/// Arguments of `dev`. `xtask/viewer/src/dev/mod.rs` must accept the same ones.
+#[derive(clap::Args)]
+#[command(after_help = HELP)]
+pub(super) struct Args {
+    /// The directory of the site [default: the current directory]
+    #[arg(value_name = "DIR")]
+    site: Option<PathBuf>,
+    #[command(flatten)]
+    nodes: NodeFlags,
+    /// Print the link to the picture, but do not open a browser
+    #[arg(long)]
+    no_open: bool,
+    /// The port of the picture [default: a free port]
+    #[arg(long)]
+    port: Option<u16>,
+    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    #[arg(long, value_name = "URL")]
+    forwarded_url: Option<String>,
+    /// Print one line of JSON for each result and each forwarded port
+    #[arg(shared = Flag::Json)]
+    json: bool,
+    /// Only check the site, and print its bundle
+    #[arg(long, hide = true)]
+    pack: bool,
+}
+
+/// Runs the command. `words` is the command line without the name of the program.
+pub(super) fn run(args: &Args, words: &[OsString]) -> CommandResult {
+    let site = flags::site(args.site.as_deref())?;
+    source::must_exist(&site).map_err(|error| CommandError::usage(error.sentence))?;
+    if args.pack {
+        return pack(&site, &args.nodes).map(Completed::bytes);
+    }
+
+    let agent = companion::agent()?;
+    Err(companion::hand_over(|command| {
+        command.args(words).env("QUORATE_AGENT", agent);
+    }))
+}
+
+fn pack(site: &Path, flags: &NodeFlags) -> Result<Vec<u8>, CommandError> {
+    let nodes = match flags.chosen(site)? {
+        Some(nodes) => nodes,
+        None => default_hosts(site)?.into_iter().map(as_node).collect(),
+    };
+    let mut bundle = Bundle::new(flags, &nodes)?;
+    // The notes would mostly be about the files of the open editor.
+    bundle.add("site", site, drop)?;
+    bundle.encode(json!({}))
+}
+
+/// Derives hosts from the names of the graph files, and from the groups and selectors of the site.
+fn default_hosts(site: &Path) -> Result<Vec<ThisHost>, CommandError> {
+    let mut hosts = Vec::new();
+    for file in check::graph_files(site) {
+        if file != site && !file.ends_with(SITE_FILE) {
+            let name = file.file_stem().unwrap_or_default().to_string_lossy();
+            hosts.extend(HostName::parse(&name).map(ThisHost::new));
+            continue;
+        }
+
+        let named = hosts_in(&file)?;
+        if named.is_empty() {
+            hosts.extend(PLAIN_HOSTS.into_iter().flat_map(HostName::parse).map(ThisHost::new));
+        }
+        hosts.extend(named);
+    }
+
+    let mut seen = BTreeSet::new();
+    hosts.retain(|me| seen.insert(me.host.clone()));
+    if hosts.len() > DEFAULT_HOSTS_MAX {
+        let count = hosts.len();
+        let sentence = format!("the site would need {count} nodes; choose some hosts with --host");
+        return Err(CommandError::usage(sentence));
+    }
+    Ok(hosts)
+}
+
+fn hosts_in(file: &Path) -> Result<Vec<ThisHost>, CommandError> {
+    let text = check::read_graph(file).map_err(CommandError::usage)?;
+    if !expand::is_site(&text) {
+        return Ok(Vec::new());
+    }
+
+    let reading = check::read_source(file, Some(text)).map_err(CommandError::failed)?;
+    let Some(source) = &reading.source else {
+        check::print_in(&file.display().to_string(), &reading.sources, &reading.findings);
+        return Err(CommandError::already_printed());
+    };
+    Ok(source.trial_hosts())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_hosts_cover_groups_labels_and_graph_files() {
+        let labelled = "resources: {noop: [{name: a, hosts: {labels: {role: db}}}]}";
+        for (file, text, wanted) in [
+            (SITE_FILE, "", "h1 h2 h3"),
+            (SITE_FILE, "groups: {web: ['*']}", "h1 h2 h3"),
+            (SITE_FILE, "groups: {web: ['web*'], lb: [lb1, 'lb*']}", "lb1 web1 web2"),
+            (SITE_FILE, "groups: {web: [a, b, c, d]}", "a b c d"),
+            (SITE_FILE, "groups: {web: [a, b, c, d, e, f, g, h, i], small: [e]}", "a b c e"),
+            (SITE_FILE, labelled, "db1"),
+            (SITE_FILE, &format!("groups: {{old: [db1]}}\n{labelled}"), "db1 db2"),
+            ("mail.yaml", "", "mail"),
+        ] {
+            let site = tempfile::tempdir().unwrap();
+            let text = format!("language: 3\ngraph: g\n{text}\n");
+            std::fs::write(site.path().join(file), &text).unwrap();
+
+            let hosts = default_hosts(site.path()).map_err(|error| error.sentence).unwrap();
+            let names = Vec::from_iter(hosts.iter().map(|me| me.host.as_str()));
+            assert_eq!(names.join(" "), wanted, "{text}");
+        }
+    }
+}

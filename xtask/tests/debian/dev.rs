@@ -1,0 +1,255 @@
+//! `quorate dev` and `cargo xtask dev`, with the files of the page "Your own site".
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::{Child, Command};
+use std::time::Duration;
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+use serde_json::{Value, json};
+
+use crate::books::support::{PROGRAM, XTASK, assert_has, run, wait_for};
+
+const WEB: [&str; 3] = ["web1", "web2", "web3"];
+const PAGE: &str = "roles/web/index.html";
+const ROLE: &str = "roles/web/role.yaml";
+const WITH_BALANCER: &str = include_str!("../../../book/src/edits/your-own-site/site.yaml");
+
+/// A copy of the example, and the command that runs it.
+struct Dev {
+    home: tempfile::TempDir,
+    child: Option<Child>,
+}
+
+impl Dev {
+    fn new() -> Dev {
+        let dev = Dev { home: tempfile::tempdir().unwrap(), child: None };
+        let example = lab::paths::root().join("examples/first-site");
+        run(Command::new("cp").arg("-r").arg(example).arg(dev.home.path().join("site")), 0);
+        dev
+    }
+
+    fn start(&mut self, program: &mut Command) {
+        program.args(["dev", "site", "--allow-systemd", "--no-open", "--json"]);
+        program.stdout(File::create(self.home.path().join("output")).unwrap());
+        self.child = Some(program.current_dir(self.home.path()).spawn().unwrap());
+    }
+
+    fn stop(&mut self, signal: Signal) -> Option<i32> {
+        let mut child = self.child.take()?;
+        kill(Pid::from_raw(child.id().try_into().unwrap()), signal).unwrap();
+        child.wait().unwrap().code()
+    }
+
+    fn path(&self, file: &str) -> PathBuf {
+        self.home.path().join("site").join(file)
+    }
+
+    /// Saves by renaming, as many editors do.
+    fn save(&self, file: &str, text: &str) {
+        let temporary = self.path(&format!("{file}~"));
+        fs::write(&temporary, text).unwrap();
+        fs::rename(temporary, self.path(file)).unwrap();
+    }
+
+    fn edit(&self, file: &str, old: &str, new: &str) {
+        let text = fs::read_to_string(self.path(file)).unwrap();
+        assert_has(&text, &[old]);
+        self.save(file, &text.replace(old, new));
+    }
+
+    fn lines(&self) -> Vec<Value> {
+        let output = fs::read_to_string(self.home.path().join("output")).unwrap_or_default();
+        output.lines().flat_map(serde_json::from_str).collect()
+    }
+
+    /// Waits until the newest report has this state, and contains `part`.
+    #[track_caller]
+    fn reports(&self, state: &str, part: &str) {
+        wait_for(&format!("{state}: {part}"), || {
+            let newest = self.lines().into_iter().rfind(|line| line["state"].is_string());
+            newest.is_some_and(|line| line["state"] == state && line.to_string().contains(part))
+        });
+    }
+
+    /// Waits until the link of a host leads to a page with this text.
+    #[track_caller]
+    fn serves(&self, host: &str, text: &str) {
+        let page = || {
+            let link = self.lines().into_iter().find(|line| line["host"] == host)?;
+            browser().get(link["url"].as_str()?).call().ok()?.body_mut().read_to_string().ok()
+        };
+        wait_for(&format!("{text} on {host}"), || page().is_some_and(|page| page.contains(text)));
+    }
+
+    /// Clicks a button of the picture as soon as it is on offer.
+    fn click(&self, word: &str, node: &str) {
+        let lines = self.lines();
+        let (page, token) = lines[0]["local_url"].as_str().unwrap().split_once('#').unwrap();
+        wait_for(word, || {
+            let request = browser().post(format!("{page}act"));
+            let request = request.header("Authorization", format!("Bearer {token}"));
+            request.send(json!({"word": word, "node": node}).to_string()).is_ok()
+        });
+    }
+
+    fn cluster(&self) -> String {
+        self.lines()[0]["cluster"].as_str().unwrap().to_owned()
+    }
+
+    /// Waits until a command succeeds on web1.
+    #[track_caller]
+    fn passes(&self, script: &str) {
+        let mut command = Command::new(XTASK);
+        command.args(["cluster", "--name", &self.cluster(), "exec", "h1", "--", script]);
+        wait_for(script, || command.output().unwrap().status.success());
+    }
+}
+
+impl Drop for Dev {
+    fn drop(&mut self) {
+        self.stop(Signal::SIGTERM);
+        if std::thread::panicking() {
+            self.lines().iter().for_each(|line| eprintln!("{line}"));
+        }
+    }
+}
+
+fn browser() -> ureq::Agent {
+    let settings = ureq::Agent::config_builder().proxy(None);
+    settings.timeout_global(Some(Duration::from_mins(2))).build().into()
+}
+
+#[test]
+fn page_shows_the_files_that_these_tests_run() {
+    let role = include_str!("../../../examples/first-site/roles/web/role.yaml");
+    assert_has(include_str!("../../../book/src/your-own-site.md"), &[role, WITH_BALANCER]);
+}
+
+#[test]
+fn dev_needs_consent_for_systemd() {
+    assert_has(&run(Command::new(XTASK).arg("dev"), 2), &["pass --allow-systemd"]);
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_dev_follows_a_site_through_typos_and_faults() {
+    let mut dev = Dev::new();
+    let real_cluster = TcpListener::bind("127.0.0.1:0").unwrap();
+    real_cluster.set_nonblocking(true).unwrap();
+    let agent = lab::agent_program().unwrap();
+    let mut program = Command::new(&agent);
+    program.env("QUORATE_SEEDS", format!("http://{}", real_cluster.local_addr().unwrap()));
+    program.env("PATH", format!("{}:/usr/sbin:/usr/bin", PROGRAM.parent().unwrap().display()));
+    // With the toolkit's cache, Debian is downloaded only once.
+    std::os::unix::fs::symlink(lab::paths::target(), dev.home.path().join("quorate-book")).unwrap();
+    program.env("XDG_CACHE_HOME", dev.home.path());
+
+    dev.edit(ROLE, "running", "runing");
+    dev.start(&mut program);
+    dev.reports("mistake", "role.yaml:4");
+    dev.edit(ROLE, "runing", "running");
+    dev.reports("running", "Deploy 1 runs on web1, web2, web3");
+
+    edit_the_page(&dev);
+    add_a_balancer(&dev);
+    add_a_package_while_hosts_are_down(&dev);
+    add_a_secret_and_rename_the_site(&dev);
+
+    assert!(dev.lines().iter().all(|line| line["port"].is_null() || line["port"] == 80));
+    assert!(real_cluster.accept().is_err());
+    assert_eq!(dev.stop(Signal::SIGINT), Some(130));
+    let filter = format!("name=quorate-{}-", dev.cluster());
+    assert_eq!(run(Command::new("docker").args(["ps", "-aqf", &filter]), 0), "");
+}
+
+fn edit_the_page(dev: &Dev) {
+    dev.save(".site.yaml.swp", "left by an editor");
+    dev.edit(PAGE, "me.host", "me.hots");
+    dev.reports("mistake", "index.html:2");
+    dev.serves("web2", "Hello from web2");
+    dev.edit(PAGE, "me.hots", "me.host");
+    dev.reports("running", "Deploy 1 runs");
+
+    // The next save must not wait for a deploy that hangs.
+    dev.edit(ROLE, "127.0.0.1/", "127.0.0.1/missing");
+    dev.reports("busy", "probe[health]");
+    dev.edit(ROLE, "127.0.0.1/missing", "127.0.0.1/");
+    dev.edit(PAGE, "Hello", "Welcome");
+    for host in WEB {
+        dev.serves(host, &format!("Welcome from {host}"));
+    }
+}
+
+fn add_a_balancer(dev: &Dev) {
+    dev.save("site.yaml", WITH_BALANCER);
+    dev.reports("running", "lb1, web1, web2, web3");
+    for host in WEB {
+        dev.serves("lb1", &format!("Welcome from {host}"));
+    }
+    dev.passes("getent hosts lb1");
+}
+
+fn add_a_package_while_hosts_are_down(dev: &Dev) {
+    dev.edit(ROLE, "[{name: nginx}]", "[{name: nginx}, {name: helllo}]");
+    dev.reports("mistake", "role.yaml:2");
+
+    // Deploys go through the first host by name.
+    dev.click("kill", "lb1");
+    dev.click("kill", "web1");
+    dev.edit(ROLE, "helllo", "hello");
+    dev.reports("running", "runs on web2, web3");
+
+    dev.click("kill", "web2");
+    dev.reports("failed", "no quorum");
+    dev.edit(PAGE, "Welcome", "Back");
+    dev.reports("failed", "not deployed yet");
+    dev.click("start", "web2");
+    dev.click("start", "web1");
+    dev.serves("web1", "Back from web1");
+    dev.passes("hello");
+}
+
+fn add_a_secret_and_rename_the_site(dev: &Dev) {
+    let site = "language: 3\ngraph: renamed\ngone: remove\nconfirm: true\n\
+        groups: {web: [web1]}\nvars: {word: null}\n\
+        overrides: [{hosts: ['*'], secrets: {word: secrets/word.age}}]\n\
+        resources: {file: [{name: /word, mode: '0600', content: '{{ word }}'}]}\n";
+    fs::create_dir(dev.path("secrets")).unwrap();
+    dev.save("secrets/word.age", "age-encryption.org/v1\n");
+    dev.save("site.yaml", site);
+    dev.reports("running", "quorate undo --apply");
+    dev.passes("grep dummy-word /word && test ! -e /var/www/html/index.html");
+}
+
+mod timing {
+    use std::time::Instant;
+
+    use super::*;
+
+    // tier: long
+    #[test]
+    #[ignore = "needs a container engine"]
+    fn engine_saved_template_is_served_within_two_seconds() {
+        let mut dev = Dev::new();
+        dev.start(&mut Command::new(XTASK));
+
+        let mut times = Vec::new();
+        for deploy in 1..=11 {
+            dev.reports("running", &format!("Deploy {deploy} runs"));
+            let start = Instant::now();
+            dev.save(PAGE, &format!("edit {deploy} on {{{{ me.host }}}}"));
+            for host in WEB {
+                dev.serves(host, &format!("edit {deploy} on {host}"));
+            }
+            times.push(start.elapsed());
+        }
+
+        times.sort();
+        let what = "median time until three nodes serve a save";
+        crate::engine_cluster::assert_within(what, 2.0, times[times.len() / 2]);
+    }
+}

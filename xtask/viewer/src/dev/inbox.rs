@@ -1,0 +1,63 @@
+//! The news for the main thread. Only the latest of each kind is kept, so nothing piles up.
+
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+use super::report::{Status, Statuses};
+
+#[derive(Default)]
+pub(super) struct Inbox {
+    content: Mutex<Content>,
+    arrival: Condvar,
+}
+
+#[derive(Default)]
+struct Content {
+    unread: Option<News>,
+    failure: Option<anyhow::Error>,
+    statuses: Statuses,
+}
+
+#[derive(Default)]
+pub(super) struct News {
+    /// Whether a file has changed, and not only a status.
+    pub(super) is_saved: bool,
+}
+
+impl Inbox {
+    pub(super) fn note_save(&self) {
+        self.update(|content| content.unread = Some(News { is_saved: true }));
+    }
+
+    pub(super) fn note_status(&self, host: &str, status: Option<Status>) {
+        self.update(|content| drop(content.statuses.insert(host.to_owned(), status)));
+    }
+
+    /// Ends the command.
+    pub(super) fn fail(&self, failure: anyhow::Error) {
+        self.update(|content| content.failure = Some(failure));
+    }
+
+    pub(super) fn statuses(&self) -> Statuses {
+        self.lock().statuses.clone()
+    }
+
+    pub(super) fn wait(&self) -> anyhow::Result<News> {
+        let content = self.arrival.wait_while(self.lock(), |content| content.unread.is_none());
+        let mut content = content.unwrap_or_else(PoisonError::into_inner);
+        match content.failure.take() {
+            Some(failure) => Err(failure),
+            None => Ok(content.unread.take().unwrap_or_default()),
+        }
+    }
+
+    fn update(&self, change: impl FnOnce(&mut Content)) {
+        let mut content = self.lock();
+        content.unread.get_or_insert_default();
+        change(&mut content);
+        self.arrival.notify_one();
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Content> {
+        self.content.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,216 @@
+//! `quorate dev` and `cargo xtask dev`: run a site on nodes, and deploy it after each save.
+//!
+//! `saves` watches the directory, and `cluster` follows the status of each agent. Both only leave
+//! their news in the `inbox`. The main thread takes it from there, so saves during slow work become
+//! one. It has the agent's program check and pack the `site`, and stores the deploy with one
+//! command in a node. It never waits for the hosts to apply a deploy, so the next save can fix one
+//! that hangs. `report` decides what the statuses mean, and `screen` shows that in the terminal and
+//! the picture. `ports` works on its own.
+
+mod cluster;
+mod inbox;
+mod node;
+mod ports;
+mod report;
+mod saves;
+mod screen;
+mod site;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use lab::engine::Engine;
+use lab::paths::Exit;
+
+use self::cluster::{Cluster, DeployError};
+use self::inbox::Inbox;
+use self::report::{Deploy, Report, State};
+use self::screen::Screen;
+use self::site::{Mistake, Site};
+
+/// The name of each cluster starts with this.
+const CLUSTER_PREFIX: &str = "dev-";
+
+/// The arguments of `cargo xtask dev`.
+#[derive(clap::Args)]
+#[command(after_help = "Examples:
+  cp -r examples/first-site ~/site
+  cargo xtask dev ~/site --allow-systemd
+  cargo xtask dev ~/site --allow-systemd --host web1,role=web --host db1
+
+Each host becomes a container with Debian 13. By default, the hosts are those that the site names. \
+If a save has a mistake, the last good version keeps running. TCP ports of the nodes are forwarded \
+to 127.0.0.1. Ctrl-C removes the nodes.")]
+pub struct OwnArgs {
+    /// Allow containers with systemd. The site's commands could control this machine from there
+    #[arg(long)]
+    allow_systemd: bool,
+    /// Let the nodes change their own addresses, routes and firewalls
+    #[arg(long)]
+    allow_net_admin: bool,
+    #[command(flatten)]
+    args: Args,
+}
+
+/// The other arguments. `quorate dev` passes its own on unchanged.
+#[derive(clap::Args)]
+pub struct Args {
+    /// The directory of the site [default: the current directory]
+    #[arg(value_name = "DIR")]
+    site: Option<PathBuf>,
+    /// A host to start, with its labels
+    #[arg(long, value_name = "NAME[,KEY=VALUE...]")]
+    host: Vec<String>,
+    /// Start one host for each distinct list of resources in this output of `quorate host list
+    /// --json`
+    #[arg(long, value_name = "FILE", conflicts_with = "host")]
+    hosts: Option<String>,
+    /// Give a secret the text of this file, instead of a dummy text
+    #[arg(long, value_name = "NAME=FILE")]
+    secret: Vec<String>,
+    /// Let the nodes reach other networks
+    #[arg(long)]
+    online: bool,
+    /// Do not look for this package in Debian, because the site adds its source
+    #[arg(long, value_name = "NAME")]
+    foreign_package: Vec<String>,
+    /// Print the link to the picture, but do not open a browser
+    #[arg(long)]
+    no_open: bool,
+    /// The port of the picture [default: a free port]
+    #[arg(long)]
+    port: Option<u16>,
+    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    #[arg(long, value_name = "URL")]
+    forwarded_url: Option<String>,
+    /// Print one line of JSON for each result and each forwarded port
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs `cargo xtask dev`.
+pub fn run_own(own: &OwnArgs) -> anyhow::Result<ExitCode> {
+    run(&own.args, own.allow_systemd, own.allow_net_admin)
+}
+
+/// Runs until a signal arrives. The handler of the lab then removes the nodes.
+pub fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow::Result<ExitCode> {
+    if !allows_systemd {
+        let text = "the nodes run systemd, so the site's commands could control this machine; if \
+                    you trust the site, pass --allow-systemd";
+        return Err(Exit::error(Exit::USAGE, text));
+    }
+    let agent = lab::agent_program()?;
+    if let Err(Mistake { text, is_usage: true }) = Site::read(&agent, args)? {
+        eprintln!("{text}");
+        return Ok(Exit::USAGE.into());
+    }
+
+    let inbox = Arc::new(Inbox::default());
+    let directory = args.site.as_deref().unwrap_or(Path::new("."));
+    saves::watch(directory, inbox.clone())?;
+
+    let name = format!("{CLUSTER_PREFIX}{}", std::process::id());
+    let mut screen = lab::runtime()?.block_on(async {
+        let engine = Engine::connect().await?;
+        lab::remove_leftovers(&engine, CLUSTER_PREFIX).await?;
+        Screen::open(engine, &name, args).await
+    })?;
+    screen.line("watching", &format!("{}; Ctrl-C removes the nodes", directory.display()));
+
+    let site = loop {
+        match Site::read(&agent, args)? {
+            Ok(site) => break site,
+            Err(mistake) => screen.show(Report::mistake(&mistake.text, None)),
+        }
+        inbox.wait()?;
+    };
+
+    let machines = lab::Machines {
+        names: site.plan.hosts.keys().cloned().collect(),
+        internet: args.online,
+        net_admin,
+        ..lab::Machines::default()
+    };
+    let cluster = Cluster::start(name, machines, &agent, inbox.clone(), &mut screen)?;
+    let newest = Newest::Waiting { site, tried: None };
+    let mut session = Session { screen, cluster, newest, deployed: None, stored: None };
+    loop {
+        session.advance(&inbox);
+        if inbox.wait()?.is_saved {
+            session.take_save(Site::read(&agent, args)?);
+        }
+    }
+}
+
+struct Session {
+    screen: Screen,
+    cluster: Cluster,
+    newest: Newest,
+    /// The last good version.
+    deployed: Option<Deploy>,
+    /// Its files. `None` after a deploy that has failed, but may have been stored.
+    stored: Option<Site>,
+}
+
+/// What has become of the newest save.
+enum Newest {
+    /// It has passed the check. `tried` has the hosts that were connected when its deploy failed.
+    Waiting {
+        site: Site,
+        tried: Option<Vec<String>>,
+    },
+    Deployed,
+    Rejected,
+}
+
+impl Session {
+    fn take_save(&mut self, read: Result<Site, Mistake>) {
+        match read {
+            Err(mistake) => self.reject(&mistake.text),
+            Ok(site) if self.stored.as_ref() == Some(&site) => self.newest = Newest::Deployed,
+            Ok(site) => self.newest = Newest::Waiting { site, tried: None },
+        }
+    }
+
+    fn reject(&mut self, text: &str) {
+        let running = self.deployed.as_ref().map(|deploy| deploy.id);
+        self.screen.show(Report::mistake(text, running));
+        self.newest = Newest::Rejected;
+    }
+
+    fn advance(&mut self, inbox: &Inbox) {
+        self.deploy_if_due(report::connected(&inbox.statuses()));
+
+        let Some(deploy) = &mut self.deployed else { return };
+        let statuses = inbox.statuses();
+        self.cluster.catch_up(deploy, &statuses, &self.screen);
+        if matches!(self.newest, Newest::Deployed) {
+            self.screen.show(Report::of_deploy(deploy, &statuses));
+        }
+    }
+
+    /// A deploy that has failed for lack of a quorum is due again when other hosts are connected.
+    fn deploy_if_due(&mut self, connected: Vec<String>) {
+        let Newest::Waiting { site, tried } = &mut self.newest else { return };
+        if tried.as_ref() == Some(&connected) {
+            return;
+        }
+        *tried = Some(connected);
+
+        match self.cluster.deploy(site, &mut self.screen) {
+            Ok(deploy) => {
+                self.deployed = Some(deploy);
+                self.stored = Some(site.clone());
+                self.newest = Newest::Deployed;
+            }
+            Err(DeployError::Mistake(text)) => self.reject(&text),
+            Err(DeployError::Cluster(why)) => {
+                self.stored = None;
+                let title = "Your last save is not deployed yet";
+                self.screen.show(Report::new(State::Failed, title, &format!("{why:#}")));
+            }
+        }
+    }
+}

@@ -1,0 +1,183 @@
+//! Shows reports and links in the terminal and in the picture, and runs the picture's buttons.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, OnceLock};
+
+use lab::engine::Engine;
+use lab::ui::{Phase, Ui};
+use lab::view::{Banner, FILES, Port, Tone, What, plain};
+use lab::{Event, Lab};
+use serde_json::json;
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinHandle;
+
+use super::Args;
+use super::ports::Forwarded;
+use super::report::{Report, State};
+use crate::address::Address;
+use crate::picture::{Click, Narrator, Picture};
+use crate::server::{self, Server};
+
+pub(super) struct Screen {
+    shown: watch::Sender<Report>,
+    pub(super) ports: watch::Sender<Forwarded>,
+    /// The nodes on which the buttons act, once they form a cluster.
+    pub(super) lab: Arc<OnceLock<Arc<Lab>>>,
+    pub(super) ui: Ui,
+    is_json: bool,
+    /// Turns while the hosts apply a deploy.
+    spinner: Option<Phase>,
+}
+
+impl Screen {
+    /// Serves the picture of a cluster that need not exist yet.
+    pub(super) async fn open(engine: Engine, cluster: &str, args: &Args) -> anyhow::Result<Screen> {
+        let port = args.port.unwrap_or_default();
+        let server = Server::listen(port, args.forwarded_url.as_deref(), "/").await?;
+        server.print_link(cluster, args.json);
+        if !args.no_open {
+            server.open_browser();
+        }
+        let (sender, clicks) = mpsc::channel(1);
+        let picture = Picture::new(engine, cluster, sender);
+        server.answer(server::files("", &FILES), picture.routes());
+
+        let screen = Screen {
+            shown: watch::Sender::new(Report::new(State::Busy, "", "")),
+            ports: watch::Sender::default(),
+            lab: Arc::default(),
+            ui: Ui::new(args.json, false),
+            is_json: args.json,
+            spinner: None,
+        };
+        let page = Page { narrator: picture.follow().await, lab: screen.lab.clone(), action: None };
+        tokio::spawn(page.follow(screen.shown.subscribe(), screen.ports.subscribe(), clicks));
+        tokio::spawn(print_links(screen.ports.subscribe(), args.json));
+        Ok(screen)
+    }
+
+    /// Prints a line in the terminal only.
+    pub(super) fn line(&self, about: &str, text: &str) {
+        self.ui.line_over_bar(about, &plain(text));
+    }
+
+    /// Announces slow work.
+    pub(super) fn begin(&mut self, title: &str) {
+        self.show(Report::new(State::Busy, title, ""));
+    }
+
+    pub(super) fn show(&mut self, report: Report) {
+        // After Ctrl-C, the nodes vanish. That is no failure.
+        lab::wait_if_ending();
+        if !report.replaces(&self.shown.borrow()) {
+            return;
+        }
+
+        if self.is_json {
+            let mut line = json!(report);
+            line["schema"] = 1.into();
+            println!("{line}");
+        } else {
+            self.print(&report);
+        }
+        self.shown.send_replace(report);
+    }
+
+    fn print(&mut self, report: &Report) {
+        let word = match report.state {
+            State::Busy if report.deploy.is_some() => {
+                if self.shown.borrow().title != report.title {
+                    self.ui.line_over_bar("working", &report.title);
+                }
+                let spinner = self.spinner.get_or_insert_with(|| self.ui.phase("applying", 0));
+                return spinner.say(report.text.lines().next().unwrap_or_default());
+            }
+            State::Busy => "working",
+            State::Running => "ok",
+            State::Failed => "FAILED",
+            State::Mistake => "MISTAKE",
+        };
+        self.spinner = None;
+        self.ui.line(word, &report.title);
+        for line in report.text.lines() {
+            self.ui.line("", line);
+        }
+    }
+}
+
+/// Prints each link once. It stays the same when its service or its node restarts.
+async fn print_links(mut ports: watch::Receiver<Forwarded>, is_json: bool) -> anyhow::Result<()> {
+    let mut printed = BTreeMap::new();
+    loop {
+        ports.changed().await?;
+        let forwarded = ports.borrow_and_update().clone();
+        for ((host, port), local) in forwarded {
+            if printed.insert((host.clone(), port), local) == Some(local) {
+                continue;
+            }
+            // A codespace forwards a port when its local address appears in a terminal.
+            let url = Address::new(local, None)?.local() + "/";
+            if is_json {
+                println!("{}", json!({"schema": 1, "host": host, "port": port, "url": url}));
+            } else {
+                Ui::new(false, false).line_over_bar("link", &format!("{host}:{port} is at {url}"));
+            }
+        }
+    }
+}
+
+struct Page {
+    narrator: Narrator,
+    lab: Arc<OnceLock<Arc<Lab>>>,
+    /// The work of the last button.
+    action: Option<JoinHandle<()>>,
+}
+
+impl Page {
+    async fn follow(
+        mut self,
+        mut reports: watch::Receiver<Report>,
+        mut ports: watch::Receiver<Forwarded>,
+        mut clicks: mpsc::Receiver<Click>,
+    ) {
+        loop {
+            tokio::select! {
+                Ok(()) = reports.changed() => self.show(reports.borrow_and_update().clone()),
+                Ok(()) = ports.changed() => self.link(ports.borrow_and_update().clone()),
+                Some(click) = clicks.recv() => self.click(click),
+                () = self.narrator.advance() => {}
+            }
+        }
+    }
+
+    fn show(&mut self, Report { state, title, text, .. }: Report) {
+        let tone = match state {
+            State::Busy => Tone::Progress,
+            State::Running => Tone::Done,
+            State::Failed | State::Mistake => Tone::Mistake,
+        };
+        self.narrator.tell(What::Banner(Banner { tone, title, text }));
+    }
+
+    fn link(&mut self, forwarded: Forwarded) {
+        let ports = forwarded.into_iter().map(|((host, port), local)| Port { host, port, local });
+        self.narrator.tell(What::Ports(ports.collect()));
+    }
+
+    fn click(&mut self, click: Click) {
+        let Some(lab) = self.lab.get().cloned() else {
+            return drop(click.answer.send(Err("The nodes are still starting.")));
+        };
+        let is_busy = self.action.as_ref().is_some_and(|action| !action.is_finished());
+        let button = match self.narrator.button(&click, is_busy) {
+            Ok(button) => button,
+            Err(refusal) => return drop(click.answer.send(Err(refusal))),
+        };
+
+        self.action = Some(tokio::task::spawn_blocking(move || {
+            let event = Event::parse(&[button.word.to_owned(), button.node]);
+            let done = event.and_then(|event| lab.cause(&event).map_err(|why| format!("{why:#}")));
+            drop(click.answer.send(Ok(plain(&done.err().unwrap_or_default()))));
+        }));
+    }
+}
