@@ -83,7 +83,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
         }
         Err(match status.code() {
             Some(2) => CommandError::usage(
-                "quorate-book has rejected its arguments; it needs the same version as quorate",
+                "cannot serve the page; check the flags, and the version of quorate-book",
             ),
             Some(_) => CommandError::already_printed(),
             None => CommandError::failed(format!("quorate-book has stopped with {status}")),

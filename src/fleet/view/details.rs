@@ -18,7 +18,7 @@ use quorate_exchange::questions::Query;
 
 /// How long a host may take to answer one question.
 const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-const NEEDS_DEPLOYER: &str = "Events and error texts need a deployer's login, because they can \
+const NEEDS_DEPLOYER: &str = "Events and error messages need a deployer's login, because they can \
     quote files and commands. Your login may only read the store.";
 
 /// The exports of one host, as `quorate exports list --json` prints them.

@@ -95,9 +95,8 @@ impl Mirror {
     fn put(&mut self, entry: Entry) {
         if let Some(id) = deploy::id_of(&entry.key)
             && let Some(record) = DeployRecord::decode(&entry.value)
-            && let Some(step) = record.step
         {
-            self.steps.insert((id, step), record);
+            self.steps.insert((id, record.step.unwrap_or(1)), record);
         }
         self.entries.insert(entry.key.clone(), entry);
     }

@@ -89,7 +89,7 @@ impl<'a> View<'a> {
         let target = match host {
             _ if self.mirror.outage.is_some() => Err("The store is not responding."),
             None => Err("The cluster has no host with this name."),
-            Some(_) if !is_click => Err("Click the host to fetch its events and error texts."),
+            Some(_) if !is_click => Err("Click the host to fetch its events and errors."),
             Some(host) => Ok(host),
         };
         let exports = details::exports(self.mirror.exports(), name);

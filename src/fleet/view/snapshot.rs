@@ -11,7 +11,7 @@ use quorate_cluster::Role;
 use quorate_cluster::records::keys::{self as records, ControllerRecord, EndpointsRecord, PerHost};
 use quorate_exchange::deploy::progress::{HostState, KnownHost};
 use quorate_exchange::deploy::{self, DeployRecord, Deploys};
-use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::convergence::{ConvergenceRecord, Problem};
 use quorate_template::matching::Hosts;
 
 /// How many of the newest deploys the picture has.
@@ -93,9 +93,12 @@ impl<'a> Cluster<'a> {
     fn host(&self, name: &HostName, host: &KnownHost) -> Value {
         let silent = ConvergenceRecord::without_digest(0, false);
         let record = host.record.as_ref().unwrap_or(&silent);
-        let status = host.status().cloned().unwrap_or_default();
+        let mut status = host.status().cloned().unwrap_or_default();
         let state = HostState::of(name, host, &self.deploys);
-        let is_behind = matches!(state, HostState::Busy(_) | HostState::Kept(_));
+        let is_behind = matches!(state, HostState::Busy(_));
+        if matches!(state, HostState::Kept(_)) {
+            status.problem = Some(Problem::Store.into());
+        }
 
         // Older agents report neither roles nor groups.
         let mut groups = record.groups.clone();

@@ -113,6 +113,22 @@ fn unreadable_or_outdated_report_is_not_converged() {
 }
 
 #[test]
+fn deploy_without_steps_awaits_all_its_hosts() {
+    let mut mirror = empty_store();
+    add_host(&mut mirror, "w1", BARE_REPORT);
+    let record = r#"{"v":1,"sha256":"a","size":1,"by":"ann","at":1}"#;
+    put(&mut mirror, &format!("deploy/{:020}", 1), record);
+    assert_eq!(shown(&mirror)["deploys"][0]["hosts"], json!({"w1": 1}));
+}
+
+#[test]
+fn deploy_that_the_store_has_lost_is_a_problem() {
+    let mut mirror = empty_store();
+    add_host(&mut mirror, "w1", &BARE_REPORT.replace("true}", r#"true,"id":7}"#));
+    assert_eq!(shown(&mirror)["hosts"]["w1"]["problem"], "store");
+}
+
+#[test]
 fn offline_host_stays_until_it_is_decommissioned() {
     let mut mirror = empty_store();
     put(&mut mirror, "f/w1", "{}");
