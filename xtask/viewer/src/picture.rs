@@ -76,7 +76,7 @@ impl Picture {
             .with_state(Arc::new(self.clone()))
     }
 
-    /// Begins a new history. The cluster need not exist yet. It has buttons if someone takes clicks.
+    /// Begins a new history. The cluster need not exist yet. Buttons need a receiver of clicks.
     pub(crate) async fn follow(&self) -> Narrator {
         let (follower, known) = Follower::start(&self.engine, &self.cluster).await;
         let (story, first) = Story::begin(known, now_ms(), !self.clicks.is_closed());

@@ -7,7 +7,7 @@
 const SILENCE = 30000;
 /** The pause before the page connects again, in milliseconds. */
 const RETRY = 2000;
-/** A longer list of names ends with a count. */
+/** A longer list of names or steps is shortened. */
 const NAMES_MAX = 6;
 const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
 
@@ -66,7 +66,7 @@ const explainRealHost = ({ host, health, resources }) => {
 /** @type {(described: Described | undefined, hosts: Described[], isReal: boolean) => void} */
 const drawHost = (described, hosts, isReal) => {
   part("selected").hidden = !described;
-  if (!described) return;
+  if (!described) return ["who", "host-buttons", "facts", "resources"].forEach((id) => update(part(id), []));
   const { name, host, runs, health } = described;
   const { errors } = isReal && details.answer() || { errors: undefined };
   const isUnknown = host.down || health.kind === "unknown";
@@ -96,17 +96,19 @@ const drawHost = (described, hosts, isReal) => {
 const drawDeploy = (picture, id, { state, step, steps = [], message, error }) => {
   const chips = steps.map((hosts, at) => {
     const isReached = hosts.length || picture.get("cluster").contact;
-    const isDone = isReached && (at + 1 < step || (at + 1 === step && !error && state !== "running"));
+    const isDone = isReached && (at + 1 < step || (at + 1 === step && state === "done"));
     const isOpen = !isDone && at + 1 === step;
     const [kind, sign] = isDone ? ["done", " \u2713"] : isOpen && error ? ["failed", " \u2715"]
       : isOpen && state !== "rolled back" ? ["running", " \u2026"] : ["", ""];
     const names = hosts.length > 3 ? counted(hosts.length, "host") : hosts.join(", ") || `step ${at + 1}`;
     return html("span", { class: `step ${kind}`, title: `step ${at + 1}: ${kind || "not reached"}` }, names + sign);
   });
+  // A long rollout shows only the steps around its present one.
+  const shown = chips.length > NAMES_MAX ? [...chips.slice(Math.max(0, step - 2), step + 1), html("span", {}, `(step ${step} of ${chips.length})`)] : chips;
   const count = below(picture, "runs/").filter(([, runs]) => runs.id === Number(id)).length;
   const isOver = state === "rolled back";
   const result = isOver ? state : count ? `on ${counted(count, "host")}` : state === "done" ? "replaced" : "";
-  return html("li", {}, html("b", {}, `deploy ${id}`), ...chips, message || "", html("em", {}, result), error ? html("p", {}, error) : "");
+  return html("li", {}, html("b", {}, `deploy ${id}`), ...shown, message || "", html("em", {}, result), error ? html("p", {}, error) : "");
 };
 
 const player = createPlayer(part("player"), (picture, hosts, selected) => {
@@ -117,7 +119,8 @@ const player = createPlayer(part("player"), (picture, hosts, selected) => {
   part("name").textContent = name;
   part("summary").textContent = storeless || (contact && (contact !== "live" || !voters[1])) ? ""
     : `${voters[0]} of ${counted(voters[1], "voter")}, ${leader ? `${leader} is the leader` : "no leader"}`;
-  details.select(selected, cluster);
+  // The nodes of `dev` look like those of other software until their agents start.
+  details.select(selected, { ...cluster, foreign: cluster.foreign && !isAtWork(picture) });
   drawHost(hosts.find((host) => host.name === selected), hosts, Boolean(contact));
   part("log-tab").textContent = contact ? "Events" : "Log";
   document.body.classList.toggle("at-work", isAtWork(picture));

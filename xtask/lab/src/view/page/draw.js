@@ -39,7 +39,7 @@ const HOST_PROBLEMS = new Map([
   ["graph", "rejects its graph file"],
   ["stale", "part of the site has an error"],
   ["resources", "a resource is failing or blocked"],
-  ["exports", "an export is held"],
+  ["exports", "an export is missing or held"],
   ["undo", "an undo is held"],
 ]);
 
@@ -213,7 +213,7 @@ const drawCluster = (ring, tiles, picture, hosts) => {
   const members = hosts.filter(({ host }) => host.ring);
   const seats = Math.max(cluster.storeless ? 1 : 3, members.length);
   const radius = seats > 5 ? 140 : 124;
-  const isWide = ring.clientWidth > 470;
+  const isWide = ring.clientWidth > 520;
   // One or two nodes without a store stand in a row.
   const isRow = seats < 3;
   const centre = { x: isWide ? 300 : 222, y: isRow ? 68 : radius + 68 };

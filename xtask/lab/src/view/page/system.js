@@ -24,7 +24,7 @@ const SYSTEM_LANES_MAX = 6;
 /** A lane with up to so many hosts is short. */
 const SYSTEM_SHORT_LANE = 6;
 /** Widths: the narrowest card, a letter of its name, a lane's title, and an arrow beside the lanes. */
-const SYSTEM_PIXELS = { card: 100, letter: 10, title: 110, track: 12 };
+const SYSTEM_PIXELS = { card: 100, letter: 10, title: 120, track: 12 };
 
 /**
  * Sorts hosts into lanes. A role or a group that all of them have, such as `base`, tells none apart.
@@ -234,15 +234,16 @@ const drawSystem = (root, hosts) => {
     }
     if (flow.from === flow.to || !flow.pairs.length) return [];
     const [from, to] = [flow.from, flow.to].map((lane) => measure(root.children[0].children[lanes.indexOf(lane)]));
-    return [systemBundle(flow, from, to, far.includes(flow) ? tracks.indexOf(flow.to) + 1 : 0)];
+    const isMutual = flows.some((other) => other.from === flow.to && other.to === flow.from);
+    return [systemBundle(flow, from, to, far.includes(flow) ? tracks.indexOf(flow.to) + 1 : 0, isMutual)];
   }));
 };
 
 /**
  * One arrow for a whole flow. With a track, it runs beside the lanes.
- * @type {(flow: Flow, from: DOMRect, to: DOMRect, track: number) => SVGElement}
+ * @type {(flow: Flow, from: DOMRect, to: DOMRect, track: number, isMutual: boolean) => SVGElement}
  */
-const systemBundle = (flow, from, to, track) => {
+const systemBundle = (flow, from, to, track, isMutual) => {
   const ends = [flow.from.title, flow.to.title];
   if (track) {
     const y = to.y + to.height / 2;
@@ -250,9 +251,9 @@ const systemBundle = (flow, from, to, track) => {
     return systemArrow(ends, path, to.right, y, -90);
   }
 
-  // Two lanes can collect from each other, so an arrow down has another place.
+  // The arrow joins the titles, or it would seem to belong to one host. A second one makes way.
   const isUp = to.y < from.y;
-  const x = isUp ? Math.min(to.width / 6, SYSTEM_PIXELS.title + 20) : Math.round(to.width * 0.58);
+  const x = isMutual && !isUp ? Math.round(to.width / 2) : 26;
   const first = isUp ? from.top : from.bottom;
   const tip = isUp ? to.bottom : to.top;
   const arrow = systemArrow(ends, `M${x} ${first}V${tip + (isUp ? 7 : -7)}`, x, tip, isUp ? 0 : 180);

@@ -26,7 +26,7 @@ const ICONS = {
 };
 
 /** @type {(ms: number) => string} */
-const clock = (ms) => ms < 3600000 ? (ms / 1000).toFixed(1) : new Date(ms).toISOString().slice(11, 19);
+const clock = (ms) => ms < 100000 ? (ms / 1000).toFixed(1) : new Date(ms).toISOString().slice(ms < 3600000 ? 14 : 11, 19);
 
 /**
  * Whether the picture shows the user's own servers or site. It then teaches nothing, and so it shows

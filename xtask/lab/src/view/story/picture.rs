@@ -160,7 +160,9 @@ fn state(deploy: &Deploy) -> &'static str {
     match deploy {
         Deploy { is_rolled_back: true, .. } => "rolled back",
         Deploy { failure: Some(_), .. } => "failed",
-        Deploy { step: (step, steps), .. } if step < steps || deploy.is_awaited => "running",
+        Deploy { step: (step, steps), .. } if step < steps || !deploy.awaited.is_empty() => {
+            "running"
+        }
         _ => "done",
     }
 }

@@ -14,7 +14,7 @@ use crate::view::snapshot::Contact;
 /// How many deploys the picture has.
 pub(super) const DEPLOYS_MAX: usize = 5;
 /// More steps of one deploy are not shown. A test cluster has no more nodes.
-pub(super) const STEPS_MAX: u32 = 31;
+const STEPS_MAX: u32 = 31;
 /// A cluster has no more voters.
 const VOTERS_MAX: usize = 7;
 /// An agent probes the members once a second. So its status can name the old leader for this many
@@ -86,8 +86,8 @@ pub(super) struct Deploy {
     pub(super) hosts: BTreeMap<String, u32>,
     pub(super) is_rolled_back: bool,
     pub(super) failure: Option<Failure>,
-    /// In a real cluster: whether a host has yet to converge on the deploy.
-    pub(super) is_awaited: bool,
+    /// In a real cluster: the hosts that have yet to converge on the deploy.
+    pub(super) awaited: BTreeSet<String>,
     /// In a real cluster: whether all hosts have done so. Later failures are not the deploy's.
     pub(super) has_succeeded: bool,
 }

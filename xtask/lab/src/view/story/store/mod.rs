@@ -7,9 +7,12 @@
 mod tests;
 
 use super::words::News;
-use super::world::{DEPLOYS_MAX, Deploy, Failure, Host, STEPS_MAX, World};
+use super::world::{DEPLOYS_MAX, Deploy, Failure, Host, World};
 use crate::view::observation::{Power, RESOURCES_MAX, Resource, Role, State, Status, plain};
 use crate::view::snapshot::{Contact, HostReport, Rollout, Snapshot};
+
+/// Limits the work for a damaged record. No rollout has more steps than the cluster has hosts.
+const STEPS_MAX: u32 = 10_000;
 
 impl World {
     /// Returns the news, each with its host.
@@ -34,7 +37,7 @@ impl World {
             self.leader = leader;
         }
         news.extend(self.replace_hosts(snapshot));
-        news.extend(self.replace_deploys(snapshot, is_first));
+        news.extend(self.replace_deploys(snapshot));
 
         if is_first && !self.hosts.is_empty() {
             return vec![(News::Opening(super::words::opening(self)), String::new())];
@@ -86,7 +89,7 @@ impl World {
         news
     }
 
-    fn replace_deploys(&mut self, snapshot: &Snapshot, is_first: bool) -> Vec<(News, String)> {
+    fn replace_deploys(&mut self, snapshot: &Snapshot) -> Vec<(News, String)> {
         let mut news = Vec::new();
         let mut known = std::mem::take(&mut self.deploys);
         let mut rollouts = Vec::from_iter(&snapshot.deploys);
@@ -105,7 +108,7 @@ impl World {
             deploy.step = step;
             deploy.message = rollout.message.as_deref().map(plain);
             deploy.is_rolled_back = rollout.rolled_back;
-            follow_hosts(&mut deploy, rollout, snapshot, is_first);
+            follow_hosts(&mut deploy, rollout, snapshot);
             self.deploys.insert(rollout.id, deploy);
         }
         news
@@ -164,14 +167,9 @@ fn differences(old: &Status, new: &Status, report: &HostReport) -> Vec<News> {
 }
 
 /// Finds the hosts of each step, whether one is still at work, and whether one has failed.
-fn follow_hosts(deploy: &mut Deploy, rollout: &Rollout, snapshot: &Snapshot, is_first: bool) {
+fn follow_hosts(deploy: &mut Deploy, rollout: &Rollout, snapshot: &Snapshot) {
     let is_last_step = deploy.step.0 >= deploy.step.1;
-    // Nothing says whether a failure from before the first snapshot has come with the deploy.
-    deploy.has_succeeded |= is_first && is_last_step;
-    deploy.is_awaited = false;
-    if !deploy.is_rolled_back {
-        deploy.failure = None;
-    }
+    let awaited = std::mem::take(&mut deploy.awaited);
 
     for (name, report) in &snapshot.hosts {
         let host = plain(name);
@@ -183,12 +181,25 @@ fn follow_hosts(deploy: &mut Deploy, rollout: &Rollout, snapshot: &Snapshot, is_
             None => continue,
         };
         deploy.hosts.entry(host.clone()).or_insert(step);
-        if !report.online || report.has_file || step > deploy.step.0 {
+        if report.has_file || step > deploy.step.0 || report.deploy > Some(rollout.id) {
+            continue;
+        }
+        if !report.online {
+            if awaited.contains(&host) && !deploy.is_rolled_back {
+                let error = "the host went offline".to_owned();
+                deploy.failure.get_or_insert(Failure { host, resource: None, error });
+            }
             continue;
         }
 
+        // Only the host itself takes its failure back. A later deploy or a rollback does not.
+        if runs_it && report.converged && !deploy.is_rolled_back {
+            deploy.failure.take_if(|failure| failure.host == host);
+        }
         let is_on_trial = runs_it && !deploy.has_succeeded;
-        deploy.is_awaited |= report.deploy < Some(rollout.id) || (is_on_trial && !report.converged);
+        if !runs_it || (is_on_trial && !report.converged) {
+            deploy.awaited.insert(host.clone());
+        }
         if let Some((_, why)) = rejection {
             deploy.failure.get_or_insert(Failure { host, resource: None, error: plain(why) });
         } else if let Some(id) = report.failed.first().filter(|_| is_on_trial) {
@@ -197,6 +208,6 @@ fn follow_hosts(deploy: &mut Deploy, rollout: &Rollout, snapshot: &Snapshot, is_
         }
     }
 
-    let is_calm = !deploy.is_awaited && deploy.failure.is_none();
+    let is_calm = deploy.awaited.is_empty() && deploy.failure.is_none();
     deploy.has_succeeded |= is_last_step && is_calm && !deploy.hosts.is_empty();
 }

@@ -95,6 +95,20 @@ fn rollout_runs_until_its_hosts_answer_and_keeps_its_error() {
 }
 
 #[test]
+fn deploy_that_loses_a_host_stays_failed_after_the_next() {
+    let mut farm = Farm::new();
+    farm.snapshot["deploys"] = json!([{"id": 2, "hosts": {"web1": 1}}]);
+    farm.tell();
+    farm.set("web1", "online", json!(false)).tell();
+    assert_eq!(farm.picture["deploy/2"]["error"], "web1: the host went offline");
+
+    farm.snapshot["deploys"] = json!([{"id": 2}, {"id": 3, "step": [35, 40]}]);
+    farm.set("web1", "online", json!(true)).set("web1", "deploy", json!(3)).tell();
+    assert_eq!(farm.picture["deploy/2"]["state"], "failed");
+    assert_eq!(farm.picture["deploy/3"]["state"], "running");
+}
+
+#[test]
 fn removed_host_leaves_nothing_behind() {
     let mut farm = Farm::new();
     let said = farm.set("web2", "failed", json!(["a\u{202e}"])).tell();
