@@ -2,7 +2,9 @@
 
 mod book;
 mod live;
+mod real;
 mod saved;
+mod system;
 mod tour;
 
 use chapters::commands::build::devtools::{self, Tab, View};

@@ -6,6 +6,8 @@ use serde_json::json;
 use super::{DESK, Page};
 use crate::engine_cluster::wait_for;
 
+/// What a browser leaves of a screen of 1366 by 768.
+pub(super) const LAPTOP: View = View { size: (1366, 650), ..DESK };
 const THREE: &str = include_str!("streams/3.jsonl");
 const STREAMS: [(usize, &str); 3] =
     [(3, THREE), (10, include_str!("streams/10.jsonl")), (30, include_str!("streams/30.jsonl"))];
@@ -23,8 +25,9 @@ const HARNESS: &str = "
     const parts = ['header', '.ring > g', '.tiles', '.caption', '.selected', '.deploys', '.here'];
     window.look = () => parts.map((it) => document.querySelector(it).innerHTML).join();";
 
-/// Lists the elements that are wider than the screen, and the names that overlap or are cut off.
-const FAULTS: &str = "(() => {
+/// Lists the elements that are wider than the screen or have a scroll bar, and the names that
+/// overlap or are cut off.
+pub(super) const FAULTS: &str = "(() => {
     const box = (it) => it.getBoundingClientRect();
     const all = (query) => [...document.querySelectorAll(query)].filter((it) => box(it).width);
     const width = document.documentElement.clientWidth;
@@ -34,18 +37,20 @@ const FAULTS: &str = "(() => {
         && Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 3;
     const overlaps = (it) => texts.some((other) => other !== it && overlap(box(it), box(other)));
     const isCut = (it) => it.scrollWidth > it.clientWidth;
+    const scrolls = (it) => /auto|scroll/.test(getComputedStyle(it).overflow);
     return [...all('body :not(.parcel, .parcel *)').filter(isOutside), ...texts.filter(overlaps),
-        ...all('.tiles button').filter(isCut)].map((it) => it.outerHTML.slice(0, 200));
+        ...all('.tiles button, .system .name').filter(isCut), ...all('body *').filter(scrolls)]
+        .map((it) => it.outerHTML.slice(0, 200));
 })()";
 
-fn open() -> Option<Page> {
+pub(super) fn open() -> Option<Page> {
     let mut page = Page::blank()?;
     page.0.call("Page.addScriptToEvaluateOnNewDocument", &json!({"source": HARNESS})).unwrap();
     Some(page)
 }
 
 impl Page {
-    fn load(&mut self, lines: &str) {
+    pub(super) fn load(&mut self, lines: &str) {
         self.load_with("", lines);
     }
 
@@ -56,7 +61,7 @@ impl Page {
     }
 
     /// Sends steps, and waits until the page lists them.
-    fn feed(&mut self, lines: &str) {
+    pub(super) fn feed(&mut self, lines: &str) {
         let told = lines.lines().filter(|line| !line.contains(r#""say":"""#)).count();
         let count = self.sentences().len() + told;
         self.value(&format!("feed({})", json!(lines)));
@@ -106,6 +111,9 @@ fn many_hosts_fit_each_screen() {
             page.load(stream);
             assert_eq!(page.at_each_step(FAULTS), Vec::<String>::new(), "{hosts} hosts, {view:?}");
             assert_eq!(page.value("document.querySelectorAll('[data-host]').length"), hosts);
+            page.click("[data-subject=System]");
+            assert_eq!(page.value(FAULTS), json!([]), "{hosts} hosts, {view:?}");
+            assert_eq!(page.value("document.querySelectorAll('.lane .host').length"), hosts);
             page.assert_console_is_empty();
         }
     }
@@ -121,7 +129,7 @@ fn page_fits_beside_a_book_and_takes_its_theme() {
     assert_eq!(page.value(FAULTS), json!([]));
     assert_eq!(page.value("getComputedStyle(document.body).backgroundColor"), "rgb(22, 25, 35)");
     assert_eq!(page.value("document.querySelector('header').offsetHeight"), 0);
-    assert_eq!(page.value("resources.getBoundingClientRect().bottom <= innerHeight"), true);
+    assert_eq!(page.value("tabs.getBoundingClientRect().bottom <= innerHeight"), true);
 }
 
 #[test]
@@ -165,13 +173,21 @@ fn nothing_moves_without_a_reason() {
 #[ignore = "needs Chromium"]
 fn failure_selects_its_host_and_shows_the_error() {
     let Some(mut page) = open() else { return };
-    page.load(THREE);
-    let place = page.sentences().iter().position(|it| it.contains(" fails on ")).unwrap();
-    page.click(&format!(".story li:nth-child({}) button", place + 1));
-    assert_eq!(page.text("#who"), "h2 voter");
-    assert!(page.text("#resources li:first-child").contains("the notice is empty"));
+    page.load(include_str!("streams/web-farm.jsonl"));
+    let arrows = "[...document.querySelectorAll('.flow')].map((it) => it.dataset.from).join()";
+    assert!(page.at_each_step(arrows).contains(&"web1,web2,web3".to_owned()));
+
+    page.click(".now");
+    assert_eq!(page.text(".lane b"), "balancer\nweb");
+    assert_eq!(page.value(arrows), "web1,web3");
+    assert_eq!(page.value("document.querySelectorAll('.card a[href^=http]').length"), 4);
+    assert!(page.text("#banner.mistake pre").starts_with("web2: probe[health] failed"));
+    assert!(page.text("#who").starts_with("web2 "));
+    assert!(page.text("#resources li:first-child").starts_with("probe[health]failed: "));
+    assert_eq!(page.value(FAULTS), json!([]));
     if std::env::var_os("QUORATE_BLESS").is_some() {
-        let picture = page.0.picture(DESK, 855).unwrap();
+        let height = page.value("document.body.offsetHeight").as_u64().unwrap();
+        let picture = page.0.picture(DESK, height).unwrap();
         std::fs::write(lab::paths::root().join("docs/view.png"), picture).unwrap();
     }
 }
