@@ -116,7 +116,7 @@ created a site in DIR:
   schema/role.json
 
 Next steps:
-  # list all mistakes, after each edit
+  # look for mistakes, after each edit
   quorate check DIR
   # see where a value comes from
   quorate explain DIR web07 vars.workers
