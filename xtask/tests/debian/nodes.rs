@@ -29,7 +29,7 @@ fn engine_site_of_the_readme_passes_its_test() {
     let site = tempfile::tempdir().unwrap();
     std::fs::write(site.path().join("site.yaml"), graph).unwrap();
     std::fs::create_dir(site.path().join("tests")).unwrap();
-    let check = "grep -x $(hostname -i) /tmp/hosts/h2";
+    let check = r#"bash -c 'exec 3<>/dev/tcp/h2/80; echo GET / >&3; grep "Hello from h2" <&3'"#;
     std::fs::write(site.path().join("tests/h2.sh"), check).unwrap();
 
     let (code, output) = test_site(site.path(), ["h1", "h2"]);
