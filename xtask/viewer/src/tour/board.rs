@@ -41,6 +41,8 @@ pub(super) enum Wish {
         command: String,
     },
     Stop(Job),
+    /// The reader has selected the command for a real shell, where the tour cannot see their work.
+    Shell,
 }
 
 /// Why a wish has had no effect.
@@ -113,7 +115,7 @@ struct Nodes {
     page: String,
     phase: Phase,
     has_picture: bool,
-    /// Whether the reader has applied an edit or typed a command.
+    /// Whether the reader has applied an edit, typed a command or asked for a shell.
     has_work: bool,
     progress: VecDeque<String>,
 }
@@ -183,6 +185,10 @@ impl Board {
                 self.nodes.has_work = true;
                 self.begin(Job::Typed).nodes.clone_from(&nodes);
                 Ok(vec![Effect::Order(Order::Typed { nodes, command })])
+            }
+            Wish::Shell => {
+                self.nodes.has_work = true;
+                Ok(Vec::new())
             }
             Wish::Stop(job) => Ok(vec![Effect::Order(Order::Stop(job))]),
         }
@@ -467,7 +473,7 @@ mod tests {
 
     #[test]
     fn other_page_asks_before_it_deletes_work() {
-        for work in [edit(2), typed()] {
+        for work in [edit(2), typed(), Wish::Shell] {
             let mut board = started();
             board.grant(&page("a"), work).unwrap();
             for wish in [Wish::Start, run(0, None)] {

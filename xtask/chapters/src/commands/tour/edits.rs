@@ -35,6 +35,10 @@ impl Versions {
         }
     }
 
+    pub(super) fn is_edited(&self, on_node: &str) -> bool {
+        !on_node.is_empty() && on_node != self.unedited
+    }
+
     /// The node's file. If the block has not run yet, its changes are added where they fit.
     pub(super) fn text_to_edit(&self, block: FileBlock<'_>, on_node: &str) -> String {
         if self.applied.contains_key(&block.index) && !on_node.is_empty() {

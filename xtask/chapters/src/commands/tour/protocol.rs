@@ -139,7 +139,7 @@ pub enum Mark {
     Differs,
     /// It has not worked.
     Failed,
-    /// A file was not saved, because the reader's edits would be lost.
+    /// The block has not run, because the reader's edits would be lost.
     Conflict,
 }
 

@@ -119,7 +119,8 @@ const createBlock = (part, index, content, abilities) => {
   const isYaml = Boolean(written.querySelector(".language-yaml, .language-yml"));
   const draft = createDraft(part, index, abilities, { isYaml, apply: () => void run(), changed: drawButtons });
   const runButton = action(part.verb, "primary run", () => run());
-  const overwriteButton = action("Replace my edits", "discard overwrite", () => run({ overwrites: true }));
+  const overwriteButton = action(part.role === "commands" ? "Delete my edits" : "Replace my edits", "discard overwrite",
+    () => run({ overwrites: true }));
   const editButton = action("", "edit", () => {
     if (!draft.isOpen()) draft.open().catch((error) => question.replaceChildren(html("p", {}, error.message)));
     else if (draft.hasChanges()) askReader(question, "Discard what you have typed here?", action("Discard", "discard", draft.discard));

@@ -12,6 +12,7 @@
  * @property {string} unchanged The text that the editor has last loaded or applied.
  * @property {string | null} base The node's file at that time.
  * @property {string | null} sent The text of an Apply that has not succeeded yet.
+ * @property {boolean} [wasTyped] Whether the reader has ever typed in this editor.
  * @property {string} nodes Identifies the nodes that these fields are about.
  */
 
@@ -39,7 +40,7 @@ const createDraft = (part, index, { path, canEdit, openFile, currentNodes }, { i
     } else {
       editor = createEditor(part.id, draft.text, isYaml, apply);
       const { field } = editor;
-      field.addEventListener("input", () => amend({ text: field.value }));
+      field.addEventListener("input", () => amend({ text: field.value, wasTyped: true }));
       root.append(editor.root);
     }
     changed();
@@ -70,11 +71,13 @@ const createDraft = (part, index, { path, canEdit, openFile, currentNodes }, { i
 
   /** Catches up with the nodes, which may have changed. */
   const refresh = async () => {
-    if (draft && draft.nodes !== currentNodes()) amend({ nodes: currentNodes(), unchanged: original, base: null });
+    if (draft && draft.nodes !== currentNodes()) {
+      amend({ nodes: currentNodes(), text: draft.wasTyped ? draft.text : original, unchanged: original, base: null });
+    }
     if (!draft || hasChanges()) return;
     const before = draft;
     const loaded = await load().catch(() => null);
-    if (loaded && loaded.base && draft === before) store(loaded);
+    if (loaded && loaded.base && draft === before) amend(loaded);
   };
 
   /** The fields for a request to run the block. */

@@ -85,6 +85,7 @@ const createPrompt = (cluster, { nodes, has_toolkit }, wish, holdPosition) => {
     event.preventDefault();
     goBack(event.key === "ArrowUp" ? 1 : -1);
   });
+  for (const event of ["pointerdown", "copy"]) element("shell").addEventListener(event, () => wish("shell"));
   choice.addEventListener("change", drawShellCommand);
   for (const [id, size] of [["enlarge", "large"], ["fold", "hidden"]]) {
     element(id).addEventListener("click", () => resize(document.body.dataset.outputs === size ? "small" : size));

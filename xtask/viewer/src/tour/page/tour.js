@@ -8,7 +8,7 @@
  * @typedef {{contents: Listed[], cluster: string, why_no_nodes: string | null, why_no_systemd: string | null}} Book
  * @typedef {{html: string, blocks: Part[], nodes: string[], starts_itself: boolean, has_systemd: boolean,
  *   has_toolkit: boolean, is_recorded: boolean}} PageText
- * @typedef {{generation: number, page: string, phase: string, has_picture: boolean, has_work: boolean, progress: string[]}} Nodes
+ * @typedef {{generation: number, page: string, phase: string, has_picture: boolean, progress: string[]}} Nodes
  * @typedef {{nodes: Nodes, entries: [Job, Entry][], history: [number, Entry][]}} Changes
  */
 
@@ -230,8 +230,7 @@ const drawPage = (book, path, text) => {
     if (refusal && needs_reset) askToReset(refusal);
   });
   element("reset").addEventListener("click", () => {
-    if (shownNodes && shownNodes.has_work) askToReset("Reset deletes the nodes, with your edits on them. Open editors keep their text.");
-    else wish("reset");
+    askToReset("Reset deletes the nodes, with any edits on them. What you typed in open editors stays.");
   });
   const refreshEditors = () => shownNodes && blocks.forEach((block) => block.refresh());
   // The reader may come back from a shell in which they have changed a file.

@@ -72,6 +72,23 @@ impl Worker<'_> {
         }
     }
 
+    /// The question for a block that would remove the cluster while it has an edited file.
+    pub(super) fn ask_before_removal(&self, block: &Block, states: &States) -> Option<Verdict> {
+        if block.place != Place::Host
+            || !block.first_command().starts_with("cargo xtask cluster down")
+        {
+            return None;
+        }
+        for (file, text) in self.read_files(states) {
+            if self.with_versions(&file, |versions| versions.is_edited(&text)) {
+                let NodeFile { node, path } = file;
+                let sentence = format!("Not run: it would delete your edits to {path} on {node}");
+                return Some(Verdict::new(Mark::Conflict, sentence));
+            }
+        }
+        None
+    }
+
     /// `None` if the editor has to start with the book's text.
     pub(super) fn open_file(&self, index: usize) -> anyhow::Result<Option<OpenedFile>> {
         let block = self.chapter.blocks.get(index).context("the page has no such block")?;
@@ -203,7 +220,10 @@ impl Worker<'_> {
 }
 
 fn conflict(NodeFile { node, path }: &NodeFile, on_node: &str, wanted: &str) -> Verdict {
-    let sentence = format!("Not applied, because it would replace your edits to {path} on {node}");
+    let sentence = format!(
+        "Not applied, because it would replace your edits to {path} on {node}. To keep them, open \
+         the file with Edit, and add the new lines yourself."
+    );
     let difference = TextDiff::from_lines(on_node, wanted).unified_diff().to_string();
     let difference = difference.lines().take(DIFFERENCE_LINES_MAX).map(str::to_owned).collect();
     Verdict { difference, ..Verdict::new(Mark::Conflict, sentence) }

@@ -225,6 +225,11 @@ impl Worker<'_> {
         }
 
         let states = self.states();
+        if !turn.edit.overwrites
+            && let Some(question) = self.ask_before_removal(block, &states)
+        {
+            return Ok(question);
+        }
         let event = event_of(block);
         if let Some(verdict) = event.as_ref().and_then(|event| states.instead_of(event)) {
             return Ok(verdict);
