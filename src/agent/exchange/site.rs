@@ -77,8 +77,11 @@ pub(crate) fn start(
                     None => return,
                 },
                 Some(message) = next(&mut asked) => {
+                    // An outage says nothing about the exports that this host already has.
+                    if !matches!(message, FollowEvent::Lost(_)) {
+                        proved = None;
+                    }
                     claimed_since = auth_since(message, claimed_since);
-                    proved = None;
                     (None, &policy_at)
                 }
                 () = backoff.wait(), if again => (None, &policy_at),
