@@ -52,7 +52,11 @@ impl Runner<'_> {
         for (mut session, node) in started {
             let (progress, compared) =
                 self.first_lines(&mut session, (block, console, step), &node, is_new, until)?;
-            let lines = Vec::from_iter(session.lines.drain(..compared.len()));
+            // Later lines belong to the block that stops the command. But if the command has ended
+            // already, they say why.
+            let has_ended = matches!(progress, Progress::Done(_) | Progress::Exited(_));
+            let shown = if has_ended { session.lines.len() } else { compared.len() };
+            let lines = Vec::from_iter(session.lines.drain(..shown));
             if !matches!(progress, Progress::Done(_)) {
                 let command = Background::new(name, &node, self.index, session, lines.clone());
                 self.left.background.push(command);
