@@ -59,9 +59,18 @@ pub fn clean(path: &str) -> String {
 /// Whether an absolute path is already normalized, so that [`clean`] can return early. As an
 /// exception, the result is false for `/`.
 fn is_clean(path: &str) -> bool {
-    let has_empty_part = path.ends_with('/') || path.contains("//");
-    let has_dots = path.contains("/.") && path.split('/').any(|part| matches!(part, "." | ".."));
-    path.starts_with('/') && !has_empty_part && !has_dots
+    // This runs several times for each file, and `str::contains` is slow on short strings.
+    let mut rest = path.as_bytes();
+    while let [byte, after @ ..] = rest {
+        if *byte == b'/' {
+            let ([b'.', b'.', after_dots @ ..] | [b'.', after_dots @ ..] | after_dots) = after;
+            if matches!(after_dots, [] | [b'/', ..]) {
+                return false;
+            }
+        }
+        rest = after;
+    }
+    path.starts_with('/')
 }
 
 /// Like [`clean`], but returns a [`PathBuf`].
