@@ -98,8 +98,8 @@ pub(crate) fn page(chapter: &Chapter, sources: &Sources<'_>) -> Result<String, V
         }
         if let Some(command) = sources.tour.as_ref().filter(|_| line == title) {
             text.push_str(&format!(
-                "\n<p class=\"tour\">To run this page in your browser, start <code>{}</code> in a \
-                 clone of this book.</p>\n\n",
+                "\n<p class=\"tour\">To try the commands of this page on test machines, clone \
+                 this book's repository and run <code>{}</code> in it.</p>\n\n",
                 escape(command)
             ));
         }
