@@ -192,6 +192,9 @@ fn tip_of_one_command(path: &[&str], word: &str) -> Option<&'static str> {
             "write the name of the host without a flag"
         }
         (["plan" | "check"], "--dry-run") => "this command changes nothing, so leave the flag out",
+        (["cluster", "snapshot", "save"], _) if !word.starts_with('-') => {
+            "to get a snapshot as a file, use `quorate cluster snapshot fetch ssh://HOST FILE`"
+        }
         (["host"], "rm" | "delete") => "use `quorate host remove`",
         _ => return None,
     })
@@ -216,6 +219,7 @@ mod tests {
             ("quorate pause --drain", "such as `30m`"),
             ("quorate resume h2", "use --on"),
             ("quorate exec --on h2 uptime", "put `--` before"),
+            ("quorate cluster snapshot save a.db", "snapshot fetch"),
             ("quorate rollback", "use `quorate deploy rollback`"),
         ] {
             let args: Vec<OsString> = line.split(' ').map(OsString::from).collect();

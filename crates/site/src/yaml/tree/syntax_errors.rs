@@ -40,6 +40,10 @@ pub(crate) fn named(text: &str) -> Option<String> {
 /// Converts a parser error to a [`Diagnostic`]. The parameter `span` is the position of the error.
 /// If this function finds the cause, the diagnostic gets a more helpful message.
 pub(crate) fn syntax(text: &str, span: Span, info: &str) -> Diagnostic {
+    if let Some(found) = merge_conflict(text) {
+        return found;
+    }
+
     let plain = Diagnostic::error(span, format!("not valid YAML: {info}"));
     // Sometimes the parser reports an error one line after the actual mistake. So search both the
     // reported line and the line above it. Empty lines do not count.
@@ -175,6 +179,16 @@ fn spaces(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
     None
 }
 
+/// Finds the start of a conflict that Git has marked. The parser may fail many lines later.
+fn merge_conflict(text: &str) -> Option<Diagnostic> {
+    let line =
+        lines(text, usize::MAX).into_iter().find(|line| line.text.starts_with("<<<<<<< "))?;
+    let found = Diagnostic::error(line.place(0, line.text.len()), "a merge conflict starts here");
+    Some(
+        found.with_help("keep one version, and remove the lines with <<<<<<<, ======= and >>>>>>>"),
+    )
+}
+
 /// Finds the line of Markdown that was copied together with a block of code.
 fn fence(line: &Line<'_>, _info: &str) -> Option<Diagnostic> {
     ["```", "~~~"].iter().find(|fence| line.text.trim_start().starts_with(*fence))?;
@@ -305,6 +319,12 @@ mod tests {
             return format!("{fields:?}");
         };
         format!("{}: {}; {}", one.span.line, one.message, one.help.unwrap_or_default())
+    }
+
+    #[test]
+    fn merge_conflict_is_reported_where_it_starts() {
+        let said = first("owner: a\n<<<<<<< HEAD\n    group: a\n=======\n    group: b\n>>>>>>> b");
+        assert!(said.starts_with("6: a merge conflict starts here"), "{said}");
     }
 
     #[test]
