@@ -66,6 +66,18 @@ fn deploy_waits_for_a_paused_host() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn rollout_waits_for_a_host_that_was_just_resumed() {
+    let cluster = Cluster::before_second_deploy();
+    run(&cluster, &["pause", "1h", "--on", "h2"]).exits(0);
+    until_says(&cluster, &["deploy", "status"], "paused by");
+    run(&cluster, &["resume", "--on", "h2"]).exits(0);
+    let said = cluster.deploy(&["--steps", "1,all"]).exits(0);
+    assert!(!said.err.contains("paused"), "{}", said.err);
+    assert_eq!(cluster.file("h2", "motd").unwrap(), "two");
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn live_plan_names_overwritten_files_and_changes_nothing() {
     let cluster = Cluster::new();
     cluster.manages(&["motd"]);

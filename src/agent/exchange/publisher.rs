@@ -477,6 +477,8 @@ impl Publisher {
             }
             // Somebody waits for this acknowledgement.
             Some((_, before, _)) if record.acks.iter().any(|ack| !before.acks.contains(ack)) => {}
+            // The operator's next command may be a rollout, which does not judge paused hosts.
+            Some((_, before, _)) if before.is_paused() != record.is_paused() => {}
             Some((_, before, at)) => {
                 let now = Instant::now();
                 let pending_since = *state.pending_since.get_or_insert(now);

@@ -227,6 +227,11 @@ impl ConvergenceRecord {
         self.deploy.as_ref()?.id
     }
 
+    /// Whether an operator has paused the host.
+    pub fn is_paused(&self) -> bool {
+        self.deploy.as_ref().is_some_and(|deploy| deploy.paused.is_some())
+    }
+
     /// Encodes the record.
     pub fn encode(&self) -> Vec<u8> {
         serde_json::to_vec(self).expect("it has text keys and writing to memory cannot fail")
