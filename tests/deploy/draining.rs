@@ -225,6 +225,25 @@ fn new_port_is_published_only_after_the_restart() {
     assert!(seen == ["h3;\n", "h2:81;\n"] || seen == ["h3:81;\n", "h2;\n"], "{seen:?}");
 }
 
+#[test]
+#[ignore = "needs etcd"]
+fn old_probe_watches_a_service_that_awaits_its_restart() {
+    let site = SITE.replace("name: restart,", "name: restart, lock: web,");
+    let cluster = farm(&site);
+    let moved = site.replace("/ok',", "/ok81', timeout: 86400,");
+    cluster.write("site.yaml", &moved.replace("content: one", "content: two"));
+
+    // h3 takes the lock, and never becomes healthy.
+    cluster.deploy(&["--on", "h3", "--wait", "0"]);
+    loads(&cluster, "h2;");
+    cluster.deploy(&["--wait", "0"]);
+    h2_shows(&cluster, "status", "is waiting for the lock");
+    assert_eq!(cluster.file("h1", "loaded").unwrap(), "h2;");
+
+    break_service(&cluster, "h2");
+    loads(&cluster, "");
+}
+
 // tier: long
 #[test]
 #[ignore = "needs etcd"]

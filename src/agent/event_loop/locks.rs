@@ -182,11 +182,13 @@ impl Agent {
             let mut all = locks.services.keys().chain(self.gate.machine.services());
             all.any(|service| engine.may_change_soon(service))
         };
-        let has_failed_turn = |id: &ResourceId| {
+        let is_real_failure = |id: &ResourceId| {
             engine.state_of(id) == Some(State::Failed)
                 || (board.is_refuted(id) && !awaits_restart())
+                || self.executor.fails_in_both_versions(id)
         };
-        locks.new_probes.observe(|id| board.of(id), has_failed_turn);
+        locks.new_probes.observe(|id| board.of(id), is_real_failure);
+        self.executor.retain_replaced_probes(|id| locks.new_probes.contains(id));
     }
 
     /// Whether a check shows that the running service does not work.

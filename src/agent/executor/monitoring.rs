@@ -1,6 +1,7 @@
 //! Keeps a monitor running for each probe, service and job, and reports what they find.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -12,7 +13,9 @@ use quorate_base::spec::Fields;
 use quorate_base::{secrets, task};
 use quorate_resources::engine::{Event, State, Timestamp, VertexView};
 use quorate_resources::graph::Graph;
-use quorate_resources::kind::health::{Alarm, Health, HealthBoard, MONITORED_KINDS, Verdict};
+use quorate_resources::kind::health::{
+    Alarm, Health, HealthBoard, MONITORED_KINDS, Monitor, MonitorLink, Verdict,
+};
 use quorate_resources::kind::{Resource, str_field};
 
 /// The running monitors.
@@ -20,6 +23,8 @@ pub(super) struct Monitors {
     board: HealthBoard,
     pub(super) changes: watch::Receiver<()>,
     running: BTreeMap<ResourceId, Running>,
+    /// The earlier versions of edited probes. They watch a service that has not restarted yet.
+    replaced: BTreeMap<ResourceId, Running>,
     /// The alarms that the events have reported, and since when they last.
     reported: BTreeMap<ResourceId, (Alarm, Timestamp)>,
     /// The names of the probes that count as failed. This outlasts an edit, and the agent saves it.
@@ -32,6 +37,7 @@ struct Running {
     received: Option<Fields>,
     /// The probe had failed before this monitor began, and has not recovered.
     has_inherited_failure: bool,
+    monitor: Arc<dyn Monitor>,
     task: JoinHandle<()>,
 }
 
@@ -55,6 +61,7 @@ impl Monitors {
             board: board.clone(),
             changes: board.subscribe(),
             running: BTreeMap::new(),
+            replaced: BTreeMap::new(),
             reported: BTreeMap::new(),
             failed_probes: BTreeSet::new(),
         }
@@ -62,17 +69,22 @@ impl Monitors {
 
     /// A resource keeps its monitor and its health unless its fields have changed.
     pub(super) fn take_graph(&mut self, graph: &Graph) {
-        self.running.retain(|id, running| {
-            let stays = graph.vertices.get(id).is_some_and(|new| {
-                new.fields == running.fields
-                    && new.receives.is_empty() == running.received.is_none()
-            });
-            if !stays {
-                self.board.remove(id);
-                self.reported.remove(id);
-            }
-            stays
+        let changed = self.running.extract_if(.., |id, running| {
+            graph.vertices.get(id).is_none_or(|new| {
+                new.fields != running.fields
+                    || new.receives.is_empty() != running.received.is_none()
+            })
         });
+        for (id, mut old) in changed {
+            let is_edited_probe = id.kind() == "probe" && graph.vertices.contains_key(&id);
+            if is_edited_probe && self.board.of(&id) == Health::Healthy {
+                old.task.abort();
+                old.task = start(old.monitor.clone(), self.board.add(&replaced_id(&id)));
+                self.replaced.insert(id.clone(), old);
+            }
+            self.board.remove(&id);
+            self.reported.remove(&id);
+        }
         self.failed_probes.retain(|name| {
             let probe = graph.vertices.get(&ResourceId::new("probe", name.as_str()));
             probe.is_some_and(|probe| probe.resource.monitor().is_some())
@@ -104,11 +116,13 @@ impl Monitors {
         let has_inherited_failure = id.kind() == "probe" && self.failed_probes.contains(id.name());
         let mut link = self.board.add(id);
         link.was_unhealthy = has_inherited_failure;
-        let task = task::spawn(async move { monitor.monitor(&mut link).await });
+        let monitor: Arc<dyn Monitor> = monitor.into();
+        let task = start(monitor.clone(), link);
         let running = Running {
             fields: fields.clone(),
             received: received.cloned(),
             has_inherited_failure,
+            monitor,
             task,
         };
         self.running.insert(id.clone(), running);
@@ -119,6 +133,15 @@ impl Monitors {
     pub(super) fn retry(&self) {
         self.reported.keys().for_each(|id| self.board.forget_crashes(id));
     }
+}
+
+fn start(monitor: Arc<dyn Monitor>, mut link: MonitorLink) -> JoinHandle<()> {
+    task::spawn(async move { monitor.monitor(&mut link).await })
+}
+
+/// Where the board has the health of a probe's earlier version.
+fn replaced_id(probe: &ResourceId) -> ResourceId {
+    ResourceId::new("replaced", probe.name())
 }
 
 fn describe(alarm: Alarm, verdict: &Verdict) -> String {
@@ -190,6 +213,23 @@ impl Executor {
             } else if reported.contains_key(id) || self.engine.state_of(id) == Some(State::Failed) {
                 failed_probes.insert(id.name().to_owned());
             }
+        }
+    }
+
+    /// Whether an edited probe and its earlier version are both unhealthy.
+    pub(in crate::agent) fn fails_in_both_versions(&self, probe: &ResourceId) -> bool {
+        let board = &self.monitors.board;
+        board.of(probe) == Health::Unhealthy && board.of(&replaced_id(probe)) == Health::Unhealthy
+    }
+
+    /// Stops the earlier version of each probe that no longer needs it.
+    pub(in crate::agent) fn retain_replaced_probes(
+        &mut self,
+        is_needed: impl Fn(&ResourceId) -> bool,
+    ) {
+        let Monitors { board, replaced, .. } = &mut self.monitors;
+        for (id, _) in replaced.extract_if(.., |id, _| !is_needed(id)) {
+            board.remove(&replaced_id(&id));
         }
     }
 

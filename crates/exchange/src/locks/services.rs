@@ -110,15 +110,15 @@ impl NewProbes {
         self.probes = Some(probes);
     }
 
-    /// A probe counts once it has passed, or has failed in its turn after the resources before it.
+    /// A probe counts once it has passed, or has failed for another reason than a pending restart.
     pub fn observe(
         &mut self,
         health: impl Fn(&ResourceId) -> Health,
-        has_failed_turn: impl Fn(&ResourceId) -> bool,
+        is_real_failure: impl Fn(&ResourceId) -> bool,
     ) {
         for (id, probe) in self.probes.iter_mut().flatten() {
             let health = health(id);
-            if probe.is_new && (health == Health::Healthy || has_failed_turn(id)) {
+            if probe.is_new && (health == Health::Healthy || is_real_failure(id)) {
                 probe.is_new = false;
             }
             if health != Health::Unknown {
