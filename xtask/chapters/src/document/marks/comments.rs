@@ -39,14 +39,21 @@ fn opens_box(line: &str) -> bool {
     BOX.is_match(margin(line).1)
 }
 
+/// Whether a line continues the first paragraph of a list item, although it is not indented.
+fn continues_item(lines: &[String], line: usize) -> bool {
+    let is_text = |line: &String| line.starts_with(char::is_alphabetic);
+    let before_text = lines[..=line].iter().rfind(|above| !is_text(above));
+    is_text(&lines[line]) && before_text.is_some_and(|above| !is_empty(margin(above).0))
+}
+
 /// The column at which the content of the list item or the box around a line starts.
 fn content_column(lines: &[String], line: usize) -> usize {
     let mut depth = indentation(&lines[line]);
-    for above in lines[..line].iter().rev().filter(|above| !is_empty(above)) {
+    for (at, above) in lines[..line].iter().enumerate().rev() {
         if depth == 0 {
             break;
         }
-        if indentation(above) < depth {
+        if !is_empty(above) && indentation(above) < depth && !continues_item(lines, at) {
             depth = indentation(above);
             let signs = margin(above).0;
             if opens_box(above) {
@@ -230,5 +237,16 @@ impl Expectation {
         lines.extend(self.written(&at.file, &own));
         at.line += 1;
         Edit { at, remove: 0, lines }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn comment_stays_in_an_item_with_an_unindented_line() {
+        let lines = ["1. Run", "this:", "    ```sh"].map(String::from);
+        assert_eq!(margin_for(&lines, 2), "    ");
     }
 }
