@@ -3,8 +3,8 @@
 use std::fmt;
 use std::io::Read;
 use std::path::PathBuf;
-use std::sync::{Arc, LazyLock};
-use std::time::Duration;
+use std::sync::{Arc, LazyLock, mpsc};
+use std::time::{Duration, Instant};
 
 use thiserror::Error;
 use tokio::net::TcpStream;
@@ -28,7 +28,7 @@ const EXCERPT_MAX: usize = 200;
 const START_BYTES_MAX: usize = 8192;
 /// A shorter value in a query is no secret, and to hide it would garble the answer.
 const TOKEN_BYTES_MIN: usize = 6;
-/// Lets a request end by its own time limit, since it knows at which step it has stalled.
+/// The time limit of a request only frees its thread, and expires after that of the attempt.
 const FETCH_MARGIN: Duration = Duration::from_millis(20);
 
 /// Why an attempt has failed. No message quotes a URL, which may be secret.
@@ -36,6 +36,8 @@ const FETCH_MARGIN: Duration = Duration::from_millis(20);
 pub(super) enum Unready {
     #[error("it does not answer")]
     Silent,
+    #[error("it does not answer through the proxy in `{0}`; check the proxy, or `no_proxy`")]
+    SilentProxy(String),
     #[error("{}", reason(.0))]
     Unreachable(#[from] std::io::Error),
     #[error(transparent)]
@@ -126,6 +128,8 @@ impl Target {
     }
 
     pub(super) async fn reach(&self, client: &HttpClient, limit: Duration) -> Result<(), Unready> {
+        let start = Instant::now();
+        let (if_stalled, stall_reasons) = mpsc::channel();
         let attempt = async {
             match self {
                 Target::Port { host, port } => {
@@ -137,14 +141,20 @@ impl Target {
                 Target::Page(page) => {
                     let page = page.clone();
                     let client = client.0.clone();
-                    let fetched = task::spawn_blocking(move || page.fetch(&client, limit));
+                    let fetched = task::spawn_blocking(move || {
+                        page.fetch(&client, limit + FETCH_MARGIN, &if_stalled)
+                    });
                     fetched.await.map_err(std::io::Error::other)??;
                 }
             }
             Ok(())
         };
-        let limit = if matches!(self, Target::Page(_)) { limit + FETCH_MARGIN } else { limit };
-        tokio::time::timeout(limit, attempt).await.unwrap_or(Err(Unready::Silent))
+
+        match tokio::time::timeout(limit, attempt).await {
+            Ok(result) if result.is_ok() || start.elapsed() < limit => result,
+            // Either timer can win. The reason must be the same, or it counts as a new failure.
+            _ => Err(stall_reasons.try_iter().last().unwrap_or(Unready::Silent)),
+        }
     }
 }
 
@@ -182,7 +192,16 @@ impl Page {
         Some(Page { url: url?, statuses: statuses?, contains, certificate, needs_whole_answer })
     }
 
-    fn fetch(&self, usual: &LazyLock<Agent>, limit: Duration) -> Result<(), Unready> {
+    /// Before each step that can hang, `if_stalled` gets the reason to report if time runs out.
+    fn fetch(
+        &self,
+        usual: &LazyLock<Agent>,
+        limit: Duration,
+        if_stalled: &mpsc::Sender<Unready>,
+    ) -> Result<(), Unready> {
+        if let Some(variable) = proxy_variable(&self.url) {
+            drop(if_stalled.send(Unready::SilentProxy(variable)));
+        }
         let client = match &self.certificate {
             // The file is read each time, because it may have been renewed.
             Some(path) => trust::client(path).map_err(Unready::UnusableCertificate)?,
@@ -198,15 +217,19 @@ impl Page {
         let mut start = Vec::new();
 
         if !is_wanted(status) {
-            // The status is the failure, even if the rest of the answer breaks off.
-            drop(reader.take(START_BYTES_MAX as u64).read_to_end(&mut start));
             let server = match proxy_variable(&self.url) {
                 Some(variable) => format!("the server or the proxy in `{variable}`"),
                 None => "the server".to_owned(),
             };
-            return Err(Unready::OtherStatus { server, status, excerpt: self.excerpt(&start) });
+            // The status is the failure, even if the rest of the answer breaks off.
+            let failure =
+                |excerpt| Unready::OtherStatus { server: server.clone(), status, excerpt };
+            drop(if_stalled.send(failure(String::new())));
+            drop(reader.take(START_BYTES_MAX as u64).read_to_end(&mut start));
+            return Err(failure(self.excerpt(&start)));
         }
         let Some(text) = &self.contains else {
+            drop(if_stalled.send(Unready::IncompleteAnswer));
             if self.needs_whole_answer && std::io::copy(&mut reader, &mut std::io::sink()).is_err()
             {
                 return Err(Unready::IncompleteAnswer);
@@ -214,6 +237,7 @@ impl Page {
             return Ok(());
         };
 
+        drop(if_stalled.send(Unready::OtherText { excerpt: String::new() }));
         let mut window = Vec::new();
         let mut piece = [0; 8192];
         while memchr::memmem::find(&window, text.as_bytes()).is_none() {
@@ -245,5 +269,31 @@ impl Page {
 
         let line = Vec::from_iter(text.split_whitespace()).join(" ");
         if line.is_empty() { line } else { format!(": {}", shown_up_to(&line, EXCERPT_MAX)) }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn silent_server_has_one_reason_whichever_timer_wins() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let target = Target::Page(Page {
+            url: parse_url(&format!("http://{}/", listener.local_addr().unwrap())).unwrap(),
+            statuses: Vec::new(),
+            contains: None,
+            certificate: None,
+            needs_whole_answer: true,
+        });
+        let client = HttpClient::new();
+        let limit = Duration::from_millis(50);
+
+        // While the runtime is blocked, the timer of the request wins.
+        for blocked in [Duration::ZERO, limit * 6] {
+            let block = async { std::thread::sleep(blocked) };
+            let (result, ()) = tokio::join!(target.reach(&client, limit), block);
+            assert_eq!(result.unwrap_err().to_string(), "it does not answer");
+        }
     }
 }
