@@ -91,6 +91,8 @@ pub(super) async fn download(
     packages: &[&str],
 ) -> anyhow::Result<()> {
     apt.update(Some(SUITE), installed).await?;
+    // Without the list, a misspelt name only takes longer to fail.
+    drop(super::names::save(apt).await);
     let mut words = vec![verb, "--download-only", "--yes", "--no-install-recommends"];
     words.extend(["-o", "APT::Cmd::Pattern-Only=true", "-o", "Debug::NoLocking=true"]);
     words.extend(packages);

@@ -5,6 +5,7 @@
 
 mod downloads;
 pub(crate) mod installed;
+mod names;
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -136,6 +137,7 @@ pub(super) async fn prefetch(engine: &Engine, debian: &Debian, ui: &Ui) -> anyho
 
 /// Returns the layer with these packages. Builds it if the target folder lacks it.
 pub(crate) async fn repository(packages: &BTreeSet<&str>, ui: &Ui) -> anyhow::Result<PathBuf> {
+    names::check(packages)?;
     let _lock = downloads::lock().await?;
     let system = downloads::system(ui).await?;
     downloads::repository(&system, packages, ui).await
