@@ -6,6 +6,7 @@
 //! on request.
 
 mod details;
+pub mod error_text;
 mod follow;
 mod history;
 mod node;

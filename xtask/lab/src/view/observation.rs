@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::error_text::unfolded;
 use super::snapshot::Snapshot;
 
 /// The version of the formats of observations and steps.
@@ -72,6 +73,8 @@ pub enum Tone {
     Progress,
     /// It has succeeded.
     Done,
+    /// It has succeeded as far as is known, but some hosts are out of reach.
+    Warning,
     /// The user has to correct something.
     Mistake,
 }
@@ -291,7 +294,8 @@ impl Event {
     /// Reads a line of `quorate events --json`.
     pub(super) fn of(line: &Value) -> Option<Event> {
         let event = Event::deserialize(line).ok()?;
-        let (subject, text) = (plain(&event.subject), plain(&event.text));
+        let subject = plain(&event.subject);
+        let text = plain(&unfolded(&event.text));
         Some(Event { subject, text, message: event.message.as_deref().map(plain), ..event })
     }
 }
@@ -310,7 +314,8 @@ impl Status {
         let mut resources = Vec::from_iter(line["resources"].as_array().into_iter().flatten());
         resources.sort_by_cached_key(|it| state(it).min(State::Running));
         let resource = |it: &&Value| {
-            let (from, error) = (text(&it["from"][0]), text(&it["error"]));
+            let from = text(&it["from"][0]);
+            let error = it["error"].as_str().map(|error| plain(&unfolded(error)));
             (word(&it["id"]), Resource { state: state(it), from, error })
         };
         Status {

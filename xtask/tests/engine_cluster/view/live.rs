@@ -229,7 +229,8 @@ resources:
     let mut errors = status["resources"].as_array().unwrap().iter().map(|it| &it["error"]);
     let error = errors.find_map(Value::as_str).unwrap();
     assert!(error.contains("<b>one</b>"), "{error}");
-    let shown = format!("exec[<img src=x onerror=alert(1)>]failed: {}", lab::view::plain(error));
+    let error = lab::view::plain(&error.replace("\\n", " "));
+    let shown = format!("exec[<img src=x onerror=alert(1)>]failed: {error}");
     assert_eq!(page.text("#resources .failed"), shown);
     page.shows("#exports", "content<img>secret-export");
     page.shows("#exports", "content[sealed]");

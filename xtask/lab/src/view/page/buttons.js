@@ -43,8 +43,9 @@ const drawFacts = ({ name, host, site }, hosts) => {
     return names.length > NAMES_MAX ? `${first} and ${names.length - NAMES_MAX} more` : first;
   };
   const collectors = hosts.filter((it) => (it.site.sources || []).includes(name)).map((it) => it.name);
+  const expiry = host.down && collectors.length ? ", until the lifetime of its exports ends (default: one minute)" : "";
   const facts = [["Roles", listed(site.roles)], ["Groups", listed(site.groups)],
-    ["Collects from", listed(site.sources)], ["Collected by", listed(collectors)]];
+    ["Collects from", listed(site.sources)], ["Collected by", listed(collectors) + expiry]];
   const items = facts.filter(([, text]) => text).map(([title, text]) => html("li", {}, html("span", {}, `${title} `), text));
   if (site.ports && !host.down) items.push(html("li", {}, html("span", {}, "Ports"), ...site.ports.map(systemLink)));
   return items;

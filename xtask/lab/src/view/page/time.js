@@ -36,6 +36,15 @@ const clock = (ms) => ms < 100000 ? (ms / 1000).toFixed(1) : new Date(ms).toISOS
 const isAtWork = (picture) => picture.has("banner") || Boolean(picture.get("cluster").contact);
 
 /**
+ * A new cluster has no leader until its first voter has elected itself. That is no outage.
+ * @type {(cluster: Cluster) => boolean}
+ */
+const hasOutage = (cluster) => {
+  const [up, all] = cluster.voters;
+  return isStoreStuck(cluster) && (Boolean(cluster.contact) || all > 1 || up < all);
+};
+
+/**
  * Counts the hosts by their health. With a filter, each count is a button that sets it.
  * @type {(hosts: Described[], filter: HTMLInputElement) => HTMLElement[]}
  */
@@ -112,7 +121,7 @@ const createPlayer = (root, listener) => {
     subjects.forEach((button) => button.setAttribute("aria-pressed", String((button.dataset.subject === "System") === isSystem)));
     tools.hidden = Boolean(cluster.foreign) && !isSystem;
     filter.hidden = all.length <= UNFILTERED_MAX && !filter.value;
-    const isLeaderless = isSystem && !isStale && isStoreStuck(cluster);
+    const isLeaderless = isSystem && !isStale && hasOutage(cluster);
     update(tally, [...isLeaderless ? [html("span", { "data-health": "failed" }, "no leader")] : [], ...drawTally(all, filter)]);
     remark.textContent = all.length && !all.some((host) => host.isWanted) ? "No host matches the filter." : "";
 
@@ -196,7 +205,7 @@ const createPlayer = (root, listener) => {
       list.replaceChildren();
     }
     const cluster = /** @type {Cluster | undefined} */ (step.set.cluster);
-    isStuck = cluster ? isStoreStuck(cluster) : isStuck;
+    isStuck = cluster ? hasOutage(cluster) : isStuck;
     isReal = cluster ? Boolean(cluster.contact) : isReal;
     // A site with roles or groups is the subject of all steps, also of those before its deploy.
     hasRoles = hasRoles || below(new Map(Object.entries(step.set)), "site/").some(([, it]) => it && (it.roles || it.groups));

@@ -159,7 +159,7 @@ fn exports(world: &World, name: &String, host: &Host) -> usize {
 fn state(deploy: &Deploy) -> &'static str {
     match deploy {
         Deploy { is_rolled_back: true, .. } => "rolled back",
-        Deploy { failure: Some(_), .. } => "failed",
+        _ if deploy.shown_failure().is_some() => "failed",
         Deploy { step: (step, steps), .. } if step < steps || !deploy.awaited.is_empty() => {
             "running"
         }
@@ -169,7 +169,7 @@ fn state(deploy: &Deploy) -> &'static str {
 
 fn deploy(deploy: &Deploy) -> Value {
     let hosts = |step| sorted(deploy.hosts.iter().filter(|(_, it)| **it == step).map(|it| it.0));
-    let error = deploy.failure.as_ref().map(|failure| {
+    let error = deploy.shown_failure().map(|failure| {
         let resource = failure.resource.as_ref().map(|id| format!("{id} on "));
         format!("{}{}: {}", resource.unwrap_or_default(), failure.host, failure.error)
     });

@@ -111,6 +111,18 @@ fn voter_without_an_agent_does_not_count() {
 }
 
 #[test]
+fn voters_that_dev_is_starting_cause_no_outage() {
+    let banner = json!({"tone": "progress", "title": "Forming a cluster", "text": ""});
+    let mut all = vec![seen(0, "", "banner", banner)];
+    for host in ["h1", "h2", "h3"] {
+        all.push(seen(0, host, "power", json!("running")));
+        all.push(seen(100, host, "status", json!({"role": "no-agent"})));
+    }
+    all.push(status(1_000, "h1", "h1", json!([])));
+    assert_eq!(sum(&Story::of_recording(all).1)["cluster"]["leader"], "h1");
+}
+
+#[test]
 fn restart_leaves_a_host_in_its_step_of_the_deploy() {
     let applied = |t, step| {
         let event = json!({"kind": "deploy", "action": "applied", "subject": "2", "text": "",
@@ -182,6 +194,28 @@ fn failure_outlasts_an_older_status_and_the_rollback() {
     let (_, steps) = tell(failure.into_iter().chain(rollback));
     assert_eq!(sum(&steps)["deploy/2"]["error"], "exec[a] on h2: why");
     assert!(steps.iter().any(|it| it.say == "Deploy 2 is rolled back. h2 returns to deploy 1."));
+}
+
+#[test]
+fn deploy_that_leaves_a_failure_is_no_success() {
+    let status_under_3 = |t, state, error: Option<&str>| {
+        let resources = json!({"exec[a]": {"state": state, "error": error}});
+        seen(t, "h2", "status", json!({"role": "voter", "deploy": 3, "resources": resources}))
+    };
+    let mut later = vec![
+        event(100, "h2", "deploy applied 2"),
+        event(101, "h2", "resource failed exec[a] deploy"),
+        event(1_000, "h2", "deploy applied 3"),
+    ];
+    for (next, expected) in [
+        (status_under_3(1_100, "failed", Some("why")), "failed"),
+        (status_under_3(2_000, "running", None), "failed"),
+        (status_under_3(3_000, "ok", None), "done"),
+        (status_under_3(4_000, "failed", Some("a later fault")), "done"),
+    ] {
+        later.push(next);
+        assert_eq!(sum(&tell(later.clone()).1)["deploy/3"]["state"], expected);
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::words::News;
+use crate::view::error_text::gist;
 use crate::view::observation::{
     Action, Banner, Cause, Event, Kind, Observation, Port, Power, RESOURCES_MAX, Resource, Role,
     Settings, State, Status, What,
@@ -69,12 +70,16 @@ pub(super) struct Host {
     pub(super) former_sources: BTreeSet<String>,
     /// Whether the story has said that the host has no quorum.
     pub(super) lacks_quorum: bool,
+    /// Whether its agent has ever sent a status.
+    has_answered: bool,
     /// The time at which the host has applied its deploy.
     applied: Option<u64>,
     /// Whether that was a return to an earlier deploy.
     has_returned: bool,
     /// The failures that the story has told, by resource. A retry is no news.
     told: BTreeMap<String, String>,
+    /// The resources that were failing when the host got its deploy, and have not recovered since.
+    inherited_failures: BTreeSet<String>,
 }
 
 #[derive(Debug, Default)]
@@ -86,10 +91,18 @@ pub(super) struct Deploy {
     pub(super) hosts: BTreeMap<String, u32>,
     pub(super) is_rolled_back: bool,
     pub(super) failure: Option<Failure>,
+    /// For each host, an older failure that the deploy has not fixed.
+    pub(super) unfixed: BTreeMap<String, Failure>,
     /// In a real cluster: the hosts that have yet to converge on the deploy.
     pub(super) awaited: BTreeSet<String>,
     /// In a real cluster: whether all hosts have done so. Later failures are not the deploy's.
     pub(super) has_succeeded: bool,
+}
+
+impl Deploy {
+    pub(super) fn shown_failure(&self) -> Option<&Failure> {
+        self.failure.as_ref().or_else(|| self.unfixed.values().next())
+    }
 }
 
 /// The first failure of a deploy.
@@ -226,6 +239,9 @@ impl World {
             What::Status(status) if self.is_running(host) => {
                 let sources = self.host(host).status.collects_from.clone();
                 let mut news = own(self.update(host, status, is_outdated, t));
+                if !is_outdated {
+                    self.review_inherited_failures(host);
+                }
                 let changes = self.host(host).compare_sources(&sources);
                 // Without roles, the picture opens with the voters, and shows no such lines.
                 if status.has_place() {
@@ -302,6 +318,13 @@ impl World {
     }
 
     fn update(&mut self, name: &str, new: &Status, is_outdated: bool, t: u64) -> Option<News> {
+        // `dev`, which has a banner, starts an agent in each node. The leader can list the new
+        // voter before that agent first answers here, which must not look like a lost quorum.
+        self.host(name).has_answered |= new.role != Role::NoAgent;
+        if self.banner.is_some() && !self.host(name).has_answered {
+            return None;
+        }
+
         let is_recent = self.last_election.is_some_and(|election| t < election + STATUS_LAG);
         let is_leader = self.leader.as_deref() == Some(name);
         if (new.leads || self.leader.is_none()) && !new.members.is_empty() {
@@ -341,6 +364,26 @@ impl World {
                 Some(News::RejectsFile(why.clone()))
             }
             _ => None,
+        }
+    }
+
+    /// No event blames a deploy for a failing resource that it has left unchanged. Only the status
+    /// shows that such a deploy is no success.
+    fn review_inherited_failures(&mut self, name: &str) {
+        let Some(host) = self.hosts.get_mut(name).filter(|it| !it.has_returned) else { return };
+        let Some(deploy) = host.status.deploy.and_then(|id| self.deploys.get_mut(&id)) else {
+            return;
+        };
+        let resources = &host.status.resources;
+        let inherited = &mut host.inherited_failures;
+        inherited.retain(|id| resources.get(id).is_some_and(|it| it.state != State::Ok));
+
+        let failed = inherited.iter().find_map(|id| Some((id, resources[id].error.clone()?)));
+        if let Some((id, error)) = failed {
+            let failure = Failure { host: name.to_owned(), resource: Some(id.clone()), error };
+            deploy.unfixed.insert(name.to_owned(), failure);
+        } else if inherited.is_empty() {
+            deploy.unfixed.remove(name);
         }
     }
 
@@ -456,7 +499,12 @@ impl World {
         let (step, steps) = event.step.unwrap_or((1, 1));
         let step = (step.clamp(1, STEPS_MAX), steps.clamp(1, STEPS_MAX));
         if event.action == Action::Applied {
+            let is_new = self.deploys.get(&id).is_none_or(|it| !it.hosts.contains_key(name));
             let host = self.host(name);
+            if is_new {
+                let failing = Vec::from_iter(host.failed().chain(host.told.keys()).cloned());
+                host.inherited_failures.extend(failing);
+            }
             let returns = host.status.deploy.replace(id) > Some(id);
             (host.applied, host.has_returned) = (Some(t), returns);
             // The new graph runs each failed resource again, or no longer has it.
@@ -535,7 +583,7 @@ impl World {
                     let (host, resource) = (name.to_owned(), Some(id.clone()));
                     deploy.failure.get_or_insert(Failure { host, resource, error: detail.clone() });
                 }
-                if host.told.insert(id.clone(), detail.clone()).as_ref() == Some(&detail) {
+                if host.told.insert(id.clone(), gist(&detail)) == Some(gist(&detail)) {
                     return None;
                 }
                 self.focus = Some(name.to_owned());
