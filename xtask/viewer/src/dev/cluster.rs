@@ -146,7 +146,8 @@ impl Cluster {
             return Ok(());
         }
 
-        screen.begin("Fetching new packages");
+        let names = Vec::from_iter(new.iter().copied()).join(", ");
+        screen.begin(&format!("Fetching {names} from Debian"));
         let archive = lab::package_archive(&new, screen.ui).map_err(|why| {
             DeployError::Mistake(format!(
                 "error: cannot download {}\n{why:#}\n\
@@ -195,7 +196,7 @@ impl Cluster {
             for host in self.hosts.keys().filter(|host| !site.plan.hosts.contains_key(*host)) {
                 notes.push(format!("note: {host} is no longer needed, but runs until you quit"));
             }
-            return Ok(Deploy { id, notes, ..Deploy::default() });
+            return Ok(Deploy::new(id, notes));
         }
         if result["mistakes"].is_array() {
             // Some mistakes show only with real facts and exports. The JSON lacks their excerpts.

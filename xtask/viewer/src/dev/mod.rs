@@ -184,7 +184,8 @@ impl Session {
         self.deploy_if_due(report::connected(&inbox.statuses()));
 
         let Some(deploy) = &mut self.deployed else { return };
-        let statuses = inbox.statuses();
+        let mut statuses = inbox.statuses();
+        deploy.steady_errors(&mut statuses);
         self.cluster.catch_up(deploy, &statuses, &self.screen);
         if matches!(self.newest, Newest::Deployed) {
             self.screen.show(Report::of_deploy(deploy, &statuses));

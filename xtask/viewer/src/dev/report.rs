@@ -2,7 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use lab::view::error_text::{gist, unfolded};
 use serde::{Deserialize, Serialize};
+
+/// Starts the further lines of an error.
+const INDENT: &str = "  ";
 
 /// The status of each host, or `None` if its agent does not answer.
 pub(super) type Statuses = BTreeMap<String, Option<Status>>;
@@ -51,6 +55,8 @@ struct GraphStatus {
 #[derive(Clone, Deserialize)]
 struct Resource {
     id: String,
+    #[serde(default)]
+    state: String,
     error: Option<String>,
     note: Option<String>,
 }
@@ -80,7 +86,7 @@ impl Status {
 
         let mut errors = self.graph.stale.clone();
         let mut waits = Vec::new();
-        for Resource { id, error, note } in &self.resources {
+        for Resource { id, error, note, .. } in &self.resources {
             errors.extend(error.iter().map(|error| format!("{id} failed: {error}")));
             waits.extend(note.iter().map(|note| format!("{id}: {note}")));
         }
@@ -114,6 +120,39 @@ pub(super) struct Deploy {
     pub(super) notes: Vec<String>,
     /// Whether a host had to be told to run its undos.
     pub(super) had_held_undos: bool,
+    /// The error that is shown for each failing resource, by resource and host.
+    errors: BTreeMap<String, BTreeMap<String, String>>,
+}
+
+impl Deploy {
+    pub(super) fn new(id: u64, mut notes: Vec<String>) -> Deploy {
+        // `dev` never asks, whatever the site says.
+        notes.retain(|note| !note.contains("to be asked first, write `confirm: true`"));
+        Deploy { id, notes, ..Deploy::default() }
+    }
+
+    /// Makes retries invisible. An error stays while its resource runs again, and keeps its first
+    /// wording if only a time or a process ID differs. Hosts share that wording too.
+    pub(super) fn steady_errors(&mut self, statuses: &mut Statuses) {
+        for (host, status) in statuses {
+            let Some(status) = status.as_mut().filter(|it| it.runs(self.id)) else { continue };
+            for Resource { id, state, error, .. } in &mut status.resources {
+                if let Some(error) = error {
+                    let known = self.errors.entry(id.clone()).or_default();
+                    if let Some(first) = known.values().find(|first| gist(first) == gist(error)) {
+                        error.clone_from(first);
+                    }
+                    known.insert(host.clone(), error.clone());
+                } else if let Some(known) = self.errors.get_mut(id) {
+                    if matches!(state.as_str(), "running" | "pending") {
+                        *error = known.get(host).cloned();
+                    } else {
+                        known.remove(host);
+                    }
+                }
+            }
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
@@ -133,12 +172,14 @@ pub(super) struct Report {
     pub(super) text: String,
     /// The deploy that the report is about.
     pub(super) deploy: Option<u64>,
+    /// The hosts that are down or lack a quorum. `state` says nothing about them.
+    pub(super) unreachable: Vec<String>,
 }
 
 impl Report {
     pub(super) fn new(state: State, title: &str, text: &str) -> Report {
         let text = text.replace(|letter: char| letter.is_control() && letter != '\n', " ");
-        Report { state, title: title.to_owned(), text, deploy: None }
+        Report { state, title: title.to_owned(), text, deploy: None, unreachable: Vec::new() }
     }
 
     pub(super) fn mistake(text: &str, running: Option<u64>) -> Report {
@@ -191,13 +232,16 @@ impl Report {
 
         let mut lines = Vec::new();
         for (reason, hosts) in hosts_by_reason {
+            let reason = unfolded(&reason).replace('\n', &format!("\n{INDENT}"));
             lines.push(format!("{}: {reason}", hosts.join(", ")));
         }
         lines.extend(deploy.notes.iter().cloned());
         if deploy.had_held_undos {
             lines.push("note: real hosts would hold undos until `quorate undo --apply`".into());
         }
-        Report { deploy: Some(id), ..Report::new(state, &title, &lines.join("\n")) }
+        let connected = connected(statuses);
+        let unreachable = statuses.keys().filter(|it| !connected.contains(it)).cloned().collect();
+        Report { deploy: Some(id), unreachable, ..Report::new(state, &title, &lines.join("\n")) }
     }
 
     /// Whether this report is worth showing after `shown`. A repair or a retry makes a host busy
@@ -205,7 +249,38 @@ impl Report {
     pub(super) fn replaces(&self, shown: &Report) -> bool {
         let has_result = shown.deploy.is_some() && shown.state != State::Busy;
         let is_repair = has_result && self.deploy == shown.deploy && self.state == State::Busy;
-        self != shown && !is_repair
+        self != shown && (!is_repair || self.unreachable != shown.unreachable)
+    }
+
+    /// The text for a terminal that has just printed `shown`. It repeats no error, since the title
+    /// names the hosts that have failed since.
+    pub(super) fn text_after(&self, shown: &Report) -> String {
+        let have_failed = self.state == State::Failed && shown.state == State::Failed;
+        if !have_failed || self.deploy.is_none() || self.deploy != shown.deploy {
+            return self.text.clone();
+        }
+
+        let old = shown.entries();
+        let mut entries = self.entries();
+        entries.retain(|entry| match entry.split_once(": ") {
+            Some((_, error)) if error.contains(" failed: ") => {
+                !old.iter().any(|old| old.ends_with(error))
+            }
+            _ => !old.contains(entry),
+        });
+        entries.join("\n")
+    }
+
+    /// Each line of the text, joined with the indented lines below it.
+    fn entries(&self) -> Vec<String> {
+        let mut entries: Vec<String> = Vec::new();
+        for line in self.text.lines() {
+            match entries.last_mut() {
+                Some(last) if line.starts_with(INDENT) => last.extend(["\n", line]),
+                _ => entries.push(line.to_owned()),
+            }
+        }
+        entries
     }
 }
 
@@ -217,6 +292,10 @@ mod tests {
 
     /// The report on deploy 2. Each host differs from a healthy one by some keys, or is down.
     fn report(differences: [Value; 2]) -> Report {
+        next_report(&mut Deploy::new(2, Vec::new()), differences)
+    }
+
+    fn next_report(deploy: &mut Deploy, differences: [Value; 2]) -> Report {
         let mut statuses = Statuses::new();
         for (host, difference) in ["a", "b"].into_iter().zip(differences) {
             let status = difference.as_object().map(|keys| {
@@ -228,7 +307,34 @@ mod tests {
             });
             statuses.insert(host.to_owned(), status);
         }
-        Report::of_deploy(&Deploy { id: 2, ..Deploy::default() }, &statuses)
+        deploy.steady_errors(&mut statuses);
+        Report::of_deploy(deploy, &statuses)
+    }
+
+    #[test]
+    fn error_is_printed_once_for_all_retries_and_hosts() {
+        let failed = |process: u32| {
+            let error = format!("its last output: ({process}) bad\\nfatal");
+            json!({"resources": [{"id": "exec[e]", "error": error}]})
+        };
+        let in_state = |state| json!({"resources": [{"id": "exec[e]", "state": state}]});
+        let mut deploy = Deploy::new(2, Vec::new());
+
+        let first = next_report(&mut deploy, [failed(7), json!({})]);
+        assert_eq!(first.text, "a: exec[e] failed: its last output:\n  (7) bad\n  fatal");
+        let both = next_report(&mut deploy, [failed(8), failed(9)]);
+        assert!(both.replaces(&first) && both.text_after(&first).is_empty());
+        assert_eq!(next_report(&mut deploy, [in_state("running"), failed(10)]), both);
+
+        let fixed = next_report(&mut deploy, [in_state("ok"), in_state("ok")]);
+        assert_eq!(fixed.state, State::Running);
+    }
+
+    #[test]
+    fn host_is_unreachable_only_until_it_reconnects() {
+        let cut = report([json!({}), json!({"store": {"state": "stale"}})]);
+        assert_eq!(cut.unreachable, ["b"]);
+        assert!(report([json!({}), json!({"converged": false})]).replaces(&cut));
     }
 
     #[test]

@@ -93,13 +93,15 @@ impl Screen {
                 return spinner.say(report.text.lines().next().unwrap_or_default());
             }
             State::Busy => "working",
-            State::Running => "ok",
+            State::Running if report.unreachable.is_empty() => "ok",
+            State::Running => "warning",
             State::Failed => "FAILED",
             State::Mistake => "MISTAKE",
         };
         self.spinner = None;
         self.ui.line(word, &report.title);
-        for line in report.text.lines() {
+        let text = report.text_after(&self.shown.borrow());
+        for line in text.lines() {
             self.ui.line("", line);
         }
     }
@@ -150,10 +152,11 @@ impl Page {
         }
     }
 
-    fn show(&mut self, Report { state, title, text, .. }: Report) {
+    fn show(&mut self, Report { state, title, text, unreachable, .. }: Report) {
         let tone = match state {
             State::Busy => Tone::Progress,
-            State::Running => Tone::Done,
+            State::Running if unreachable.is_empty() => Tone::Done,
+            State::Running => Tone::Warning,
             State::Failed | State::Mistake => Tone::Mistake,
         };
         self.narrator.tell(What::Banner(Banner { tone, title, text }));
