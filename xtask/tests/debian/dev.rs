@@ -153,6 +153,7 @@ fn engine_dev_follows_a_site_through_typos_and_faults() {
     dev.reports("mistake", "role.yaml:4");
     dev.edit(ROLE, "runing", "running");
     dev.reports("running", "Deploy 1 runs on web1, web2, web3");
+    assert!(dev.lines().iter().all(|line| !line.to_string().contains("warning:")));
 
     edit_the_page(&dev);
     add_a_balancer(&dev);
@@ -185,12 +186,20 @@ fn edit_the_page(dev: &Dev) {
 }
 
 fn add_a_balancer(dev: &Dev) {
+    let role = lab::paths::root().join("examples/first-balancer");
+    run(Command::new("cp").arg("-r").arg(role).arg(dev.path("roles/balancer")), 0);
     dev.save("site.yaml", WITH_BALANCER);
     dev.reports("running", "lb1, web1, web2, web3");
     for host in WEB {
         dev.serves("lb1", &format!("Welcome from {host}"));
     }
     dev.passes("getent hosts lb1");
+
+    let configuration = "roles/balancer/haproxy.cfg";
+    dev.edit(configuration, "roundrobin", "roundrobbin");
+    dev.reports("failed", "its last output:\\n  ");
+    dev.edit(configuration, "roundrobbin", "roundrobin");
+    dev.reports("running", "lb1, web1, web2, web3");
 }
 
 fn add_a_package_while_hosts_are_down(dev: &Dev) {
