@@ -10,15 +10,23 @@ resources:
   - name: /etc/nftables.conf
     validate: nft -c -f %s
     content: |
-      flush ruleset
-      table inet filter {
+      add table inet firewall
+      delete table inet firewall
+      table inet firewall {
         chain input {
           type filter hook input priority filter; policy drop;
           ct state established,related accept
           iif lo accept
-          meta l4proto { icmp, ipv6-icmp } accept
+          meta l4proto { icmp, icmpv6 } accept
           tcp dport { {{ open_ports | join(", ") }} } accept
           ip saddr {{ servers }} tcp dport 2379-2381 accept
           ip saddr {{ deployers }} tcp dport { 2379, 2381 } accept
         }
       }
+  # Debian's unit deletes all tables when it stops or restarts.
+  - name: /etc/systemd/system/nftables.service.d/own-table.conf
+    parents: true
+    content: |
+      [Service]
+      ExecStop=
+      ExecStop=-/usr/sbin/nft delete table inet firewall
