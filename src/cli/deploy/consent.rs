@@ -52,10 +52,12 @@ impl Consent {
             return Ok(seen);
         }
         if is_allowed || (self.confirm.is_none() && !harms.need_consent()) {
-            tell(
-                "warning: the changes above can do harm; to be asked first, write `confirm: true` \
-                 in site.yaml\n",
-            );
+            if self.confirm.is_none() {
+                tell(
+                    "warning: the changes above can do harm; to be asked first, write \
+                     `confirm: true` in site.yaml\n",
+                );
+            }
             seen.add(&harms.commands, false);
             return Ok(seen);
         }

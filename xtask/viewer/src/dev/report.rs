@@ -125,9 +125,7 @@ pub(super) struct Deploy {
 }
 
 impl Deploy {
-    pub(super) fn new(id: u64, mut notes: Vec<String>) -> Deploy {
-        // `dev` never asks, whatever the site says.
-        notes.retain(|note| !note.contains("to be asked first, write `confirm: true`"));
+    pub(super) fn new(id: u64, notes: Vec<String>) -> Deploy {
         Deploy { id, notes, ..Deploy::default() }
     }
 
