@@ -32,7 +32,14 @@ impl Dev {
     }
 
     fn start(&mut self, program: &mut Command) {
-        program.args(["dev", "site", "--allow-systemd", "--no-open", "--json"]);
+        program.args([
+            "dev",
+            "site",
+            "--allow-systemd",
+            "--allow-net-admin",
+            "--no-open",
+            "--json",
+        ]);
         program.stdout(File::create(self.home.path().join("output")).unwrap());
         self.child = Some(program.current_dir(self.home.path()).spawn().unwrap());
     }
@@ -156,6 +163,7 @@ fn engine_dev_follows_a_site_through_typos_and_faults() {
     assert!(dev.lines().iter().all(|line| !line.to_string().contains("warning:")));
 
     edit_the_page(&dev);
+    cut_off_a_host(&dev);
     add_a_balancer(&dev);
     add_a_package_while_hosts_are_down(&dev);
     add_a_secret_and_rename_the_site(&dev);
@@ -182,6 +190,12 @@ fn edit_the_page(dev: &Dev) {
     dev.edit(PAGE, "Hello", "Welcome");
     for host in WEB {
         dev.serves(host, &format!("Welcome from {host}"));
+    }
+}
+
+fn cut_off_a_host(dev: &Dev) {
+    for words in [&["isolate", "h3"][..], &["heal"]] {
+        run(Command::new(XTASK).args(["cluster", "--name", &dev.cluster()]).args(words), 0);
     }
 }
 

@@ -25,6 +25,7 @@ use crate::engine::{Container, Engine, HelperSpec, Labels, State};
 use crate::image;
 use crate::interrupt::Stop;
 use crate::paths::Exit;
+use crate::project::DEBIAN_IMAGE;
 use crate::ui::{Ui, table};
 
 /// The options of a command that cuts the network.
@@ -148,8 +149,10 @@ impl<'a> Scene<'a> {
         nodes: &BTreeSet<u8>,
         wanted: &BTreeSet<Cut>,
     ) -> anyhow::Result<()> {
-        // The images with the agent lack `tc`.
-        let needs_tools = self.has_filters() && !self.has_machines();
+        // The images with the agent lack `tc`. The machines of `dev` and `test` run one of them.
+        let has_agent_image = !self.has_machines()
+            || self.ours.containers.iter().any(|node| node.image.starts_with(DEBIAN_IMAGE));
+        let needs_tools = self.ours.has_net_admin() && has_agent_image;
         let tools = if needs_tools { Some(image::tools(self.engine, false).await?) } else { None };
 
         let work = nodes.iter().map(|node| self.route(*node, wanted, tools.as_ref()));
