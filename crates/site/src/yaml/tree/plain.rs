@@ -14,6 +14,7 @@ use std::borrow::Cow;
 use saphyr_parser::{Event, ScalarStyle};
 
 use crate::yaml::lines::lines;
+use quorate_base::ascii;
 use quorate_base::diag::Span;
 
 /// Receives the parser's events, such as a scalar or the start of a map, in order.
@@ -25,7 +26,7 @@ pub(crate) trait Taker {
 /// Reads a text. Returns `None` if the text needs the full YAML parser. The caller must then
 /// discard the events that `taker` has received.
 pub(crate) fn read(text: &str, taker: &mut impl Taker) -> Option<()> {
-    if !consists_of(text, |byte| matches!(byte, b' '..=b'~' | b'\n')) {
+    if !ascii::is_printable(text) {
         return None;
     }
     let mut reader = Lines { taker, open: Vec::new(), wanted: Wanted::Root };
@@ -219,13 +220,9 @@ const KEY_MAX: usize = 256;
 /// Whether the text is a simple word. YAML reads such a word as one unquoted scalar, wherever the
 /// word appears.
 fn is_word(text: &str) -> bool {
-    let is_inside = |byte: u8| {
-        let is_sign = (byte == b'_') | (byte == b'~') | (byte == b'+') | (byte == b'=');
-        byte.is_ascii_alphanumeric() | matches!(byte, b'-'..=b'/') | is_sign
-    };
     let first = text.bytes().next();
     first.is_some_and(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'/' | b'~'))
-        && consists_of(text, is_inside)
+        && ascii::is_path_like(text)
 }
 
 /// Whether the text consists of simple words ([`is_word`]) with single spaces between them.
@@ -255,11 +252,6 @@ fn double(text: &str) -> Option<String> {
     }
     meant.push_str(rest);
     Some(meant)
-}
-
-/// Whether all bytes are allowed. Without an early exit, the compiler checks 16 bytes at once.
-fn consists_of(text: &str, is_allowed: impl Fn(u8) -> bool) -> bool {
-    text.bytes().fold(true, |all, byte| all & is_allowed(byte))
 }
 
 #[cfg(test)]
