@@ -1,8 +1,9 @@
 //! The kinds of resources, their graph, and what runs next.
 //!
 //! [`kind::find`] gives the kind that builds a resource. [`graph::compile`] orders the resources of
-//! a program, and [`engine`] decides which of them runs next. [`undo`] plans the way back. Only
-//! [`kind`] touches the machine.
+//! a program, and [`engine`] decides which of them runs next. [`undo`] plans the way back. Those
+//! three are pure. `kinds` changes the machine, with the helpers in `machine`, and [`ledger`]
+//! records what was there before.
 
 #![expect(missing_docs, reason = "a name that only the crates above use may speak for itself")]
 #![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
@@ -10,5 +11,8 @@
 pub mod engine;
 pub mod graph;
 pub mod kind;
+mod kinds;
+pub mod ledger;
+mod machine;
 pub mod picture;
 pub mod undo;

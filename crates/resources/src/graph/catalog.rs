@@ -13,12 +13,13 @@ use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::sync::Arc;
 
 use crate::graph::{self, Built, EdgeSpec, Program, ResourceSpec};
-use crate::kind::puppet::catalog::{Catalog, Declared, Exported, Inputs, Setup, Vertex, Work};
-use crate::kind::puppet::{
+use crate::kind::{self, Resource, str_field};
+use crate::kinds::puppet::catalog::{Catalog, Declared, Exported, Inputs, Setup, Vertex, Work};
+use crate::kinds::puppet::{
     Applied, Compiler, DATA, Idle, OBJECT, PUPPET, SENSITIVE, TWIN, Worker, id, native, texts,
     twin_field,
 };
-use crate::kind::{self, Resource, ledger, str_field};
+use crate::ledger;
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::rule::{Reference, Terms};

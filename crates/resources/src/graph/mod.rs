@@ -140,7 +140,7 @@ pub(crate) const ORDER: &str = "order";
 
 /// The vertex with the field [`ORDER`]. Each catalog has it.
 pub(crate) fn order_holder() -> ResourceId {
-    crate::kind::puppet::id("Stage[main] begin")
+    crate::kinds::puppet::id("Stage[main] begin")
 }
 
 impl Vertex {

@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use super::{Edge, EdgeOrigin, Graph, Origin, Vertex, add_unless_cyclic};
-use crate::kind::validate::set_of;
 use crate::kind::{ARCHIVE, OtherPackageFile, PROBE, VALIDATE, str_field};
+use crate::kinds::validate::set_of;
 use quorate_base::ident::ResourceId;
 
 /// The name of such an edge.

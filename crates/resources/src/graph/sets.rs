@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use super::automatic_edges::add_unless_cyclic;
 use super::{Edge, EdgeOrigin, Graph, Origin, Program, Vertex, ranks};
-use crate::kind::validate::{MEMBERS, set_of};
 use crate::kind::{self, VALIDATE};
+use crate::kinds::validate::{MEMBERS, set_of};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};

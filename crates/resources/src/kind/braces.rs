@@ -8,7 +8,7 @@ const NOT_REPLACED: &str = "`{{ me.… }}` is not replaced in";
 const USE_LANGUAGE: &str = "to turn on templates, add `language: 3` as the first key of the file";
 
 /// Adds a warning for each such place in a resource that this host applies.
-pub(super) fn in_local(kind: &Kind, id: &ResourceId, fields: &Fields, found: &mut Vec<FieldError>) {
+pub(crate) fn in_local(kind: &Kind, id: &ResourceId, fields: &Fields, found: &mut Vec<FieldError>) {
     each_place(kind, id, fields, |field| {
         let message = format!("{NOT_REPLACED} {} of a local resource", named(field));
         found.push(FieldError { field, message, help: Some(USE_LANGUAGE.to_owned()) });
@@ -16,7 +16,7 @@ pub(super) fn in_local(kind: &Kind, id: &ResourceId, fields: &Fields, found: &mu
 }
 
 /// Adds a warning for each such place in an export, unless [`in_local`] covers it.
-pub(super) fn in_export(
+pub(crate) fn in_export(
     kind: &Kind,
     id: &ResourceId,
     fields: &Fields,

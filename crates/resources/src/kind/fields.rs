@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
 
-use super::file::clean;
 use super::{FieldError, str_field};
+use crate::machine::path::clean;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::spec::{Fields, Value};
 
@@ -18,7 +18,7 @@ const PATH_BYTES_MAX: usize = 4095;
 
 /// Returns an error message if the path is too long. The length limit also bounds the number of
 /// inotify watches, because the agent needs one for each directory in a path.
-pub(super) fn too_long(path: &str) -> Option<String> {
+pub(crate) fn too_long(path: &str) -> Option<String> {
     let bytes = path.len();
     (bytes > PATH_BYTES_MAX)
         .then(|| format!("the path has {bytes} bytes; the limit is {PATH_BYTES_MAX}"))
@@ -26,17 +26,17 @@ pub(super) fn too_long(path: &str) -> Option<String> {
 
 /// The text of a field. Empty text counts as absent, as in mgmt. Do not use this function for
 /// fields such as `content`, where empty text is a valid value.
-pub(super) fn text<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
+pub(crate) fn text<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
     str_field(fields, name).filter(|text| !text.is_empty())
 }
 
 /// The value of a boolean field. An absent field is false.
-pub(super) fn flag(fields: &Fields, name: &str) -> bool {
+pub(crate) fn flag(fields: &Fields, name: &str) -> bool {
     matches!(fields.get(name), Some(Value::Bool(true)))
 }
 
 /// The value of a number field.
-pub(super) fn int(fields: &Fields, name: &str) -> Option<i64> {
+pub(crate) fn int(fields: &Fields, name: &str) -> Option<i64> {
     match fields.get(name) {
         Some(Value::Int(number)) => Some(*number),
         _ => None,
@@ -44,7 +44,7 @@ pub(super) fn int(fields: &Fields, name: &str) -> Option<i64> {
 }
 
 /// The texts in a list field.
-pub(super) fn list(fields: &Fields, name: &str) -> Option<Vec<String>> {
+pub(crate) fn list(fields: &Fields, name: &str) -> Option<Vec<String>> {
     let Some(Value::List(items)) = fields.get(name) else {
         return None;
     };
@@ -59,20 +59,20 @@ fn as_text(value: &Value) -> Option<String> {
 }
 
 /// The same fields with `state: absent`. For most kinds, these describe the opposite resource.
-pub(super) fn with_state_absent(fields: &Fields) -> Option<Fields> {
+pub(crate) fn with_state_absent(fields: &Fields) -> Option<Fields> {
     let mut inverse = fields.clone();
     inverse.insert("state", Value::Str("absent".to_owned()));
     Some(inverse)
 }
 
 /// A mistake in one field, with advice on how to fix it.
-pub(super) fn mistake(field: &'static str, message: String, help: &str) -> FieldError {
+pub(crate) fn mistake(field: &'static str, message: String, help: &str) -> FieldError {
     FieldError { field: Some(field), message, help: Some(help.to_owned()) }
 }
 
 /// Rejects each field in `names` whose value contains a NUL byte. The kernel would ignore the text
 /// after that byte, which would change the value's meaning.
-pub(super) fn no_nul(fields: &Fields, names: &[&'static str], errors: &mut Vec<FieldError>) {
+pub(crate) fn no_nul(fields: &Fields, names: &[&'static str], errors: &mut Vec<FieldError>) {
     for name in names {
         if str_field(fields, name).is_some_and(has_nul) {
             errors.push(mistake(name, format!("`{name}` contains a NUL byte"), "remove it"));
@@ -80,74 +80,77 @@ pub(super) fn no_nul(fields: &Fields, names: &[&'static str], errors: &mut Vec<F
     }
 }
 
-pub(super) fn has_nul(text: &str) -> bool {
+pub(crate) fn has_nul(text: &str) -> bool {
     memchr::memchr(0, text.as_bytes()).is_some()
 }
 
 /// Reads the fields of one resource and collects every mistake in them.
-pub(super) struct Reader<'a> {
+pub(crate) struct Reader<'a> {
     fields: &'a Fields,
     errors: Vec<FieldError>,
 }
 
 impl<'a> Reader<'a> {
-    pub(super) fn new(fields: &'a Fields) -> Self {
+    pub(crate) fn new(fields: &'a Fields) -> Self {
         Reader { fields, errors: Vec::new() }
     }
 
     /// Records a mistake in a field.
-    pub(super) fn refuse(&mut self, field: &'static str, message: String, help: &str) {
+    pub(crate) fn refuse(&mut self, field: &'static str, message: String, help: &str) {
         self.errors.push(mistake(field, message, help));
     }
 
     /// Checks the field `validate` of a resource that edits a file.
-    pub(super) fn validate(&mut self) {
-        self.errors.extend(super::validate::check(self.fields, super::validate::Changes::Content));
+    pub(crate) fn validate(&mut self) {
+        self.errors.extend(crate::kinds::validate::check(
+            self.fields,
+            crate::kinds::validate::Changes::Content,
+        ));
     }
 
     /// Returns the resource, or the mistakes if there were any.
-    pub(super) fn done<T>(self, made: T) -> Result<T, Vec<FieldError>> {
+    pub(crate) fn done<T>(self, made: T) -> Result<T, Vec<FieldError>> {
         if self.errors.is_empty() { Ok(made) } else { Err(self.errors) }
     }
 
     /// The text of a field. Empty text counts as absent.
-    pub(super) fn text(&self, name: &str) -> Option<&'a str> {
+    pub(crate) fn text(&self, name: &str) -> Option<&'a str> {
         text(self.fields, name)
     }
 
     /// An owned copy of a field's text. Empty text counts as absent.
-    pub(super) fn owned(&self, name: &str) -> Option<String> {
+    pub(crate) fn owned(&self, name: &str) -> Option<String> {
         self.text(name).map(str::to_owned)
     }
 
     /// The text of a field, even if the text is empty.
-    pub(super) fn raw(&self, name: &str) -> Option<String> {
+    pub(crate) fn raw(&self, name: &str) -> Option<String> {
         str_field(self.fields, name).map(str::to_owned)
     }
 
     /// The value of a boolean field. An absent field is false.
-    pub(super) fn flag(&self, name: &str) -> bool {
+    pub(crate) fn flag(&self, name: &str) -> bool {
         flag(self.fields, name)
     }
 
     /// The value of a boolean field, or `default` if the field is absent.
-    pub(super) fn flag_or(&self, name: &str, default: bool) -> bool {
+    pub(crate) fn flag_or(&self, name: &str, default: bool) -> bool {
         if self.has(name) { self.flag(name) } else { default }
     }
 
     /// Whether `state` is `exists`, which is the default, and not `absent`.
-    pub(super) fn present(&mut self) -> bool {
+    pub(crate) fn present(&mut self) -> bool {
         self.choice("state", &[("exists", true), ("absent", false)], true)
     }
 
     /// Whether the field is given at all.
-    pub(super) fn has(&self, name: &str) -> bool {
+    pub(crate) fn has(&self, name: &str) -> bool {
         self.fields.contains_key(name)
     }
 
     /// Reads the field `name` as a number, and records a mistake if it is outside `range`. The
     /// parameter `what` is the unit to show in the error message.
-    pub(super) fn number(
+    pub(crate) fn number(
         &mut self,
         name: &'static str,
         range: RangeInclusive<i64>,
@@ -164,12 +167,12 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the field `name` as a list of strings. `None` if the field is absent or is not a list.
-    pub(super) fn list(&self, name: &str) -> Option<Vec<String>> {
+    pub(crate) fn list(&self, name: &str) -> Option<Vec<String>> {
         list(self.fields, name)
     }
 
     /// The texts in a map field. An absent field gives an empty map.
-    pub(super) fn map(&self, name: &str) -> BTreeMap<String, String> {
+    pub(crate) fn map(&self, name: &str) -> BTreeMap<String, String> {
         let Some(Value::Map(items)) = self.fields.get(name) else { return BTreeMap::new() };
         let items = items.iter();
         items.filter_map(|(key, value)| Some((key.clone(), as_text(value)?))).collect_map()
@@ -177,19 +180,19 @@ impl<'a> Reader<'a> {
 
     /// Rejects each field in `names` whose value contains a NUL byte. The kernel would ignore the
     /// text after that byte.
-    pub(super) fn no_nul(&mut self, names: &[&'static str]) {
+    pub(crate) fn no_nul(&mut self, names: &[&'static str]) {
         no_nul(self.fields, names, &mut self.errors);
     }
 
     /// The normalized path in a field. Records a mistake if the path is not absolute.
-    pub(super) fn absolute(&mut self, name: &'static str) -> Option<PathBuf> {
+    pub(crate) fn absolute(&mut self, name: &'static str) -> Option<PathBuf> {
         let path = self.text(name)?;
         self.check_absolute(name, path);
         Some(PathBuf::from(clean(path)))
     }
 
     /// The normalized paths in a list field. Records a mistake for each path that is not absolute.
-    pub(super) fn absolutes(&mut self, name: &'static str) -> Vec<PathBuf> {
+    pub(crate) fn absolutes(&mut self, name: &'static str) -> Vec<PathBuf> {
         let paths = self.list(name).unwrap_or_default();
         for path in &paths {
             self.check_absolute(name, path);
@@ -198,7 +201,7 @@ impl<'a> Reader<'a> {
     }
 
     /// The path in this field, or the name of the resource if the field is absent.
-    pub(super) fn path_or_name(&mut self, field: &'static str, name: &str) -> PathBuf {
+    pub(crate) fn path_or_name(&mut self, field: &'static str, name: &str) -> PathBuf {
         if let Some(path) = self.absolute(field) {
             return path;
         }
@@ -227,7 +230,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Looks up the field's text in `choices`. Returns `absent` if the field is not set.
-    pub(super) fn choice<T: Copy>(
+    pub(crate) fn choice<T: Copy>(
         &mut self,
         name: &'static str,
         choices: &[(&str, T)],
@@ -249,7 +252,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Rejects all but the first of these text fields. Returns the name of that one.
-    pub(super) fn at_most_one(&mut self, names: &[&'static str]) -> Option<&'static str> {
+    pub(crate) fn at_most_one(&mut self, names: &[&'static str]) -> Option<&'static str> {
         let fields = self.fields;
         let mut given = names.iter().copied().filter(|name| text(fields, name).is_some());
         let first = given.next()?;
@@ -262,7 +265,7 @@ impl<'a> Reader<'a> {
 
     /// Rejects the fields in `names` if the field `other` is absent. Without `other`, these fields
     /// would have no effect.
-    pub(super) fn need(&mut self, names: &[&'static str], other: &str) {
+    pub(crate) fn need(&mut self, names: &[&'static str], other: &str) {
         if self.fields.get(other).is_some_and(|value| *value != Value::Str(String::new())) {
             return;
         }

@@ -1,6 +1,6 @@
 //! Finds conflicts between resources that manage the same object, such as a file.
 
-use super::line::LinePattern;
+use crate::kinds::line::LinePattern;
 
 /// One requirement that a resource places on the file or key that it manages.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,9 +1,8 @@
-//! The resource kinds and their shared code. Each kind has its own file or directory.
+//! The interface of the resource kinds: what a kind declares, and what a run may use.
 //!
-//! Each kind is described by a [`Kind`] value, which lists its fields and functions. The kind's
-//! module also contains the code that plans and makes changes. To add a kind, write its module and
-//! list the kind in [`all`]. The code of a kind works on a single resource, and does not depend on
-//! the graph's structure.
+//! Each kind is described by a [`Kind`] value, which lists its fields and functions. The kinds
+//! themselves are in `crate::kinds`. The code of a kind works on a single resource, and does not
+//! depend on the graph's structure.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -20,105 +19,67 @@ use quorate_base::spec::rule::Consent;
 use quorate_base::spec::{Export, Fields, Value};
 use quorate_base::store::Store;
 
-mod account;
-mod atomic_write;
-mod attributes;
-mod authorized_key;
 mod braces;
-mod confine;
-mod cron;
 pub mod default_retry;
-mod directory;
-mod directory_turn;
-mod edit;
-mod exec;
-mod fields;
-pub mod file;
-mod gzip;
+pub(crate) mod fields;
 pub mod health;
 pub mod health_ability;
-mod hostname;
-mod kernel_file;
-mod kv;
-pub mod ledger;
-mod line;
-mod line_end;
-mod lines;
-mod managed_object;
-mod mount;
-mod msg;
-mod noop;
-mod obstacle;
-mod output;
+pub(crate) mod managed_object;
 mod own_moves;
-mod password;
 mod path_filter;
-mod permits;
-mod pkg;
+pub(crate) mod permits;
 mod preview;
-mod print;
-mod probe;
-pub mod process;
-pub mod puppet;
-mod refreshes;
-mod relations;
-mod replaced;
+pub(crate) mod refreshes;
+pub(crate) mod relations;
+pub(crate) mod replaced;
 pub mod restart_lock;
-mod selinux;
-mod setting;
 mod source;
-mod svc;
-mod sysctl;
-mod systemd;
-mod tar;
 pub mod tasks_ability;
-mod test;
 #[cfg(test)]
 pub(crate) mod test_run;
 #[cfg(test)]
 mod tests;
-mod timer;
 mod unfilled;
-pub mod validate;
-pub mod value;
 
 pub use unfilled::{WAITS, stand_in};
 pub use unfilled::{unfilled, withheld};
 
-pub use self::authorized_key::KeyEntry;
-pub use self::directory::OpenDirectories;
-pub use self::directory::led_to;
-pub use self::directory::remove_leftovers_from_now_on;
-pub use self::directory_turn::DirectoryTurns;
-pub(crate) use self::file::archive::ARCHIVE;
-pub use self::file::staged;
-pub use self::file::staged::Staged;
-pub use self::file::undo::unrestored_original;
-pub use self::hostname::note_agent_has_machine_name;
-pub use self::kernel_file::KernelFile;
-pub use self::kv::key_in_store;
-pub use self::ledger::Recorder;
 pub use self::managed_object::{Aspect, Conflict, conflict};
-pub use self::mount::awaited::AwaitedMounts;
-pub use self::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
-pub(crate) use self::noop::idle;
-pub use self::obstacle::OTHER_WRITER;
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::path_filter::PathFilter;
 pub use self::permits::Permits;
 pub use self::preview::{Preview, Previews};
-pub(crate) use self::probe::PROBE;
 pub use self::refreshes::Refreshes;
 pub(crate) use self::relations::OtherPackageFile;
 pub use self::relations::OwnRestart;
 pub use self::relations::{GraphView, InGraph, Name, Notes, Relations, configuration_of};
 pub use self::replaced::Replaced;
-use self::replaced::read_content;
+pub(crate) use self::replaced::read_content;
 pub use self::replaced::{COPIES_BYTES_MAX, COPY_BYTES_MAX};
-pub use self::setting::is_typed_setting;
 pub use self::source::{Reporter, Source};
-pub use self::systemd::end_waits_for_the_agent;
-pub use self::validate::Validation;
+pub use crate::kinds::authorized_key::KeyEntry;
+pub(crate) use crate::kinds::file::archive::ARCHIVE;
+pub use crate::kinds::file::undo::unrestored_original;
+pub use crate::kinds::hostname::note_agent_has_machine_name;
+pub use crate::kinds::kv::key_in_store;
+pub use crate::kinds::mount::awaited::AwaitedMounts;
+pub use crate::kinds::mount::table::{MOUNTINFO, unescape as unescape_mount_field};
+pub(crate) use crate::kinds::noop::idle;
+pub(crate) use crate::kinds::probe::PROBE;
+pub use crate::kinds::setting::is_typed_setting;
+pub use crate::kinds::validate::Validation;
+pub use crate::kinds::{all, file, puppet, validate, value};
+pub use crate::ledger;
+pub use crate::ledger::Recorder;
+pub use crate::machine::directory::OpenDirectories;
+pub use crate::machine::directory::led_to;
+pub use crate::machine::directory::remove_leftovers_from_now_on;
+pub use crate::machine::directory_turn::DirectoryTurns;
+pub use crate::machine::kernel_file::KernelFile;
+pub use crate::machine::obstacle::OTHER_WRITER;
+pub use crate::machine::process;
+pub use crate::machine::staged::{self, Staged};
+pub use crate::machine::systemd::end_waits_for_the_agent;
 
 /// The fields that only an agent with the ability `undo` knows.
 pub const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
@@ -378,10 +339,11 @@ impl Kind {
         let terms = &export.terms;
         let is_listed = terms.only.as_ref().is_none_or(|only| only.iter().any(|it| it == "mode"));
         let mode = terms.set.get("mode").or(fields.get("mode").filter(|_| is_listed));
-        let is_open =
-            [&file::KIND, &line::KIND, &setting::KIND].iter().any(|it| it.name == self.name)
-                && terms.seal.iter().any(|field| field == "content" || field == "value")
-                && !matches!(mode, Some(Value::Str(mode)) if !lets_all_read(mode));
+        let is_open = [&file::KIND, &crate::kinds::line::KIND, &crate::kinds::setting::KIND]
+            .iter()
+            .any(|it| it.name == self.name)
+            && terms.seal.iter().any(|field| field == "content" || field == "value")
+            && !matches!(mode, Some(Value::Str(mode)) if !lets_all_read(mode));
         let open = (
             "all users of a recipient may be able to read the sealed text in its file",
             RESTRICT_FILE,
@@ -458,7 +420,7 @@ const NOT_YET: &str = "cannot be applied yet: ";
 
 impl Outcome {
     /// The outcome of a run that has taken these steps, or that would take them.
-    fn of_steps(steps: &[String], apply: bool) -> Outcome {
+    pub(crate) fn of_steps(steps: &[String], apply: bool) -> Outcome {
         match steps {
             [] => Outcome::Unchanged,
             _ if apply => Outcome::Changed(steps.join(", ")),
@@ -586,7 +548,7 @@ impl SentValues {
     }
 
     /// Set if the agent wants the content that a dry run would write.
-    fn previews(&self) -> Option<&Previews> {
+    pub(crate) fn previews(&self) -> Option<&Previews> {
         self.1.as_ref()
     }
 
@@ -610,7 +572,7 @@ impl SentValues {
 
     /// Notes a file whose content the run has replaced. Holds no more content than the agent could
     /// keep.
-    fn replaced(&self, mut file: Replaced) {
+    pub(crate) fn replaced(&self, mut file: Replaced) {
         let (all, bytes) = &mut self.lock().2;
         *bytes += file.content.len() as u64;
         if *bytes > COPIES_BYTES_MAX {
@@ -814,7 +776,7 @@ pub trait Resource: Send + Sync + Debug {
 /// Returns the outcome for a run that had nothing to change. Normally the outcome is `Unchanged`.
 /// But if the run is a refresh (another resource has notified this one), the outcome reports a
 /// change. Reporting a change passes the notification on to this resource's own dependents.
-fn passed_on(cx: &Context) -> Outcome {
+pub(crate) fn passed_on(cx: &Context) -> Outcome {
     match (cx.refresh, cx.apply) {
         (false, _) => Outcome::Unchanged,
         (true, true) => Outcome::Changed("refreshed".to_owned()),
@@ -844,40 +806,6 @@ pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {
         Some(Value::Str(text)) => Some(text),
         _ => None,
     }
-}
-
-/// All kinds, in the order of their names.
-pub fn all() -> &'static [&'static Kind] {
-    static ALL: &[&Kind] = &[
-        &file::archive::KIND,
-        &cron::KIND,
-        &exec::KIND,
-        &file::KIND,
-        &account::group::KIND,
-        &gzip::KIND,
-        &hostname::KIND,
-        &kv::KIND,
-        &line::KIND,
-        &mount::KIND,
-        &msg::KIND,
-        &noop::KIND,
-        &output::KIND,
-        &password::KIND,
-        &pkg::KIND,
-        &print::KIND,
-        &probe::KIND,
-        &pkg::repository::KIND,
-        &setting::KIND,
-        &authorized_key::KIND,
-        &svc::KIND,
-        &sysctl::KIND,
-        &tar::KIND,
-        &test::KIND,
-        &timer::KIND,
-        &account::user::KIND,
-        &value::KIND,
-    ];
-    ALL
 }
 
 /// All kinds that an export can have.

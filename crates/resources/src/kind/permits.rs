@@ -10,7 +10,7 @@ use super::Context;
 use quorate_base::ident::ResourceId;
 
 /// The result of a run that has no permit.
-pub(super) const NO_PERMIT: &str = "it waits for its turn to interrupt the service";
+pub(crate) const NO_PERMIT: &str = "it waits for its turn to interrupt the service";
 
 #[derive(Debug, Default)]
 pub struct Permits(Mutex<State>);
@@ -67,7 +67,7 @@ impl Permits {
 
 impl Context {
     /// Whether this run may restart or stop `service` now. If not, it must end.
-    pub(super) fn may_interrupt(&self, service: &ResourceId) -> bool {
+    pub(crate) fn may_interrupt(&self, service: &ResourceId) -> bool {
         let id = self.in_graph.id();
         let mut state = self.in_graph.notes.permits().lock();
         if !self.apply || !state.guarded.contains(service) || state.granted.contains(id) {

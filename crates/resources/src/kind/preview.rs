@@ -20,7 +20,7 @@ pub struct Preview {
 }
 
 impl Preview {
-    pub(super) fn of(path: &Path, content: &[u8]) -> Self {
+    pub(crate) fn of(path: &Path, content: &[u8]) -> Self {
         let content = (content.len() as u64 <= COPY_BYTES_MAX).then(|| content.to_vec());
         Preview { path: path.to_owned(), content, mode: None, sources: Vec::new() }
     }
@@ -38,7 +38,7 @@ impl std::fmt::Debug for Previews {
 }
 
 impl Previews {
-    pub(super) fn add(&self, mut preview: Preview) {
+    pub(crate) fn add(&self, mut preview: Preview) {
         let (all, bytes) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner);
         *bytes += preview.content.as_ref().map_or(0, Vec::len);
         if *bytes > RUN_BYTES_MAX {

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use serde::{Deserialize, Serialize};
 
 use super::Context;
-use super::atomic_write::{blocking, reason};
+use crate::machine::atomic_write::{blocking, reason};
 use quorate_base::disk::{self, CHANGES, RECORDS};
 use quorate_base::ident::ResourceId;
 use quorate_base::state_file::{self, Log, is_torn};
@@ -223,7 +223,7 @@ impl Refreshes {
     }
 
     /// Notes that a running resource is about to change something.
-    pub(super) fn announce(&self, from: &ResourceId, mut targets: Vec<ResourceId>) {
+    pub(crate) fn announce(&self, from: &ResourceId, mut targets: Vec<ResourceId>) {
         let mut book = self.lock();
         targets.retain(|to| book.state.owed.get(to).is_none_or(|all| !all.contains(from)));
         self.write(&mut book, targets.iter().map(|to| owed(from, to)).collect());
@@ -337,14 +337,14 @@ impl Refreshes {
 }
 
 /// Waits until the records of the next change are on the disk. The error is a message for the user.
-pub(super) fn await_records() -> Result<(), String> {
+pub(crate) fn await_records() -> Result<(), String> {
     RECORDS.flush().map_err(|error| format!("cannot sync the state directory: {}", reason(&error)))
 }
 
 impl Context {
     /// Call this just before a run changes something. It blocks until the refreshes of the change
     /// and its entries in the ledger are on the disk.
-    pub(super) fn before_change(&self) -> Result<(), String> {
+    pub(crate) fn before_change(&self) -> Result<(), String> {
         if self.in_graph.announce_change() || self.recorder.is_some() {
             await_records()?;
         }
@@ -352,7 +352,7 @@ impl Context {
     }
 
     /// [`Context::before_change`] for a task.
-    pub(super) async fn prepare_change(&self) -> Result<(), String> {
+    pub(crate) async fn prepare_change(&self) -> Result<(), String> {
         if self.in_graph.announce_change() || self.recorder.is_some() {
             blocking(await_records).await?;
         }

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
 use super::Refreshes;
-use super::authorized_key::KeyEntry;
 use super::health::HealthBoard;
+use crate::kinds::authorized_key::KeyEntry;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -176,7 +176,7 @@ impl Notes {
         *self.0.private_files.lock().unwrap_or_else(PoisonError::into_inner) = paths;
     }
 
-    pub(super) fn is_private_file(&self, path: &Path) -> bool {
+    pub(crate) fn is_private_file(&self, path: &Path) -> bool {
         self.0.private_files.lock().unwrap_or_else(PoisonError::into_inner).contains(path)
     }
 
@@ -259,7 +259,7 @@ impl InGraph {
     }
 
     /// Notes the refreshes that the next change will owe. Returns whether there are any.
-    pub(super) fn announce_change(&self) -> bool {
+    pub(crate) fn announce_change(&self) -> bool {
         let Some(refreshes) = self.notes.refreshes() else { return false };
         let targets = self.graph.notified_by(&self.id);
         let has_targets = !targets.is_empty();
@@ -270,7 +270,7 @@ impl InGraph {
     }
 
     /// See [`OwnRestart::prepare`].
-    pub(super) async fn prepare_restart(&self, unit: Option<&str>) -> Result<(), String> {
+    pub(crate) async fn prepare_restart(&self, unit: Option<&str>) -> Result<(), String> {
         match self.notes.0.own_restart.get() {
             Some(own) => own.prepare(unit, self).await,
             None => Ok(()),
@@ -298,7 +298,7 @@ impl InGraph {
         self.graph.provided()
     }
 
-    pub(super) fn declared(&self) -> Vec<Name> {
+    pub(crate) fn declared(&self) -> Vec<Name> {
         self.graph.declared()
     }
 

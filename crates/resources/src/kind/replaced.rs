@@ -39,7 +39,7 @@ impl std::fmt::Debug for Replaced {
 }
 
 /// A file that is about to be replaced. It stays open, so that it can be read after the repair.
-pub(super) struct OldFile {
+pub(crate) struct OldFile {
     file: Option<File>,
     is_outdated: bool,
     sources: Vec<PathBuf>,
@@ -47,7 +47,7 @@ pub(super) struct OldFile {
 
 impl OldFile {
     /// `sources` are the files from which the new content comes.
-    pub(super) fn new(file: Option<File>, sources: Vec<PathBuf>) -> OldFile {
+    pub(crate) fn new(file: Option<File>, sources: Vec<PathBuf>) -> OldFile {
         let changed = |found: Metadata| (found.ctime(), found.ctime_nsec());
         let is_older =
             |newest| file.iter().flat_map(File::metadata).any(|found| changed(found) < newest);
@@ -57,7 +57,7 @@ impl OldFile {
     }
 
     /// Call this after the file was replaced, or instead of that in a dry run.
-    pub(super) fn finish(self, path: &Path, apply: bool) -> Replaced {
+    pub(crate) fn finish(self, path: &Path, apply: bool) -> Replaced {
         let mut content = Vec::new();
         let read = |file: File| file.take(COPY_BYTES_MAX + 1).read_to_end(&mut content).ok();
         let size = self.file.filter(|_| apply).and_then(read);
@@ -74,7 +74,7 @@ impl OldFile {
 }
 
 /// The content of a regular file that is small enough for a copy. Follows no link at the end.
-pub(super) fn read_content(path: &Path) -> Option<Vec<u8>> {
+pub(crate) fn read_content(path: &Path) -> Option<Vec<u8>> {
     let flags = (OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits();
     path.symlink_metadata().ok().filter(Metadata::is_file)?;
     let file = File::options().read(true).custom_flags(flags).open(path).ok()?;

@@ -8,7 +8,7 @@ use quorate_base::spec::Fields;
 pub const KINDS: [&str; 2] = ["exec", "svc"];
 const NAME_LENGTH_MAX: usize = 100;
 
-pub(super) const FIELD: FieldDef =
+pub(crate) const FIELD: FieldDef =
     FieldDef::text("lock", "the name of a restart lock; hosts with the same lock take turns");
 
 /// The lock that a resource names.
@@ -16,7 +16,7 @@ pub fn of<'f>(kind: &str, fields: &'f Fields) -> Option<&'f str> {
     if KINDS.contains(&kind) { text(fields, FIELD.name) } else { None }
 }
 
-pub(super) fn check(reader: &mut Reader) {
+pub(crate) fn check(reader: &mut Reader) {
     let Some(name) = reader.text(FIELD.name) else { return };
     let is_allowed = |it: char| it.is_alphanumeric() || "-_./@".contains(it);
     if matches!(name, "true" | "false") {

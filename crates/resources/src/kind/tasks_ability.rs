@@ -1,7 +1,7 @@
 //! Recognises the resources that only an agent with the ability `tasks` can run.
 
-use super::file::{Mode, sets_tree_rights};
 use super::{ARCHIVE, PROBE, str_field};
+use crate::kinds::file::{Mode, sets_tree_rights};
 use quorate_base::spec::Fields;
 
 /// Whether older agents lack this kind.

@@ -10,10 +10,10 @@ use quorate_base::store::Store;
 use quorate_base::store::memory::MemoryStore;
 
 /// Pairs of a field name and its value.
-pub(super) type Given<'a> = &'a [(&'a str, Value)];
+pub(crate) type Given<'a> = &'a [(&'a str, Value)];
 
 /// Builds a resource from text fields.
-pub(super) fn build(
+pub(crate) fn build(
     kind: &str,
     name: &str,
     fields: &[(&str, &str)],
@@ -24,7 +24,7 @@ pub(super) fn build(
 }
 
 /// Builds a resource from fields of any type.
-pub(super) fn build_values(
+pub(crate) fn build_values(
     kind: &str,
     name: &str,
     fields: &[(&str, Value)],
@@ -40,7 +40,7 @@ pub(crate) fn context() -> Context {
 }
 
 /// Like [`context`], but uses the given store.
-pub(super) fn context_on(store: Arc<dyn Store>) -> Context {
+pub(crate) fn context_on(store: Arc<dyn Store>) -> Context {
     let in_graph = super::InGraph {
         id: ResourceId::new("test", "test"),
         graph: Arc::new(crate::graph::Graph::default()),
@@ -51,7 +51,7 @@ pub(super) fn context_on(store: Arc<dyn Store>) -> Context {
 }
 
 /// The description of a completed change.
-pub(super) fn changed(result: Result<Outcome, String>) -> String {
+pub(crate) fn changed(result: Result<Outcome, String>) -> String {
     match result {
         Ok(Outcome::Changed(words)) => words,
         other => panic!("not a change: {other:?}"),
@@ -59,7 +59,7 @@ pub(super) fn changed(result: Result<Outcome, String>) -> String {
 }
 
 /// The description of a change that a dry run would make.
-pub(super) fn would_change(result: Result<Outcome, String>) -> String {
+pub(crate) fn would_change(result: Result<Outcome, String>) -> String {
     match result {
         Ok(Outcome::WouldChange(words)) => words,
         Ok(outcome @ Outcome::NotYet(_)) => outcome.status_text().unwrap_or_default(),
@@ -69,7 +69,7 @@ pub(super) fn would_change(result: Result<Outcome, String>) -> String {
 
 /// The names of the fields with mistakes. `-` stands for a mistake that concerns the whole
 /// resource.
-pub(super) fn mistakes(kind: &str, name: &str, fields: &[(&str, Value)]) -> Vec<&'static str> {
+pub(crate) fn mistakes(kind: &str, name: &str, fields: &[(&str, Value)]) -> Vec<&'static str> {
     let errors = build_values(kind, name, fields).err().unwrap_or_default();
     errors.iter().map(|error| error.field.unwrap_or("-")).collect()
 }

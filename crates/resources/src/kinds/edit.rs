@@ -14,11 +14,13 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::account::access::Loss;
-use super::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
-use super::confine::ConfinedPath;
-use super::directory::{LINKS_MAX, OpenDirectory, led_to, link_at, missing};
-use super::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
-use super::{Context, Outcome, Preview, Validation, Watch, line_end, lines};
+use super::lines;
+use crate::kind::{Context, Outcome, Preview, Validation, Watch};
+use crate::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
+use crate::machine::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::{LINKS_MAX, OpenDirectory, led_to, link_at, missing};
+use crate::machine::line_end;
 use quorate_base::disk::CHANGES;
 
 /// The maximum file size, in bytes. Two copies of the content are held in memory.
@@ -29,16 +31,16 @@ const TRIES: usize = 5;
 
 /// A planned change of a file.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Edit {
+pub(crate) struct Edit {
     /// The whole new content.
-    pub(super) content: Vec<u8>,
+    pub(crate) content: Vec<u8>,
     /// The change in words, such as `line added`.
-    pub(super) step: &'static str,
+    pub(crate) step: &'static str,
 }
 
 /// The result of planning: `None` if no change is needed. The error says what is wrong with the
 /// content, and follows the words `cannot edit PATH: `.
-pub(super) type Plan = Result<Option<Edit>, String>;
+pub(crate) type Plan = Result<Option<Edit>, String>;
 
 /// Runs before a write. It gets the old content if the file exists, and the new one if it changes.
 type SaveHook<'a> = dyn Fn(Option<&[u8]>, Option<&[u8]>) -> Result<(), String> + 'a;
@@ -212,7 +214,7 @@ pub(super) fn undo(
 }
 
 /// Does `work` while no resource edits the file.
-pub(super) fn alone<T>(path: &Path, work: impl FnOnce() -> T) -> T {
+pub(crate) fn alone<T>(path: &Path, work: impl FnOnce() -> T) -> T {
     let lock = lock_of(path);
     let _editing = lock.lock().unwrap_or_else(PoisonError::into_inner);
     work()

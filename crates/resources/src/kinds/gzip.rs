@@ -10,14 +10,14 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use flate2::{Compression, GzBuilder};
 
-use super::atomic_write::{blocking, converge, reason};
-use super::fields::{Reader, text};
 use super::file::clean;
-use super::{
+use crate::kind::fields::{Reader, text};
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
-    directory,
 };
-use crate::kind::ledger;
+use crate::ledger;
+use crate::machine::atomic_write::{blocking, converge, reason};
+use crate::machine::directory;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

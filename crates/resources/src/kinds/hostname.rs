@@ -8,17 +8,18 @@ use std::sync::{Arc, LazyLock};
 use async_trait::async_trait;
 use nix::unistd::{gethostname, sethostname};
 
-use super::atomic_write::blocking;
-use super::confine::ConfinedPath;
 use super::edit::{self, Edit, Plan};
-use super::fields::Reader;
-use super::kernel_file::Changes;
-use super::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
-use super::setting::{Setting, disk, ini};
-use super::{
+use super::setting::{Setting, ini};
+use crate::kind::fields::Reader;
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Source, Watch,
     needs_root,
 };
+use crate::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
+use crate::machine::atomic_write::blocking;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::kernel_file::Changes;
+use crate::machine::small_file;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, Value};
 
@@ -219,7 +220,7 @@ fn current(part: &Part) -> Option<String> {
     if *part == Part::field(TRANSIENT) {
         return gethostname().ok()?.into_string().ok();
     }
-    let text = String::from_utf8(disk::read(Path::new(STATIC_FILE))).ok()?;
+    let text = String::from_utf8(small_file::read(Path::new(STATIC_FILE))).ok()?;
     text.lines()
         .map(str::trim)
         .find(|line| !line.is_empty() && !line.starts_with('#'))

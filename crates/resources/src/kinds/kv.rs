@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::fields::{Reader, flag, text};
-use super::{
+use crate::kind::fields::{Reader, flag, text};
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
     str_field,
 };
-use crate::kind::ledger;
+use crate::ledger;
 use quorate_base::ident::{ResourceId, encode_segment};
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Consent;
@@ -59,7 +59,7 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new("kv", Power::Content, FIELDS, build)
 };
 
-fn consents(_: &Fields, whole: &Fields) -> super::Consents {
+fn consents(_: &Fields, whole: &Fields) -> crate::kind::Consents {
     let risk = "a `kv` resource without a value deletes its key";
     let deletes = !whole.contains_key("value");
     Vec::from_iter(deletes.then(|| (Consent::Remove, risk.to_owned())))

@@ -2,8 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::ledger::{Bytes, digest};
-use super::line_end;
+use crate::ledger::{Bytes, digest};
+use crate::machine::line_end;
 
 /// The lines of a text, with their endings.
 pub(super) fn of(text: &[u8]) -> Vec<&[u8]> {

@@ -4,7 +4,9 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
+use crate::kind::{
+    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

@@ -12,12 +12,13 @@ use async_trait::async_trait;
 use nix::fcntl::OFlag;
 use nix::sys::signal::Signal;
 
-use super::atomic_write::blocking;
-use super::fields::Reader;
-use super::process::{self, Limits, Line, OUTPUT_MAX};
-use super::{
-    Context, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource, Watch, exec, led_to,
+use super::exec;
+use crate::kind::fields::Reader;
+use crate::kind::{
+    Context, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource, Watch, led_to,
 };
+use crate::machine::atomic_write::blocking;
+use crate::machine::process::{self, Limits, Line, OUTPUT_MAX};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};

@@ -12,10 +12,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use async_trait::async_trait;
 
-use super::atomic_write::{blocking, open, reason, state_file, write_state};
-use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
-use crate::kind::ledger;
+use crate::kind::fields::Reader;
+use crate::kind::{
+    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+};
+use crate::ledger;
+use crate::machine::atomic_write::{blocking, open, reason, state_file, write_state};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::fields::flag;
-use super::{
+use crate::kind::fields::flag;
+use crate::kind::{
     Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch, str_field,
 };
 use quorate_base::ident::ResourceId;
@@ -93,7 +93,7 @@ mod tests {
             message: message.to_owned(),
             refresh_only,
         };
-        let cx = |apply, refresh| Context { apply, refresh, ..super::super::test_run::context() };
+        let cx = |apply, refresh| Context { apply, refresh, ..crate::kind::test_run::context() };
         let said = Some("print[p]: hi".to_owned());
         assert_eq!(print(false, "hi").line(&cx(true, false)), said);
         assert_eq!(print(true, "hi").line(&cx(true, true)), said);

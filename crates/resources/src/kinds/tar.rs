@@ -17,16 +17,16 @@ use async_trait::async_trait;
 use nix::errno::Errno;
 use tar::{Builder, EntryType, Header};
 
-use super::atomic_write::{blocking, converge, reason};
-use super::directory::OpenDirectory;
-use super::fields::{Reader, text};
 use super::file::clean;
 use super::file::entry::EntryKind;
 use super::file::root::Root;
-use super::{
+use crate::kind::fields::{Reader, text};
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
 };
-use crate::kind::ledger;
+use crate::ledger;
+use crate::machine::atomic_write::{blocking, converge, reason};
+use crate::machine::directory::OpenDirectory;
 use quorate_base::disk::TEMPORARY;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;

@@ -7,8 +7,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
+use crate::kind::fields::Reader;
+use crate::kind::{
+    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -120,7 +122,7 @@ impl Resource for Double {
             cx.outbox.put("hello", Value::Str(hello.clone()));
         }
         cx.outbox.put("answer", Value::Int(ANSWER));
-        Ok(super::passed_on(cx))
+        Ok(crate::kind::passed_on(cx))
     }
 }
 

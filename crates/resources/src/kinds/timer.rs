@@ -9,8 +9,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::fields::{int, mistake};
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
+use crate::kind::fields::{int, mistake};
+use crate::kind::{
+    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -60,7 +62,7 @@ impl Resource for Timer {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        Ok(super::passed_on(cx))
+        Ok(crate::kind::passed_on(cx))
     }
 }
 

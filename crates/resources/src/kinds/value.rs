@@ -12,8 +12,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
+use crate::kind::fields::Reader;
+use crate::kind::{
+    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+};
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
@@ -82,7 +84,7 @@ impl Resource for Handed {
                 cx.outbox.put(sent.name, Value::Str(any.clone()));
             }
         }
-        Ok(super::passed_on(cx))
+        Ok(crate::kind::passed_on(cx))
     }
 }
 

@@ -94,7 +94,7 @@ impl Effects {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kind::ledger::{Claim, Owner, Part};
+    use crate::ledger::{Claim, Owner, Part};
 
     fn entry() -> Entry {
         Entry::new("file", Claim::new("/f", Part::Existence), false.into(), Owner::default().into())

@@ -9,7 +9,7 @@ use serde_json::Value as Json;
 
 use super::SharedOwner;
 use crate::kind::ARCHIVE;
-use crate::kind::file::snapshot::{DIRECTORY, LINK, MISSING};
+use crate::kinds::file::snapshot::{DIRECTORY, LINK, MISSING};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};

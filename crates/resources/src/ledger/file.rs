@@ -16,7 +16,7 @@ use thiserror::Error;
 use super::format::{Line, LineReader, lines_of, push_line};
 use super::replacement::Asides;
 use super::{Basis, Claim, Entry, Fate, Report};
-use crate::kind::atomic_write::reason;
+use crate::machine::atomic_write::reason;
 use quorate_base::disk::RECORDS;
 use quorate_base::state_file::{Log, is_torn};
 
@@ -165,7 +165,7 @@ impl Ledger {
         let ledger = Ledger::empty(state_dir);
         let path = ledger.folder.join(FILE);
         let bytes = match fs::read(&path) {
-            Err(error) if crate::kind::directory::missing(&error) => return Ok(ledger),
+            Err(error) if crate::machine::directory::missing(&error) => return Ok(ledger),
             read => read.ok(),
         };
         let Some(mut book) = bytes.as_deref().and_then(Book::parse) else {
@@ -201,7 +201,7 @@ impl Ledger {
     }
 
     /// The file with the original content of an entry.
-    pub(in crate::kind) fn original(state_dir: &Path, n: u64) -> PathBuf {
+    pub(crate) fn original(state_dir: &Path, n: u64) -> PathBuf {
         state_dir.join(FOLDER).join(CONTENT).join(n.to_string())
     }
 

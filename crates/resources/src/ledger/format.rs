@@ -111,7 +111,7 @@ fn read_whole(line: &[u8]) -> Option<Line> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kind::ledger::Owner;
+    use crate::ledger::Owner;
 
     #[test]
     fn lines_with_a_repeated_owner_are_read_like_others() {

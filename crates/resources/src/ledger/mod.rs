@@ -31,16 +31,16 @@ pub use self::file::{Entries, Ledger, Revision, View};
 pub(crate) use self::needs::Needs;
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
 pub use self::recorder::{Describer, Recorder};
-pub(super) use self::recorder::{Notes, record, record_lasting};
+pub(crate) use self::recorder::{Notes, record, record_lasting};
 pub use self::replacement::Replacement;
 pub(crate) use self::replacement::{Hindrance, Obstacles};
 pub use self::shared_owner::SharedOwner;
 pub(crate) use self::step::{Refusal, Step};
 pub use self::step::{Report, SECRET, UNDO, Verdict};
-pub(super) use self::swap::Swapped;
+pub(crate) use self::swap::Swapped;
 pub use self::swap::{OldEdits, Predecessors, Swap};
-use super::account::access::{self, Loss};
-use super::{Context, Kind, Outcome, Replaced, str_field};
+use crate::kind::{Context, Kind, Outcome, Replaced, str_field};
+use crate::kinds::account::access::{self, Loss};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -112,13 +112,13 @@ pub trait Undo: Debug + Sync {
     }
 }
 
-pub(super) type BlockingUndo = fn(&Job) -> Result<Effect, String>;
+pub(crate) type BlockingUndo = fn(&Job) -> Result<Effect, String>;
 
 /// The content of a file without an edit, or the effect of an undo that changes nothing.
-pub(super) type Reverted = Result<(Vec<u8>, Verb), Effect>;
+pub(crate) type Reverted = Result<(Vec<u8>, Verb), Effect>;
 
 /// Fails if the entry is damaged.
-pub(super) type TextUndo = fn(&Entry, &[u8]) -> Result<Reverted, String>;
+pub(crate) type TextUndo = fn(&Entry, &[u8]) -> Result<Reverted, String>;
 
 /// A resource that may need the place of an old object.
 #[derive(Clone)]
@@ -132,16 +132,16 @@ pub struct Newcomer {
 /// The undo of one entry.
 #[derive(Clone)]
 pub struct Job {
-    pub(super) entry: Entry,
-    pub(super) cx: Context,
-    pub(super) needs: Arc<Needs>,
+    pub(crate) entry: Entry,
+    pub(crate) cx: Context,
+    pub(crate) needs: Arc<Needs>,
 }
 
 /// A change as a plan and as a result, such as `delete` and `deleted`.
-pub(super) type Verb = [&'static str; 2];
-pub(super) const DELETE: Verb = ["delete", "deleted"];
-pub(super) const REMOVE: Verb = ["remove", "removed"];
-pub(super) const PUT_BACK: Verb = ["put back", "put back"];
+pub(crate) type Verb = [&'static str; 2];
+pub(crate) const DELETE: Verb = ["delete", "deleted"];
+pub(crate) const REMOVE: Verb = ["remove", "removed"];
+pub(crate) const PUT_BACK: Verb = ["put back", "put back"];
 
 /// The result of undoing one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -158,24 +158,24 @@ pub enum Effect {
 }
 
 impl Effect {
-    pub(super) fn kept(why: &str) -> Effect {
+    pub(crate) fn kept(why: &str) -> Effect {
         Effect::Kept(why.to_owned())
     }
 
     /// The part is no longer as the agent has left it.
-    pub(super) fn changed_by_others() -> Effect {
+    pub(crate) fn changed_by_others() -> Effect {
         Effect::kept("changed by others")
     }
 }
 
 impl Job {
-    pub(super) fn is_rollback(&self) -> bool {
+    pub(crate) fn is_rollback(&self) -> bool {
         self.entry.fate == Fate::Due(Reason::Rollback)
     }
 
     /// Whether the undo must be held, because this loss would close the last way into the host. An
     /// operator and a rollback may do that.
-    pub(super) fn locks_out(&self, loss: Loss<'_>) -> Result<bool, String> {
+    pub(crate) fn locks_out(&self, loss: Loss<'_>) -> Result<bool, String> {
         if matches!(self.entry.fate, Fate::Due(Reason::Rollback | Reason::Confirmed)) {
             return Ok(false);
         }
@@ -183,7 +183,7 @@ impl Job {
     }
 
     /// The effect of a run that leads to the old state.
-    pub(super) fn effect(&self, outcome: Outcome, verb: Verb) -> Result<Effect, String> {
+    pub(crate) fn effect(&self, outcome: Outcome, verb: Verb) -> Result<Effect, String> {
         match outcome {
             Outcome::Unchanged => Ok(Effect::Nothing),
             Outcome::NotYet(why) if self.cx.apply => Err(why),
@@ -192,7 +192,7 @@ impl Job {
     }
 
     /// Runs the entry's resource once, with the fields of the ledger and with `more`.
-    pub(super) async fn run_with(
+    pub(crate) async fn run_with(
         &self,
         kind: &Kind,
         more: Vec<(String, Value)>,
@@ -207,22 +207,22 @@ impl Job {
     }
 
     /// Hands content that the undo removes to `quorate copy`, unless it may have a secret.
-    pub(super) fn keep_copy(&self, path: std::path::PathBuf, content: Vec<u8>) {
+    pub(crate) fn keep_copy(&self, path: std::path::PathBuf, content: Vec<u8>) {
         if self.cx.apply && !self.entry.owner.secret {
             self.cx.outbox.replaced(Replaced::new(path, content));
         }
     }
 
     /// Does blocking work on another thread.
-    pub(super) async fn blocking(&self, work: BlockingUndo) -> Result<Effect, String> {
+    pub(crate) async fn blocking(&self, work: BlockingUndo) -> Result<Effect, String> {
         let job = self.clone();
-        super::atomic_write::blocking(move || work(&job)).await
+        crate::machine::atomic_write::blocking(move || work(&job)).await
     }
 }
 
 /// The undo of a kind whose results always stay. The text is the reason.
 #[derive(Debug)]
-pub(super) struct Stays(pub(super) &'static str);
+pub(crate) struct Stays(pub(crate) &'static str);
 
 #[async_trait]
 impl Undo for Stays {
@@ -241,7 +241,7 @@ impl Undo for Stays {
 
 /// The undo of the kind with this name.
 pub fn of(kind: &str) -> Option<&'static dyn Undo> {
-    super::find(kind)?.undo
+    crate::kind::find(kind)?.undo
 }
 
 /// The profile of an entry. That of an unknown kind is the default.
@@ -250,7 +250,7 @@ pub fn profile(entry: &Entry) -> Profile {
 }
 
 /// The profile for the undo of a line or a setting, which may end an access.
-pub(super) fn profile_of_edit(entry: &Entry) -> Profile {
+pub(crate) fn profile_of_edit(entry: &Entry) -> Profile {
     let concerns_access = entry.claim.path().is_some_and(access::depends_on);
     Profile { concerns_access, ..Profile::waiting_for(Patience::Successor) }
 }
@@ -269,7 +269,7 @@ pub fn digest(bytes: impl AsRef<[u8]>) -> String {
 /// Bytes that are base64 in JSON.
 #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(into = "String", try_from = "String")]
-pub(super) struct Bytes(pub(super) Vec<u8>);
+pub(crate) struct Bytes(pub(crate) Vec<u8>);
 
 impl From<Bytes> for String {
     fn from(bytes: Bytes) -> String {

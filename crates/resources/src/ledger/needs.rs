@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::OnceLock;
 
-use crate::kind::pkg;
-use crate::kind::setting::disk;
+use crate::kinds::pkg;
+use crate::machine::small_file;
 use quorate_base::ident::ResourceId;
 
 /// Where systemd looks for the file of a unit. The first one wins.
@@ -39,28 +39,28 @@ impl Needs {
         Needs::new(self.leaving.clone(), Vec::new())
     }
 
-    pub(in crate::kind) fn is_leaving(&self, object: &str) -> bool {
+    pub(crate) fn is_leaving(&self, object: &str) -> bool {
         self.leaving.contains(object)
     }
 
     /// The names of the declared units.
-    pub(in crate::kind) fn units(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn units(&self) -> impl Iterator<Item = &str> {
         self.services.iter().map(|(_, unit)| unit.as_str())
     }
 
     /// The service that cannot start without this file. This blocks.
-    pub(in crate::kind) fn user_of_file(&self, path: &str) -> Option<&ResourceId> {
+    pub(crate) fn user_of_file(&self, path: &str) -> Option<&ResourceId> {
         self.used.get_or_init(|| self.read_units()).get(path)
     }
 
     /// The installed package that owns this leaving file. This blocks.
-    pub(in crate::kind) fn package_of_file(&self, path: &str) -> Option<&str> {
+    pub(crate) fn package_of_file(&self, path: &str) -> Option<&str> {
         let owners = || pkg::owners(self.leaving.iter().map(String::as_str));
         self.packaged.get_or_init(owners).get(path).map(String::as_str)
     }
 
     /// A service that cannot start without one of these packages. This blocks.
-    pub(in crate::kind) fn user_of_packages(&self, packages: &[&str]) -> Option<ResourceId> {
+    pub(crate) fn user_of_packages(&self, packages: &[&str]) -> Option<ResourceId> {
         let mut used = self.read_units();
         let owners = pkg::owners(used.keys().map(String::as_str));
         let (path, _) = owners.iter().find(|(_, owner)| packages.contains(&owner.as_str()))?;
@@ -87,7 +87,7 @@ fn files_of(unit: &str) -> Vec<String> {
     }
     // The last file stays when the ones that override it go.
     let Some(last) = found.pop() else { return vec![format!("/etc/init.d/{stem}")] };
-    let text = disk::read(Path::new(found.first().unwrap_or(&last)));
+    let text = small_file::read(Path::new(found.first().unwrap_or(&last)));
     let mut files = named_files(&String::from_utf8_lossy(&text));
     files.push(last);
     files

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 
 use super::{Claim, Deploy, Entry, Ledger, Part, Revision, SharedOwner};
 use crate::kind::Context;
-use crate::kind::atomic_write::{await_changes, blocking};
+use crate::machine::atomic_write::{await_changes, blocking};
 use quorate_base::spec::Fields;
 
 /// Describes a resource for the entry of one of its parts.
@@ -29,23 +29,23 @@ pub struct Recorder {
 }
 
 impl Recorder {
-    pub(in crate::kind) fn notes<'a>(&'a self, object: &'a str) -> Notes<'a> {
+    pub(crate) fn notes<'a>(&'a self, object: &'a str) -> Notes<'a> {
         Notes { recorder: self, object, entries: Vec::new(), forgets_a_value: false }
     }
 
     /// Ends the entries of a rejected change. Others may change the part before the next attempt.
-    pub(in crate::kind) fn retract(&self) {
+    pub(crate) fn retract(&self) {
         let ended = std::mem::take(&mut *self.made.lock().unwrap_or_else(PoisonError::into_inner));
         drop(self.ledger.revise(|_| Revision { ended, ..Revision::default() }));
     }
 
     /// The open entry of a part.
-    pub(in crate::kind) fn entry(&self, claim: &Claim) -> Option<Entry> {
+    pub(crate) fn entry(&self, claim: &Claim) -> Option<Entry> {
         self.ledger.open(claim)
     }
 
     /// Replaces the old state in entry `n`. This blocks.
-    pub(in crate::kind) fn amend(&self, n: u64, before: Json) -> Result<(), String> {
+    pub(crate) fn amend(&self, n: u64, before: Json) -> Result<(), String> {
         let revision = |all: &super::Entries| {
             let amended = all.get(&n).map(|entry| Entry { before, ..entry.clone() });
             Revision { changed: Vec::from_iter(amended), ..Revision::default() }
@@ -54,13 +54,13 @@ impl Recorder {
     }
 
     /// Whether the agent has created this object.
-    pub(in crate::kind) fn has_created(&self, object: &str) -> bool {
+    pub(crate) fn has_created(&self, object: &str) -> bool {
         self.ledger.open(&Claim::new(object, Part::Existence)).is_some_and(|it| it.is_creation())
     }
 }
 
 /// The entries of one object that a run has looked at, and whether it has changed each.
-pub(in crate::kind) struct Notes<'a> {
+pub(crate) struct Notes<'a> {
     recorder: &'a Recorder,
     object: &'a str,
     entries: Vec<(Entry, bool)>,
@@ -77,17 +77,12 @@ impl Notes<'_> {
         self.entries.iter_mut().find(|(entry, _)| entry.claim.aspect == *part)
     }
 
-    pub(in crate::kind) fn get(&mut self, part: &Part) -> Option<&Entry> {
+    pub(crate) fn get(&mut self, part: &Part) -> Option<&Entry> {
         self.find(part).map(|(entry, _)| &*entry)
     }
 
     /// Makes the entry of a part, unless it has one. Returns whether the entry is new.
-    pub(in crate::kind) fn first(
-        &mut self,
-        kind: &str,
-        part: &Part,
-        before: impl Serialize,
-    ) -> bool {
+    pub(crate) fn first(&mut self, kind: &str, part: &Part, before: impl Serialize) -> bool {
         if self.find(part).is_some() {
             return false;
         }
@@ -101,7 +96,7 @@ impl Notes<'_> {
     }
 
     /// Notes that the object, which was missing, becomes a directory.
-    pub(in crate::kind) fn creates_directory(&mut self) {
+    pub(crate) fn creates_directory(&mut self) {
         if let Some((entry, true)) = self.find(&Part::Existence) {
             entry.directory = entry.is_creation();
         }
@@ -109,7 +104,7 @@ impl Notes<'_> {
 
     /// Notes that the run replaces the value `now` with `new`. The change may still fail, so `now`
     /// goes on counting if the agent has written it.
-    pub(in crate::kind) fn writes(&mut self, part: &Part, now: Option<&str>, new: &str) {
+    pub(crate) fn writes(&mut self, part: &Part, now: Option<&str>, new: &str) {
         if let Some((entry, is_changed)) = self.find(part)
             && !entry.written.iter().any(|old| old == new)
         {
@@ -122,7 +117,7 @@ impl Notes<'_> {
     }
 
     /// Writes the changed entries. They reach the disk with [`Context::before_change`].
-    pub(in crate::kind) fn save(&mut self) -> Result<(), String> {
+    pub(crate) fn save(&mut self) -> Result<(), String> {
         let changed = self.entries.drain(..).filter(|(_, is_changed)| *is_changed);
         let changed: Vec<Entry> = changed.map(|(entry, _)| entry).collect();
         if changed.is_empty() {
@@ -139,7 +134,7 @@ impl Notes<'_> {
 
 /// Makes an entry for each claim of the running resource that has none, apart from those on files.
 /// `before` gives the present state of a part, or `None` if it needs no entry.
-pub(in crate::kind) async fn record(
+pub(crate) async fn record(
     cx: &Context,
     before: impl Fn(&Part) -> Option<Json>,
 ) -> Result<(), String> {
@@ -162,6 +157,6 @@ pub(in crate::kind) async fn record(
 }
 
 /// Notes that a resource has run whose result has no old state.
-pub(in crate::kind) async fn record_lasting(cx: &Context) -> Result<(), String> {
+pub(crate) async fn record_lasting(cx: &Context) -> Result<(), String> {
     record(cx, |_| Some(Json::Null)).await
 }

@@ -9,10 +9,11 @@ use async_trait::async_trait;
 use tokio::sync::RwLock;
 
 use super::{Entry, Fate, Job, Needs, Newcomer, PUT_BACK, Reason, Revision, Step};
-use crate::kind::atomic_write::blocking;
-use crate::kind::file::snapshot::{MISSING, Snapshot};
-use crate::kind::validate::run_apart;
-use crate::kind::{Context, Hints, Outcome, Resource, Watch, edit};
+use crate::kind::{Context, Hints, Outcome, Resource, Watch};
+use crate::kinds::edit;
+use crate::kinds::file::snapshot::{MISSING, Snapshot};
+use crate::kinds::validate::run_apart;
+use crate::machine::atomic_write::blocking;
 use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::listed;
 
@@ -124,7 +125,8 @@ impl Asides {
                 aside.before.restore((&path).into(), &aside.content, None)?;
                 Ok(aside.entries)
             };
-            edit::alone(&path, restore).map_err(|it| crate::kind::atomic_write::explain(&path, &it))
+            edit::alone(&path, restore)
+                .map_err(|it| crate::machine::atomic_write::explain(&path, &it))
         })
         .await
     }

@@ -10,9 +10,9 @@ use super::effects::Effects;
 use super::{
     BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, Part, Reason, replacement,
 };
-use crate::kind::account::access::ONE_AT_A_TIME;
-use crate::kind::atomic_write::{await_changes, blocking};
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
+use crate::kinds::account::access::ONE_AT_A_TIME;
+use crate::machine::atomic_write::{await_changes, blocking};
 use quorate_base::disk::{self, CHANGES};
 use quorate_base::ident::ResourceId;
 

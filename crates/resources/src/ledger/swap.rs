@@ -13,10 +13,10 @@ use async_trait::async_trait;
 use super::effects::Effects;
 use super::step::synced;
 use super::{Effect, Entry, Job, Reverted, Step};
-use crate::kind::account::access::{Loss, ONE_AT_A_TIME};
-use crate::kind::edit::{Edit, Plan};
-use crate::kind::validate::run_apart;
 use crate::kind::{Context, Hints, Outcome, Resource, Watch};
+use crate::kinds::account::access::{Loss, ONE_AT_A_TIME};
+use crate::kinds::edit::{Edit, Plan};
+use crate::kinds::validate::run_apart;
 use quorate_base::collections::OrderBy as _;
 
 /// How many possible predecessors an edit tries one by one. Each attempt runs `validate`.
@@ -50,11 +50,11 @@ pub struct OldEdits {
 }
 
 /// The plan for one write.
-pub(in crate::kind) struct Swapped {
+pub(crate) struct Swapped {
     /// The content without the old edits. The ledger has this as what the new edit has found.
-    pub(in crate::kind) cleared: Vec<u8>,
+    pub(crate) cleared: Vec<u8>,
     /// The new edit, planned on `cleared`.
-    pub(in crate::kind) edit: Option<Edit>,
+    pub(crate) edit: Option<Edit>,
 }
 
 impl Swapped {
@@ -63,7 +63,7 @@ impl Swapped {
     }
 
     /// The whole change of a file that has this content.
-    pub(in crate::kind) fn change_of(&self, present: &[u8]) -> Option<Edit> {
+    pub(crate) fn change_of(&self, present: &[u8]) -> Option<Edit> {
         let step = self.edit.as_ref().map_or("old value put back", |edit| edit.step);
         (self.content() != present).then(|| Edit { content: self.content().to_vec(), step })
     }
@@ -87,7 +87,7 @@ impl OldEdits {
     }
 
     /// Plans the undos and then the new edit, for a file with the content `present`. This blocks.
-    pub(in crate::kind) fn plan(
+    pub(crate) fn plan(
         &self,
         path: &Path,
         present: &[u8],

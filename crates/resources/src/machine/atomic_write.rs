@@ -20,7 +20,8 @@ use super::attributes::carry;
 use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, reading, umask};
 use super::obstacle::remedy;
-use super::{Context, Outcome, selinux};
+use super::selinux;
+use crate::kind::{Context, Outcome};
 use quorate_base::disk::{CHANGES, Temporary};
 use quorate_base::ident::ResourceId;
 use quorate_base::state_file;
@@ -34,13 +35,13 @@ const CHUNK: usize = 64 << 10;
 
 /// Opens a regular file for reading. Returns `None` if there is no file. The error is a message for
 /// the user.
-pub(super) fn open<'a>(at: impl Into<ConfinedPath<'a>>) -> Result<Option<File>, String> {
+pub(crate) fn open<'a>(at: impl Into<ConfinedPath<'a>>) -> Result<Option<File>, String> {
     let at = at.into();
     open_in(OpenDirectory::to(at), at.path)
 }
 
 /// Like [`open`], for a caller that has tried to open the directory of `path` itself.
-pub(super) fn open_in(
+pub(crate) fn open_in(
     directory: io::Result<OpenDirectory<'_>>,
     path: &Path,
 ) -> Result<Option<File>, String> {
@@ -70,7 +71,7 @@ fn open_at(way: &OpenDirectory<'_>) -> io::Result<File> {
 /// Replaces the file at the path `at` with the data that `fill` writes. The new file keeps the
 /// owner and mode of the old one. If there was no old file, the new file gets `mode`. The error is
 /// a message for the user.
-pub(super) fn replace<'a>(
+pub(crate) fn replace<'a>(
     at: impl Into<ConfinedPath<'a>>,
     mode: u32,
     fill: impl FnOnce(&mut File) -> io::Result<()>,
@@ -84,15 +85,15 @@ pub(super) fn replace<'a>(
 
 /// The properties of a file that replaces no older one.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct NewFile {
-    pub(super) mode: u32,
+pub(crate) struct NewFile {
+    pub(crate) mode: u32,
     /// The user and the group. The default is the agent's.
-    pub(super) owner: Option<(u32, u32)>,
+    pub(crate) owner: Option<(u32, u32)>,
 }
 
 /// Like [`replace`], in an open directory. The file takes its owner and mode from `old`. The
 /// closure `last` gets the temporary name just before the rename. If it fails, the old file stays.
-pub(super) fn replace_in(
+pub(crate) fn replace_in(
     directory: &OpenDirectory<'_>,
     old: Option<&File>,
     NewFile { mode, owner }: NewFile,
@@ -126,7 +127,7 @@ pub(super) fn replace_in(
 }
 
 /// Returns a note for the user if the replaced file had other hard links.
-pub(super) fn unlinked(has_other_names: bool) -> &'static str {
+pub(crate) fn unlinked(has_other_names: bool) -> &'static str {
     if has_other_names { " (other hard links to the file keep the old content)" } else { "" }
 }
 
@@ -143,7 +144,7 @@ fn keep(old: &fs::Metadata, new: &File) -> io::Result<()> {
 }
 
 /// The error message for a failed write, with advice on how to fix the cause.
-pub(super) fn explain(path: &Path, error: &io::Error) -> String {
+pub(crate) fn explain(path: &Path, error: &io::Error) -> String {
     let hint = match error.kind() {
         ErrorKind::NotFound | ErrorKind::NotADirectory => {
             let parent = path.parent().unwrap_or(path).display();
@@ -155,7 +156,7 @@ pub(super) fn explain(path: &Path, error: &io::Error) -> String {
 }
 
 /// The system's error text without the error number that the standard library appends.
-pub(super) fn reason(error: &io::Error) -> String {
+pub(crate) fn reason(error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(code) => Errno::from_raw(code).desc().to_lowercase(),
         None => error.to_string(),
@@ -163,20 +164,20 @@ pub(super) fn reason(error: &io::Error) -> String {
 }
 
 /// A writer that compares its input with a file, without keeping either in memory.
-pub(super) struct Comparison {
+pub(crate) struct Comparison {
     old: File,
     same: bool,
     buffer: Vec<u8>,
 }
 
 impl Comparison {
-    pub(super) fn with(old: File) -> Self {
+    pub(crate) fn with(old: File) -> Self {
         Comparison { old, same: true, buffer: vec![0; CHUNK] }
     }
 
     /// Ends the comparison. Returns true if the file contains exactly the bytes that this writer
     /// has received.
-    pub(super) fn finish(mut self) -> io::Result<bool> {
+    pub(crate) fn finish(mut self) -> io::Result<bool> {
         Ok(self.same && self.old.read(&mut [0])? == 0)
     }
 }
@@ -203,7 +204,7 @@ impl Write for Comparison {
 /// Updates a file if its content differs from the output of the callback `fill`. The callback may
 /// run twice and must write the same data both times. A newly created file is readable only by its
 /// owner, because the content may come from a secret file.
-pub(super) fn converge(
+pub(crate) fn converge(
     path: &Path,
     cx: &Context,
     fill: impl Fn(&mut dyn Write) -> io::Result<()>,
@@ -257,7 +258,7 @@ impl<W: Write> Write for Guarded<'_, W> {
 }
 
 /// Runs file operations on the thread pool for blocking work.
-pub(super) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, String> + Send + 'static,
 ) -> Result<T, String> {
     let done = task::spawn_blocking(work).await;
@@ -266,7 +267,7 @@ pub(super) async fn blocking<T: Send + 'static>(
 
 /// The state file of a resource. It holds the data that must survive a restart. The file name is a
 /// digest of the resource name, because resource names may be long and contain any character.
-pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
+pub(crate) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
     let digest = Sha256::digest(id.name().as_bytes());
     let name = hex::encode(digest);
     state_dir.join("kinds").join(id.kind()).join(name)
@@ -274,7 +275,7 @@ pub(super) fn state_file(state_dir: &Path, id: &ResourceId) -> PathBuf {
 
 /// Writes the state file of a resource, after the changes that it may describe. Only the agent's
 /// user can read the file. The error is a message for the user.
-pub(super) fn write_state(path: &Path, bytes: &[u8]) -> Result<(), String> {
+pub(crate) fn write_state(path: &Path, bytes: &[u8]) -> Result<(), String> {
     if let Some(parent) = path.parent() {
         let mut builder = fs::DirBuilder::new();
         let made = builder.recursive(true).mode(0o700).create(parent);
@@ -285,7 +286,7 @@ pub(super) fn write_state(path: &Path, bytes: &[u8]) -> Result<(), String> {
 }
 
 /// Waits until the changes so far are on the disk. The error is a message for the user.
-pub(super) fn await_changes() -> Result<(), String> {
+pub(crate) fn await_changes() -> Result<(), String> {
     CHANGES.flush().map_err(|error| format!("cannot sync a change to disk: {}", reason(&error)))
 }
 

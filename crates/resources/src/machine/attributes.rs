@@ -29,7 +29,7 @@ const NOTES: &[u8] = b"user.";
 /// Copies the extended attributes from the file `name` in `dir` to the open file `new`. If `name`
 /// is not a regular file, `new` is labelled like any new file. Only the owner can access `new`
 /// until the caller sets the final mode.
-pub(super) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<()> {
+pub(crate) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Result<()> {
     let flags = OFlag::O_PATH | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
     match openat(dir, name, flags, Mode::empty()).map(File::from) {
         Ok(old) if old.metadata()?.is_file() => carry(&old, new),
@@ -42,7 +42,7 @@ pub(super) fn carry_from(dir: BorrowedFd<'_>, name: &Path, new: &File) -> io::Re
 }
 
 /// Like [`carry_from`], but copies from an open regular file, which may be an `O_PATH` handle.
-pub(super) fn carry(old: &File, new: &File) -> io::Result<()> {
+pub(crate) fn carry(old: &File, new: &File) -> io::Result<()> {
     // Calls such as `fgetxattr` fail on an `O_PATH` handle. So use the handle's path in `/proc`,
     // which refers to exactly the opened inode.
     let [old, inode] = [old, new].map(|file| format!("/proc/self/fd/{}", file.as_raw_fd()));
@@ -96,7 +96,7 @@ fn names(path: &str) -> io::Result<Vec<Vec<u8>>> {
     Ok(names.map(<[u8]>::to_vec).collect())
 }
 
-pub(super) fn value(path: &str, name: &OsStr) -> rustix::io::Result<Vec<u8>> {
+pub(crate) fn value(path: &str, name: &OsStr) -> rustix::io::Result<Vec<u8>> {
     let mut value = vec![0; sys::getxattr_query(path, name)?];
     let length = match value.is_empty() {
         true => 0,
@@ -107,14 +107,14 @@ pub(super) fn value(path: &str, name: &OsStr) -> rustix::io::Result<Vec<u8>> {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use std::fs;
     use std::os::unix::fs::MetadataExt;
 
     use super::*;
 
     /// The ACL `u::rw-,u:1000:r--,g::---,m::r--,o::---` in the kernel's format.
-    pub(in crate::kind) fn list() -> Vec<u8> {
+    pub(crate) fn list() -> Vec<u8> {
         let none = u32::MAX;
         let entries =
             [(0x01, 6, none), (0x02, 4, 1000), (0x04, 0, none), (0x10, 4, none), (0x20, 0, none)];
@@ -129,11 +129,11 @@ pub(super) mod tests {
 
     /// Sets an extended attribute on a file. Returns false if the file system does not support the
     /// attribute.
-    pub(in crate::kind) fn set(path: &Path, name: &str, value: &[u8]) -> bool {
+    pub(crate) fn set(path: &Path, name: &str, value: &[u8]) -> bool {
         sys::setxattr(path, name, value, sys::XattrFlags::empty()).is_ok()
     }
 
-    pub(in crate::kind) fn get(path: &Path, name: &str) -> Option<Vec<u8>> {
+    pub(crate) fn get(path: &Path, name: &str) -> Option<Vec<u8>> {
         value(path.to_str().unwrap(), OsStr::new(name)).ok()
     }
 

@@ -21,9 +21,9 @@ use super::directory::{self, LINKS_MAX, link_at, parts, passage};
 /// A path, and optionally a directory that the path must stay inside. Both are normalized and
 /// absolute.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct ConfinedPath<'a> {
-    pub(super) path: &'a Path,
-    pub(super) within: Option<&'a Path>,
+pub(crate) struct ConfinedPath<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) within: Option<&'a Path>,
 }
 
 impl<'a> From<&'a Path> for ConfinedPath<'a> {
@@ -51,7 +51,7 @@ struct Outside {
 impl ConfinedPath<'_> {
     /// Opens `directory`, an ancestor of `self.path`. Returns an `O_PATH` handle for calls such as
     /// `openat`.
-    pub(super) fn directory(&self, directory: &Path) -> io::Result<OwnedFd> {
+    pub(crate) fn directory(&self, directory: &Path) -> io::Result<OwnedFd> {
         let Some(within) = self.within else { return directory::directory(directory) };
         if !self.path.starts_with(within) {
             return Err(outside(within, None));

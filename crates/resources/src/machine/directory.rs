@@ -25,18 +25,18 @@ use thiserror::Error;
 
 use super::confine::ConfinedPath;
 use super::directory_turn::{DirectoryTurns, Ours};
-use super::file::staged::Staged;
+use super::staged::Staged;
 use quorate_base::disk;
 
 /// Whether the process may remove what an earlier agent has left. A dry run may not.
 static REMOVES_LEFTOVERS: AtomicBool = AtomicBool::new(false);
 
 /// The maximum number of symbolic links to follow in one path. The kernel has the same limit.
-pub(super) const LINKS_MAX: usize = 40;
+pub(crate) const LINKS_MAX: usize = 40;
 
 /// The write permission bits for group and others. If one is set on a directory, users other than
 /// the owner may be able to create symbolic links there.
-pub(super) const OTHERS_WRITE: mode_t = 0o022;
+pub(crate) const OTHERS_WRITE: mode_t = 0o022;
 
 /// The error for a path with a symbolic link that another user may have created.
 #[derive(Debug, Error)]
@@ -44,7 +44,7 @@ pub(super) const OTHERS_WRITE: mode_t = 0o022;
     "{link} is a symbolic link to {target}. The link belongs to user {owner}, who could point it \
      anywhere. Avoid the link, or run `chown -h root {link}`"
 )]
-pub(super) struct ForeignLink {
+pub(crate) struct ForeignLink {
     link: String,
     target: String,
     owner: u32,
@@ -52,18 +52,18 @@ pub(super) struct ForeignLink {
 
 /// The flags for opening a directory without reading it. The handle serves as the base directory in
 /// calls such as `openat`. With these flags, the agent needs no read permission on the directory.
-pub(super) fn passage() -> OFlag {
+pub(crate) fn passage() -> OFlag {
     OFlag::O_PATH | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC
 }
 
 /// The flags for reading a file. With them, `open` does not block even if another program has just
 /// replaced the file with a named pipe.
-pub(super) fn reading() -> OFlag {
+pub(crate) fn reading() -> OFlag {
     OFlag::O_RDONLY | OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK | OFlag::O_CLOEXEC
 }
 
 /// A handle to an open directory, together with the name of one file in that directory.
-pub(super) struct OpenDirectory<'a> {
+pub(crate) struct OpenDirectory<'a> {
     dir: Arc<OwnedFd>,
     name: &'a Path,
     /// Whether the directory handle came from the cache, [`OpenDirectories`].
@@ -129,7 +129,7 @@ impl OpenDirectories {
     ///
     /// This thread keeps the lock until the directory leaves the cache. So the thread waits only
     /// once, even if it writes several files in that directory.
-    pub(super) fn take_turn(&self) {
+    pub(crate) fn take_turn(&self) {
         if let Some(hand) = &self.0
             && let Some(kept) = &mut *hand.lock()
             && matches!(kept.turn, Asked::Not)
@@ -144,7 +144,7 @@ impl OpenDirectories {
     }
 
     /// Empties the cache, so that the directory is opened again when it is next needed.
-    pub(super) fn forget(&self) {
+    pub(crate) fn forget(&self) {
         if let Some(hand) = &self.0 {
             *hand.lock() = None;
         }
@@ -159,7 +159,7 @@ impl ThreadState {
 
 impl<'a> OpenDirectory<'a> {
     /// Opens the parent directory of an absolute path. The root directory is its own parent.
-    pub(super) fn to(at: impl Into<ConfinedPath<'a>>) -> io::Result<Self> {
+    pub(crate) fn to(at: impl Into<ConfinedPath<'a>>) -> io::Result<Self> {
         let at = at.into();
         let (parent, name) = split(at.path);
         let dir = at.directory(parent)?;
@@ -172,7 +172,7 @@ impl<'a> OpenDirectory<'a> {
     /// The path must stay inside the directory `at.within`. The cached handle is reused if neither
     /// `at.within` nor the path of the parent directory has changed since the last call. If either
     /// has changed, a new handle replaces the cached one.
-    pub(super) fn along(at: ConfinedPath<'a>, directories: &OpenDirectories) -> io::Result<Self> {
+    pub(crate) fn along(at: ConfinedPath<'a>, directories: &OpenDirectories) -> io::Result<Self> {
         let (parent, name) = split(at.path);
         let Some(hand) = &directories.0 else { return OpenDirectory::to(at) };
         let mut kept = hand.lock();
@@ -193,22 +193,22 @@ impl<'a> OpenDirectory<'a> {
     }
 
     /// Whether the directory handle came from the cache, [`OpenDirectories`].
-    pub(super) fn is_kept(&self) -> bool {
+    pub(crate) fn is_kept(&self) -> bool {
         self.kept
     }
 
     /// Pairs the file name of `path` with `dir`, an existing handle to the parent directory.
-    pub(super) fn within(dir: OwnedFd, path: &'a Path) -> Self {
+    pub(crate) fn within(dir: OwnedFd, path: &'a Path) -> Self {
         let (parent, name) = split(path);
         tidy(dir.as_fd(), parent);
         OpenDirectory { dir: Arc::new(dir), name, kept: false }
     }
 
-    pub(super) fn dir(&self) -> BorrowedFd<'_> {
+    pub(crate) fn dir(&self) -> BorrowedFd<'_> {
         self.dir.as_fd()
     }
 
-    pub(super) fn name(&self) -> &'a Path {
+    pub(crate) fn name(&self) -> &'a Path {
         self.name
     }
 }
@@ -218,7 +218,7 @@ pub fn remove_leftovers_from_now_on() {
     REMOVES_LEFTOVERS.store(true, Ordering::Relaxed);
 }
 
-pub(super) fn removes_leftovers() -> bool {
+pub(crate) fn removes_leftovers() -> bool {
     REMOVES_LEFTOVERS.load(Ordering::Relaxed)
 }
 
@@ -244,13 +244,13 @@ fn split(path: &Path) -> (&Path, &Path) {
 }
 
 /// Opens a directory with `O_PATH`, as the base for calls such as `openat`.
-pub(super) fn directory(path: &Path) -> io::Result<OwnedFd> {
+pub(crate) fn directory(path: &Path) -> io::Result<OwnedFd> {
     straight(path, passage(), |path| walk(path, passage() | OFlag::O_NOFOLLOW))
 }
 
 /// Opens a file for reading. Each symbolic link on the way must be trusted (see [`counts`]). This
 /// includes a link in the last part of the path.
-pub(super) fn file(path: &Path) -> io::Result<File> {
+pub(crate) fn file(path: &Path) -> io::Result<File> {
     straight(path, reading(), |path| walk(path, reading())).map(File::from)
 }
 
@@ -306,7 +306,7 @@ fn walk(path: &Path, flags: OFlag) -> io::Result<OwnedFd> {
     Ok(here)
 }
 
-pub(super) fn parts(path: &Path) -> VecDeque<OsString> {
+pub(crate) fn parts(path: &Path) -> VecDeque<OsString> {
     let normal = path.components().filter_map(|part| match part {
         Component::Normal(_) | Component::ParentDir => Some(part.as_os_str().to_owned()),
         Component::Prefix(_) | Component::RootDir | Component::CurDir => None,
@@ -315,7 +315,7 @@ pub(super) fn parts(path: &Path) -> VecDeque<OsString> {
 }
 
 /// The target of the symbolic link `name`, or `None` if `name` is not a link.
-pub(super) fn link_at(
+pub(crate) fn link_at(
     dir: BorrowedFd<'_>,
     name: &OsStr,
     shown: &Path,
@@ -353,7 +353,7 @@ fn counts(link: &FileStat, directory: &FileStat, us: u32) -> bool {
 /// The umask of the process, cached after the first call. It is read from `/proc`, because
 /// `umask(2)` can read the umask only by changing it. If another thread started a command during
 /// that change, the command would inherit the wrong umask.
-pub(super) fn umask() -> u32 {
+pub(crate) fn umask() -> u32 {
     static MASK: OnceLock<u32> = OnceLock::new();
     *MASK.get_or_init(|| {
         let text = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
@@ -375,14 +375,14 @@ pub fn led_to(path: &Path) -> Vec<PathBuf> {
             break;
         };
         let whole = link.parent().unwrap_or(Path::new("/")).join(target).join(rest);
-        path = PathBuf::from(super::file::clean(&whole.to_string_lossy()));
+        path = PathBuf::from(super::path::clean(&whole.to_string_lossy()));
         all.push(path.clone());
     }
     all
 }
 
 /// Whether an error means that a part of the path is missing.
-pub(super) fn missing(error: &io::Error) -> bool {
+pub(crate) fn missing(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory)
 }
 

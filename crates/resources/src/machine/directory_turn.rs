@@ -27,11 +27,11 @@ struct DirectoryTurn {
 
 /// The guard for a directory's lock. Dropping the guard releases the lock.
 #[derive(Debug)]
-pub(super) struct Ours(Arc<DirectoryTurn>);
+pub(crate) struct Ours(Arc<DirectoryTurn>);
 
 impl DirectoryTurns {
     /// Waits for the lock of this directory. Returns `None` if the wait times out.
-    pub(super) fn wait(&self, directory: &Path) -> Option<Ours> {
+    pub(crate) fn wait(&self, directory: &Path) -> Option<Ours> {
         let turn = self.of(directory);
         let taken = lock(&turn.taken);
         let waited = turn.free.wait_timeout_while(taken, PATIENCE, |taken| *taken);

@@ -9,7 +9,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
 use super::atomic_write::reason;
-use super::{Reporter, Source};
+use crate::kind::{Reporter, Source};
 
 /// An open file in `/proc` that signals its changes.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl KernelFile {
 
 /// Reports each change of the [`KernelFile`] at this path.
 #[derive(Debug)]
-pub(super) struct Changes(pub(super) &'static str);
+pub(crate) struct Changes(pub(crate) &'static str);
 
 #[async_trait]
 impl Source for Changes {

@@ -1,14 +1,14 @@
 //! Line endings: `\n` or `\r\n`.
 
 /// Returns a line without its line ending.
-pub(super) fn without(line: &[u8]) -> &[u8] {
+pub(crate) fn without(line: &[u8]) -> &[u8] {
     let line = line.strip_suffix(b"\n").unwrap_or(line);
     line.strip_suffix(b"\r").unwrap_or(line)
 }
 
 /// Returns the line ending for an added line. The result is `\r\n` or `\n`, whichever the text used
 /// last. If the text has no line ending, the result is `\n`.
-pub(super) fn of(text: &[u8]) -> &'static [u8] {
+pub(crate) fn of(text: &[u8]) -> &'static [u8] {
     let last = text.iter().rposition(|byte| *byte == b'\n');
     match last {
         Some(at) if text[..at].ends_with(b"\r") => b"\r\n",
@@ -17,7 +17,7 @@ pub(super) fn of(text: &[u8]) -> &'static [u8] {
 }
 
 /// If the last line of the text has no line ending, returns the ending to append.
-pub(super) fn missing(text: &[u8]) -> &'static [u8] {
+pub(crate) fn missing(text: &[u8]) -> &'static [u8] {
     if matches!(text.last(), None | Some(b'\n')) { b"" } else { of(text) }
 }
 

@@ -10,7 +10,7 @@ pub const OTHER_WRITER: &str =
     "another program also writes to this file; `auditctl -w PATH -p wa` shows which program";
 
 /// Advice to append to the system's error text. Empty if there is no advice for this error.
-pub(super) fn remedy(path: &Path, error: &io::Error) -> String {
+pub(crate) fn remedy(path: &Path, error: &io::Error) -> String {
     match error.kind() {
         ErrorKind::PermissionDenied => {
             let fixed = [Some(path), path.parent()].into_iter().flatten().find_map(fixed);

@@ -24,14 +24,14 @@ static IS_ENABLED: LazyLock<bool> = LazyLock::new(|| Path::new("/sys/fs/selinux/
 
 /// Labels `file`, which is new, and is or will be the entry `name` of `dir`. If that fails, the
 /// file keeps the kernel's label, and the log says so.
-pub(super) fn label_file(dir: BorrowedFd<'_>, name: &Path, file: &File) {
+pub(crate) fn label_file(dir: BorrowedFd<'_>, name: &Path, file: &File) {
     if *IS_ENABLED && let Err(error) = relabel(dir, name, file) {
         tracing::warn!(file = ?name, %error, "cannot set the SELinux label; run `restorecon`");
     }
 }
 
 /// Like [`label_file`], for a directory or a link that is called `present_name` now.
-pub(super) fn label_entry(dir: BorrowedFd<'_>, name: &Path, present_name: &Path) -> io::Result<()> {
+pub(crate) fn label_entry(dir: BorrowedFd<'_>, name: &Path, present_name: &Path) -> io::Result<()> {
     if !*IS_ENABLED {
         return Ok(());
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use super::plan::Situation;
-use crate::kind::ledger::{self, Entry, Hold};
+use crate::ledger::{self, Entry, Hold};
 use quorate_base::spec::Fields;
 
 /// The fields that decide what an `undocmd` destroys.

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 
 use crate::graph::{Graph, Program, ResourceSpec};
-use crate::kind::ledger::{self, Claim, Part};
 use crate::kind::{ARCHIVE, WAITS};
+use crate::ledger::{self, Claim, Part};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -69,7 +69,7 @@ impl<'a> Coverage<'a> {
                 let tree =
                     vertex.resource.hints().path.filter(|_| vertex.resource.copies_directory());
                 coverage.trees_of_catalog.extend(tree.map(|path| (path, id)));
-                let object = crate::kind::str_field(&vertex.fields, crate::kind::puppet::OBJECT);
+                let object = crate::kind::str_field(&vertex.fields, crate::kinds::puppet::OBJECT);
                 coverage
                     .of_catalog
                     .insert(object.unwrap_or(id.name().trim_end_matches('/')).to_owned(), id);
@@ -100,7 +100,7 @@ impl<'a> Coverage<'a> {
 
     /// Lets a resource of a catalog claim what the same resource of quorate would.
     fn add_twin(&mut self, id: &'a ResourceId, fields: &Fields) {
-        let Some((twin, fields)) = crate::kind::puppet::twin(fields) else { return };
+        let Some((twin, fields)) = crate::kinds::puppet::twin(fields) else { return };
         for claim in ledger::of(twin.kind()).map(|it| it.claims(&twin, &fields)).unwrap_or_default()
         {
             self.claims.entry(claim).or_default().insert(id);

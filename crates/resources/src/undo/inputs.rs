@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use super::consent::{self, Notice};
 use crate::graph::Graph;
-use crate::kind::ledger::{Basis, Deploy, Fate, Hold, Reason};
+use crate::ledger::{Basis, Deploy, Fate, Hold, Reason};
 use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 

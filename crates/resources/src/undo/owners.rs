@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use crate::graph::{Graph, Origin, Vertex};
-use crate::kind::ledger::{self, Describer, Owner, Part, SharedOwner};
 use crate::kind::{VALIDATE, WAITS};
+use crate::ledger::{self, Describer, Owner, Part, SharedOwner};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{UndoPolicy, UndoWhen};
 

@@ -7,7 +7,7 @@ use super::coverage::{Cover, Coverage};
 use super::{Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, consent};
 use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
-use crate::kind::ledger::{
+use crate::ledger::{
     self, Basis, Claim, Entries, Entry, Fate, Hold, Part, Reason, Revision, SharedOwner,
 };
 use quorate_base::collections::CollectMap as _;

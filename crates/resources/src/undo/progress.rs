@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use crate::graph::{Graph, Vertex};
 use crate::kind::VALIDATE;
-use crate::kind::ledger::{self, Entries, Fate, Part};
-use crate::kind::validate::set_of;
+use crate::kinds::validate::set_of;
+use crate::ledger::{self, Entries, Fate, Part};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::ResourceId;
 

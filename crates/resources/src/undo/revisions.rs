@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::RunResults;
 use super::steps::id_of;
-use crate::kind::ledger::{self, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision};
+use crate::ledger::{self, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision};
 use quorate_base::ident::ResourceId;
 
 /// The entries of the steps that have run, and whose refreshes have too.

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use super::Work;
 use crate::graph::{Graph, Vertex};
-use crate::kind::ledger::{self, Entry, Ledger, Needs, Owner, Part, SharedOwner, Step, UNDO};
-use crate::kind::puppet::twin;
-use crate::kind::validate::set_of;
 use crate::kind::{VALIDATE, str_field};
+use crate::kinds::puppet::twin;
+use crate::kinds::validate::set_of;
+use crate::ledger::{self, Entry, Ledger, Needs, Owner, Part, SharedOwner, Step, UNDO};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

@@ -20,7 +20,7 @@ use super::{
     failing, revisions,
 };
 use crate::kind;
-use crate::kind::ledger::{Basis, Entries, Fate, Report, Revision, UNDO, Verdict, View};
+use crate::ledger::{Basis, Entries, Fate, Report, Revision, UNDO, Verdict, View};
 use quorate_base::ident::ResourceId;
 
 /// A graph without undos, and the conditions under which the host runs it.

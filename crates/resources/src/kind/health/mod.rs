@@ -60,9 +60,9 @@ pub trait Monitor: Send + Sync {
 
 /// How often the agent has made each request to a monitor.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Requests {
+pub(crate) struct Requests {
     rechecks: u64,
-    pub(super) resets: u64,
+    pub(crate) resets: u64,
 }
 
 #[derive(Debug, Default)]
@@ -172,20 +172,20 @@ pub struct MonitorLink {
 
 impl MonitorLink {
     /// Call this before each check. Returns the requests that the check will answer.
-    pub(super) fn begin_check(&mut self) -> Requests {
+    pub(crate) fn begin_check(&mut self) -> Requests {
         self.seen = *self.requests.borrow_and_update();
         self.seen
     }
 
     /// Waits for a request that has come after the beginning of the last check.
-    pub(super) async fn next_request(&mut self) {
+    pub(crate) async fn next_request(&mut self) {
         if self.requests.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
     }
 
     /// See [`HealthBoard::is_refuted`].
-    pub(super) fn report_refuted(&self, is_refuted: bool) {
+    pub(crate) fn report_refuted(&self, is_refuted: bool) {
         let mut entries = self.board.lock();
         let is_current = self.requests.has_changed().is_ok_and(|has_changed| !has_changed);
         if let Some(entry) = entries.get_mut(&self.id).filter(|_| is_current)
@@ -197,7 +197,7 @@ impl MonitorLink {
     }
 
     /// `has_passed` is the result of the check itself, before any threshold.
-    pub(super) fn report(&self, verdict: Verdict, has_passed: bool) {
+    pub(crate) fn report(&self, verdict: Verdict, has_passed: bool) {
         let mut entries = self.board.lock();
         let is_replaced = self.requests.has_changed().is_err();
         let requests = *self.requests.borrow();

@@ -5,12 +5,11 @@ use std::path::{Path, PathBuf};
 
 use super::database::{Database, User};
 use crate::kind::Context;
-use crate::kind::authorized_key::{KeyEntry, has_key};
-use crate::kind::setting::disk;
+use crate::kinds::authorized_key::{KeyEntry, has_key};
+use crate::machine::small_file;
 
 /// Hold this from the question until the change, or two administrators could go at once.
-pub(in crate::kind) static ONE_AT_A_TIME: tokio::sync::Mutex<()> =
-    tokio::sync::Mutex::const_new(());
+pub(crate) static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
 const SUDOERS: &str = "/etc/sudoers";
 const MORE_SUDOERS: &str = "/etc/sudoers.d";
@@ -19,7 +18,7 @@ const USUAL_GROUPS: [&str; 3] = ["%sudo", "%wheel", "%admin"];
 
 /// What a change takes away.
 #[derive(Clone, Copy)]
-pub(in crate::kind) enum Loss<'a> {
+pub(crate) enum Loss<'a> {
     Key(&'a KeyEntry),
     /// The user can no longer log in.
     Account(&'a str),
@@ -36,7 +35,7 @@ pub(in crate::kind) enum Loss<'a> {
 }
 
 /// Whether the file holds keys or the rules of sudo.
-pub(in crate::kind) fn depends_on(path: &Path) -> bool {
+pub(crate) fn depends_on(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().as_encoded_bytes();
     path == Path::new(SUDOERS)
         || path.parent() == Some(Path::new(MORE_SUDOERS))
@@ -44,7 +43,7 @@ pub(in crate::kind) fn depends_on(path: &Path) -> bool {
 }
 
 /// Whether the unit, with or without its suffix, is an ssh server.
-pub(in crate::kind) fn is_server(unit: &str) -> bool {
+pub(crate) fn is_server(unit: &str) -> bool {
     let program = unit.split(['.', '@']).next().unwrap_or_default();
     ["ssh", "sshd", "dropbear"].contains(&program)
 }
@@ -59,7 +58,7 @@ struct Ways {
 }
 
 /// Whether a way that is open now would be closed. This blocks.
-pub(in crate::kind) fn closes_last_way(loss: Loss<'_>, cx: &Context) -> Result<bool, String> {
+pub(crate) fn closes_last_way(loss: Loss<'_>, cx: &Context) -> Result<bool, String> {
     if matches!(loss, Loss::Content(path, _) if !depends_on(path)) {
         return Ok(false);
     }
@@ -134,12 +133,12 @@ fn privileged(loss: Option<Loss<'_>>) -> BTreeSet<String> {
     for file in more.map(|entry| entry.path()).chain([PathBuf::from(SUDOERS)]) {
         match loss {
             Some(Loss::Content(path, new)) if path == file => text += &String::from_utf8_lossy(new),
-            _ => text += &String::from_utf8_lossy(&disk::read(&file)),
+            _ => text += &String::from_utf8_lossy(&small_file::read(&file)),
         }
         text.push('\n');
     }
     let mut names = named_in(&text);
-    if disk::read(Path::new(SUDOERS)).is_empty() {
+    if small_file::read(Path::new(SUDOERS)).is_empty() {
         names.extend(USUAL_GROUPS.map(str::to_owned));
     }
     names

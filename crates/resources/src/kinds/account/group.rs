@@ -8,8 +8,9 @@ use super::database::{Database, GROUP};
 use super::{Host, Obstacle, Plan, Step, check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch, ledger,
+    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
 };
+use crate::ledger;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -20,7 +21,7 @@ const FIELDS: &[FieldDef] = &[
 ];
 
 /// The kind `group`.
-pub(in crate::kind) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     inverse: super::inverse,
     subject: super::subject,
     consents: super::consents,

@@ -3,7 +3,7 @@
 //! A check reads the account files and starts no process. A change runs the system's tools, such as
 //! `useradd`, one at a time.
 
-pub(super) mod access;
+pub(crate) mod access;
 mod database;
 pub(super) mod group;
 #[cfg(test)]
@@ -16,9 +16,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use self::database::Database;
-use super::fields::{Reader, text};
-use super::process::{self, Line};
-use super::{Consents, Context, Outcome, Watch, needs_root};
+use crate::kind::fields::{Reader, text};
+use crate::kind::{Consents, Context, Outcome, Watch, needs_root};
+use crate::machine::process::{self, Line};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Consent;
 use quorate_base::spec::{Fields, Value};
@@ -92,7 +92,7 @@ struct ThisHost;
 
 impl Host for ThisHost {
     fn awaited_mount(&self, path: &str) -> Option<String> {
-        super::AwaitedMounts::default().above(|| Some(path.into()))
+        crate::kind::AwaitedMounts::default().above(|| Some(path.into()))
     }
 
     fn exists(&self, path: &str) -> bool {

@@ -9,8 +9,8 @@ use super::access::{Loss, gives_no_login};
 use super::database::Database;
 use super::user::{Membership, Wanted};
 use super::{Plan, Step, TURN, run_all};
-use crate::kind::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Profile, Undo};
 use crate::kind::{Context, needs_root};
+use crate::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Profile, Undo};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

@@ -39,7 +39,7 @@ const FIELDS: &[FieldDef] = &[
 ];
 
 /// The kind `user`.
-pub(in crate::kind) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     sealable: &["password"],
     inverse: super::inverse,
     subject: super::subject,

@@ -8,9 +8,10 @@ use serde::{Deserialize, Serialize};
 
 use super::location::KeyFile;
 use super::{KEYS, OLD_KEYS, key, look_up};
-use crate::kind::atomic_write::{state_file, write_state};
-use crate::kind::confine::ConfinedPath;
-use crate::kind::{Context, Name, Outcome, edit};
+use crate::kind::{Context, Name, Outcome};
+use crate::kinds::edit;
+use crate::machine::atomic_write::{state_file, write_state};
+use crate::machine::confine::ConfinedPath;
 
 /// The format version of a [`Record`].
 const VERSION: u32 = 1;
@@ -18,11 +19,11 @@ const VERSION: u32 = 1;
 /// One key of one user.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct KeyEntry {
-    pub(in crate::kind) user: String,
+    pub(crate) user: String,
     /// `None` for the usual files in the home directory.
     pub(super) file: Option<PathBuf>,
     /// The fingerprint, because the key may be sealed.
-    pub(in crate::kind) fingerprint: String,
+    pub(crate) fingerprint: String,
 }
 
 /// The state file of a resource.

@@ -4,8 +4,8 @@ use base64::Engine;
 use base64::engine::general_purpose::{STANDARD, STANDARD_NO_PAD};
 use sha2::{Digest, Sha256};
 
-use crate::kind::edit::Edit;
-use crate::kind::line_end;
+use crate::kinds::edit::Edit;
+use crate::machine::line_end;
 
 /// The parts of one line.
 #[derive(Debug, PartialEq, Eq)]

@@ -14,12 +14,12 @@ use nix::fcntl::{OFlag, openat};
 use nix::sys::stat::{Mode, mkdirat};
 use nix::unistd::{Uid, User};
 
-use crate::kind::atomic_write::NewFile;
-use crate::kind::confine::ConfinedPath;
-use crate::kind::directory::{OpenDirectory, reading};
-use crate::kind::edit::Location;
-use crate::kind::file::entry::{DirEntry, EntryKind};
-use crate::kind::selinux;
+use crate::kinds::edit::Location;
+use crate::kinds::file::entry::{DirEntry, EntryKind};
+use crate::machine::atomic_write::NewFile;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::{OpenDirectory, reading};
+use crate::machine::selinux;
 
 /// The file with the keys of `user`.
 pub(super) struct KeyFile<'a> {

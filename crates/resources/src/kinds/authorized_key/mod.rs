@@ -18,14 +18,15 @@ use location::KeyFile;
 use nix::unistd::{Uid, User};
 pub(super) use undo::has_key;
 
-use super::atomic_write::blocking;
-use super::confine::ConfinedPath;
-use super::fields::{Reader, text};
-use super::obstacle::OTHER_WRITER;
-use super::{
+use super::edit;
+use crate::kind::fields::{Reader, text};
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Name, Outcome, Power, Relations, Resource,
-    Watch, edit, needs_root,
+    Watch, needs_root,
 };
+use crate::machine::atomic_write::blocking;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::obstacle::OTHER_WRITER;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -55,7 +56,7 @@ const FIELDS: &[FieldDef] = &[
 pub(super) static KIND: Kind = Kind {
     places: &["user", "file"],
     sealable: &["content", "key"],
-    inverse: super::fields::with_state_absent,
+    inverse: crate::kind::fields::with_state_absent,
     subject,
     managed_object,
     aspects,

@@ -11,8 +11,8 @@ use nix::unistd::{Gid, Group, User};
 use super::key::KeyLine;
 use super::location::KeyFile;
 use crate::kind::Context;
-use crate::kind::atomic_write::{open_in, reason};
-use crate::kind::edit::Location;
+use crate::kinds::edit::Location;
+use crate::machine::atomic_write::{open_in, reason};
 
 const READ: u32 = 0o4;
 const SEARCH: u32 = 0o1;

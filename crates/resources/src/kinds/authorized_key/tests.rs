@@ -8,8 +8,8 @@ use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
 use super::*;
-use crate::kind::atomic_write::{state_file, write_state};
 use crate::kind::test_run::{build, changed, context, mistakes, would_change};
+use crate::machine::atomic_write::{state_file, write_state};
 use quorate_base::spec::Value;
 
 const KEY: &str = "AAAAC3NzaC1lZDI1NTE5AAAAIAEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEBAQEB";

@@ -10,12 +10,11 @@ use serde::{Deserialize, Serialize};
 use super::key::{self, KeyLine};
 use super::location::KeyFile;
 use super::{KIND, KeyEntry, Wanted, look_up, read_line};
-use crate::kind::account::access::{Loss, closes_last_way};
 use crate::kind::fields::{Reader, text};
-use crate::kind::ledger::{
-    Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Profile, REMOVE, Undo,
-};
-use crate::kind::{Context, Name, edit};
+use crate::kind::{Context, Name};
+use crate::kinds::account::access::{Loss, closes_last_way};
+use crate::kinds::edit;
+use crate::ledger::{Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Profile, REMOVE, Undo};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -47,7 +46,7 @@ fn line_of(entry: &KeyEntry, user: &User) -> Option<String> {
 
 /// Whether a user has a key after a loss. A key with a fixed command gives no shell. The file of
 /// `also` counts besides the usual and the declared ones.
-pub(in crate::kind) fn has_key(
+pub(crate) fn has_key(
     name: &str,
     loss: Option<Loss<'_>>,
     also: Option<&KeyEntry>,

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use super::unit_text::Timer;
 use super::{Cron, crontab};
 use crate::kind::fields::{Reader, flag};
-use crate::kind::svc::Startup;
-use crate::kind::systemd::{Scope, Tracker, UnitName};
 use crate::kind::{FieldDef, FieldError};
+use crate::kinds::svc::Startup;
+use crate::machine::systemd::{Scope, Tracker, UnitName};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

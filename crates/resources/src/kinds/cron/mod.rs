@@ -18,15 +18,17 @@ use nix::unistd::User;
 
 use self::fields::{CALENDAR, FIELDS, timer_name};
 use self::unit_text::{MARK, Timer};
-use super::atomic_write::{blocking, open, reason, replace};
-use super::fields::text;
-use super::health::Monitor;
-use super::process::{run_tool, tool};
 use super::svc::{Control, Startup, State, Wanted};
-use super::systemd::{
+use crate::kind::fields::text;
+use crate::kind::health::Monitor;
+use crate::kind::{
+    Aspect, Context, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+};
+use crate::machine::atomic_write::{blocking, open, reason, replace};
+use crate::machine::process::{run_tool, tool};
+use crate::machine::systemd::{
     Error, Load, SHUTS_DOWN, Scope, Status, Tracker, Unit, UnitMonitor, UnitName, is_shutting_down,
 };
-use super::{Aspect, Context, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 

@@ -3,11 +3,11 @@
 use async_trait::async_trait;
 
 use super::{Cron, KIND, UnitFile, fields, own_text};
-use crate::kind::ledger::{
+use crate::kind::{Context, Resource};
+use crate::kinds::svc::{Control, Startup, State, Wanted};
+use crate::ledger::{
     self, Claim, Effect, Entry, Job, PUT_BACK, Part, Patience, Profile, REMOVE, Undo,
 };
-use crate::kind::svc::{Control, Startup, State, Wanted};
-use crate::kind::{Context, Resource};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

@@ -1,6 +1,6 @@
 //! Writes the text of a timer and of its service.
 
-use crate::kind::systemd::{Scope, UnitName};
+use crate::machine::systemd::{Scope, UnitName};
 
 /// The first line of each file. The agent replaces and removes only files that start with it.
 pub(super) const MARK: &str = "# Written by quorate for a cron resource. Edits are overwritten.\n";

@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use nix::sys::signal::Signal;
 
-use super::super::fields::Reader;
-use super::super::process::{Limits, Line, OUTPUT_MAX};
-use super::super::{FieldDef, FieldError, FieldType, restart_lock};
 use super::guard::Equals;
 use super::{Fallback, Settings};
+use crate::kind::fields::Reader;
+use crate::kind::{FieldDef, FieldError, FieldType, restart_lock};
+use crate::machine::process::{Limits, Line, OUTPUT_MAX};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -190,7 +190,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
 }
 
 /// Reads `timeout`.
-pub(in crate::kind) fn timeout(reader: &mut Reader) -> Option<Duration> {
+pub(crate) fn timeout(reader: &mut Reader) -> Option<Duration> {
     let seconds = reader.number("timeout", 0..=TIMEOUT_MAX, " seconds").unwrap_or(0);
     (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs()))
 }
@@ -241,7 +241,7 @@ fn line(part: &Part, settings: &Line, reader: &mut Reader) -> Option<Line> {
 }
 
 /// Reads the command in the field `name`, with the shell in the field `shell`.
-pub(in crate::kind) fn command(
+pub(crate) fn command(
     [name, shell]: [&'static str; 2],
     settings: &Line,
     reader: &mut Reader,

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::super::process::{Ended, Line};
+use crate::machine::process::{Ended, Line};
 
 /// The modification times of files, in nanoseconds of the system clock.
 pub(super) type Times = BTreeMap<PathBuf, i128>;

@@ -24,9 +24,9 @@ use guard::{Equals, Times, allows, allows_not, is_newer};
 
 pub(super) use self::fields::{command, timeout};
 pub(super) use self::warnings::command_warnings;
-use super::atomic_write::{blocking, state_file};
-use super::process::{self, Ended, Limits, Line};
-use super::{Context, FieldError, Kind, Outcome, Power, Relations, Resource, Watch};
+use crate::kind::{Context, FieldError, Kind, Outcome, Power, Relations, Resource, Watch};
+use crate::machine::atomic_write::{blocking, state_file};
+use crate::machine::process::{self, Ended, Limits, Line};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -267,7 +267,7 @@ impl Resource for Exec {
             return Ok(settings.would_run());
         }
         if !cx.may_interrupt(cx.in_graph.id()) {
-            return Err(super::permits::NO_PERMIT.to_owned());
+            return Err(crate::kind::permits::NO_PERMIT.to_owned());
         }
         let ended = settings.perform(cx, times).await?;
         self.send(&ended, cx);

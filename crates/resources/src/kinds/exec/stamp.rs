@@ -8,7 +8,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::guard::Times;
-use crate::kind::atomic_write::{reason, write_state};
+use crate::machine::atomic_write::{reason, write_state};
 
 /// The present time, in the unit of [`Times`].
 pub(super) fn clock() -> i128 {

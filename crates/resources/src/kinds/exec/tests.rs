@@ -8,9 +8,9 @@ use nix::sys::signal::kill;
 use nix::unistd::Pid;
 use tempfile::TempDir;
 
-use super::super::process::OUTPUT_MAX;
-use super::super::{Context, Outcome, Watch};
 use crate::kind::test_run::{Given, build, build_values, changed, context, mistakes, would_change};
+use crate::kind::{Context, Outcome, Watch};
+use crate::machine::process::OUTPUT_MAX;
 use quorate_base::spec::{Fields, Value};
 
 const PATIENCE: Duration = Duration::from_secs(120);

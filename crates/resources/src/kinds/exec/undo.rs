@@ -7,12 +7,12 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
 
-use crate::kind::atomic_write::blocking;
 use crate::kind::fields::{flag, text};
-use crate::kind::ledger::{
+use crate::kind::{Context, Recorder};
+use crate::ledger::{
     self, Claim, Effect, Entry, Hold, Job, Part, Patience, Profile, Room, Stage, Undo, digest,
 };
-use crate::kind::{Context, Recorder};
+use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 

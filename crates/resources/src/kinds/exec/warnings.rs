@@ -1,8 +1,8 @@
 //! Warnings for `exec` fields that probably do not do what the user expects.
 
-use super::super::FieldError;
-use super::super::fields::{Reader, mistake};
-use super::super::process::{USE_SCRIPT, assigned_variable, is_relative_path};
+use crate::kind::FieldError;
+use crate::kind::fields::{Reader, mistake};
+use crate::machine::process::{USE_SCRIPT, assigned_variable, is_relative_path};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -57,7 +57,7 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
 }
 
 /// The warnings for a kind that has only the fields `cmd` and `shell` of an `exec`.
-pub(in crate::kind) fn command_warnings(fields: &Fields) -> Vec<FieldError> {
+pub(crate) fn command_warnings(fields: &Fields) -> Vec<FieldError> {
     let reader = Reader::new(fields);
     let Some(command) = reader.text("cmd") else { return Vec::new() };
 

@@ -6,7 +6,6 @@ use std::io::{self, ErrorKind, Read, Seek};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::super::line_end;
 use super::download::Download;
 use super::entry::{DirEntry, EntryInfo, Filling, open_source};
 use super::job::{Job, Trouble, os_reason};
@@ -14,7 +13,8 @@ use super::mirror::Source;
 use super::plan::{Body, Fragment, Observed, narrowed};
 use super::tree::COPIED_BITS;
 use super::{CONTENT_MAX, template};
-use crate::kind::directory;
+use crate::machine::directory;
+use crate::machine::line_end;
 use quorate_base::disk::TEMPORARY;
 
 /// The source of the wanted content.
@@ -105,7 +105,7 @@ impl<'a> Material<'a> {
     /// The digest of the content to write.
     pub(super) fn digest(&mut self, job: &Job<'_>) -> io::Result<String> {
         match self.filling(job)? {
-            Filling::Bytes(content) => Ok(crate::kind::ledger::digest(content)),
+            Filling::Bytes(content) => Ok(crate::ledger::digest(content)),
             Filling::Download(download, _) => Ok(download.sha256.clone()),
             Filling::File { file, .. } => super::snapshot::digest_of(file),
         }

@@ -37,7 +37,7 @@ const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
 
 /// The values of `url` and `sha256`.
 #[derive(Clone, PartialEq, Eq)]
-pub(in crate::kind) struct Download {
+pub(crate) struct Download {
     url: Uri,
     /// The digest in lower-case hexadecimal digits.
     pub(super) sha256: String,
@@ -104,13 +104,13 @@ pub(super) fn read_url(fields: &Fields, errors: &mut Vec<FieldError>) -> Option<
 }
 
 /// The host and the port of a URL.
-pub(in crate::kind) fn server_of(url: &Uri) -> String {
+pub(crate) fn server_of(url: &Uri) -> String {
     let port = url.port_u16().map(|port| format!(":{port}")).unwrap_or_default();
     format!("{}{port}", url.host().unwrap_or_default())
 }
 
 /// Writes a download to `file`, and returns its digest. This blocks.
-pub(in crate::kind) fn receive(
+pub(crate) fn receive(
     url: &Uri,
     file: &mut impl Write,
     cancel: &CancellationToken,
@@ -142,12 +142,12 @@ pub(in crate::kind) fn receive(
 }
 
 /// A writer that refuses a download above a size, because its digest is known only at the end.
-pub(in crate::kind) struct Capped<W> {
-    pub(in crate::kind) to: W,
+pub(crate) struct Capped<W> {
+    pub(crate) to: W,
     /// How many more bytes it takes.
-    pub(in crate::kind) room: u64,
+    pub(crate) room: u64,
     /// The error for more.
-    pub(in crate::kind) refusal: &'static str,
+    pub(crate) refusal: &'static str,
 }
 
 impl<W: Write> Write for Capped<W> {
@@ -162,7 +162,7 @@ impl<W: Write> Write for Capped<W> {
     }
 }
 
-pub(in crate::kind) fn parse_url(text: &str) -> Option<Uri> {
+pub(crate) fn parse_url(text: &str) -> Option<Uri> {
     let url: Uri = text.trim().parse().ok()?;
     let host = url.host().filter(|host| !host.is_empty())?;
     // A password with a slash ends the authority early, and then looks like a port.
@@ -171,7 +171,7 @@ pub(in crate::kind) fn parse_url(text: &str) -> Option<Uri> {
 }
 
 /// Accepts upper case, the prefix `sha256:`, and a whole line of `sha256sum`.
-pub(in crate::kind) fn parse_digest(text: &str) -> Option<String> {
+pub(crate) fn parse_digest(text: &str) -> Option<String> {
     parse_digest_of("sha256", 64, text)
 }
 
@@ -200,10 +200,10 @@ fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
 /// Why a request has failed.
 #[derive(Debug, thiserror::Error)]
 #[error("{text}")]
-pub(in crate::kind) struct RequestError {
+pub(crate) struct RequestError {
     text: String,
     /// A server has answered, but TLS has failed.
-    pub(in crate::kind) is_tls: bool,
+    pub(crate) is_tls: bool,
 }
 
 fn is_tls(error: &Error) -> bool {
@@ -218,7 +218,7 @@ fn is_tls(error: &Error) -> bool {
 
 /// Follows the redirects until a status `is_wanted`. Each URL has its own choice of a proxy, and
 /// may take as long as `limit`.
-pub(in crate::kind) fn request(
+pub(crate) fn request(
     client: &Agent,
     first: &Uri,
     limit: Option<Duration>,
@@ -253,23 +253,23 @@ pub(in crate::kind) fn request(
 }
 
 /// A client that trusts the machine's certificate authorities.
-pub(in crate::kind) fn client() -> Agent {
+pub(crate) fn client() -> Agent {
     let roots = rustls_native_certs::load_native_certs().certs;
     let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
     client_config(&roots).new_agent()
 }
 
 #[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
-pub(in crate::kind) fn crypto_provider() -> Arc<tokio_rustls::rustls::crypto::CryptoProvider> {
+pub(crate) fn crypto_provider() -> Arc<tokio_rustls::rustls::crypto::CryptoProvider> {
     Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
 }
 
 /// The variable that names the proxy for this URL, if there is one.
-pub(in crate::kind) fn proxy_variable(url: &Uri) -> Option<String> {
+pub(crate) fn proxy_variable(url: &Uri) -> Option<String> {
     route::proxy(url, |name| std::env::var(name).ok()).map(|(variable, _)| variable)
 }
 
-pub(in crate::kind) fn client_config(roots: &[Certificate<'static>]) -> ureq::config::Config {
+pub(crate) fn client_config(roots: &[Certificate<'static>]) -> ureq::config::Config {
     let tls = TlsConfig::builder()
         .root_certs(RootCerts::new_with_certs(roots))
         .unversioned_rustls_crypto_provider(crypto_provider());

@@ -13,8 +13,6 @@ use std::path::Path;
 use nix::errno::Errno;
 use nix::unistd::{Group, User};
 
-use super::super::obstacle::remedy;
-use super::super::{Context, OpenDirectories, Outcome, Preview};
 use super::content::{Material, sources};
 use super::entry::{DirEntry, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
@@ -22,13 +20,15 @@ use super::mirror::{Mirror, managed_below};
 use super::plan::{Action, Body, Ids, Observed, Rights, State, Wanted, describe, in_turn, plan};
 use super::root::Root;
 use super::snapshot::{DIRECTORY, MISSING, link_token};
-use super::staged::{self, Staged};
+use super::staged;
 use super::undo::{Intent, record_parents};
-use crate::kind::atomic_write::unlinked;
-use crate::kind::confine::ConfinedPath;
-use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::refreshes::await_records;
 use crate::kind::replaced::OldFile;
+use crate::kind::{Context, OpenDirectories, Outcome, Preview};
+use crate::machine::atomic_write::unlinked;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::{OpenDirectory, missing};
+use crate::machine::obstacle::remedy;
 use quorate_base::disk::Survives;
 
 /// The maximum number of attempts. A run tries again if another program changes the path in the
@@ -217,7 +217,7 @@ fn leave_to_batch(
     job.directories.take_turn();
     let at = ConfinedPath { path, within: job.within };
     let sources = (!new).then(|| sources(&wanted.body));
-    let write = |filling| Staged::write((&place, at), filling, rights, sources, job.mover);
+    let write = |filling| staged::write((&place, at), filling, rights, sources, job.mover);
     *slot = material.filling(job).and_then(write).ok();
     slot.is_some()
 }

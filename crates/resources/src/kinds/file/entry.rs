@@ -21,13 +21,13 @@ use nix::unistd::{Gid, Uid, UnlinkatFlags, fchownat, unlinkat};
 use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
-use super::super::MoveAnnouncer;
 use super::download::Download;
 use super::plan::{Attributes, Ids, MODE_MASK, Rights};
 use super::root::go_on;
-use crate::kind::attributes::carry_from;
-use crate::kind::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
-use crate::kind::selinux;
+use crate::kind::MoveAnnouncer;
+use crate::machine::attributes::carry_from;
+use crate::machine::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
+use crate::machine::selinux;
 use quorate_base::disk::{Survives, Temporary, unnamed};
 
 /// The number of bytes compared at a time.
@@ -53,7 +53,7 @@ const NANOSECONDS_PER_SECOND: i64 = 1_000_000_000;
 
 /// The file type of a directory entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum EntryKind {
+pub(crate) enum EntryKind {
     File,
     Directory,
     Link,
@@ -62,14 +62,14 @@ pub(in crate::kind) enum EntryKind {
 
 /// The metadata of a directory entry, from one `fstatat` call.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::kind) struct EntryInfo {
-    pub(in crate::kind) sort: EntryKind,
-    pub(in crate::kind) attributes: Attributes,
-    pub(in crate::kind) bytes: u64,
+pub(crate) struct EntryInfo {
+    pub(crate) sort: EntryKind,
+    pub(crate) attributes: Attributes,
+    pub(crate) bytes: u64,
     /// The device and inode numbers.
-    pub(in crate::kind) identity: (u64, u64),
+    pub(crate) identity: (u64, u64),
     /// Whether there are other hard links to it.
-    pub(in crate::kind) has_other_names: bool,
+    pub(crate) has_other_names: bool,
     /// When the content was last changed, in nanoseconds since 1970.
     pub(super) modified: i64,
     /// The same for the inode.
@@ -119,7 +119,7 @@ pub(super) fn set_file_time(file: &File, modified: i64) -> io::Result<()> {
 }
 
 /// The new content of a file.
-pub(in crate::kind) enum Filling<'a> {
+pub(crate) enum Filling<'a> {
     Bytes(&'a [u8]),
     Download(&'a Download, &'a CancellationToken),
     /// The data of an open file, from its current position to its end. The length of this data must
@@ -138,18 +138,18 @@ pub(in crate::kind) enum Filling<'a> {
     "the source is longer or shorter than its reported size. If it is still changing, try again. \
      For a source in /proc or /sys, use `exec` instead"
 )]
-pub(in crate::kind) struct Unsteady;
+pub(crate) struct Unsteady;
 
 impl Unsteady {
     /// Whether `error` wraps an [`Unsteady`].
-    pub(in crate::kind) fn is(error: &io::Error) -> bool {
+    pub(crate) fn is(error: &io::Error) -> bool {
         error.get_ref().is_some_and(|inner| inner.is::<Unsteady>())
     }
 }
 
 /// A name in an open directory, or an absolute path.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::kind) struct DirEntry<'a> {
+pub(crate) struct DirEntry<'a> {
     dir: BorrowedFd<'a>,
     name: &'a Path,
 }
@@ -157,18 +157,18 @@ pub(in crate::kind) struct DirEntry<'a> {
 impl<'a> DirEntry<'a> {
     /// Creates an entry that borrows the directory handle and the file name from an
     /// [`OpenDirectory`].
-    pub(in crate::kind) fn of(way: &'a OpenDirectory<'_>) -> Self {
+    pub(crate) fn of(way: &'a OpenDirectory<'_>) -> Self {
         DirEntry { dir: way.dir(), name: way.name() }
     }
 
     /// The entry called `name` in the open directory `dir`. The entry stays valid even if the
     /// directory is moved.
-    pub(in crate::kind) fn within(dir: BorrowedFd<'a>, name: &'a Path) -> Self {
+    pub(crate) fn within(dir: BorrowedFd<'a>, name: &'a Path) -> Self {
         DirEntry { dir, name }
     }
 
     /// The metadata of this entry. `None` if the entry or its directory is missing.
-    pub(in crate::kind) fn look(&self) -> io::Result<Option<EntryInfo>> {
+    pub(crate) fn look(&self) -> io::Result<Option<EntryInfo>> {
         match fstatat(self.dir, self.name, AtFlags::AT_SYMLINK_NOFOLLOW) {
             Ok(found) => Ok(Some(EntryInfo::of(&found))),
             Err(Errno::ENOENT | Errno::ENOTDIR) => Ok(None),
@@ -178,12 +178,12 @@ impl<'a> DirEntry<'a> {
 
     /// Opens this entry for reading. Does not block even if another program has just replaced the
     /// file with a named pipe.
-    pub(in crate::kind) fn open(&self) -> io::Result<File> {
+    pub(crate) fn open(&self) -> io::Result<File> {
         Ok(File::from(openat(self.dir, self.name, reading(), Mode::empty())?))
     }
 
     /// Opens this entry as a directory, with `O_PATH`.
-    pub(in crate::kind) fn enter(&self) -> io::Result<OwnedFd> {
+    pub(crate) fn enter(&self) -> io::Result<OwnedFd> {
         let flags = passage() | OFlag::O_NOFOLLOW;
         Ok(openat(self.dir, self.name, flags, Mode::empty())?)
     }
@@ -195,7 +195,7 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Whether this directory is empty.
-    pub(in crate::kind) fn is_empty(&self) -> io::Result<bool> {
+    pub(crate) fn is_empty(&self) -> io::Result<bool> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC;
         let mut dir = Dir::from_fd(openat(self.dir, self.name, flags, Mode::empty())?)?;
         for entry in dir.iter() {
@@ -207,7 +207,7 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Whether the file has exactly this content. The caller has already compared the sizes.
-    pub(in crate::kind) fn holds(&self, content: &[u8]) -> io::Result<bool> {
+    pub(crate) fn holds(&self, content: &[u8]) -> io::Result<bool> {
         if content.is_empty() {
             return Ok(true);
         }
@@ -228,7 +228,7 @@ impl<'a> DirEntry<'a> {
     /// Whether the file has the same content as `other`. The parameter `bytes` is the size that
     /// `stat` reported for both files. Fails if `other` yields more or less data than that, as
     /// files in `/proc` do.
-    pub(in crate::kind) fn equals(
+    pub(crate) fn equals(
         &self,
         other: &mut File,
         bytes: u64,
@@ -258,7 +258,7 @@ impl<'a> DirEntry<'a> {
     }
 
     /// The target of this symbolic link.
-    pub(in crate::kind) fn target(&self) -> io::Result<OsString> {
+    pub(crate) fn target(&self) -> io::Result<OsString> {
         Ok(readlinkat(self.dir, self.name)?)
     }
 
@@ -268,7 +268,7 @@ impl<'a> DirEntry<'a> {
     ///
     /// Set the parameter `new` to false if a file already exists here. `survives` concerns only the
     /// content of a new file.
-    pub(in crate::kind) fn replace(
+    pub(crate) fn replace(
         &self,
         filling: Filling<'_>,
         rights: Rights,
@@ -335,7 +335,7 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Replaces this entry with a symbolic link. The entry must not be a directory.
-    pub(in crate::kind) fn link(
+    pub(crate) fn link(
         &self,
         target: &Path,
         ids: Ids,
@@ -349,7 +349,7 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Creates an empty file. Fails if the entry exists.
-    pub(in crate::kind) fn make_file(&self, ids: Ids, mode: Option<u32>) -> io::Result<()> {
+    pub(crate) fn make_file(&self, ids: Ids, mode: Option<u32>) -> io::Result<()> {
         let rights = Rights { ids, mode };
         let first = first_mode(rights, true);
         let flags = OFlag::O_CREAT | OFlag::O_EXCL | OFlag::O_WRONLY | OFlag::O_CLOEXEC;
@@ -359,7 +359,7 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Creates a directory. Fails if the entry exists.
-    pub(in crate::kind) fn make_directory(&self, ids: Ids, mode: Option<u32>) -> io::Result<()> {
+    pub(crate) fn make_directory(&self, ids: Ids, mode: Option<u32>) -> io::Result<()> {
         let first = Mode::from_bits_truncate(if mode.is_some() { 0o700 } else { 0o777 });
         mkdirat(self.dir, self.name, first)?;
         selinux::label_entry(self.dir, self.name, self.name)?;
@@ -370,7 +370,7 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Changes the owner. For a link, this affects the link itself and not its target.
-    pub(in crate::kind) fn chown(&self, ids: Ids) -> io::Result<()> {
+    pub(crate) fn chown(&self, ids: Ids) -> io::Result<()> {
         if ids == Ids::default() {
             return Ok(());
         }
@@ -384,7 +384,7 @@ impl<'a> DirEntry<'a> {
     /// Sets the mode of this entry, which must not be a link. The entry is opened with `O_PATH`,
     /// which needs no read permission. `fchmod` fails on such a handle, so the mode is set through
     /// `/proc/self/fd`. That path refers to exactly the opened inode.
-    pub(in crate::kind) fn set_mode(&self, mode: u32) -> io::Result<()> {
+    pub(crate) fn set_mode(&self, mode: u32) -> io::Result<()> {
         let handle = self.handle()?;
         if handle.metadata()?.is_symlink() {
             return Err(Errno::ELOOP.into());
@@ -395,12 +395,12 @@ impl<'a> DirEntry<'a> {
     }
 
     /// Removes this entry, which must not be a directory.
-    pub(in crate::kind) fn remove_file(&self) -> io::Result<()> {
+    pub(crate) fn remove_file(&self) -> io::Result<()> {
         Ok(unlinkat(self.dir, self.name, UnlinkatFlags::NoRemoveDir)?)
     }
 
     /// Removes an empty directory.
-    pub(in crate::kind) fn remove_directory(&self) -> io::Result<()> {
+    pub(crate) fn remove_directory(&self) -> io::Result<()> {
         Ok(unlinkat(self.dir, self.name, UnlinkatFlags::RemoveDir)?)
     }
 }
@@ -409,7 +409,7 @@ impl<'a> DirEntry<'a> {
 ///
 /// Only trusted symbolic links are followed, such as links owned by root. The module [`directory`]
 /// has the exact rules.
-pub(in crate::kind) fn open_source(path: &Path) -> io::Result<(File, fs::Metadata)> {
+pub(crate) fn open_source(path: &Path) -> io::Result<(File, fs::Metadata)> {
     let file = directory::file(path)?;
     let found = file.metadata()?;
     Ok((file, found))

@@ -4,14 +4,15 @@
 use std::borrow::Cow;
 use std::path::{Path, PathBuf};
 
-use super::super::fields::{flag, has_nul, list, mistake, no_nul, text, too_long};
-use super::super::{FieldError, VALIDATE, str_field, validate};
 use super::CONTENT_MAX;
 use super::download::Download;
 use super::mode::Mode;
 use super::path::{clean_path, declared_path};
 use super::plan::{Body, Declared, Fragment, State, Wanted};
 use super::tree_rights::TreeModes;
+use crate::kind::fields::{flag, has_nul, list, mistake, no_nul, text, too_long};
+use crate::kind::{FieldError, VALIDATE, str_field};
+use crate::kinds::validate;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -196,7 +197,7 @@ pub(super) fn check_mode(
 }
 
 /// Whether the fields of a directory set the owner, group or mode of all that it contains.
-pub(in crate::kind) fn sets_tree_rights(fields: &Fields) -> bool {
+pub(crate) fn sets_tree_rights(fields: &Fields) -> bool {
     let has = |name: &&str| fields.contains_key(name);
     flag(fields, "recurse")
         && !flag(fields, "purge")

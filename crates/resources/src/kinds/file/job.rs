@@ -8,10 +8,10 @@ use std::path::Path;
 use nix::errno::Errno;
 use tokio_util::sync::CancellationToken;
 
-use crate::kind::confine::ConfinedPath;
 use crate::kind::{
     InGraph, MoveAnnouncer, OpenDirectories, PathsInGraph, Recorder, SentValues, Validation,
 };
+use crate::machine::confine::ConfinedPath;
 use quorate_base::ident::HostName;
 
 /// The settings and shared handles that one run of a `file` resource needs.

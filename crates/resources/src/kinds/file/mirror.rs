@@ -11,10 +11,6 @@ use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
 
-use super::super::MoveAnnouncer;
-use super::super::Preview;
-use super::super::directory::missing;
-use super::super::replaced::{OldFile, read_content};
 use super::archive::Neighbour;
 use super::entry::{DirEntry, EntryInfo, EntryKind, Filling, Unsteady};
 use super::job::{Job, Trouble, os_reason};
@@ -25,8 +21,12 @@ use super::spared::Spared;
 use super::staged::{self, Staged};
 use super::tree::{self, Form, Found, Step, Terms, Thing, Want};
 use super::undo::Intent;
-use crate::kind::confine::ConfinedPath;
+use crate::kind::MoveAnnouncer;
+use crate::kind::Preview;
 use crate::kind::refreshes::await_records;
+use crate::kind::replaced::{OldFile, read_content};
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::missing;
 use quorate_base::disk::Survives;
 
 /// A source directory and its entries.
@@ -438,7 +438,7 @@ fn stage(
     let filling = Filling::File { file: &mut original, bytes, cancel: job.cancel };
     let at = ConfinedPath { path: whole, within: job.within };
     let sources = (!new).then(|| vec![source.path.join(path)]);
-    Staged::write((&place, at), filling, *rights, sources, &MoveAnnouncer::default()).map(Some)
+    staged::write((&place, at), filling, *rights, sources, &MoveAnnouncer::default()).map(Some)
 }
 
 fn put_batch(base: &Path, batch: Vec<Staged>, job: &Job<'_>) -> Result<(), Trouble> {

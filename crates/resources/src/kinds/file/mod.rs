@@ -14,7 +14,7 @@
 //! user owns it. A link is also trusted if it is in a safe directory. A safe directory belongs to
 //! root or to the agent's user, and is writable only by its owner.
 
-pub(super) mod archive;
+pub(crate) mod archive;
 mod consents;
 mod content;
 pub(super) mod download;
@@ -29,32 +29,33 @@ mod path;
 mod plan;
 pub(super) mod root;
 mod route;
-pub(super) mod snapshot;
+pub(crate) mod snapshot;
 mod spared;
-pub mod staged;
+mod staged;
 pub mod template;
 mod tree;
 mod tree_rights;
-pub(super) mod undo;
+pub(crate) mod undo;
 mod warnings;
 
 use std::path::Path;
 use std::sync::Arc;
 
+pub use crate::machine::path::clean;
 use async_trait::async_trait;
-pub(super) use fields::sets_tree_rights;
-pub(super) use mode::Mode;
-pub use path::{clean, result_path};
+pub(crate) use fields::sets_tree_rights;
+pub(crate) use mode::Mode;
+pub use path::result_path;
 use plan::{Body, Wanted};
 
-use super::fields::flag;
-use super::obstacle::OTHER_WRITER;
 use super::pkg::keys;
-use super::setting::disk;
-use super::{
+use crate::kind::fields::flag;
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
     led_to,
 };
+use crate::machine::obstacle::OTHER_WRITER;
+use crate::machine::small_file;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -155,7 +156,7 @@ const FIELDS: &[FieldDef] = &[
 const CONTENT_MAX: usize = 16 << 20;
 
 /// The kind `file`.
-pub(super) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     places: &["path", "dirname", "basename"],
     inputs,
     sealable: &["content", "url"],
@@ -184,7 +185,8 @@ fn inverse(fields: &Fields) -> Option<Fields> {
     let places = ["path", "dirname", "basename"];
     let mut inverse = fields.clone();
     let is_in_set = super::validate::set_of(fields).is_some();
-    inverse.retain(|name, _| places.contains(&name) || (is_in_set && name == super::VALIDATE));
+    inverse
+        .retain(|name, _| places.contains(&name) || (is_in_set && name == crate::kind::VALIDATE));
     inverse.insert("state", Value::Str("absent".to_owned()));
     Some(inverse)
 }
@@ -295,15 +297,15 @@ impl Resource for File {
         Some(if self.copies_directory() { self.path.join("*") } else { self.path.to_path_buf() })
     }
 
-    fn relations(&self) -> Option<super::Relations> {
+    fn relations(&self) -> Option<crate::kind::Relations> {
         let Wanted { owner, group, state, .. } = &self.wanted;
-        let relations = super::Relations::of_accounts(owner.as_deref(), group.as_deref());
+        let relations = crate::kind::Relations::of_accounts(owner.as_deref(), group.as_deref());
         if *state == plan::State::Absent {
-            return Some(super::Relations { absent: true, ..relations.unwrap_or_default() });
+            return Some(crate::kind::Relations { absent: true, ..relations.unwrap_or_default() });
         }
         if keys::is_source_list(&self.path) {
             let package_keys = keys::named_in(&String::from_utf8_lossy(&self.known_content()));
-            return Some(super::Relations { package_keys, ..relations.unwrap_or_default() });
+            return Some(crate::kind::Relations { package_keys, ..relations.unwrap_or_default() });
         }
         relations
     }
@@ -343,14 +345,14 @@ impl File {
         };
         let entries = sources.iter().flat_map(std::fs::read_dir).flatten().flatten();
         sources.extend(Vec::from_iter(entries.map(|entry| entry.path())));
-        Vec::from_iter(sources.iter().map(|source| disk::read(source))).join(&b'\n')
+        Vec::from_iter(sources.iter().map(|source| small_file::read(source))).join(&b'\n')
     }
 
     async fn run_on_own_thread(&self, cx: &Context) -> Result<Outcome, String> {
         let path = self.path.clone();
         let wanted = self.wanted.clone();
         let cx = cx.clone();
-        super::atomic_write::blocking(move || effects::run(&path, &wanted, &cx)).await
+        crate::machine::atomic_write::blocking(move || effects::run(&path, &wanted, &cx)).await
     }
 }
 

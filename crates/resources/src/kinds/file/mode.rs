@@ -12,14 +12,14 @@ const SYMBOLIC_BYTES_MAX: usize = 100;
 
 /// The value of a field such as `mode`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum Mode {
+pub(crate) enum Mode {
     Octal(u32),
     Symbolic(Vec<Operation>),
 }
 
 /// One sign of a symbolic mode, with its classes and its letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::kind) struct Operation {
+pub(crate) struct Operation {
     /// The bits of the classes, or 0 if the clause names none.
     classes: u32,
     sign: char,
@@ -65,7 +65,7 @@ impl Operation {
 }
 
 impl Mode {
-    pub(in crate::kind) fn parse(text: &str) -> Option<Mode> {
+    pub(crate) fn parse(text: &str) -> Option<Mode> {
         let octal = text.strip_prefix("0o").unwrap_or(text);
         if octal.bytes().all(|byte| byte.is_ascii_digit()) {
             let bits = u32::from_str_radix(octal, 8).ok()?;
@@ -92,7 +92,7 @@ impl Mode {
     }
 
     /// The mode for a file or a directory that has the mode `old`.
-    pub(in crate::kind) fn apply(&self, old: u32, is_directory: bool) -> u32 {
+    pub(crate) fn apply(&self, old: u32, is_directory: bool) -> u32 {
         match self {
             Mode::Octal(bits) => *bits,
             Mode::Symbolic(operations) => {

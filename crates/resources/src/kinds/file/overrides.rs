@@ -11,7 +11,7 @@ use super::fields::sets_tree_rights;
 use super::plan::Rights;
 use crate::kind::InGraph;
 use crate::kind::fields::{flag, text};
-use crate::kind::ledger::removes;
+use crate::ledger::removes;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

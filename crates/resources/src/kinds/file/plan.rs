@@ -8,10 +8,10 @@ use std::path::PathBuf;
 
 use thiserror::Error;
 
-use super::super::str_field;
 use super::download::Download;
 use super::mode::Mode;
 use super::tree_rights::TreeModes;
+use crate::kind::str_field;
 use quorate_base::spec::Fields;
 
 /// The bits that count when a file's mode is compared with `mode`: permissions, set-user-id,
@@ -167,25 +167,25 @@ enum Form {
 
 /// The IDs of owner and group. `None` leaves the ID unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::kind) struct Ids {
-    pub(in crate::kind) uid: Option<u32>,
-    pub(in crate::kind) gid: Option<u32>,
+pub(crate) struct Ids {
+    pub(crate) uid: Option<u32>,
+    pub(crate) gid: Option<u32>,
 }
 
 /// The owner, group and mode of an existing file, link or directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(in crate::kind) struct Attributes {
-    pub(in crate::kind) uid: u32,
-    pub(in crate::kind) gid: u32,
-    pub(in crate::kind) mode: u32,
+pub(crate) struct Attributes {
+    pub(crate) uid: u32,
+    pub(crate) gid: u32,
+    pub(crate) mode: u32,
 }
 
 /// The wanted owner, group and mode as numbers. If the resource copies a file and declares no mode,
 /// the wanted mode is that of the source file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::kind) struct Rights {
-    pub(in crate::kind) ids: Ids,
-    pub(in crate::kind) mode: Option<u32>,
+pub(crate) struct Rights {
+    pub(crate) ids: Ids,
+    pub(crate) mode: Option<u32>,
 }
 
 /// What is at the path now. A symbolic link at the end of the path is not followed.

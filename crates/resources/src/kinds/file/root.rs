@@ -17,17 +17,17 @@ use nix::sys::stat::{Mode, fstat};
 use tokio_util::sync::CancellationToken;
 
 use super::entry::{DirEntry, EntryKind};
-use crate::kind::directory::{self, passage, removes_leftovers};
+use crate::machine::directory::{self, passage, removes_leftovers};
 use quorate_base::disk::{TEMPORARY, is_leftover};
 
 /// The limit on the number of entries in a directory tree. Each entry needs memory during a run.
-pub(in crate::kind) const ENTRIES_MAX: usize = 1_000_000;
+pub(crate) const ENTRIES_MAX: usize = 1_000_000;
 
 /// An open directory. The handle stays valid even if the directory is moved.
-pub(in crate::kind) struct Root {
+pub(crate) struct Root {
     top: OwnedFd,
     /// The device number of the directory's file system.
-    pub(in crate::kind) device: u64,
+    pub(crate) device: u64,
     /// Caches the handle of the most recently used directory. Entries are visited in sorted order,
     /// so the next entry is usually in the same directory.
     last: Option<(PathBuf, OwnedFd)>,
@@ -39,25 +39,25 @@ pub(in crate::kind) struct Root {
 impl Root {
     /// Opens a directory only for reading. A symbolic link in the path is followed only if no other
     /// user could have created the link.
-    pub(in crate::kind) fn source(path: &Path) -> io::Result<Self> {
+    pub(crate) fn source(path: &Path) -> io::Result<Self> {
         Root::of(directory::directory(path)?)
     }
 
     /// Creates a `Root` from the handle of a directory that is already open.
-    pub(in crate::kind) fn of(top: OwnedFd) -> io::Result<Self> {
+    pub(crate) fn of(top: OwnedFd) -> io::Result<Self> {
         let device = fstat(&top)?.st_dev;
         Ok(Root { top, device, last: None, stay: false })
     }
 
     /// The entry at `path`. An empty path is an error.
-    pub(in crate::kind) fn at<'a>(&'a mut self, path: &'a Path) -> io::Result<DirEntry<'a>> {
+    pub(crate) fn at<'a>(&'a mut self, path: &'a Path) -> io::Result<DirEntry<'a>> {
         let name = path.file_name().ok_or_else(|| io::Error::from(ErrorKind::InvalidInput))?;
         let parent = path.parent().unwrap_or(Path::new(""));
         Ok(DirEntry::within(self.directory(parent)?, Path::new(name)))
     }
 
     /// Like [`Root::names`], in a directory that the agent writes. Its leftovers are removed.
-    pub(in crate::kind) fn managed_names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
+    pub(crate) fn managed_names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
         let mut names = self.all_names(path)?;
         for name in names.extract_if(.., |it| it.as_bytes().starts_with(TEMPORARY.as_bytes())) {
             if removes_leftovers() && is_leftover(&name) {
@@ -68,7 +68,7 @@ impl Root {
     }
 
     /// The names in a directory, without the agent's own temporary files.
-    pub(in crate::kind) fn names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
+    pub(crate) fn names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
         let mut names = self.all_names(path)?;
         names.retain(|name| !name.as_bytes().starts_with(TEMPORARY.as_bytes()));
         Ok(names)
@@ -77,7 +77,7 @@ impl Root {
     /// Removes a directory with all its content. If there is a mount point below the directory,
     /// this function fails and removes nothing. To limit memory use, this function keeps directory
     /// listings only for the current directory and its parents.
-    pub(in crate::kind) fn remove_tree(
+    pub(crate) fn remove_tree(
         &mut self,
         path: &Path,
         cancel: &CancellationToken,
@@ -118,7 +118,7 @@ impl Root {
     }
 
     /// Whether this directory is a mount point. A bind mount from the same file system counts, too.
-    pub(in crate::kind) fn is_mount(&mut self, path: &Path) -> io::Result<bool> {
+    pub(crate) fn is_mount(&mut self, path: &Path) -> io::Result<bool> {
         let name = path.file_name().ok_or_else(|| io::Error::from(ErrorKind::InvalidInput))?;
         let dir = self.directory(path.parent().unwrap_or(Path::new("")))?;
         match enter(dir, name, true) {
@@ -129,7 +129,7 @@ impl Root {
 
     /// The names in a directory, including the agent's own temporary files. To remove a directory,
     /// the caller must remove those files, too.
-    pub(in crate::kind) fn all_names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
+    pub(crate) fn all_names(&mut self, path: &Path) -> io::Result<Vec<OsString>> {
         let flags = OFlag::O_RDONLY | OFlag::O_DIRECTORY | OFlag::O_CLOEXEC;
         let handle = openat(self.directory(path)?, ".", flags, Mode::empty())?;
         let names: nix::Result<Vec<OsString>> = Dir::from_fd(handle)?
@@ -140,7 +140,7 @@ impl Root {
     }
 
     /// Drops the cached directory handle, because that directory may have been removed or replaced.
-    pub(in crate::kind) fn forget(&mut self) {
+    pub(crate) fn forget(&mut self) {
         self.last = None;
     }
 
@@ -223,7 +223,7 @@ fn mount_id(file: BorrowedFd<'_>) -> nix::Result<Option<u64>> {
 }
 
 /// Fails if the run was cancelled.
-pub(in crate::kind) fn go_on(cancel: &CancellationToken) -> io::Result<()> {
+pub(crate) fn go_on(cancel: &CancellationToken) -> io::Result<()> {
     match cancel.is_cancelled() {
         true => Err(io::Error::other("cancelled before it was done")),
         false => Ok(()),

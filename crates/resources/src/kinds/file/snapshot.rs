@@ -11,21 +11,21 @@ use sha2::{Digest, Sha256};
 use super::CONTENT_MAX;
 use super::entry::{DirEntry, EntryKind, Filling};
 use super::plan::{Attributes, Rights, kept};
-use crate::kind::confine::ConfinedPath;
-use crate::kind::directory::{OpenDirectory, missing};
-use crate::kind::ledger::{Bytes, digest};
 use crate::kind::{MoveAnnouncer, Validation};
+use crate::ledger::{Bytes, digest};
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::{OpenDirectory, missing};
 use quorate_base::disk::Survives;
 
 /// The tokens of a missing path and of a directory, and the start of the token of a link.
-pub(in crate::kind) const MISSING: &str = "missing";
-pub(in crate::kind) const DIRECTORY: &str = "directory";
-pub(in crate::kind) const LINK: &str = "link ";
+pub(crate) const MISSING: &str = "missing";
+pub(crate) const DIRECTORY: &str = "directory";
+pub(crate) const LINK: &str = "link ";
 
 /// What is at a path. A link at its end is not followed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(in crate::kind) enum Snapshot {
+pub(crate) enum Snapshot {
     Missing,
     File { sha256: String, attributes: Attributes },
     Link { target: Bytes, attributes: Attributes },
@@ -49,7 +49,7 @@ pub(super) fn digest_of(mut source: impl Read) -> io::Result<String> {
 
 impl Snapshot {
     /// Also returns the content for [`Snapshot::restore`], or `None` if there is no way back.
-    pub(in crate::kind) fn of(at: ConfinedPath<'_>) -> io::Result<(Snapshot, Option<Vec<u8>>)> {
+    pub(crate) fn of(at: ConfinedPath<'_>) -> io::Result<(Snapshot, Option<Vec<u8>>)> {
         match OpenDirectory::to(at) {
             Err(error) if missing(&error) => Snapshot::at(None),
             directory => Snapshot::at(Some(DirEntry::of(&directory?))),
@@ -78,7 +78,7 @@ impl Snapshot {
     }
 
     /// A short text that identifies the type and the content.
-    pub(in crate::kind) fn token(&self) -> String {
+    pub(crate) fn token(&self) -> String {
         match self {
             Snapshot::Missing => MISSING.to_owned(),
             Snapshot::File { sha256, .. } => sha256.clone(),
@@ -89,7 +89,7 @@ impl Snapshot {
     }
 
     /// Brings the path into this state. It never removes a directory that has entries.
-    pub(in crate::kind) fn restore(
+    pub(crate) fn restore(
         &self,
         at: ConfinedPath<'_>,
         content: &[u8],

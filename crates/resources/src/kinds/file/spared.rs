@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use super::job::Trouble;
 use super::tree::Step;
-use crate::kind::atomic_write::{reason, state_file, write_state};
+use crate::machine::atomic_write::{reason, state_file, write_state};
 use quorate_base::ident::ResourceId;
 
 /// The list of files in one directory that `purge` must not remove yet. The list is stored in the

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use tempfile::TempDir;
 
-use super::super::{
+use super::FIELDS;
+use crate::kind::test_run::{build_values, changed, context, would_change};
+use crate::kind::{
     Context, DirectoryTurns, FieldError, FieldType, OpenDirectories, Outcome, PathsInGraph,
     Resource,
 };
-use super::FIELDS;
-use crate::kind::test_run::{build_values, changed, context, would_change};
 use quorate_base::spec::Value;
 
 mod beneath;
@@ -190,7 +190,7 @@ async fn new_content_keeps_an_undeclared_mode() {
 
 #[tokio::test]
 async fn new_content_keeps_the_access_list_and_the_notes_of_a_file() {
-    use crate::kind::attributes::tests::{get, list, set};
+    use crate::machine::attributes::tests::{get, list, set};
     let scene = Scene::new();
     let (path, access) = (scene.path("f"), "system.posix_acl_access");
     fs::write(&path, "old").unwrap();
@@ -203,14 +203,14 @@ async fn new_content_keeps_the_access_list_and_the_notes_of_a_file() {
     assert_eq!((get(&path, access), mode(&path)), (Some(list()), 0o640));
     assert_eq!(get(&path, "user.note").as_deref(), Some(&b"n"[..]));
     let write = |file: &mut fs::File| std::io::Write::write_all(file, b"newer");
-    crate::kind::atomic_write::replace(&path, 0o600, write).unwrap();
+    crate::machine::atomic_write::replace(&path, 0o600, write).unwrap();
     assert_eq!((get(&path, access), mode(&path)), (Some(list()), 0o640));
     assert_eq!(scene.names(), ["f"]);
 }
 
 #[tokio::test]
 async fn new_file_ignores_the_default_acl_of_its_directory() {
-    use crate::kind::attributes::tests::{list, set};
+    use crate::machine::attributes::tests::{list, set};
     for gives in [false, true] {
         let scene = Scene::new();
         if gives && !set(scene.dir.path(), "system.posix_acl_default", &list()) {

@@ -13,17 +13,18 @@ use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
 use super::snapshot::{DIRECTORY, MISSING, Snapshot};
 use super::tree_rights::undo::{self as tree, Attribute};
-use crate::kind::account::access::{self, Loss};
-use crate::kind::atomic_write::{explain, reason};
-use crate::kind::directory::{OpenDirectory, missing};
 use crate::kind::fields::{flag, text};
-use crate::kind::ledger::{
+use crate::kind::{ARCHIVE, Recorder, VALIDATE};
+use crate::kinds::account::access::{self, Loss};
+use crate::kinds::edit;
+use crate::kinds::pkg::keys::is_source_list;
+use crate::kinds::pkg::repository;
+use crate::ledger::{
     self, Claim, DELETE, Effect, Entry, Fate, Job, Ledger, Newcomer, Notes, PUT_BACK, Part,
     Patience, Profile, Room, Undo, digest,
 };
-use crate::kind::pkg::keys::is_source_list;
-use crate::kind::pkg::repository;
-use crate::kind::{ARCHIVE, Recorder, VALIDATE, edit};
+use crate::machine::atomic_write::{explain, reason};
+use crate::machine::directory::{OpenDirectory, missing};
 use quorate_base::disk::RECORDS;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -175,7 +176,7 @@ pub(super) fn record_parents(parents: &[&Path], recorder: &Recorder) -> Result<(
 }
 
 #[derive(Debug)]
-pub(in crate::kind) struct Files;
+pub(crate) struct Files;
 
 #[async_trait]
 impl Undo for Files {

@@ -1,8 +1,8 @@
 //! Warnings for `file` fields that probably do not do what the user expects.
 
-use super::super::FieldError;
-use super::super::fields::{mistake, text};
 use super::path::declared_path;
+use crate::kind::FieldError;
+use crate::kind::fields::{mistake, text};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

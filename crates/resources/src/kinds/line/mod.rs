@@ -13,17 +13,17 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-pub(super) use self::pattern::LinePattern;
+pub(crate) use self::pattern::LinePattern;
 use self::plan::{Search, Wanted};
-use super::atomic_write::blocking;
 use super::edit;
-use super::fields::{Reader, flag, text, with_state_absent};
 use super::file::clean;
-use super::obstacle::OTHER_WRITER;
-use super::{
+use crate::kind::fields::{Reader, flag, text, with_state_absent};
+use crate::kind::{
     Aspect, Consents, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power,
     Resource, Watch, str_field,
 };
+use crate::machine::atomic_write::blocking;
+use crate::machine::obstacle::OTHER_WRITER;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Consent;
@@ -68,7 +68,7 @@ const FIELDS: &[FieldDef] = &[
 ];
 
 /// The kind `line`.
-pub(super) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["content"],
     inverse,
@@ -171,7 +171,7 @@ impl Resource for Line {
         Hints { path: Some(self.path.clone()), directory: false }
     }
 
-    fn relations(&self) -> Option<super::Relations> {
+    fn relations(&self) -> Option<crate::kind::Relations> {
         super::pkg::keys::relations_of_edit(self.adds_to()?, || self.wanted.lines.join("\n"))
     }
 

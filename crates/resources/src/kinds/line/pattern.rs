@@ -3,7 +3,7 @@
 use regex::bytes::{Captures, Regex, RegexBuilder};
 use thiserror::Error;
 
-use crate::kind::line_end;
+use crate::machine::line_end;
 
 /// The largest compiled pattern, in bytes. It bounds the time for each byte of a file.
 const COMPILED_BYTES_MAX: usize = 1 << 20;
@@ -52,7 +52,7 @@ impl LinePattern {
         self.0.as_str()
     }
 
-    pub(in crate::kind) fn matches(&self, line: &[u8]) -> bool {
+    pub(crate) fn matches(&self, line: &[u8]) -> bool {
         self.0.is_match(line_end::without(line))
     }
 

@@ -7,9 +7,10 @@ use std::ops::Range;
 use thiserror::Error;
 
 use super::pattern::{LinePattern, LineTemplate};
-use crate::kind::edit::Edit;
-use crate::kind::setting::split_mark;
-use crate::kind::{line_end, lines};
+use crate::kinds::edit::Edit;
+use crate::kinds::lines;
+use crate::kinds::setting::split_mark;
+use crate::machine::line_end;
 use quorate_base::collections::OrderBy as _;
 
 /// The declaration of a `line` resource.

@@ -5,8 +5,9 @@
 use serde::{Deserialize, Serialize};
 
 use super::plan::Splice;
-use crate::kind::ledger::{Bytes, digest};
-use crate::kind::{line_end, lines};
+use crate::kinds::lines;
+use crate::ledger::{Bytes, digest};
+use crate::machine::line_end;
 
 /// What a file had in the place of some lines of a resource.
 #[derive(Debug, Serialize, Deserialize)]

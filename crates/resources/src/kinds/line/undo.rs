@@ -6,14 +6,16 @@ use async_trait::async_trait;
 
 use super::plan::{Search, Wanted};
 use super::spans::{self, Original};
+use crate::kind::VALIDATE;
 use crate::kind::fields::Reader;
-use crate::kind::ledger::{
+use crate::kinds::edit;
+use crate::kinds::lines::{self, Removed};
+use crate::kinds::setting::split_mark;
+use crate::ledger::{
     Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Reverted, TextUndo, Undo,
     digest, profile_of_edit,
 };
-use crate::kind::lines::{self, Removed};
-use crate::kind::setting::split_mark;
-use crate::kind::{VALIDATE, edit, line_end};
+use crate::machine::line_end;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use super::table::{MOUNTINFO, unescape};
 use super::{FSTAB, fstab};
-use crate::kind::edit::{Stamp, stamp};
+use crate::kinds::edit::{Stamp, stamp};
 
 /// A cache, so that a run needs no system call for the answer.
 #[derive(Default)]

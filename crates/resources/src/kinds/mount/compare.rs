@@ -9,7 +9,7 @@ use nix::sys::statvfs::{FsFlags, statvfs};
 use super::fstab::Entry;
 use super::is_bind;
 use super::table::Active;
-use crate::kind::process::find_tool;
+use crate::machine::process::find_tool;
 
 /// The options that the kernel reports as they were given, each with its opposite. Each file system
 /// has its own spelling for most other options.

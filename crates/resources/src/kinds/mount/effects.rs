@@ -12,10 +12,12 @@ use super::compare::{
 use super::fstab::{self, Entry};
 use super::table::{self, Active, MOUNTINFO};
 use super::{FSTAB, Mount};
-use crate::kind::atomic_write::{blocking, reason};
-use crate::kind::confine::ConfinedPath;
-use crate::kind::directory::missing;
-use crate::kind::{Context, Outcome, edit, needs_root, process, systemd};
+use crate::kind::{Context, Outcome, needs_root};
+use crate::kinds::edit;
+use crate::machine::atomic_write::{blocking, reason};
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::missing;
+use crate::machine::{process, systemd};
 
 pub(super) async fn converge(mount: &Mount, cx: &Context) -> Result<Outcome, String> {
     let (planned, old) = edit_fstab(mount, false).await?;

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use super::table::unescape;
-use crate::kind::edit::Edit;
-use crate::kind::line_end;
+use crate::kinds::edit::Edit;
+use crate::machine::line_end;
 
 /// One line of the file, without its escapes.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]

@@ -3,7 +3,7 @@
 //! The mount comes first. So an entry that does not work never reaches `/etc/fstab`, where it would
 //! stop the next boot. The resource never unmounts a file system to make room for another one.
 
-pub(super) mod awaited;
+pub(crate) mod awaited;
 mod compare;
 mod effects;
 mod fstab;
@@ -17,13 +17,14 @@ use std::sync::{Arc, LazyLock};
 use async_trait::async_trait;
 use fstab::Entry;
 
-use super::fields::{Reader, with_state_absent};
+use super::edit;
 use super::file::clean;
-use super::kernel_file::Changes;
-use super::{
+use crate::kind::fields::{Reader, with_state_absent};
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource,
-    Source, Watch, edit,
+    Source, Watch,
 };
+use crate::machine::kernel_file::Changes;
 use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;

@@ -9,11 +9,11 @@ use super::effects::{converge, edit_fstab, look};
 use super::fstab::Entry;
 use super::{KIND, Mount, is_bind, read_entry};
 use crate::kind::fields::{Reader, text};
-use crate::kind::file::clean;
-use crate::kind::ledger::{
+use crate::kind::{Context, Outcome};
+use crate::kinds::file::clean;
+use crate::ledger::{
     self, Claim, Effect, Fate, Job, PUT_BACK, Part, Patience, Profile, Room, Stage, Undo,
 };
-use crate::kind::{Context, Outcome};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 

@@ -12,9 +12,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use async_trait::async_trait;
 
-use super::atomic_write::blocking;
-use super::fields::Reader;
-use super::{Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch};
+use crate::kind::fields::Reader;
+use crate::kind::{
+    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+};
+use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

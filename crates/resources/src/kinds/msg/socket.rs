@@ -6,7 +6,7 @@ use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
 use super::Message;
-use crate::kind::atomic_write::reason;
+use crate::machine::atomic_write::reason;
 
 /// The socket of the journal.
 pub(super) const JOURNAL: &str = "/run/systemd/journal/socket";

@@ -13,9 +13,9 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::locks;
-use crate::kind::atomic_write::reason;
-use crate::kind::process::environment;
-use crate::kind::systemd;
+use crate::machine::atomic_write::reason;
+use crate::machine::process::environment;
+use crate::machine::systemd;
 
 /// dpkg refuses to work without the `sbin` directories.
 const PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";

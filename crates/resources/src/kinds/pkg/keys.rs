@@ -3,16 +3,16 @@
 use std::path::{Path, PathBuf};
 
 use crate::kind::Relations;
-use crate::kind::file::clean;
+use crate::kinds::file::clean;
 
 /// Whether apt or dnf reads this file as a list of sources.
-pub(in crate::kind) fn is_source_list(path: &Path) -> bool {
+pub(crate) fn is_source_list(path: &Path) -> bool {
     let path = path.as_os_str().as_encoded_bytes();
     path.starts_with(b"/etc/apt/sources.list") || path.starts_with(b"/etc/yum.repos.d")
 }
 
 /// The paths after `signed-by=`, `Signed-By:` and `gpgkey=`. A value can go on in the next line.
-pub(in crate::kind) fn named_in(text: &str) -> Vec<PathBuf> {
+pub(crate) fn named_in(text: &str) -> Vec<PathBuf> {
     let lines = text.lines().map(|line| line.split('#').next().unwrap_or_default());
     let words = lines.flat_map(|line| line.split([' ', '\t', ',', '=', ':', '[', '"', '\'']));
 
@@ -30,10 +30,7 @@ pub(in crate::kind) fn named_in(text: &str) -> Vec<PathBuf> {
 }
 
 /// The relations of a resource that adds a text to the file at `path`.
-pub(in crate::kind) fn relations_of_edit(
-    path: &Path,
-    text: impl FnOnce() -> String,
-) -> Option<Relations> {
+pub(crate) fn relations_of_edit(path: &Path, text: impl FnOnce() -> String) -> Option<Relations> {
     is_source_list(path)
         .then(|| Relations { package_keys: named_in(&text()), ..Relations::default() })
 }

@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
 
-use crate::kind::atomic_write::write_state;
 use crate::kind::{Reporter, Source};
+use crate::machine::atomic_write::write_state;
 
 /// The pause after the first failure. It doubles with each further one, up to about an hour.
 const FIRST_PAUSE: Duration = Duration::from_secs(15);

@@ -12,9 +12,9 @@ use super::apt::Apt;
 use super::command::{excerpt, query};
 use super::database::digest;
 use super::goal::{Goal, State};
-use crate::kind::atomic_write::reason;
-use crate::kind::directory;
 use crate::kind::fields::Reader;
+use crate::machine::atomic_write::reason;
+use crate::machine::directory;
 use quorate_base::ident::shown;
 
 /// Both formats give three lines: the name and version, the provided names, and the related names.

@@ -10,12 +10,13 @@ use async_trait::async_trait;
 
 use self::goal::{Goal, State};
 use self::local::{PackageFile, PackageFileError};
-use super::atomic_write::blocking;
-use super::fields::{Reader, flag, mistake};
-use super::{
+use crate::kind::fields::{Reader, flag, mistake};
+use crate::kind::{
     Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Source, Watch,
-    configuration_of, needs_root, systemd,
+    configuration_of, needs_root,
 };
+use crate::machine::atomic_write::blocking;
+use crate::machine::systemd;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -38,7 +39,7 @@ mod tests;
 mod transaction;
 mod undo;
 
-pub(super) use self::undo::{object, owners};
+pub(crate) use self::undo::{object, owners};
 
 /// Where package managers have their settings, sources and keys.
 const SOURCE_DIRECTORIES: [&str; 5] =

@@ -9,13 +9,13 @@ use super::database::Database;
 use super::goal::{Goal, State};
 use super::manager::{self, Manager};
 use super::{KIND, Pkg, repository};
-use crate::kind::account::access::{Loss, is_server};
-use crate::kind::atomic_write::blocking;
-use crate::kind::ledger::{
+use crate::kind::{Context, Resource};
+use crate::kinds::account::access::{Loss, is_server};
+use crate::ledger::{
     self, Claim, Effect, Entry, Job, Newcomer, PUT_BACK, Part, Patience, Profile, REMOVE, Room,
     Stage, Undo,
 };
-use crate::kind::{Context, Resource};
+use crate::machine::atomic_write::blocking;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::{Fields, Value};
@@ -30,9 +30,7 @@ const SUDO: [&str; 3] = ["sudo", "sudo-ldap", "sudo-rs"];
 const WITHOUT_PACKAGES: [&str; 4] = ["/tmp/", "/home/", "/root/", "/run/"];
 
 /// The installed package that owns each of these paths, if there is one. This blocks.
-pub(in crate::kind) fn owners<'p>(
-    paths: impl Iterator<Item = &'p str>,
-) -> BTreeMap<String, String> {
+pub(crate) fn owners<'p>(paths: impl Iterator<Item = &'p str>) -> BTreeMap<String, String> {
     // `/lib` is a link to `/usr/lib`, and packages use both spellings.
     fn merged(path: &str) -> &str {
         let is_merged =
@@ -51,7 +49,7 @@ pub(in crate::kind) fn owners<'p>(
     found.map(|(path, package)| (paths[merged(&path)].to_owned(), package)).collect_map()
 }
 
-pub(in crate::kind) fn object(name: &str) -> String {
+pub(crate) fn object(name: &str) -> String {
     format!("the package {name}")
 }
 

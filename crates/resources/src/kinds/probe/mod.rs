@@ -16,9 +16,9 @@ use tokio::time::{Instant, sleep};
 
 use self::checks::{Checks, Schedule};
 use self::target::{HttpClient, Target, Unready};
-use super::fields::Reader;
-use super::health::Monitor;
-use super::{
+use crate::kind::fields::Reader;
+use crate::kind::health::Monitor;
+use crate::kind::{
     Context, FieldDef, FieldError, Kind, Outcome, Power, Reporter, Resource, Source, Watch,
 };
 use quorate_base::ident::ResourceId;

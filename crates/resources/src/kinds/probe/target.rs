@@ -12,11 +12,11 @@ use ureq::Agent;
 use ureq::http::Uri;
 
 use super::trust;
-use crate::kind::atomic_write::reason;
 use crate::kind::fields::Reader;
-use crate::kind::file::download::{
+use crate::kinds::file::download::{
     RequestError, client, parse_url, proxy_variable, request, server_of,
 };
+use crate::machine::atomic_write::reason;
 use quorate_base::ident::shown_up_to;
 use quorate_base::{secrets, task};
 

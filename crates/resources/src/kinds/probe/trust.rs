@@ -25,8 +25,8 @@ use ureq::unversioned::transport::{
     TcpConnector, Transport, TransportAdapter,
 };
 
-use crate::kind::atomic_write::{open, reason};
-use crate::kind::file::download::{client_config, crypto_provider};
+use crate::kinds::file::download::{client_config, crypto_provider};
+use crate::machine::atomic_write::{open, reason};
 
 /// A bundle of all public authorities has a quarter of this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;

@@ -13,9 +13,8 @@ use serde_json::json;
 use super::catalog::Declared;
 use super::worker::{Pass, Worker};
 use super::{native, quoted};
-use crate::kind::{
-    self, Context, Hints, Name, Outcome, Replaced, Resource, Watch, pkg, read_content,
-};
+use crate::kind::{self, Context, Hints, Name, Outcome, Replaced, Resource, Watch, read_content};
+use crate::kinds::pkg;
 use quorate_base::task;
 
 /// How often in a row a resource may change what it has just written. It is then not idempotent,

@@ -16,7 +16,9 @@ use async_trait::async_trait;
 pub(crate) use self::applied::Applied;
 pub(crate) use self::worker::Compiler;
 pub use self::worker::{Exports, Recheck, Worker};
-use super::{Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch, str_field};
+use crate::kind::{
+    Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch, str_field,
+};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
 use quorate_base::spec::{Fields, Value};
@@ -66,7 +68,7 @@ pub(crate) fn id(reference: &str) -> ResourceId {
         return ResourceId::new(PUPPET, reference);
     }
     let start = shown_up_to(&reference.replace(char::is_control, " "), NAME_BYTES_MAX / 5);
-    ResourceId::new(PUPPET, format!("{start} {:.12}", super::ledger::digest(reference)))
+    ResourceId::new(PUPPET, format!("{start} {:.12}", crate::ledger::digest(reference)))
 }
 
 pub(crate) fn texts<'a>(all: impl IntoIterator<Item = (&'static str, &'a str)>) -> Fields {
@@ -118,7 +120,7 @@ impl Resource for Idle {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         Ok(match self {
-            Idle::Border => super::passed_on(cx),
+            Idle::Border => crate::kind::passed_on(cx),
             Idle::Fragment => Outcome::Unchanged,
             Idle::Outdated => Outcome::WouldChange("compiled".to_owned()),
         })

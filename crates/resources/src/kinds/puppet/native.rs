@@ -101,7 +101,7 @@ mod tests {
     fn of(plain: serde_json::Value) -> Option<String> {
         let (id, fields) =
             file(&serde_json::from_value(json!({"path": "/a", "plain": plain})).unwrap())?;
-        crate::kind::file::KIND.build(&id, &fields).unwrap();
+        crate::kinds::file::KIND.build(&id, &fields).unwrap();
         Some(format!("{id} {}", str_field(&fields, "mode").unwrap_or("-")))
     }
 

@@ -15,7 +15,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, Command};
 
 use super::catalog::{Problem, Setup};
-use crate::kind::process::environment;
+use crate::machine::process::environment;
 
 /// The socket of a process that takes requests. The process ends when the value is dropped.
 pub(super) struct Parent(UnixStream);

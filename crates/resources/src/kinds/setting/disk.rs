@@ -1,28 +1,11 @@
 //! Shows a plan the other files of a program.
 
-use std::fs::File;
-use std::io::Read;
-use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
-
-use nix::fcntl::OFlag;
 
 use super::ini::Surroundings;
 use crate::kind::Context;
+use crate::machine::small_file;
 use quorate_template::matching::Globs;
-
-/// How many bytes of each file are read.
-const READ_MAX: u64 = 1 << 20;
-
-/// The start of a regular file. Anything else counts as empty.
-pub(in crate::kind) fn read(path: &Path) -> Vec<u8> {
-    let mut bytes = Vec::new();
-    let open = || File::options().read(true).custom_flags(OFlag::O_NONBLOCK.bits()).open(path);
-    if let Some(Ok(file)) = path.is_file().then(open) {
-        drop(file.take(READ_MAX).read_to_end(&mut bytes));
-    }
-    bytes
-}
 
 /// The directory and the pattern for its entries, if the last part of the path has a wildcard.
 pub(super) fn split_pattern(path: &Path) -> Option<(&Path, &str)> {
@@ -51,7 +34,7 @@ impl Surroundings for Disk<'_> {
     }
 
     fn read(&self, path: &Path) -> Vec<u8> {
-        read(path)
+        small_file::read(path)
     }
 
     fn is_managed(&self, path: &Path) -> bool {

@@ -7,8 +7,8 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::{Deserializer, Value};
 
 use super::{ADDED, CHANGED, REMOVED, indentation, splice};
-use crate::kind::edit::{Edit, Plan};
-use crate::kind::line_end;
+use crate::kinds::edit::{Edit, Plan};
+use crate::machine::line_end;
 
 /// Sets `key` in the object at the path `objects`, or removes it if `value` is `None`.
 pub(super) fn plan(old: &str, objects: &[String], key: &str, value: Option<&str>) -> Plan {

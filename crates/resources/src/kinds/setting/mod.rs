@@ -3,7 +3,7 @@
 //! Each format has a module with a pure function that plans the edit. Messages never quote the
 //! value or the file, because both may hold secrets.
 
-pub(super) mod disk;
+mod disk;
 pub(super) mod ini;
 mod json;
 mod toml;
@@ -16,16 +16,16 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use self::ini::{DIALECTS, Dialect, Surroundings};
-use super::atomic_write::blocking;
+use crate::machine::atomic_write::blocking;
 
 use super::edit::{self, Edit, Plan};
-use super::fields::{Reader, text};
 use super::file::clean;
-use super::obstacle::OTHER_WRITER;
-use super::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, line_end,
-    str_field,
+use crate::kind::fields::{Reader, text};
+use crate::kind::{
+    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, str_field,
 };
+use crate::machine::line_end;
+use crate::machine::obstacle::OTHER_WRITER;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -47,10 +47,10 @@ const FIELDS: &[FieldDef] = &[
 ];
 
 /// The kind `setting`.
-pub(super) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     places: &["file"],
     sealable: &["value"],
-    inverse: super::fields::with_state_absent,
+    inverse: crate::kind::fields::with_state_absent,
     subject: |id, fields| Some(subject(id, fields)),
     managed_object: |_, fields| text(fields, "file").map(clean),
     aspects,
@@ -220,7 +220,7 @@ impl Setting {
     /// it reads only the files whose path or `format` names a dialect with includes.
     fn neighbours(&self) -> Vec<PathBuf> {
         let dialect = self.dialect.unwrap_or_else(|| Dialect::of(&self.path, b"", (None, "")));
-        ini::neighbours(&self.path, disk::read, dialect)
+        ini::neighbours(&self.path, crate::machine::small_file::read, dialect)
     }
 
     fn plan(&self, old: &[u8], around: &dyn Surroundings) -> Plan {
@@ -295,7 +295,7 @@ impl Resource for Setting {
         true
     }
 
-    fn relations(&self) -> Option<super::Relations> {
+    fn relations(&self) -> Option<crate::kind::Relations> {
         let Address::Ini { key, .. } = &self.address else { return None };
         let value = self.value.as_ref()?;
         super::pkg::keys::relations_of_edit(&self.path, || format!("{key}={value}"))

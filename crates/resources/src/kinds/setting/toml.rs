@@ -8,7 +8,7 @@ use toml_edit::{Document, Item, Key, TableLike, Value};
 use super::{
     ADDED, CHANGED, REMOVED, append_section, indentation, insert_lines, line_start, splice,
 };
-use crate::kind::edit::{Edit, Plan};
+use crate::kinds::edit::{Edit, Plan};
 
 /// Splits a dotted key. Returns `None` if it is not valid.
 pub(super) fn parts(path: &str) -> Option<Vec<String>> {

@@ -7,13 +7,15 @@ use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{Address, Setting, ini, json, read, splice, split_mark, toml};
+use crate::kind::VALIDATE;
 use crate::kind::fields::Reader;
-use crate::kind::ledger::{
+use crate::kinds::edit;
+use crate::kinds::lines::{self, Removed};
+use crate::ledger::{
     Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Reverted, TextUndo,
     Undo, digest, profile_of_edit,
 };
-use crate::kind::lines::{self, Removed};
-use crate::kind::{VALIDATE, edit, line_end};
+use crate::machine::line_end;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -77,13 +79,13 @@ impl Setting {
         (sections.into_iter().map(Part::Section).collect(), Part::Setting(own))
     }
 
-    pub(in crate::kind) fn claims(&self) -> Vec<Claim> {
+    pub(crate) fn claims(&self) -> Vec<Claim> {
         let (sections, own) = self.parts();
         let parts = sections.into_iter().chain([Part::Existence, Part::LineBreak, own]);
         Claim::all(&self.path.to_string_lossy(), parts)
     }
 
-    pub(in crate::kind) fn note(&self, notes: &mut Notes<'_>, old: &[u8], new: Option<&[u8]>) {
+    pub(crate) fn note(&self, notes: &mut Notes<'_>, old: &[u8], new: Option<&[u8]>) {
         let (sections, part) = self.parts();
         if new.is_none() && (self.value.is_none() || notes.get(&part).is_some()) {
             return;

@@ -11,11 +11,12 @@ use super::plan::{Action, Found, Refresh, Startup, State, Wanted, plan};
 use super::related::Related;
 use super::{changes, init_script, jobs, retry};
 use crate::kind::permits::NO_PERMIT;
-use crate::kind::systemd::{
+use crate::kind::{Context, Outcome, needs_root};
+use crate::kinds::pkg;
+use crate::machine::systemd::{
     Ending, Error, FileState, Job, Load, Phase, SHUTS_DOWN, Scope, Service, Status, Tracker, Unit,
     ending, unit_with_alias,
 };
-use crate::kind::{Context, Outcome, needs_root, pkg};
 
 /// How often a run starts, if systemd keeps closing the connection.
 const ATTEMPTS: usize = 3;
@@ -27,7 +28,7 @@ const STOP_GRACE: Duration = Duration::from_secs(5);
 const AGENT_STOPS: &str = "the agent stops";
 
 /// The work of one run on one unit.
-pub(in crate::kind) struct Control<'a> {
+pub(crate) struct Control<'a> {
     cx: &'a Context,
     tracker: &'a Tracker,
     /// The unit files that systemd must have read.
@@ -39,16 +40,12 @@ pub(in crate::kind) struct Control<'a> {
 }
 
 impl<'a> Control<'a> {
-    pub(in crate::kind) fn new(
-        cx: &'a Context,
-        tracker: &'a Tracker,
-        unit_files: Vec<PathBuf>,
-    ) -> Self {
+    pub(crate) fn new(cx: &'a Context, tracker: &'a Tracker, unit_files: Vec<PathBuf>) -> Self {
         Control { cx, tracker, unit_files, steps: Vec::new(), missing: None }
     }
 
     /// Adds a step to the outcome, and returns whether the caller should carry it out.
-    pub(in crate::kind) fn begin(&mut self, step: &str) -> Result<bool, String> {
+    pub(crate) fn begin(&mut self, step: &str) -> Result<bool, String> {
         if self.cx.apply && self.tracker.name.scope() == Scope::System {
             needs_root("change systemd units")?;
         }
@@ -66,7 +63,7 @@ impl<'a> Control<'a> {
         self.missing.is_some()
     }
 
-    pub(in crate::kind) fn outcome(self) -> Outcome {
+    pub(crate) fn outcome(self) -> Outcome {
         match self.missing {
             Some(problem) => Outcome::NotYet(problem),
             None if self.steps.is_empty() => Outcome::Unchanged,
@@ -76,7 +73,7 @@ impl<'a> Control<'a> {
     }
 
     /// Does what is needed to reach the goal. After a cancellation, systemd finishes its job alone.
-    pub(in crate::kind) async fn converge(&mut self, wanted: Wanted) -> Result<(), String> {
+    pub(crate) async fn converge(&mut self, wanted: Wanted) -> Result<(), String> {
         let cx = self.cx;
         tokio::select! {
             result = self.converge_with_note(wanted) => return result,

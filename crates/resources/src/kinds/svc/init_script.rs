@@ -1,9 +1,9 @@
 //! Handles a service that has only a script in `/etc/init.d`.
 
 use crate::kind::Context;
-use crate::kind::process::{run_tool, tool};
-use crate::kind::setting::disk;
-use crate::kind::systemd::Status;
+use crate::machine::process::{run_tool, tool};
+use crate::machine::small_file;
+use crate::machine::systemd::Status;
 
 /// Whether the script reports that its daemon has ended. systemd still calls such a unit active.
 pub(super) async fn is_dead(status: &Status, cx: &Context) -> Result<bool, String> {
@@ -11,7 +11,7 @@ pub(super) async fn is_dead(status: &Status, cx: &Context) -> Result<bool, Strin
         return Ok(false);
     };
     // A script without this action fails too, and a script without a daemon may answer anything.
-    let text = String::from_utf8_lossy(&disk::read(script)).to_lowercase();
+    let text = String::from_utf8_lossy(&small_file::read(script)).to_lowercase();
     if !(text.contains("status)") && (text.contains("pid") || text.contains("daemon"))) {
         return Ok(false);
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::kind::systemd::{
+use crate::machine::systemd::{
     Error, Job, JobResult, PROBATION, Phase, Service, Status, Unit, UnitName,
 };
 

@@ -21,14 +21,14 @@ use async_trait::async_trait;
 
 pub(super) use self::control::Control;
 pub(super) use self::plan::{Refresh, Startup, State, Wanted};
-use super::atomic_write::{blocking, state_file, write_state};
-use super::fields::{Reader, flag, text};
-use super::health::Monitor;
-use super::systemd::{Error, Scope, Tracker, UnitMonitor, UnitName};
-use super::{
+use crate::kind::fields::{Reader, flag, text};
+use crate::kind::health::Monitor;
+use crate::kind::{
     Aspect, Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
     configuration_of,
 };
+use crate::machine::atomic_write::{blocking, state_file, write_state};
+use crate::machine::systemd::{Error, Scope, Tracker, UnitMonitor, UnitName};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -46,7 +46,7 @@ const FIELDS: &[FieldDef] = &[
          them",
     ),
     FieldDef::flag("session", "manage a unit of the agent's own user, as `systemctl --user` does"),
-    super::restart_lock::FIELD,
+    crate::kind::restart_lock::FIELD,
 ];
 
 /// The kind `svc`.
@@ -83,7 +83,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
         refresh: reader.choice("refresh", &refreshes, Some(Refresh::Reload)),
     };
     let mut configuration = reader.absolutes("config");
-    super::restart_lock::check(&mut reader);
+    crate::kind::restart_lock::check(&mut reader);
     let name = match (unit_name(id, fields), reader.done(())) {
         (Ok(name), Ok(())) => name,
         (name, others) => {

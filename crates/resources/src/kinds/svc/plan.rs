@@ -1,39 +1,39 @@
 //! Decides what to do with a unit.
 
-use crate::kind::systemd::{FileState, Job, Load, Phase, Service, Status, UnitName};
+use crate::machine::systemd::{FileState, Job, Load, Phase, Service, Status, UnitName};
 
 /// The field `state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum State {
+pub(crate) enum State {
     Running,
     Stopped,
 }
 
 /// The field `startup`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum Startup {
+pub(crate) enum Startup {
     Enabled,
     Disabled,
 }
 
 impl Startup {
-    pub(in crate::kind) const CHOICES: &[(&str, Option<Startup>)] =
+    pub(crate) const CHOICES: &[(&str, Option<Startup>)] =
         &[("enabled", Some(Startup::Enabled)), ("disabled", Some(Startup::Disabled))];
 }
 
 /// How a running unit takes in a new configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum Refresh {
+pub(crate) enum Refresh {
     Reload,
     Restart,
 }
 
 /// The goal of one run. `None` leaves that part alone.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::kind) struct Wanted {
-    pub(in crate::kind) state: Option<State>,
-    pub(in crate::kind) startup: Option<Startup>,
-    pub(in crate::kind) refresh: Option<Refresh>,
+pub(crate) struct Wanted {
+    pub(crate) state: Option<State>,
+    pub(crate) startup: Option<Startup>,
+    pub(crate) refresh: Option<Refresh>,
 }
 
 impl Wanted {
@@ -155,7 +155,7 @@ fn plan_state(name: &UnitName, wanted: Wanted, found: &Found) -> Result<Option<A
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kind::systemd::Scope;
+    use crate::machine::systemd::Scope;
 
     fn found(phase: Phase) -> Found {
         Found {

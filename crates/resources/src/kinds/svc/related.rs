@@ -2,7 +2,7 @@
 
 use super::plan::{State, Wanted};
 use crate::kind::Context;
-use crate::kind::systemd::{Error, FileState, Load, Status, Unit};
+use crate::machine::systemd::{Error, FileState, Load, Status, Unit};
 use quorate_base::ident::ResourceId;
 
 /// Units that have a resource of their own are left to that resource.

@@ -2,7 +2,7 @@
 
 use super::plan::Wanted;
 use crate::kind::Context;
-use crate::kind::systemd::{Error, Phase, Tracker, Unit};
+use crate::machine::systemd::{Error, Phase, Tracker, Unit};
 
 /// Judges a failed run by the state in which it has left its unit.
 pub(super) async fn judge_run(tracker: &Tracker, wanted: Wanted, cx: &Context) {

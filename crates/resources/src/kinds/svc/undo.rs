@@ -3,13 +3,16 @@
 use async_trait::async_trait;
 
 use super::{KIND, Svc, unit_name};
-use crate::kind::account::access::{Loss, is_server};
+use crate::kind::Context;
 use crate::kind::fields::text;
-use crate::kind::ledger::{
+use crate::kinds::account::access::{Loss, is_server};
+use crate::kinds::pkg;
+use crate::ledger::{
     self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo,
 };
-use crate::kind::systemd::{Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias};
-use crate::kind::{Context, pkg};
+use crate::machine::systemd::{
+    Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias,
+};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::{dotted, folded};
-use crate::kind::setting::disk;
+use crate::machine::small_file;
 
 /// A file hides the files with its name in the directories before its own.
 pub(super) const DIRECTORIES: [&str; 5] =
@@ -28,7 +28,7 @@ pub(super) fn files(planned: &Path) -> Vec<PathBuf> {
 
 /// The last value that a file gives the parameter.
 pub(super) fn value_in(file: &Path, name: &str) -> Option<String> {
-    String::from_utf8_lossy(&disk::read(file)).lines().rev().find_map(|line| {
+    String::from_utf8_lossy(&small_file::read(file)).lines().rev().find_map(|line| {
         let (key, value) = line.split_once('=')?;
         (dotted(key.trim().trim_start_matches('-')) == name).then(|| folded(value))
     })

@@ -13,12 +13,13 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::atomic_write::{blocking, reason};
+use crate::machine::atomic_write::{blocking, reason};
 
-use super::fields::{Reader, text, with_state_absent};
+use super::edit;
 use super::setting::{Setting, ini};
-use super::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, edit,
+use crate::kind::fields::{Reader, text, with_state_absent};
+use crate::kind::{
+    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch,
     needs_root, str_field,
 };
 use quorate_base::ident::ResourceId;

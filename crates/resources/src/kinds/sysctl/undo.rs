@@ -7,8 +7,8 @@ use serde_json::json;
 
 use super::{KIND, Sysctl, folded, read};
 use crate::kind::Context;
-use crate::kind::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
-use crate::kind::setting::Setting;
+use crate::kinds::setting::Setting;
+use crate::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 

@@ -25,12 +25,14 @@ use tokio_util::sync::CancellationToken;
 pub use self::pending::recover;
 pub(crate) use self::set::MEMBERS;
 pub use self::set::Sets;
-use super::atomic_write::blocking;
-use super::confine::ConfinedPath;
-use super::directory::OpenDirectory;
-use super::fields::{mistake, text};
-use super::process::{self, Limits, Line};
-use super::{Context, FieldDef, FieldError, Hints, InGraph, Outcome, Resource, VALIDATE, Watch};
+use crate::kind::fields::{mistake, text};
+use crate::kind::{
+    Context, FieldDef, FieldError, Hints, InGraph, Outcome, Resource, VALIDATE, Watch,
+};
+use crate::machine::atomic_write::blocking;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::OpenDirectory;
+use crate::machine::process::{self, Limits, Line};
 use quorate_base::disk::TEMPORARY;
 use quorate_base::spec::Fields;
 
@@ -55,7 +57,7 @@ fn words(command: &str) -> Option<Vec<String>> {
 
 /// What a resource with the field changes.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Changes {
+pub(crate) enum Changes {
     /// The content of one file.
     Content,
     /// One path, but not its content.
@@ -64,7 +66,7 @@ pub(super) enum Changes {
 }
 
 /// Finds the mistake in the field.
-pub(super) fn check(fields: &Fields, changes: Changes) -> Option<FieldError> {
+pub(crate) fn check(fields: &Fields, changes: Changes) -> Option<FieldError> {
     let command = text(fields, VALIDATE)?;
     let is_operator = |word: &String| {
         ["|", "||", "&&", ";", "<"].contains(&&**word)
@@ -178,7 +180,7 @@ impl Validation {
     }
 
     /// Calls `then` as soon as the changes so far are sure to stay.
-    pub(super) fn on_accept(&self, then: impl FnOnce() + Send + 'static) {
+    pub(crate) fn on_accept(&self, then: impl FnOnce() + Send + 'static) {
         if !self.is_in_place() {
             return then();
         }
@@ -197,7 +199,7 @@ fn judged_name(target: &Path, temporary: &Path) -> PathBuf {
 }
 
 /// Runs a resource outside the small pool that all files share, because a command can take long.
-pub(super) async fn run_apart(resource: Arc<dyn Resource>, cx: Context) -> Result<Outcome, String> {
+pub(crate) async fn run_apart(resource: Arc<dyn Resource>, cx: Context) -> Result<Outcome, String> {
     if !resource.blocks() {
         return resource.run(&cx).await;
     }
@@ -216,7 +218,7 @@ fn inputs(resource: &dyn Resource) -> u64 {
         for path in BTreeSet::from_iter(below.map(|entry| entry.path()).chain([path.to_path_buf()]))
         {
             // A file that was put back is another inode. Only a large one is not read as a whole.
-            let content = super::setting::disk::read(&path);
+            let content = crate::machine::small_file::read(&path);
             content.hash(&mut hasher);
             let stamp = |it: std::fs::Metadata| {
                 let is_large = it.is_file() && it.len() > content.len() as u64;

@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 
-use crate::kind::atomic_write::reason;
-use crate::kind::confine::ConfinedPath;
-use crate::kind::directory::{OpenDirectory, missing};
-use crate::kind::file::entry::DirEntry;
-use crate::kind::file::snapshot::Snapshot;
-use crate::kind::ledger::{Bytes, digest};
-use crate::kind::{COPY_BYTES_MAX, Replaced, edit};
+use crate::kind::{COPY_BYTES_MAX, Replaced};
+use crate::kinds::edit;
+use crate::kinds::file::entry::DirEntry;
+use crate::kinds::file::snapshot::Snapshot;
+use crate::ledger::{Bytes, digest};
+use crate::machine::atomic_write::reason;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::{OpenDirectory, missing};
 use quorate_base::disk::Places;
 use quorate_base::ident::counted;
 use quorate_base::state_file;

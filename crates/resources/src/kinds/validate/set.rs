@@ -13,9 +13,9 @@ use tokio::sync::Mutex;
 
 use super::pending::{self, PutBack};
 use super::{Validated, Validation, inputs, run_apart, set_of};
-use crate::kind::atomic_write::blocking;
 use crate::kind::fields::{list, text};
 use crate::kind::{Context, Outcome, Resource, VALIDATE, Watch};
+use crate::machine::atomic_write::blocking;
 use quorate_base::ident::{ResourceId, counted};
 use quorate_base::spec::Fields;
 

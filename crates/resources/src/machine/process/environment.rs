@@ -54,7 +54,7 @@ pub fn prepare(state_dir: &Path) {
 }
 
 /// Sets the environment of a command that is about to start.
-pub(in crate::kind) fn apply(command: &mut Command) {
+pub(crate) fn apply(command: &mut Command) {
     for name in WITHHELD {
         command.env_remove(name);
     }

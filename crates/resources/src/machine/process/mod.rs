@@ -27,7 +27,7 @@ use quorate_base::task;
 
 pub mod environment;
 mod groups;
-pub(super) mod identity;
+pub(crate) mod identity;
 
 /// How many bytes of output an error message shows. The message shows the last lines, because most
 /// commands report their errors there.
@@ -41,7 +41,7 @@ const SHOWN_OF_LONG: usize = 60;
 
 /// How many bytes of a command's output are kept. The kept output can be compared with an expected
 /// text, or sent to another resource. This number is well below the store's size limit for a value.
-pub(super) const OUTPUT_MAX: usize = 64 << 10;
+pub(crate) const OUTPUT_MAX: usize = 64 << 10;
 
 /// The delay between the first signal to a process group and `SIGKILL`. The processes can use this
 /// time to clean up.
@@ -56,7 +56,7 @@ const GROUP_POLL: Duration = Duration::from_millis(10);
 const DRAIN_LIMIT: Duration = Duration::from_millis(250);
 
 /// The advice for a command with a relative path.
-pub(super) const USE_SCRIPT: &str =
+pub(crate) const USE_SCRIPT: &str =
     "to run a file of the deploy or beside the graph file, name it in `script` instead of `cmd`";
 
 /// The path at which a command can open its standard input again.
@@ -91,7 +91,7 @@ pub struct Line {
 impl Line {
     /// Splits a command at white space, without support for quotes. For a blank command, the field
     /// `program` is an empty string.
-    pub(super) fn split(cmd: &str) -> Self {
+    pub(crate) fn split(cmd: &str) -> Self {
         let mut words = cmd.split_whitespace().map(str::to_owned);
         let program = words.next().unwrap_or_default();
         Line { program, args: words.collect(), ..Line::default() }
@@ -104,7 +104,7 @@ impl Line {
     }
 
     /// Runs the script at `path`, with `shell` as its interpreter if one is given.
-    pub(super) fn script(path: &str, shell: Option<&str>, args: Vec<String>) -> Self {
+    pub(crate) fn script(path: &str, shell: Option<&str>, args: Vec<String>) -> Self {
         let mut words = shell.into_iter().chain([path]).map(str::to_owned).chain(args);
         let program = words.next().unwrap_or_default();
         Line { program, args: words.collect(), script: Some(path.into()), ..Line::default() }
@@ -126,14 +126,14 @@ impl fmt::Display for Line {
 }
 
 /// If `word` is a shell assignment such as `LANG=C`, returns the name of the variable.
-pub(super) fn assigned_variable(word: &str) -> Option<&str> {
+pub(crate) fn assigned_variable(word: &str) -> Option<&str> {
     let (name, _) = word.split_once('=')?;
     let is_name = !name.is_empty() && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_');
     is_name.then_some(name)
 }
 
 /// Whether `word` is a plain path that starts in the working directory, such as `./run.sh`.
-pub(super) fn is_relative_path(word: &str) -> bool {
+pub(crate) fn is_relative_path(word: &str) -> bool {
     let is_plain = word.chars().all(|c| c.is_alphanumeric() || "/._-".contains(c));
     is_plain && word.contains('/') && !word.starts_with('/')
 }
@@ -164,11 +164,11 @@ fn escaped(text: &str) -> String {
 
 /// The limits for a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// The timeout for the process.
-    pub(super) time: Option<Duration>,
+    pub(crate) time: Option<Duration>,
     /// The signal that asks the process group to stop, before `SIGKILL` is sent.
-    pub(super) signal: Signal,
+    pub(crate) signal: Signal,
 }
 
 /// The result of a process that ended without being stopped by the agent.
@@ -181,11 +181,11 @@ pub struct Ended {
     /// The last bytes of the output.
     pub(crate) tail: String,
     /// The first bytes of standard output.
-    pub(super) stdout: Head,
+    pub(crate) stdout: Head,
     /// The first bytes of standard error.
-    pub(super) stderr: Head,
+    pub(crate) stderr: Head,
     /// Standard output and standard error in the order of arrival.
-    pub(super) output: Head,
+    pub(crate) output: Head,
 }
 
 impl Ended {
@@ -223,7 +223,7 @@ fn said(tail: &str) -> String {
 
 /// Runs the command `line` and waits until it exits. Fails if the command cannot be started, takes
 /// too long, or is cancelled.
-pub(super) async fn run(
+pub(crate) async fn run(
     line: &Line,
     limits: Limits,
     cancel: &CancellationToken,
@@ -232,7 +232,7 @@ pub(super) async fn run(
 }
 
 /// The part of [`run`] after the start.
-pub(super) async fn finish(
+pub(crate) async fn finish(
     running: Running,
     line: &Line,
     limits: Limits,
@@ -242,7 +242,7 @@ pub(super) async fn finish(
 }
 
 /// Like [`run`], but keeps the standard output out of all messages.
-pub(super) async fn run_private(
+pub(crate) async fn run_private(
     line: &Line,
     limits: Limits,
     cancel: &CancellationToken,
@@ -313,7 +313,7 @@ pub fn tool(program: &str, args: impl IntoIterator<Item = impl Into<String>>) ->
 }
 
 /// Runs a system tool until it exits or `cancel` is triggered.
-pub(super) async fn run_tool(line: &Line, cancel: &CancellationToken) -> Result<Ended, String> {
+pub(crate) async fn run_tool(line: &Line, cancel: &CancellationToken) -> Result<Ended, String> {
     run(line, Limits { time: None, signal: Signal::SIGTERM }, cancel).await
 }
 
@@ -598,7 +598,7 @@ impl CapturedOutput {
 
 /// The first bytes of an output.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Head {
+pub(crate) struct Head {
     bytes: Vec<u8>,
     cut: bool,
 }
@@ -611,17 +611,17 @@ impl Head {
     }
 
     /// The whole output. `None` if it was longer than the limit.
-    pub(super) fn whole(&self) -> Option<&[u8]> {
+    pub(crate) fn whole(&self) -> Option<&[u8]> {
         (!self.cut).then_some(&self.bytes)
     }
 
     /// The whole output as text. `None` if it was longer than the limit, or is not text.
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         std::str::from_utf8(self.whole()?).ok()
     }
 
     /// Why [`Head::text`] returns `None`, with advice for the user.
-    pub(super) fn why_no_text(&self) -> &'static str {
+    pub(crate) fn why_no_text(&self) -> &'static str {
         match self.cut {
             true => "is longer than 64 KiB; write it to a file, and use that file as `source`",
             false => "is not UTF-8 text; convert it in the command, for example with `iconv`",

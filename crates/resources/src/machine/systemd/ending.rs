@@ -10,14 +10,14 @@ use super::manager::Manager;
 use super::{Error, Scope};
 
 /// Why a run changes nothing.
-pub(in crate::kind) const SHUTS_DOWN: &str = "the host shuts down";
+pub(crate) const SHUTS_DOWN: &str = "the host shuts down";
 
 /// Nothing reports that a command has begun to wait.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
 /// What systemd is about to end.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::kind) enum Ending {
+pub(crate) enum Ending {
     Host,
     /// systemd first stops the units that need the agent. To start one would cancel that.
     Agent,
@@ -27,11 +27,11 @@ pub(in crate::kind) enum Ending {
 type ListedJob = (u32, String, String, String, OwnedObjectPath, OwnedObjectPath);
 
 /// Returns `None` also on a host without systemd.
-pub(in crate::kind) async fn ending() -> Option<Ending> {
+pub(crate) async fn ending() -> Option<Ending> {
     ask().await.ok().flatten()
 }
 
-pub(in crate::kind) async fn is_shutting_down() -> bool {
+pub(crate) async fn is_shutting_down() -> bool {
     ending().await == Some(Ending::Host)
 }
 

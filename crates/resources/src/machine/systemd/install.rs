@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use super::{Scope, UnitName};
-use crate::kind::setting::disk;
+use crate::machine::small_file;
 
 fn entries(directory: &str) -> impl Iterator<Item = PathBuf> + use<> {
     Path::new(directory).read_dir().into_iter().flatten().flatten().map(|entry| entry.path())
@@ -13,7 +13,7 @@ fn entries(directory: &str) -> impl Iterator<Item = PathBuf> + use<> {
 
 /// The names after `key` in a unit file.
 pub(super) fn listed(file: &Path, key: &str) -> Vec<String> {
-    let bytes = disk::read(file);
+    let bytes = small_file::read(file);
     let text = String::from_utf8_lossy(&bytes);
     let pairs = text.lines().filter_map(|line| line.split_once('='));
     let values = pairs.filter(|(name, _)| name.trim() == key);
@@ -21,7 +21,7 @@ pub(super) fn listed(file: &Path, key: &str) -> Vec<String> {
 }
 
 /// The only unit that has this alias. systemd knows an alias only while its unit is enabled.
-pub(in crate::kind) fn unit_with_alias(alias: &UnitName) -> Option<UnitName> {
+pub(crate) fn unit_with_alias(alias: &UnitName) -> Option<UnitName> {
     let directories = ["/etc/systemd/system", "/lib/systemd/system"].into_iter();
     let files = directories.filter(|_| alias.scope() == Scope::System).flat_map(entries);
     let files = files.filter(|file| {

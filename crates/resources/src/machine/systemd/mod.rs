@@ -18,17 +18,17 @@ mod vitals;
 use std::path::{Path, PathBuf};
 
 pub use self::ending::end_waits_for_the_agent;
-pub(super) use self::ending::{Ending, SHUTS_DOWN, ending, is_shutting_down};
-pub(super) use self::install::unit_with_alias;
-pub(super) use self::monitors::UnitMonitor;
-pub(super) use self::name::UnitName;
-pub(super) use self::status::{Exit, FileState, Load, Phase, Service, Status};
-pub(super) use self::tracker::{PROBATION, Tracker};
-pub(super) use self::unit::{Job, JobResult, Unit};
+pub(crate) use self::ending::{Ending, SHUTS_DOWN, ending, is_shutting_down};
+pub(crate) use self::install::unit_with_alias;
+pub(crate) use self::monitors::UnitMonitor;
+pub(crate) use self::name::UnitName;
+pub(crate) use self::status::{Exit, FileState, Load, Phase, Service, Status};
+pub(crate) use self::tracker::{PROBATION, Tracker};
+pub(crate) use self::unit::{Job, JobResult, Unit};
 
 /// The instance of systemd that has a unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Scope {
+pub(crate) enum Scope {
     /// The process with the ID 1.
     System,
     /// The instance of the agent's own user.
@@ -37,12 +37,12 @@ pub(super) enum Scope {
 
 impl Scope {
     /// The scope that the field `session` selects.
-    pub(super) fn of(session: bool) -> Self {
+    pub(crate) fn of(session: bool) -> Self {
         if session { Scope::Session } else { Scope::System }
     }
 
     /// The directory for the administrator's unit files.
-    pub(super) fn directory(self) -> PathBuf {
+    pub(crate) fn directory(self) -> PathBuf {
         if self == Scope::System {
             return PathBuf::from("/etc/systemd/system");
         }
@@ -51,7 +51,7 @@ impl Scope {
     }
 
     /// All directories in which systemd looks for units, apart from those that it fills itself.
-    pub(super) fn search_path(self) -> Vec<PathBuf> {
+    pub(crate) fn search_path(self) -> Vec<PathBuf> {
         let leaf = if self == Scope::System { "systemd/system" } else { "systemd/user" };
         let mut roots =
             Vec::from(["/etc", "/run", "/usr/local/lib", "/usr/lib", "/lib"].map(PathBuf::from));
@@ -76,7 +76,7 @@ impl Scope {
     }
 
     /// The directory in which systemd notes the last runs of timers.
-    pub(super) fn timer_stamps(self) -> PathBuf {
+    pub(crate) fn timer_stamps(self) -> PathBuf {
         if self == Scope::System {
             return PathBuf::from("/var/lib/systemd/timers");
         }
@@ -94,7 +94,7 @@ impl Scope {
 }
 
 /// Whether this host runs systemd.
-pub(super) fn is_booted() -> bool {
+pub(crate) fn is_booted() -> bool {
     Path::new("/run/systemd/system").is_dir()
 }
 
@@ -104,7 +104,7 @@ fn absolute_variable(name: &str) -> Option<PathBuf> {
 
 /// Why work with systemd has failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     /// The connection ended, as it does on `systemctl daemon-reexec`. A new one may work.
     #[error("systemd closed the connection; check it with `systemctl status`")]
     Disconnected,

@@ -15,7 +15,7 @@ use quorate_base::deadline::until;
 const ERROR_PAUSE: Duration = Duration::from_secs(5);
 
 /// The monitor of a `svc` or a `cron`.
-pub(in crate::kind) enum UnitMonitor {
+pub(crate) enum UnitMonitor {
     Service(UnitName),
     Job(UnitName),
 }

@@ -32,7 +32,7 @@ const SUFFIXES: [&str; 11] = [
 
 /// A valid name of a unit, with its suffix.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::kind) struct UnitName {
+pub(crate) struct UnitName {
     stem: String,
     suffix: &'static str,
     scope: Scope,
@@ -41,7 +41,7 @@ pub(in crate::kind) struct UnitName {
 impl UnitName {
     /// Checks a name, and adds the suffix `default` if it has none. The error is the problem and
     /// the next step.
-    pub(in crate::kind) fn parse(
+    pub(crate) fn parse(
         name: &str,
         default: &'static str,
         scope: Scope,
@@ -65,36 +65,36 @@ impl UnitName {
     }
 
     /// Another unit in the same scope.
-    pub(in crate::kind) fn other(&self, name: &str) -> Option<UnitName> {
+    pub(crate) fn other(&self, name: &str) -> Option<UnitName> {
         UnitName::parse(name, "service", self.scope).ok()
     }
 
     /// The type of the unit, such as `service`.
-    pub(in crate::kind) fn suffix(&self) -> &'static str {
+    pub(crate) fn suffix(&self) -> &'static str {
         self.suffix
     }
 
-    pub(in crate::kind) fn scope(&self) -> Scope {
+    pub(crate) fn scope(&self) -> Scope {
         self.scope
     }
 
     /// The service with the same name as this unit.
-    pub(in crate::kind) fn service(&self) -> UnitName {
+    pub(crate) fn service(&self) -> UnitName {
         UnitName { suffix: "service", ..self.clone() }
     }
 
     /// The name without its suffix and instance. Packages and configuration often have this name.
-    pub(in crate::kind) fn program(&self) -> &str {
+    pub(crate) fn program(&self) -> &str {
         self.stem.split_once('@').map_or(&self.stem, |(program, _)| program)
     }
 
     /// The place of the administrator's unit file.
-    pub(in crate::kind) fn file(&self) -> PathBuf {
+    pub(crate) fn file(&self) -> PathBuf {
         self.scope.directory().join(self.to_string())
     }
 
     /// The administrator's unit file and its directory of drop-ins, also those of the template.
-    pub(in crate::kind) fn files(&self) -> Vec<PathBuf> {
+    pub(crate) fn files(&self) -> Vec<PathBuf> {
         let template =
             self.stem.contains('@').then(|| format!("{}@.{}", self.program(), self.suffix));
         let directory = self.scope.directory();
@@ -104,7 +104,7 @@ impl UnitName {
 
     /// Every place for the unit's file and drop-ins. The drop-ins of `a-b.service` include those
     /// of `a-.service` and of all services.
-    pub(in crate::kind) fn possible_files(&self) -> Vec<PathBuf> {
+    pub(crate) fn possible_files(&self) -> Vec<PathBuf> {
         let suffix = self.suffix;
         let mut names =
             Vec::from_iter(self.files().iter().flat_map(|it| it.file_name()).map(PathBuf::from));
@@ -121,18 +121,18 @@ impl UnitName {
     }
 
     /// A `systemctl` command for this unit, quoted for a message.
-    pub(in crate::kind) fn systemctl(&self, verb: &str) -> String {
+    pub(crate) fn systemctl(&self, verb: &str) -> String {
         format!("`systemctl{} {verb} {self}`", self.scope.option())
     }
 
     /// The command that shows the log of this unit, quoted for a message.
-    pub(in crate::kind) fn journalctl(&self) -> String {
+    pub(crate) fn journalctl(&self) -> String {
         format!("`journalctl{} -u {self}`", self.scope.option())
     }
 
     /// The end of an error: where the log is, and the last lines that the unit's programs have
     /// written to it since a start. `invocation` is the ID of that start, or `None` for the last.
-    pub(in crate::kind) async fn log_advice(&self, invocation: Option<u128>) -> String {
+    pub(crate) async fn log_advice(&self, invocation: Option<u128>) -> String {
         let log = self.journalctl();
         let mut text = self.read_log(invocation).await.unwrap_or_default();
         quorate_base::secrets::hide_in(&mut text);
@@ -167,7 +167,7 @@ impl UnitName {
     }
 
     /// Names the unit in a message about two resources that manage it.
-    pub(in crate::kind) fn as_managed_object(&self) -> String {
+    pub(crate) fn as_managed_object(&self) -> String {
         match self.scope {
             Scope::System => format!("the unit `{self}`"),
             Scope::Session => format!("the user's unit `{self}`"),

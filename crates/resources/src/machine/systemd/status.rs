@@ -90,7 +90,7 @@ pub(super) fn time(microseconds: u64) -> Option<SystemTime> {
 
 /// Whether systemd could read the unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::kind) enum Load {
+pub(crate) enum Load {
     #[default]
     Loaded,
     NotFound,
@@ -100,7 +100,7 @@ pub(in crate::kind) enum Load {
 
 /// What a unit is doing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::kind) enum Phase {
+pub(crate) enum Phase {
     #[default]
     Up,
     /// The unit is inactive or has failed.
@@ -113,28 +113,28 @@ pub(in crate::kind) enum Phase {
 
 /// The state of a unit of any type.
 #[derive(Clone, Debug, Default)]
-pub(in crate::kind) struct Status {
+pub(crate) struct Status {
     /// The unit's real name, which differs from an alias.
-    pub(in crate::kind) id: String,
-    pub(in crate::kind) load: Load,
-    pub(in crate::kind) phase: Phase,
+    pub(crate) id: String,
+    pub(crate) load: Load,
+    pub(crate) phase: Phase,
     /// The file that systemd has read, or the empty text.
-    pub(in crate::kind) file: String,
-    pub(in crate::kind) can_reload: bool,
-    pub(in crate::kind) needs_daemon_reload: bool,
+    pub(crate) file: String,
+    pub(crate) can_reload: bool,
+    pub(crate) needs_daemon_reload: bool,
     /// The beginning of the last start.
-    pub(in crate::kind) started: Option<SystemTime>,
-    pub(in crate::kind) has_failed: bool,
+    pub(crate) started: Option<SystemTime>,
+    pub(crate) has_failed: bool,
     /// Whether the unit counts as active without a process.
-    pub(in crate::kind) has_exited: bool,
+    pub(crate) has_exited: bool,
     /// The script that the unit stands for.
-    pub(in crate::kind) init_script: Option<PathBuf>,
+    pub(crate) init_script: Option<PathBuf>,
     /// The units that stop with this one.
-    pub(in crate::kind) parts: BTreeSet<String>,
+    pub(crate) parts: BTreeSet<String>,
     /// The units that start with this one.
-    pub(in crate::kind) wants: BTreeSet<String>,
+    pub(crate) wants: BTreeSet<String>,
     /// The sockets, timers and paths that start this unit.
-    pub(in crate::kind) triggers: BTreeSet<String>,
+    pub(crate) triggers: BTreeSet<String>,
 }
 
 impl Status {
@@ -174,7 +174,7 @@ impl Status {
 
 /// How a service has ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(in crate::kind) enum Exit {
+pub(crate) enum Exit {
     /// The main process exited with this code.
     Code(u64),
     /// A signal with this number killed the main process.
@@ -188,7 +188,7 @@ pub(in crate::kind) enum Exit {
 
 impl Exit {
     /// Completes a sentence that starts with the name of the unit.
-    pub(in crate::kind) fn describe(self, lifetime: Option<Duration>) -> String {
+    pub(crate) fn describe(self, lifetime: Option<Duration>) -> String {
         let seconds = lifetime.unwrap_or_default().as_secs_f64();
         match self {
             Exit::Code(code) => format!("exited with {code} after {seconds:.1} s"),
@@ -208,19 +208,19 @@ impl Exit {
 
 /// The properties that only services have. Other units have the default.
 #[derive(Clone, Debug, Default)]
-pub(in crate::kind) struct Service {
+pub(crate) struct Service {
     /// Whether the start job ends before the program has proved that it works.
-    pub(in crate::kind) starts_blindly: bool,
-    pub(in crate::kind) is_oneshot: bool,
+    pub(crate) starts_blindly: bool,
+    pub(crate) is_oneshot: bool,
     /// Whether the service is a `oneshot` without `RemainAfterExit`.
-    pub(in crate::kind) never_stays_active: bool,
+    pub(crate) never_stays_active: bool,
     /// How often systemd has restarted the service since the last ordinary start.
-    pub(in crate::kind) restarts: u64,
-    pub(in crate::kind) restart_delay: Duration,
-    pub(in crate::kind) main_pid: u64,
-    pub(in crate::kind) exit: Exit,
+    pub(crate) restarts: u64,
+    pub(crate) restart_delay: Duration,
+    pub(crate) main_pid: u64,
+    pub(crate) exit: Exit,
     /// How long the main process ran, if it has ended.
-    pub(in crate::kind) lifetime: Option<Duration>,
+    pub(crate) lifetime: Option<Duration>,
 }
 
 impl Service {
@@ -252,7 +252,7 @@ impl Service {
 
 /// Whether a unit starts at boot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum FileState {
+pub(crate) enum FileState {
     Enabled,
     /// The unit is enabled only until the next boot.
     EnabledForNow,

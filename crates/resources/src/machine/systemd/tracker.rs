@@ -13,25 +13,25 @@ use super::{Error, Unit, UnitName};
 use crate::kind::{Reporter, Source};
 
 /// How long a service must run before its start counts as a success.
-pub(in crate::kind) const PROBATION: Duration = Duration::from_secs(2);
+pub(crate) const PROBATION: Duration = Duration::from_secs(2);
 
 /// The source of events for a unit. It reports when the unit goes up or down, and when systemd
 /// reloads.
 #[derive(Debug)]
-pub(in crate::kind) struct Tracker {
-    pub(in crate::kind) name: UnitName,
+pub(crate) struct Tracker {
+    pub(crate) name: UnitName,
     latest: Mutex<Option<Unit>>,
     /// Further units whose changes count.
     others: watch::Sender<Vec<Unit>>,
 }
 
 impl Tracker {
-    pub(in crate::kind) fn new(name: UnitName) -> Self {
+    pub(crate) fn new(name: UnitName) -> Self {
         Tracker { name, latest: Mutex::default(), others: watch::Sender::default() }
     }
 
     /// Replaces the further units to follow.
-    pub(in crate::kind) fn follow_also(&self, units: Vec<Unit>) {
+    pub(crate) fn follow_also(&self, units: Vec<Unit>) {
         let channel = |unit: &Unit| Arc::as_ptr(&unit.activity);
         if !self.others.borrow().iter().map(channel).eq(units.iter().map(channel)) {
             self.others.send_replace(units);
@@ -39,7 +39,7 @@ impl Tracker {
     }
 
     /// Finds the unit. A reload of systemd can give an alias another meaning.
-    pub(in crate::kind) async fn load(&self) -> Result<Unit, Error> {
+    pub(crate) async fn load(&self) -> Result<Unit, Error> {
         let loaded = Unit::load(&self.name).await;
         *self.latest() = loaded.as_ref().ok().cloned();
         loaded
@@ -47,7 +47,7 @@ impl Tracker {
 
     /// A digest for [`crate::kind::Resource::observe`]. A failed job does not change it, and
     /// neither does a crash loop that systemd keeps going.
-    pub(in crate::kind) fn digest(&self) -> Option<u64> {
+    pub(crate) fn digest(&self) -> Option<u64> {
         let latest = self.latest();
         let Unit { manager, activity, .. } = latest.as_ref()?;
         let mut hasher = DefaultHasher::new();

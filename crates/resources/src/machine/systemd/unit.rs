@@ -16,7 +16,7 @@ const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
 
 /// A request that systemd queues.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum Job {
+pub(crate) enum Job {
     Start,
     Stop,
     Reload,
@@ -25,7 +25,7 @@ pub(in crate::kind) enum Job {
 
 /// How a job has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kind) enum JobResult {
+pub(crate) enum JobResult {
     Done,
     /// Another job has replaced it.
     Cancelled,
@@ -39,8 +39,8 @@ type Links = Vec<(String, String, String)>;
 
 /// A unit, which need not exist.
 #[derive(Clone, Debug)]
-pub(in crate::kind) struct Unit {
-    pub(in crate::kind) name: UnitName,
+pub(crate) struct Unit {
+    pub(crate) name: UnitName,
     pub(super) manager: Arc<Manager>,
     /// The object path. For an alias, this is the path of the real unit.
     path: OwnedObjectPath,
@@ -49,7 +49,7 @@ pub(in crate::kind) struct Unit {
 
 impl Unit {
     /// Finds the unit, and connects to systemd if necessary.
-    pub(in crate::kind) async fn load(name: &UnitName) -> Result<Self, Error> {
+    pub(crate) async fn load(name: &UnitName) -> Result<Self, Error> {
         let manager = Manager::get(name.scope()).await?;
         let answer = manager.call("LoadUnit", &name.to_string()).await?;
         let path: OwnedObjectPath = answer.body().deserialize()?;
@@ -57,11 +57,11 @@ impl Unit {
         Ok(Unit { name: name.clone(), manager, path, activity })
     }
 
-    pub(in crate::kind) async fn status(&self) -> Result<Status, Error> {
+    pub(crate) async fn status(&self) -> Result<Status, Error> {
         self.read(UNIT, Status::of).await
     }
 
-    pub(in crate::kind) async fn service(&self) -> Result<Service, Error> {
+    pub(crate) async fn service(&self) -> Result<Service, Error> {
         if self.name.suffix() != "service" {
             return Ok(Service::default());
         }
@@ -82,23 +82,23 @@ impl Unit {
     }
 
     /// Returns a future that ends at the first signal about the unit after this call.
-    pub(in crate::kind) fn next_signal(&self) -> impl Future<Output = Result<(), Error>> {
+    pub(crate) fn next_signal(&self) -> impl Future<Output = Result<(), Error>> {
         let mut activity = self.activity.subscribe();
         async move { self.manager.while_open(activity.changed()).await.map(drop) }
     }
 
     /// Whether a false condition has prevented the last start.
-    pub(in crate::kind) fn was_skipped(&self) -> bool {
+    pub(crate) fn was_skipped(&self) -> bool {
         self.activity.borrow().was_skipped
     }
 
     /// Notes that the service has run long enough to be out of a crash loop.
-    pub(in crate::kind) fn end_probation(&self) {
+    pub(crate) fn end_probation(&self) {
         self.activity.send_modify(Activity::end_probation);
     }
 
     /// Queues a job, and returns its path.
-    pub(in crate::kind) async fn queue(&self, job: Job) -> Result<OwnedObjectPath, Error> {
+    pub(crate) async fn queue(&self, job: Job) -> Result<OwnedObjectPath, Error> {
         let method = match job {
             Job::Start => "Start",
             Job::Stop => "Stop",
@@ -111,7 +111,7 @@ impl Unit {
     }
 
     /// Queues a job, and waits for its end.
-    pub(in crate::kind) async fn run(&self, job: Job) -> Result<JobResult, Error> {
+    pub(crate) async fn run(&self, job: Job) -> Result<JobResult, Error> {
         let mut ends = self.manager.signals.jobs.subscribe();
         let path = self.queue(job).await?;
         loop {
@@ -129,12 +129,12 @@ impl Unit {
     }
 
     /// Makes systemd forget the unit's earlier starts, which count against its limit.
-    pub(in crate::kind) async fn reset_failed(&self) -> Result<(), Error> {
+    pub(crate) async fn reset_failed(&self) -> Result<(), Error> {
         self.manager.call_at(self.path.as_str(), UNIT, "ResetFailed", &()).await.map(drop)
     }
 
     /// Reads the links on the disk. The unit's property `UnitFileState` can be stale.
-    pub(in crate::kind) async fn file_state(&self, status: &Status) -> Result<FileState, Error> {
+    pub(crate) async fn file_state(&self, status: &Status) -> Result<FileState, Error> {
         if let Some(script) = &status.init_script {
             let is_enabled = install::starts_at_boot(script);
             return Ok(if is_enabled { FileState::Enabled } else { FileState::Disabled });
@@ -163,7 +163,7 @@ impl Unit {
     }
 
     /// Creates the links that start the unit at boot.
-    pub(in crate::kind) async fn enable(&self, status: &Status) -> Result<(), Error> {
+    pub(crate) async fn enable(&self, status: &Status) -> Result<(), Error> {
         let mut last_reload = self.manager.last_reload.lock().await;
         let arguments = (vec![&status.id], false, false);
         let answer = self.manager.call("EnableUnitFiles", &arguments).await?;
@@ -172,11 +172,7 @@ impl Unit {
     }
 
     /// Removes the links that start the unit at boot, from `/run` if `for_now` is set.
-    pub(in crate::kind) async fn disable(
-        &self,
-        status: &Status,
-        for_now: bool,
-    ) -> Result<(), Error> {
+    pub(crate) async fn disable(&self, status: &Status, for_now: bool) -> Result<(), Error> {
         let mut last_reload = self.manager.last_reload.lock().await;
         let answer = self.manager.call("DisableUnitFiles", &(vec![&status.id], for_now)).await?;
         let links: Links = answer.body().deserialize()?;
@@ -185,7 +181,7 @@ impl Unit {
 
     /// Returns the status, and whether systemd has to read its files again. `changed` is the last
     /// change of the unit's files. systemd's own test overlooks new units and some new drop-ins.
-    pub(in crate::kind) async fn status_and_staleness(
+    pub(crate) async fn status_and_staleness(
         &self,
         changed: Option<SystemTime>,
     ) -> Result<(Status, bool), Error> {
@@ -222,7 +218,7 @@ impl Unit {
     }
 
     /// Makes systemd read its files again, unless another resource has done that in the meantime.
-    pub(in crate::kind) async fn reload_daemon_if_stale(
+    pub(crate) async fn reload_daemon_if_stale(
         &self,
         changed: Option<SystemTime>,
     ) -> Result<(), Error> {

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use super::{Edges, Order, Placed};
 use crate::graph::Vertex;
 use crate::kind::VALIDATE;
-use crate::kind::ledger::{self, Predecessors, Reason};
-use crate::kind::validate::set_of;
+use crate::kinds::validate::set_of;
+use crate::ledger::{self, Predecessors, Reason};
 use crate::undo::steps::AtPath;
 use quorate_base::spec::Fields;
 

@@ -23,7 +23,7 @@ use super::steps::{self, Going, Paths, id_of};
 use super::{History, Owners, Progress};
 use crate::graph::{Graph, add_sets, add_unless_cyclic};
 use crate::kind;
-use crate::kind::ledger::{
+use crate::ledger::{
     self, Entries, Entry, Fate, Ledger, Obstacles, Predecessors, Profile, Reason, SECRET,
     SharedOwner, Step, UNDO,
 };

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Edges, Order, Placed};
 use crate::graph::add_unless_cyclic;
-use crate::kind::ledger::{self, Entry, Owner, Patience, Stage};
 use crate::kind::{self, str_field};
+use crate::ledger::{self, Entry, Owner, Patience, Stage};
 use quorate_base::ident::ResourceId;
 
 impl Placed<'_> {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
 use super::{Edges, Order, Placed, backwards, forwards, reached};
 use crate::graph::{Origin, Vertex};
-use crate::kind::ledger::{Patience, Reason, Stage, UNDO};
-use crate::kind::validate::set_of;
 use crate::kind::{self, VALIDATE};
+use crate::kinds::validate::set_of;
+use crate::ledger::{Patience, Reason, Stage, UNDO};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

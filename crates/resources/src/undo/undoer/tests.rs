@@ -7,7 +7,7 @@ use serde_json::json;
 
 use super::*;
 use crate::graph::Graph;
-use crate::kind::ledger::{self, Claim, Deploy, Entry, Hold, Ledger, Part, Reason};
+use crate::ledger::{self, Claim, Deploy, Entry, Hold, Ledger, Part, Reason};
 use crate::undo::consent::{Notice, fingerprint};
 use crate::undo::{History, InSource, LIMIT, Supply};
 use quorate_base::spec::{Fields, UndoPolicy, UndoTerms, UndoWhen, Value};

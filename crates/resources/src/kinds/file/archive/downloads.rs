@@ -19,8 +19,8 @@ use super::error::ArchiveError;
 use super::origin::{declared_digest, digest_of};
 use super::{ARCHIVE, stored};
 use crate::kind::Context;
-use crate::kind::atomic_write::write_state;
-use crate::kind::file::download::{Capped, receive, server_of};
+use crate::kinds::file::download::{Capped, receive, server_of};
+use crate::machine::atomic_write::write_state;
 use quorate_base::disk::{CHANGES, Temporary, remove_leftovers};
 
 const VERSION: u32 = 1;

@@ -8,7 +8,7 @@ use thiserror::Error;
 
 use super::formats::ENTRIES_MAX;
 use super::origin::field_of;
-use crate::kind::atomic_write::reason;
+use crate::machine::atomic_write::reason;
 use quorate_base::ident::{shown, shown_up_to};
 
 /// The end of a path says the most, so only an absurd one is cut.

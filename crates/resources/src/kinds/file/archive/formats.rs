@@ -15,8 +15,8 @@ use tokio_util::sync::CancellationToken;
 use super::error::ArchiveError;
 use super::item::BUFFER_BYTES;
 use super::zstd::ZstdReader;
-use crate::kind::file::entry::nanoseconds;
-use crate::kind::file::root::go_on;
+use crate::kinds::file::entry::nanoseconds;
+use crate::kinds::file::root::go_on;
 
 /// Each entry takes memory in every run, and each directory takes a watch.
 pub(super) const ENTRIES_MAX: usize = 200_000;

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use ring::digest::{Algorithm, Context, Digest, SHA256};
 use serde::{Deserialize, Serialize};
 
-use crate::kind::file::snapshot::{DIRECTORY, LINK};
+use crate::kinds::file::snapshot::{DIRECTORY, LINK};
 
 /// How many bytes are read or written at a time.
 pub(super) const BUFFER_BYTES: usize = 64 << 10;

@@ -7,11 +7,11 @@ use super::error::ArchiveError;
 use super::manifest::Manifest;
 use super::survey::{Found, Survey};
 use crate::kind::Context;
-use crate::kind::confine::ConfinedPath;
-use crate::kind::directory::link_at;
-use crate::kind::file::clean;
-use crate::kind::file::entry::EntryKind;
-use crate::kind::file::overrides::Overrides;
+use crate::kinds::file::clean;
+use crate::kinds::file::entry::EntryKind;
+use crate::kinds::file::overrides::Overrides;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::link_at;
 
 /// Both paths are relative to the directory of the archive.
 pub(super) struct Redirection {

@@ -46,12 +46,12 @@ pub(super) use self::recording::ALL_PATHS;
 use super::fields::check_mode;
 use super::mode::Mode;
 use super::overrides::Decided;
-use crate::kind::atomic_write::blocking;
 use crate::kind::fields::Reader;
 use crate::kind::{
     Context, FieldDef, FieldError, Hints, Kind, Outcome, PathFilter, Power, Relations, Resource,
     Watch,
 };
+use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -80,7 +80,7 @@ const FIELDS: &[FieldDef] = &[
 ];
 
 /// The kind `archive`.
-pub(in crate::kind) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     places: &["path"],
     inputs: |_| &["source"],
     sealable: &["url"],
@@ -160,7 +160,7 @@ impl Resource for Archive {
         if path.is_symlink() {
             watches.extend(crate::kind::led_to(path).pop().map(watch));
         }
-        watches.extend(self.source().into_iter().flat_map(crate::kind::edit::watches));
+        watches.extend(self.source().into_iter().flat_map(crate::kinds::edit::watches));
         watches
     }
 

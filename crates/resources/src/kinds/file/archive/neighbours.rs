@@ -6,22 +6,22 @@ use std::path::{Path, PathBuf};
 use super::item::Token;
 use super::manifest::{Manifest, Record, UndoMark};
 use super::{ARCHIVE, stored};
-use crate::kind::file::overrides::{Decided, overlap};
 use crate::kind::{Context, InGraph};
+use crate::kinds::file::overrides::{Decided, overlap};
 use quorate_base::ident::ResourceId;
 
 /// An archive of the graph.
 #[derive(Debug)]
-pub(in crate::kind::file) struct Neighbour {
+pub(in crate::kinds::file) struct Neighbour {
     pub(super) id: ResourceId,
     /// Which of `owner`, `group` and `mode` it declares.
-    pub(in crate::kind::file) declares: Decided,
+    pub(in crate::kinds::file) declares: Decided,
     pub(super) manifest: Manifest,
 }
 
 impl Neighbour {
     /// Loads the archives that `counts` chooses by their IDs and directories.
-    pub(in crate::kind::file) fn load(
+    pub(in crate::kinds::file) fn load(
         in_graph: &InGraph,
         state_dir: &Path,
         counts: &dyn Fn(&ResourceId, &Path) -> bool,
@@ -53,18 +53,18 @@ impl Neighbour {
         Neighbour::load(&cx.in_graph, &cx.state_dir, &counts)
     }
 
-    pub(in crate::kind::file) fn directory(&self) -> &Path {
+    pub(in crate::kinds::file) fn directory(&self) -> &Path {
         &self.manifest.header.directory
     }
 
     /// The absolute paths of its release.
-    pub(in crate::kind::file) fn paths(&self) -> impl Iterator<Item = PathBuf> {
+    pub(in crate::kinds::file) fn paths(&self) -> impl Iterator<Item = PathBuf> {
         let present = self.manifest.records.iter().filter(|record| record.item.is_some());
         present.map(|record| self.directory().join(&record.path))
     }
 
     /// Whether it has a file or a link at this path, or has created this directory.
-    pub(in crate::kind::file) fn manages(&self, path: &Path) -> bool {
+    pub(in crate::kinds::file) fn manages(&self, path: &Path) -> bool {
         match self.manifest.find(path) {
             Some(record) => record.created || !record.is_directory(),
             None => self.manifest.header.created && path == self.directory(),

@@ -11,10 +11,10 @@ use super::downloads;
 use super::error::ArchiveError;
 use super::item::{BUFFER_BYTES, hash};
 use crate::kind::fields::{Reader, mistake, text};
-use crate::kind::file::download::{parse_digest_of, read_url};
-use crate::kind::file::entry::open_source;
-use crate::kind::file::tree_rights::unless_gone;
 use crate::kind::{Context, FieldError};
+use crate::kinds::file::download::{parse_digest_of, read_url};
+use crate::kinds::file::entry::open_source;
+use crate::kinds::file::tree_rights::unless_gone;
 use quorate_base::spec::Fields;
 
 const SHA512_DIGITS: usize = 128;

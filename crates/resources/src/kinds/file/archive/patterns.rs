@@ -5,7 +5,7 @@ use std::path::Path;
 
 use crate::kind::FieldError;
 use crate::kind::fields::{Reader, list, mistake};
-use crate::kind::file::clean;
+use crate::kinds::file::clean;
 use quorate_base::ident::{ResourceId, shown};
 use quorate_base::spec::Fields;
 use quorate_template::matching::Globs;

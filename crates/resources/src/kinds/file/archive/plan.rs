@@ -9,9 +9,9 @@ use super::item::{Item, Token};
 use super::manifest::Record;
 use super::neighbours::Neighbour;
 use super::survey::{Found, Survey};
-use crate::kind::file::entry::EntryKind;
-use crate::kind::file::overrides::{Decided, Overrides};
-use crate::kind::file::plan::{Ids, Rights, SET_ID_BITS, differences, kept};
+use crate::kinds::file::entry::EntryKind;
+use crate::kinds::file::overrides::{Decided, Overrides};
+use crate::kinds::file::plan::{Ids, Rights, SET_ID_BITS, differences, kept};
 use quorate_base::ident::{ResourceId, counted};
 
 /// Two releases can differ in thousands of files, and a few of them show the problem.

@@ -12,16 +12,16 @@ use std::path::{Path, PathBuf};
 use super::ARCHIVE;
 use super::manifest::{Manifest, UndoMark};
 use super::plan::{Action, Plan};
-use crate::kind::file::plan::Rights;
-use crate::kind::file::root::{Root, go_on};
-use crate::kind::file::snapshot::MISSING;
-use crate::kind::file::tree_rights::unless_gone;
-use crate::kind::file::undo::{Intent, is_urgent, record_parents};
-use crate::kind::ledger::{Claim, Entry, Fate, Part, Revision};
 use crate::kind::{Context, InGraph, Recorder};
+use crate::kinds::file::plan::Rights;
+use crate::kinds::file::root::{Root, go_on};
+use crate::kinds::file::snapshot::MISSING;
+use crate::kinds::file::tree_rights::unless_gone;
+use crate::kinds::file::undo::{Intent, is_urgent, record_parents};
+use crate::ledger::{Claim, Entry, Fate, Part, Revision};
 
 /// The last part of the object in the entry of an archive, as in `/opt/app/*`.
-pub(in crate::kind::file) const ALL_PATHS: &str = "*";
+pub(in crate::kinds::file) const ALL_PATHS: &str = "*";
 
 pub(super) fn mark_of(entry: &Entry) -> Option<UndoMark> {
     entry.written.first().filter(|_| entry.kind == ARCHIVE)?.parse().ok()

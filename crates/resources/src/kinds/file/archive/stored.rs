@@ -12,7 +12,7 @@ use super::ARCHIVE;
 use super::contents::Selection;
 use super::item::{BUFFER_BYTES, Item, Token};
 use super::manifest::{Header, Manifest, Record};
-use crate::kind::atomic_write::{state_file, write_state};
+use crate::machine::atomic_write::{state_file, write_state};
 use quorate_base::ident::ResourceId;
 
 const VERSION: u32 = 2;

@@ -9,10 +9,10 @@ use tokio_util::sync::CancellationToken;
 use super::error::ArchiveError;
 use super::item::{BUFFER_BYTES, Item, Token};
 use super::manifest::{Manifest, Record};
-use crate::kind::file::entry::{DirEntry, EntryInfo, EntryKind};
-use crate::kind::file::plan::Attributes;
-use crate::kind::file::root::{Root, go_on};
-use crate::kind::file::tree_rights::unless_gone;
+use crate::kinds::file::entry::{DirEntry, EntryInfo, EntryKind};
+use crate::kinds::file::plan::Attributes;
+use crate::kinds::file::root::{Root, go_on};
+use crate::kinds::file::tree_rights::unless_gone;
 
 /// A younger file could change again without getting another time.
 const TIME_RESOLUTION: Duration = Duration::from_secs(2);

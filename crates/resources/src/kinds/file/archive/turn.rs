@@ -4,7 +4,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Condvar, Mutex, PoisonError};
 
-use crate::kind::file::overrides::overlap;
+use crate::kinds::file::overrides::overlap;
 
 static BUSY: Mutex<Vec<PathBuf>> = Mutex::new(Vec::new());
 static RELEASED: Condvar = Condvar::new();

@@ -15,16 +15,16 @@ use super::recording::{mark_of, paths_of_others};
 use super::survey::{Survey, survey};
 use super::turn::Turn;
 use super::{stored, write};
-use crate::kind::atomic_write::await_changes;
 use crate::kind::fields::text;
-use crate::kind::file::clean;
-use crate::kind::file::overrides::{Decided, Overrides};
-use crate::kind::file::root::Root;
-use crate::kind::file::tree_rights::unless_gone;
-use crate::kind::ledger::{
+use crate::kinds::file::clean;
+use crate::kinds::file::overrides::{Decided, Overrides};
+use crate::kinds::file::root::Root;
+use crate::kinds::file::tree_rights::unless_gone;
+use crate::kinds::pkg;
+use crate::ledger::{
     Claim, DELETE, Effect, Entry, Job, Owner, Part, Patience, Profile, Room, Undo,
 };
-use crate::kind::pkg;
+use crate::machine::atomic_write::await_changes;
 use quorate_base::disk::CHANGES;
 use quorate_base::ident::{ResourceId, counted};
 use quorate_base::spec::Fields;

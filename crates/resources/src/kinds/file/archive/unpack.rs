@@ -18,17 +18,17 @@ use super::survey::{self, Survey};
 use super::turn::Turn;
 use super::write::Writer;
 use super::{Declaration, downloads, links, stored};
-use crate::kind::confine::ConfinedPath;
-use crate::kind::directory::LINKS_MAX;
-use crate::kind::file::effects::{group_id, user_id};
-use crate::kind::file::entry::EntryInfo;
-use crate::kind::file::overrides::Overrides;
-use crate::kind::file::plan::{Ids, Rights};
-use crate::kind::file::root::Root;
-use crate::kind::file::run_for;
-use crate::kind::file::tree_rights::unless_gone;
-use crate::kind::ledger::digest;
 use crate::kind::{Context, Outcome, PathFilter};
+use crate::kinds::file::effects::{group_id, user_id};
+use crate::kinds::file::entry::EntryInfo;
+use crate::kinds::file::overrides::Overrides;
+use crate::kinds::file::plan::{Ids, Rights};
+use crate::kinds::file::root::Root;
+use crate::kinds::file::run_for;
+use crate::kinds::file::tree_rights::unless_gone;
+use crate::ledger::digest;
+use crate::machine::confine::ConfinedPath;
+use crate::machine::directory::LINKS_MAX;
 use quorate_base::spec::{Fields, Value};
 
 /// Checks the directory, and corrects it unless this is a dry run. This blocks.

@@ -14,11 +14,11 @@ use super::plan::{Action, Plan, Step};
 use super::spool::Spool;
 use super::{Declaration, survey};
 use crate::kind::Context;
-use crate::kind::file::entry::{DirEntry, EntryKind, Filling, set_file_time};
-use crate::kind::file::plan::{Rights, SET_ID_BITS};
-use crate::kind::file::root::{Root, go_on};
-use crate::kind::file::tree_rights::unless_gone;
 use crate::kind::replaced::OldFile;
+use crate::kinds::file::entry::{DirEntry, EntryKind, Filling, set_file_time};
+use crate::kinds::file::plan::{Rights, SET_ID_BITS};
+use crate::kinds::file::root::{Root, go_on};
+use crate::kinds::file::tree_rights::unless_gone;
 use quorate_base::disk::{CHANGES, Places};
 
 /// Up to this many files are synced one by one. For more, the list of their paths is not worth it.

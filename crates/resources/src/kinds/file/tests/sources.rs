@@ -465,10 +465,11 @@ async fn planted_link_on_the_way_does_not_redirect_writes() {
         assert!(error.contains(said), "{path} {fields:?}: {error}");
         assert!(error.ends_with("or run `chown -h root ~/ann/.ssh`"), "{error}");
     }
-    let error =
-        crate::kind::atomic_write::replace(&scene.path("ann/.ssh/authorized_keys"), 0o600, |_| {
-            Ok(())
-        });
+    let error = crate::machine::atomic_write::replace(
+        &scene.path("ann/.ssh/authorized_keys"),
+        0o600,
+        |_| Ok(()),
+    );
     assert!(error.unwrap_err().contains("belongs to user 1000"));
     assert_eq!(scene.read("root/authorized_keys"), "root's");
     assert_eq!(scene.read("root/full/precious"), "untouched");

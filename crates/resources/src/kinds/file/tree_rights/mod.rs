@@ -22,8 +22,8 @@ use super::mode::Mode;
 use super::overrides::Overrides;
 use super::plan::{Ids, MODE_MASK, Rights, differences};
 use super::root::{ENTRIES_MAX, Root, go_on};
-use crate::kind::directory::missing;
 use crate::kind::refreshes::await_records;
+use crate::machine::directory::missing;
 use quorate_base::disk::CHANGES;
 use quorate_base::ident::{counted, shown};
 

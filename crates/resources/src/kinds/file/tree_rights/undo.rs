@@ -11,21 +11,21 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::{Member, list};
-use crate::kind::atomic_write::write_state;
-use crate::kind::directory::OpenDirectory;
 use crate::kind::fields::text;
-use crate::kind::file::entry::{DirEntry, EntryKind};
-use crate::kind::file::job::Job;
-use crate::kind::file::plan::{Rights, SET_ID_BITS};
-use crate::kind::file::root::Root;
-use crate::kind::ledger::{self, Effect, Ledger, PUT_BACK, Part};
+use crate::kinds::file::entry::{DirEntry, EntryKind};
+use crate::kinds::file::job::Job;
+use crate::kinds::file::plan::{Rights, SET_ID_BITS};
+use crate::kinds::file::root::Root;
+use crate::ledger::{self, Effect, Ledger, PUT_BACK, Part};
+use crate::machine::atomic_write::write_state;
+use crate::machine::directory::OpenDirectory;
 use quorate_base::disk::CHANGES;
 use quorate_base::spec::Fields;
 
 const VERSION: u32 = 1;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(in crate::kind::file) enum Attribute {
+pub(in crate::kinds::file) enum Attribute {
     Owner,
     Group,
     Mode,
@@ -34,7 +34,7 @@ pub(in crate::kind::file) enum Attribute {
 impl Attribute {
     const ALL: [Attribute; 3] = [Attribute::Owner, Attribute::Group, Attribute::Mode];
 
-    pub(in crate::kind::file) fn declared(fields: &Fields) -> impl Iterator<Item = Attribute> {
+    pub(in crate::kinds::file) fn declared(fields: &Fields) -> impl Iterator<Item = Attribute> {
         Attribute::ALL.into_iter().filter(|attribute| match attribute {
             Attribute::Owner => text(fields, "owner").is_some(),
             Attribute::Group => text(fields, "group").is_some(),
@@ -42,7 +42,7 @@ impl Attribute {
         })
     }
 
-    pub(in crate::kind::file) fn part(self) -> Part {
+    pub(in crate::kinds::file) fn part(self) -> Part {
         Part::field(match self {
             Attribute::Owner => "owners",
             Attribute::Group => "groups",
@@ -132,7 +132,7 @@ pub(super) fn record(path: &Path, members: &[Member], job: &Job<'_>) -> Result<(
 }
 
 /// Puts back one attribute wherever it still is as the agent has set it.
-pub(in crate::kind::file) fn put_back(path: &Path, job: &ledger::Job) -> io::Result<Effect> {
+pub(in crate::kinds::file) fn put_back(path: &Path, job: &ledger::Job) -> io::Result<Effect> {
     let attribute = Attribute::ALL.into_iter().find(|it| it.part() == job.entry.claim.aspect);
     let values = OldValues::read(&Ledger::original(&job.cx.state_dir, job.entry.n));
     let Some((attribute, values)) = attribute.zip(values) else { return Ok(Effect::Nothing) };

@@ -4,8 +4,8 @@ use dice::Dice;
 
 use super::*;
 use crate::kind::fields::Reader;
-use crate::kind::line::spans::{self, Original};
-use crate::kind::line::{KIND, fields};
+use crate::kinds::line::spans::{self, Original};
+use crate::kinds::line::{KIND, fields};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 

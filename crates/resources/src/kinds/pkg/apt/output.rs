@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::kind::pkg::command::excerpt;
-use crate::kind::pkg::manager::{Failure, Simulation};
+use crate::kinds::pkg::command::excerpt;
+use crate::kinds::pkg::manager::{Failure, Simulation};
 
 /// Reads lines such as `Inst nginx [1.0] (2.0 Debian:13 [amd64])` and `Remv nginx [1.0]`.
 pub(super) fn simulation(output: &str) -> Simulation {

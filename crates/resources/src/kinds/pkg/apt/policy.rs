@@ -4,8 +4,8 @@
 use std::io::Write;
 use std::path::Path;
 
-use crate::kind::atomic_write::{reason, replace};
-use crate::kind::systemd;
+use crate::machine::atomic_write::{reason, replace};
+use crate::machine::systemd;
 
 const PATH: &str = "/usr/sbin/policy-rc.d";
 

@@ -8,10 +8,10 @@ use tempfile::TempDir;
 use tokio_util::sync::CancellationToken;
 
 use super::output::{complaint, skipped_index};
-use crate::kind::pkg::command::{Finished, query, query_until, scratch_directory};
-use crate::kind::pkg::database::entries;
+use crate::kinds::pkg::command::{Finished, query, query_until, scratch_directory};
+use crate::kinds::pkg::database::entries;
 
-pub(in crate::kind::pkg) const MAIN_LIST: &str = "/etc/apt/sources.list";
+pub(in crate::kinds::pkg) const MAIN_LIST: &str = "/etc/apt/sources.list";
 
 /// The hooks of an update and the binary caches belong to the host's real lists.
 const TRIAL_SETTINGS: &str = r#"#clear APT::Update;
@@ -23,11 +23,11 @@ Dir::Cache::srcpkgcache "";
 "#;
 
 /// The only sources that apt sees.
-pub(in crate::kind::pkg) struct Sources(TempDir);
+pub(in crate::kinds::pkg) struct Sources(TempDir);
 
 impl Sources {
     /// One source with this text, in the format of a file at `path`, and these files of the host.
-    pub(in crate::kind::pkg) fn new(
+    pub(in crate::kinds::pkg) fn new(
         path: &Path,
         text: &str,
         others: &[PathBuf],
@@ -65,19 +65,19 @@ impl Sources {
     }
 
     /// Why apt cannot read these sources. It takes no lock for this, and downloads nothing.
-    pub(in crate::kind::pkg) fn objection(&self) -> io::Result<Option<String>> {
+    pub(in crate::kinds::pkg) fn objection(&self) -> io::Result<Option<String>> {
         let finished = self.ask(&["update", "--print-uris"])?;
         Ok((!finished.success).then(|| complaint(&finished.output)))
     }
 
     /// Whether an earlier update of the host has fetched a list from these sources.
-    pub(in crate::kind::pkg) fn have_lists(&self) -> io::Result<bool> {
+    pub(in crate::kinds::pkg) fn have_lists(&self) -> io::Result<bool> {
         let finished = self.ask(&["indextargets", "--format", "$(FILENAME)"])?;
         Ok(finished.success && finished.output.lines().any(|line| line.starts_with('/')))
     }
 
     /// Downloads and verifies the lists. Returns apt's complaint if that fails.
-    pub(in crate::kind::pkg) fn fetch(
+    pub(in crate::kinds::pkg) fn fetch(
         &self,
         cancel: &CancellationToken,
     ) -> io::Result<Option<String>> {

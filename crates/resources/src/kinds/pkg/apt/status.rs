@@ -4,8 +4,8 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::kind::atomic_write::reason;
-use crate::kind::pkg::database::{Cache, Database, Package, Status, entries, stamp};
+use crate::kinds::pkg::database::{Cache, Database, Package, Status, entries, stamp};
+use crate::machine::atomic_write::reason;
 
 pub(super) const STATUS: &str = "/var/lib/dpkg/status";
 pub(super) const EXTENDED_STATES: &str = "/var/lib/apt/extended_states";

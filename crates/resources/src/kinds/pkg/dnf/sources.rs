@@ -4,10 +4,10 @@ use std::{fs, io};
 
 use tokio_util::sync::CancellationToken;
 
-use crate::kind::pkg::command::{query_until, scratch_directory};
+use crate::kinds::pkg::command::{query_until, scratch_directory};
 
 /// Downloads the lists of a `.repo` file with this text. Returns dnf's complaint if that fails.
-pub(in crate::kind::pkg) fn fetch(
+pub(in crate::kinds::pkg) fn fetch(
     text: &str,
     cancel: &CancellationToken,
 ) -> io::Result<Option<String>> {
@@ -28,7 +28,7 @@ pub(in crate::kind::pkg) fn fetch(
 }
 
 /// A repository that both files define. dnf 4 ignores one definition, and dnf 5 fails.
-pub(in crate::kind::pkg) fn shared_section<'a>(text: &'a str, other: &str) -> Option<&'a str> {
+pub(in crate::kinds::pkg) fn shared_section<'a>(text: &'a str, other: &str) -> Option<&'a str> {
     sections(text).find(|section| sections(other).any(|it| it == *section))
 }
 

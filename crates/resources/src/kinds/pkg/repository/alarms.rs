@@ -8,8 +8,8 @@ use async_trait::async_trait;
 use tokio::sync::watch;
 
 use super::key::Key;
-use crate::kind::pkg::lists;
 use crate::kind::{Reporter, Source};
+use crate::kinds::pkg::lists;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 

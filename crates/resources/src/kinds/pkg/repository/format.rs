@@ -4,9 +4,9 @@ use std::path::{Path, PathBuf};
 
 use crate::kind::Watch;
 use crate::kind::fields::Reader;
-use crate::kind::file::clean;
-use crate::kind::pkg::apt::sources::MAIN_LIST;
-use crate::kind::pkg::database::entries;
+use crate::kinds::file::clean;
+use crate::kinds::pkg::apt::sources::MAIN_LIST;
+use crate::kinds::pkg::database::entries;
 
 const HEADING: &str = "# quorate manages this file.\n";
 

@@ -7,11 +7,12 @@ use thiserror::Error;
 use ureq::http::Uri;
 
 use super::openpgp::{self, NotAKey, PublicKey};
-use crate::kind::atomic_write::{reason, state_file, write_state};
+use crate::kind::Context;
 use crate::kind::fields::Reader;
-use crate::kind::file::download::{Capped, parse_digest, parse_url, receive};
-use crate::kind::ledger::digest;
-use crate::kind::{Context, directory};
+use crate::kinds::file::download::{Capped, parse_digest, parse_url, receive};
+use crate::ledger::digest;
+use crate::machine::atomic_write::{reason, state_file, write_state};
+use crate::machine::directory;
 
 /// Even a whole keyring of a distribution is much smaller.
 const KEY_BYTES_MAX: u64 = 1 << 20;

@@ -22,17 +22,18 @@ use self::key::SourceKey;
 pub(super) use self::record::awaited_by;
 use self::run::Run;
 use self::trial::SourceFile;
-pub(in crate::kind) use self::undo::is_in_the_way;
+pub(crate) use self::undo::is_in_the_way;
 use super::apt::Apt;
 use super::dnf::Dnf;
 use super::keys;
-use crate::kind::atomic_write::blocking;
 use crate::kind::fields::{Reader, with_state_absent};
-use crate::kind::obstacle::OTHER_WRITER;
 use crate::kind::{
     Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource,
-    Source, Watch, edit, file,
+    Source, Watch,
 };
+use crate::kinds::{edit, file};
+use crate::machine::atomic_write::blocking;
+use crate::machine::obstacle::OTHER_WRITER;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -59,7 +60,7 @@ const FIELDS: &[FieldDef] = &[
 static TURN: Mutex<()> = Mutex::new(());
 
 /// The kind `repository`.
-pub(in crate::kind) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     inputs: |_| &["key_file"],
     inverse: with_state_absent,
     managed_object: |id, fields| Some(Repository::of(id, fields).source_path()),

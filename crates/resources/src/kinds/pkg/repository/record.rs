@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Repository;
 use crate::kind::Context;
-use crate::kind::atomic_write::{state_file, write_state};
-use crate::kind::ledger::{self, digest};
-use crate::kind::pkg::database::Database;
-use crate::kind::pkg::goal::Goal;
+use crate::kinds::pkg::database::Database;
+use crate::kinds::pkg::goal::Goal;
+use crate::ledger::{self, digest};
+use crate::machine::atomic_write::{state_file, write_state};
 use quorate_base::ident::ResourceId;
 
 pub(super) const FORMAT: u32 = 1;
@@ -65,7 +65,7 @@ fn serves_sources(package: &str) -> bool {
 
 /// The source that a first installation must wait for, because it has never worked as declared.
 /// The package could otherwise come from another source, and would keep that version.
-pub(in crate::kind::pkg) fn awaited_by(
+pub(in crate::kinds::pkg) fn awaited_by(
     goal: &Goal,
     database: &Database,
     cx: &Context,
@@ -83,7 +83,7 @@ pub(in crate::kind::pkg) fn awaited_by(
         !Path::new(&Repository::of(id, fields).source_path()).exists()
             || Record::load(id, cx).is_none_or(|record| record.declaration != declaration(id, cx))
     };
-    let package = ResourceId::new(crate::kind::pkg::KIND.name, goal.name.as_str());
+    let package = ResourceId::new(crate::kinds::pkg::KIND.name, goal.name.as_str());
     graph.sources_before(&package).into_iter().find(is_awaited).cloned()
 }
 

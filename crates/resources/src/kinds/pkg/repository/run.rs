@@ -12,9 +12,10 @@ use super::key::{Key, KeyError};
 use super::record::{self, Record};
 use super::trial::{self, SourceFile, TrialError};
 use super::{Repository, TURN};
-use crate::kind::ledger::digest;
-use crate::kind::pkg::lists;
-use crate::kind::{Context, Outcome, file};
+use crate::kind::{Context, Outcome};
+use crate::kinds::file;
+use crate::kinds::pkg::lists;
+use crate::ledger::digest;
 use quorate_base::spec::{Fields, Value};
 
 pub(super) struct Run<'a> {

@@ -8,10 +8,10 @@ use thiserror::Error;
 use tokio_util::sync::CancellationToken;
 
 use super::format::Format;
-use crate::kind::atomic_write::reason;
-use crate::kind::pkg::apt::sources::Sources;
-use crate::kind::pkg::command::scratch_directory;
-use crate::kind::pkg::dnf;
+use crate::kinds::pkg::apt::sources::Sources;
+use crate::kinds::pkg::command::scratch_directory;
+use crate::kinds::pkg::dnf;
+use crate::machine::atomic_write::reason;
 
 #[derive(Debug, Error)]
 pub(super) enum TrialError {
@@ -108,5 +108,5 @@ impl SourceFile<'_> {
 
 /// The text of a source or a key on the host.
 pub(super) fn read(path: impl AsRef<Path>) -> Option<String> {
-    io::read_to_string(crate::kind::directory::file(path.as_ref()).ok()?).ok()
+    io::read_to_string(crate::machine::directory::file(path.as_ref()).ok()?).ok()
 }

@@ -7,9 +7,10 @@ use async_trait::async_trait;
 use super::format::Format;
 use super::trial::{self, SourceFile, TrialError};
 use super::{KIND, Repository};
-use crate::kind::atomic_write::blocking;
-use crate::kind::ledger::{self, Claim, Effect, Job, Newcomer, Part, Room, Undo};
-use crate::kind::{Context, file, str_field};
+use crate::kind::{Context, str_field};
+use crate::kinds::file;
+use crate::ledger::{self, Claim, Effect, Job, Newcomer, Part, Room, Undo};
+use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -34,7 +35,7 @@ impl Undo for Repositories {
 
 /// Whether the file of an entry must go for a new source, which is a `repository` or a `file`.
 /// Any other old source goes last, because an old package may have to come back from it.
-pub(in crate::kind) async fn is_in_the_way(job: &Job, new: &Newcomer, has_failed: bool) -> bool {
+pub(crate) async fn is_in_the_way(job: &Job, new: &Newcomer, has_failed: bool) -> bool {
     let has_content = job.entry.is_creation() || job.entry.claim.aspect == Part::Content;
     if has_failed || !has_content {
         return false;

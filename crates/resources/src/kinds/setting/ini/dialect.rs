@@ -7,9 +7,9 @@ use super::quoting::Quoting;
 
 /// How one program reads its files.
 #[derive(Debug)]
-pub(in crate::kind) struct Dialect {
+pub(crate) struct Dialect {
     /// The value of `format`.
-    pub(in crate::kind) name: &'static str,
+    pub(crate) name: &'static str,
     /// `None` if the lines of the file decide.
     pub(super) separator: Option<Separator>,
     pub(super) quoting: Quoting,
@@ -102,7 +102,7 @@ impl Patterns {
 }
 
 /// The dialect of all other files. It learns its style from the lines that are there.
-pub(in crate::kind) const GENERAL: Dialect = Dialect {
+pub(crate) const GENERAL: Dialect = Dialect {
     name: "general",
     separator: None,
     quoting: Quoting::Unknown,
@@ -147,7 +147,7 @@ const SHELL: Dialect = Dialect {
 };
 
 /// The first dialect that fits a file is chosen.
-pub(in crate::kind) static DIALECTS: [Dialect; 10] = [
+pub(crate) static DIALECTS: [Dialect; 10] = [
     Dialect {
         name: "sshd",
         separator: Some(Separator::Space),
@@ -273,7 +273,7 @@ pub(in crate::kind) static DIALECTS: [Dialect; 10] = [
 impl Dialect {
     /// Chooses by the path, and then by the content. The wanted key and section count as content,
     /// so that the edit does not change the choice.
-    pub(in crate::kind) fn of(
+    pub(crate) fn of(
         path: &Path,
         content: &[u8],
         (section, key): (Option<&str>, &str),

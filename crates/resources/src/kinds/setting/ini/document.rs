@@ -5,7 +5,7 @@ use std::ops::Range;
 use super::dialect::{Comments, Continuation, Dialect, GENERAL, Keys, Sections, assignment};
 use super::foreign::Nesting;
 use super::quoting::Quoting;
-use crate::kind::line_end;
+use crate::machine::line_end;
 
 /// How many bytes a quoted value can have. After these, its quote counts as not closed.
 const QUOTED_MAX: usize = 64 << 10;

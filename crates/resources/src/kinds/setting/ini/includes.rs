@@ -53,7 +53,7 @@ fn drop_ins(path: &Path, file: &Document<'_>) -> Vec<PathBuf> {
 }
 
 /// The patterns of the files whose change can overrule a setting in this file.
-pub(in crate::kind) fn neighbours(
+pub(crate) fn neighbours(
     path: &Path,
     read: fn(&Path) -> Vec<u8>,
     dialect: &Dialect,

@@ -22,7 +22,7 @@ use self::document::{
 pub(super) use self::includes::neighbours;
 use self::quoting::Quoting;
 use super::{CHANGED, REMOVED, append_section, insert_lines, splice};
-use crate::kind::edit::{Edit, Plan};
+use crate::kinds::edit::{Edit, Plan};
 
 /// Whether a line with this key would be read as a setting with this key.
 pub(super) fn is_key(key: &str) -> bool {
@@ -33,7 +33,7 @@ pub(super) fn is_key(key: &str) -> bool {
 }
 
 /// What a plan needs besides the file. By default, there is nothing.
-pub(in crate::kind) trait Surroundings {
+pub(crate) trait Surroundings {
     /// The sorted paths that fit a pattern with wildcards in its last part.
     fn find(&self, _pattern: &Path) -> Vec<PathBuf> {
         Vec::new()
@@ -53,13 +53,13 @@ impl Surroundings for () {}
 
 /// One setting.
 #[derive(Clone, Copy)]
-pub(in crate::kind) struct Wanted<'a> {
-    pub(in crate::kind) path: &'a Path,
-    pub(in crate::kind) dialect: &'a Dialect,
-    pub(in crate::kind) section: Option<&'a str>,
-    pub(in crate::kind) key: &'a str,
+pub(crate) struct Wanted<'a> {
+    pub(crate) path: &'a Path,
+    pub(crate) dialect: &'a Dialect,
+    pub(crate) section: Option<&'a str>,
+    pub(crate) key: &'a str,
     /// `None` if the setting must be absent.
-    pub(in crate::kind) value: Option<&'a str>,
+    pub(crate) value: Option<&'a str>,
 }
 
 impl Wanted<'_> {
@@ -97,12 +97,12 @@ impl Wanted<'_> {
 }
 
 /// Like [`plan`], for a file of the general dialect without sections.
-pub(in crate::kind) fn plan_plain(old: &[u8], key: &str, value: Option<&str>) -> Plan {
+pub(crate) fn plan_plain(old: &[u8], key: &str, value: Option<&str>) -> Plan {
     plan(old, Wanted { path: Path::new(""), dialect: &GENERAL, section: None, key, value }, &())
 }
 
 /// Sets or removes the setting, and makes sure that no other line overrules it.
-pub(in crate::kind) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) -> Plan {
+pub(crate) fn plan(old: &[u8], wanted: Wanted<'_>, around: &dyn Surroundings) -> Plan {
     let edit = Editor::new(old, wanted, around).edit()?;
     // Elsewhere, a line is often removed so that another file can decide.
     if wanted.value.is_none() && wanted.dialect.quoting != Quoting::Ssh {
