@@ -18,6 +18,38 @@ fn engine_accept_keeps_a_block_that_it_cannot_prove() {
     }
 }
 
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_accept_waits_out_a_block_that_shows_no_goal() {
+    let command = "test -e asked || date +%s >asked; \
+                   if (($(date +%s) - $(cat asked) < 4)); then echo is old; else echo is new; fi";
+    let body = format!(
+        "```console {{eventually=7s}}\n$ {command}\n```\n\
+         ```console {{eventually=1s}}\n$ mkdir once\n```\n"
+    );
+    let book = Book::new("waiting", "nodes = 1", &body);
+    assert_has(&book.run("accept --yes", 0), &["write the line to wait for"]);
+    assert_has(&book.read(&book.file()), &["fi\nis new\n```"]);
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_accept_writes_only_what_a_further_run_confirms() {
+    // Two runs agree on some of these coins. The further runs then contradict most of those.
+    let coins = "```sh\nshuf -n 1 -e heads tails\n```\n".repeat(60);
+    let project = Book::empty("confirmed");
+    project.write("p.md", format!("<!-- quorate: -->\n```sh\ntar --version\n```\n{coins}"));
+    let said = project.run("accept --hidden --yes p.md", 0);
+    assert_has(&said, &["not written  p.md:", "a further run did not print"]);
+
+    let page = project.read("p.md");
+    assert_has(&page, &["tar (GNU tar) [..]\n"]);
+    let unwritten = said.matches("not written").count();
+    assert_eq!(page.matches("quorate: expect").count() + unwritten, 61, "{said}");
+}
+
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_check_names_what_it_skips_or_doubts() {

@@ -41,7 +41,7 @@ fn engine_page_runs_in_place_and_gets_only_real_output() {
     assert_eq!(project.read("p.md"), text);
     assert_eq!(std::fs::read_dir(project.path("")).unwrap().count(), 3);
 
-    for (word, advice) in [(" prompt='sum> '", "prompt="), (" vary='pid \\d+'", "vary=")] {
+    for (word, advice) in [(" prompt='sum> '", "prompt="), (" vary='pid \\d+'", "write `[..]`")] {
         project.write("p.md", text.replace(word, ""));
         assert_has(&project.run("accept --yes p.md", 1), &[advice]);
         assert_eq!(project.read("p.md"), text.replace(word, ""));

@@ -10,10 +10,10 @@ use super::parallel;
 use super::report::{self, note};
 use super::select::{self, Options};
 use super::trial::{self, Trial};
-use crate::document::{Chapter, Making, edit, printable};
+use crate::document::{Chapter, Making, edit, printable, problem};
 use crate::judge::accept::{self, hidden, renew};
 use crate::judge::{Policy, Stop, compare};
-use crate::project::{Page, Project, git, inputs, records};
+use crate::project::{Page, Project, documents, git, inputs, records};
 use crate::record::{self, Files, Observed};
 use crate::render::plain;
 use lab::paths::Exit;
@@ -22,6 +22,9 @@ use lab::paths::Exit;
 const SECOND_RUN_DELAY: Duration = Duration::from_secs(1);
 /// Uses up process IDs, so that those of the second run have other digits than those of the first.
 const SKIP_PROCESSES: &str = "n=0; while [ $n -lt 137 ]; do (:); n=$((n + 1)); done";
+
+/// So many further runs must confirm a hidden output, because no author has chosen its lines.
+const HIDDEN_CONFIRMATIONS: usize = 2;
 
 /// The options of `accept`.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -70,11 +73,13 @@ fn accept_page(
 ) -> anyhow::Result<bool> {
     let chapter = &page.chapter;
     let files = inputs::files(project, chapter);
-    let Trial { observed, warnings, .. } = observe(project, page, options)?;
+    let Trial { observed, warnings, .. } = observe(project, page, options, manner)?;
     let is_strict = project.overrides.is_strict(chapter);
-    // The new output may have settled a finding. A hidden one may vary more than two runs show.
-    let needs_check =
-        (is_strict && !warnings.is_empty()) || (manner.hidden && !observed.again.is_empty());
+    // The new output may have settled a finding.
+    let needs_check = is_strict && !warnings.is_empty();
+    for (block, why) in accept::left_out(chapter, &observed) {
+        eprintln!("{}", printable(&format!("not written  {}  {why}", block.at)));
+    }
 
     let alone = writing.lock().unwrap_or_else(PoisonError::into_inner);
     let accepted = save(project, chapter, observed, &files, manner)?;
@@ -95,20 +100,29 @@ fn accept_page(
     Ok(trial.drifts.is_empty())
 }
 
-/// Runs a chapter. If its text would change, runs it again to find the values that differ.
-fn observe(project: &Project, page: &Page, options: &Options) -> anyhow::Result<Trial> {
+/// Runs a chapter. If its text would change, runs it again to find the values that differ, and
+/// then has the new text confirmed.
+fn observe(
+    project: &Project,
+    page: &Page,
+    options: &Options,
+    manner: Manner,
+) -> anyhow::Result<Trial> {
     let chapter = &page.chapter;
     let stop = if chapter.header.dialect.stops_at_failure { Stop::AtFailure } else { Stop::Never };
     let record = records::read(project, &chapter.name).unwrap_or_default();
-    let policy = Policy { stop, new: accept::new_blocks(chapter, &record), is_strict: false };
+    let new = accept::new_blocks(chapter, &record);
+    accept::long_waits(chapter, &new).iter().for_each(|text| note(options, text));
+    let policy = Policy { stop, new, is_strict: false, writes_output: true };
 
     let mut first = trial::run(project, page, options, &policy, |_| Ok(()))?;
     report::warnings(project, &first.warnings);
-    let Observed { seen, again, .. } = &mut first.observed;
+    let seen = &mut first.observed.seen;
     let is_chosen = |at: &usize| options.block.is_none() || chapter.blocks[*at].id == options.block;
     seen.retain(|at, seen| is_chosen(at) || compare::has_failed(&chapter.blocks[*at], seen));
 
-    if chapter.header.dialect.shows_real_values && !accept::edits(chapter, seen, again).is_empty() {
+    let edited = accept::edited_blocks(chapter, &first.observed);
+    if chapter.header.dialect.shows_real_values && !edited.is_empty() {
         note(options, &format!("{}: running again, to find the values that differ", chapter.name));
         std::thread::sleep(SECOND_RUN_DELAY);
         let second = trial::run(project, page, options, &policy, |cluster| {
@@ -119,9 +133,69 @@ fn observe(project: &Project, page: &Page, options: &Options) -> anyhow::Result<
             }
             Ok(())
         });
+        let Observed { seen, again, .. } = &mut first.observed;
         *again = second?.observed.seen;
+        for (_, seen) in
+            seen.iter_mut().filter(|(at, _)| edited.contains(at) && !again.contains_key(at))
+        {
+            seen.unconfirmed = Some(accept::NOT_REACHED.to_owned());
+        }
+    }
+
+    for _ in 0..if manner.hidden { HIDDEN_CONFIRMATIONS } else { 1 } {
+        confirm(project, page, options, stop, &mut first.observed)?;
     }
     Ok(first)
+}
+
+/// Runs the text that `observed` would give, without saving it. Marks each edited block that does
+/// not pass, so that it keeps its old text.
+fn confirm(
+    project: &Project,
+    page: &Page,
+    options: &Options,
+    stop: Stop,
+    observed: &mut Observed,
+) -> anyhow::Result<()> {
+    let chapter = &page.chapter;
+    let edited = accept::edited_blocks(chapter, observed);
+    if edited.is_empty() {
+        return Ok(());
+    }
+    // If the author has edited the file meanwhile, `save` says so, and writes nothing.
+    let now = documents::with_texts(project, page, &BTreeMap::new());
+    if !now.is_ok_and(|now| now.source == chapter.source) {
+        return Ok(());
+    }
+
+    let edits = accept::edits(chapter, &observed.seen, &observed.again);
+    let texts = edit::texts(&edits, &|path| project.read(path))?;
+    let new = documents::with_texts(project, page, &texts).map_err(problem::error)?;
+    anyhow::ensure!(
+        new.blocks.len() == chapter.blocks.len(),
+        "{}: the new output would add or remove a block; edit the output by hand",
+        printable(&chapter.name)
+    );
+
+    note(options, &format!("{}: running again, to confirm the new text", chapter.name));
+    let page = Page { path: page.path.clone(), chapter: new };
+    let policy = Policy { stop, ..Policy::default() };
+    let further = trial::run(project, &page, options, &policy, |_| Ok(()))?.observed.seen;
+
+    for (at, seen) in &mut observed.seen {
+        let block = &page.chapter.blocks[*at];
+        if edited.contains(at) {
+            let old = (&chapter.blocks[*at], &*seen);
+            seen.unconfirmed = accept::contradiction(old, block, further.get(at));
+        }
+        if let Some(failed) = further.get(at).filter(|run| compare::has_failed(block, run))
+            && !compare::has_failed(block, seen)
+        {
+            observed.again.insert(*at, failed.clone());
+            seen.unconfirmed = Some(accept::FAILED_LATER.to_owned());
+        }
+    }
+    Ok(())
 }
 
 /// Writes the listings and tables into a recorded chapter. Returns false if wrong ones stay.

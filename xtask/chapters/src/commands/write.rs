@@ -212,6 +212,9 @@ impl Author<'_> {
         }
         self.owe(chapter, first);
         let new = accept::new_blocks(chapter, &record);
+        for text in accept::long_waits(chapter, &new) {
+            eprintln!("{}", crate::document::printable(&text));
+        }
         let mut ready = match self.ready.take().filter(|ready| ready.serves(text, first)) {
             Some(ready) => ready,
             None => self.prepare(text, first)?,
@@ -328,7 +331,12 @@ impl Author<'_> {
             }
         };
         let is_strict = self.project.overrides.is_strict(chapter);
-        let policy = &Policy { stop: Stop::AtDifference, new: new.clone(), is_strict };
+        let policy = &Policy {
+            stop: Stop::AtDifference,
+            new: new.clone(),
+            is_strict,
+            writes_output: !new.is_empty(),
+        };
         let run = Run {
             rules: &rules,
             read: &|path| inputs::read(self.project, chapter, path),

@@ -273,6 +273,11 @@ impl Console {
         last
     }
 
+    /// How long the block repeats its last command, if it does.
+    pub(crate) fn waiting_time(&self) -> Option<Duration> {
+        self.wait.or(self.eventually).filter(|_| self.mode == Mode::Run)
+    }
+
     pub(crate) fn client(&self) -> Option<&Client> {
         self.page.as_ref()?.client.as_ref()
     }

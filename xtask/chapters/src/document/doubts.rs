@@ -1,4 +1,4 @@
-//! Finds the commands of a chapter that pass, but do something else in a reader's terminal.
+//! Finds the blocks that pass, but do not test what their author may believe.
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
@@ -6,14 +6,14 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::syntax::Command;
-use super::{Action, Chapter, Lifetime, Mode, Problem};
+use super::{Action, Chapter, Console, Lifetime, Mode, Problem, markup};
 
 /// These are only warnings, because a chapter with such a command can be right.
 pub(crate) fn of(chapter: &Chapter) -> Vec<Problem> {
     static NAMES: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"(\$\{?)?([A-Za-z_][A-Za-z0-9_]*)").expect("a constant"));
     if chapter.header.dialect.shell == Lifetime::Page {
-        return Vec::new();
+        return Vec::from_iter(output_in_comment(chapter));
     }
 
     let mut found = Vec::new();
@@ -58,4 +58,23 @@ pub(crate) fn of(chapter: &Chapter) -> Vec<Problem> {
         }
     }
     found
+}
+
+/// Names the first comment like `# => 42` in a block whose output nothing compares.
+fn output_in_comment(chapter: &Chapter) -> Option<Problem> {
+    let mut blocks = chapter.blocks.iter().filter(|block| {
+        let is_compared = |console: &Console| console.steps.iter().any(|step| step.is_checked);
+        let has_comment = block.frame.body.iter().any(|line| markup::shows_output(line));
+        has_comment && block.console().is_some_and(|console| !is_compared(console))
+    });
+    let first = blocks.next()?;
+    let others = match blocks.count() {
+        0 => String::new(),
+        count => format!(", in {} blocks of this page", count + 1),
+    };
+    let text = format!(
+        "the output after `# =>` is a comment, and is not compared{others}; record the real \
+         output with `accept --hidden`"
+    );
+    Some(Problem::new(first.at.clone(), text))
 }

@@ -281,6 +281,11 @@ pub(crate) fn is_remark(line: &str) -> bool {
     line.trim().is_empty() || line.trim_start().starts_with('#')
 }
 
+/// Whether a line has a comment that shows output, as in `expr 6 + 1  # => 7`.
+pub(crate) fn shows_output(line: &str) -> bool {
+    line.contains("# =>") || line.contains("#=>")
+}
+
 /// Reports a mark in a comment that this program does not read, such as `% quorate: skip`.
 pub(crate) fn foreign_mark(source: &Source, line: usize) -> Option<Problem> {
     static FOREIGN: LazyLock<Regex> = LazyLock::new(|| {

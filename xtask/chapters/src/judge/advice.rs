@@ -1,7 +1,7 @@
 //! Names the key to change after a command of version 2 has failed.
 
 use crate::document::markup::client_prompt;
-use crate::document::{Chapter, values};
+use crate::document::{Chapter, Console, Role, values};
 use crate::record::StepRecord;
 
 /// What programs print if they cannot look up a name. They share no exit code for that.
@@ -19,22 +19,47 @@ const NETWORK_REFUSALS: [&str; 3] = [
     "(you must be root)",
 ];
 
-/// The next step after the unexpected exit code in `got`. `is_last` says whether this is the last
-/// command of its block.
-pub(super) fn after_failure(chapter: &Chapter, got: &StepRecord, is_last: bool) -> String {
-    let expect = match is_last {
-        true => format!("if this exit code is right, add exit={} to the block", got.exit),
-        false if chapter.header.dialect.has_marks => {
-            format!(
-                "if this exit code is right, mark the block with `run exit={}`; in a script \
-                 without prompts, only the last command may fail",
-                got.exit
-            )
-        }
-        false => {
-            format!("if this exit code is right, add the line `? {}` after the output", got.exit)
-        }
+/// How to expect the exit code in `got`. `is_last` says whether this is the last command of its
+/// block.
+fn how_to_expect(chapter: &Chapter, console: &Console, got: &StepRecord, is_last: bool) -> String {
+    let code = got.exit;
+    let last = console.steps.iter().rfind(|step| step.role != Role::Output);
+    let declared = last.map_or(Some(0), |last| last.exit);
+    let has_exit = declared != Some(0);
+    let is_transcript = console.page.as_ref().is_some_and(|page| page.failure.is_some());
+
+    let step = if is_transcript && code != 0 && declared.is_none_or(|declared| declared == code) {
+        "show the command's error below it, or add `|| true`; `exit` allows only one silent failure"
+            .to_owned()
+    } else if has_exit && code == 0 {
+        "remove `exit` from the block".to_owned()
+    } else if has_exit && (is_last || is_transcript) {
+        format!("change the block's `exit` to exit={code}")
+    } else if is_last {
+        format!("add exit={code} to the block")
+    } else if !chapter.header.dialect.has_marks {
+        format!("add the line `? {code}` after the output")
+    } else if has_exit {
+        "add `|| true`, or end the block after this command; in a script, `exit` applies only to \
+         the last command"
+            .to_owned()
+    } else {
+        format!(
+            "mark the block with `run exit={code}`; in a script without prompts, only the last \
+             command may fail"
+        )
     };
+    format!("if this exit code is right, {step}")
+}
+
+/// The next step after the unexpected exit code in `got`.
+pub(super) fn after_failure(
+    chapter: &Chapter,
+    console: &Console,
+    got: &StepRecord,
+    is_last: bool,
+) -> String {
+    let expect = how_to_expect(chapter, console, got, is_last);
     let Some(machines) = &chapter.header.machines else { return expect };
     let has_printed = |sign: &str| got.lines.iter().any(|line| line.contains(sign));
     let has_prompt = got.command.split(' ').next().is_some_and(|it| it.ends_with(['#', '$']));

@@ -49,7 +49,7 @@ pub(crate) fn run(chapter: &Chapter, block: &Block, seen: &Seen) -> Option<Drift
         if wrong_exit.is_some() && dialect.stops_at_failure {
             let found = drift(step.line, what, printed(chapter, step, &got.lines));
             let is_last = console.steps.iter().rfind(|it| it.role != Role::Output) == Some(step);
-            let mut next = advice::after_failure(chapter, got, is_last);
+            let mut next = advice::after_failure(chapter, console, got, is_last);
             if !is_last && console.eventually.is_some() && console.wait.is_none() {
                 next.push_str("; to repeat only the last command, write `wait` for `eventually`");
             }

@@ -94,6 +94,8 @@ pub(crate) struct Policy {
     pub(crate) new: BTreeSet<usize>,
     /// Whether a finding fails its block. Otherwise it is a warning.
     pub(crate) is_strict: bool,
+    /// Whether the output may be written into the text.
+    pub(crate) writes_output: bool,
 }
 
 /// What is wrong with a block or a chapter. It passes if there are no drifts.

@@ -168,6 +168,86 @@ fn accept_writes_no_empty_line_that_a_check_would_drop() {
     assert_eq!(accepted(&chapter, &output, &output), chapter.source.text());
 }
 
+/// The page after `accept --hidden`, for a script that has printed these lines in two runs.
+fn with_hidden(mark: &str, command: &str, first: &[&str], second: &[&str]) -> String {
+    let mut chapter = short_page(&format!("@run {mark}¶```sh¶{command}¶```"));
+    hidden::collect(&mut chapter);
+    accepted(&chapter, first, second)
+}
+
+#[test]
+fn hidden_output_pins_no_order_id_date_or_version() {
+    // Each case has two runs of today, a right run of another day, and a wrong one.
+    for runs in [
+        ["a|b", "a|b", "b|a", "a|c"],
+        ["17, one|28, two", "33, two|41, one", "5, two|6, one", "5, two|6, three"],
+        ["a|retry|b", "a|b", "b|retry|retry|a", "a"],
+        ["812|done", "977|done", "5|done", "5|failed"],
+        ["on 01 Mar 2026 in 0.01s", "on 01 Mar 2026 in 0.01s", "on 2 May 2027 in 3s", "failed"],
+        ["tea (1.2-3+deb13u1)", "tea (1.2-3+deb13u1)", "tea (1.2-3+deb13u2)", "no tea"],
+        ["id 8e9e05c52164694d", "id 8e9e05c52164694d", "id 91bc3c398fb3c146", "none"],
+        ["x 1 y|x 2", "x 3 y|x 4", "x 5|x 6 y", "x 5|x 6"],
+    ] {
+        let [first, second, right, wrong] = runs.map(|run| Vec::from_iter(run.split('|')));
+        let text = with_hidden("", "show", &first, &second);
+        assert_eq!(check(&page(&text), &right), "", "{text}");
+        assert_ne!(check(&page(&text), &wrong), "", "{text}");
+        assert!(!text.contains("\n[..]\n"), "{text}");
+    }
+}
+
+#[test]
+fn hidden_output_that_proves_nothing_is_listed() {
+    for (mark, command, [first, second], why) in [
+        ("eventually=15s", "show", ["old", "old"], "write the line to wait for"),
+        ("wait=15s", "show", ["old", "old"], "write the line to wait for"),
+        ("", "sudo apt install curl", ["0 upgraded", "0 upgraded"], "apt"),
+        ("", "show", ["812", "977"], "no line"),
+    ] {
+        let mut chapter = short_page(&format!("@run {mark}¶```sh¶{command}¶```"));
+        hidden::collect(&mut chapter);
+        assert_eq!(accepted(&chapter, &[first], &[second]), chapter.source.text());
+
+        let seen = printing(&chapter, &[first]);
+        let observed =
+            Observed { seen, again: printing(&chapter, &[second]), ..Observed::default() };
+        let left_out = accept::left_out(&chapter, &observed);
+        assert!(left_out[0].1.contains(why), "{}", left_out[0].1);
+    }
+}
+
+#[test]
+fn corrected_line_of_a_page_pins_no_date() {
+    let output = ["saved on 01 Mar 2026"];
+    let text = accepted(&short_page("```sh¶$ save¶stored¶```"), &output, &output);
+    assert!(text.contains("\nsaved on [..]\n"), "{text}");
+}
+
+#[test]
+fn block_that_has_exit_is_not_advised_to_add_it() {
+    for (text, exits, advice) in [
+        ("@run exit=any¶```sh¶a¶b¶```", &[1][..], "add `|| true`"),
+        ("@run exit=any¶```sh¶$ a¶$ b¶```", &[1, 1], "show the command's error"),
+        ("@run exit=2¶```sh¶a¶```", &[1], "change the block's `exit` to exit=1"),
+        ("@run exit=2¶```sh¶a¶```", &[0], "remove `exit`"),
+        ("```sh¶a¶```", &[1], "add exit=1"),
+    ] {
+        let chapter = short_page(text);
+        let steps = exits.iter().map(|exit| StepRecord { exit: *exit, ..StepRecord::default() });
+        let seen = Seen { steps: steps.collect(), ..Seen::default() };
+        let next = compare::run(&chapter, &chapter.blocks[0], &seen).unwrap().next;
+        assert!(next.contains(advice), "{text}: {next}");
+    }
+}
+
+#[test]
+fn output_in_a_comment_is_named_as_not_compared() {
+    let script = "```sh¶expr 6 + 1¶# => 7¶```";
+    let doubts = document::doubts::of(&short_page(script));
+    assert!(doubts[0].to_string().contains("is not compared"), "{doubts:?}");
+    assert_eq!(document::doubts::of(&short_page(&format!("{script}¶@expect [\"7\"]"))), []);
+}
+
 const SHOWN: [&str; 12] =
     ["a", "b", "  a", "    a", "  a: 1", "    a: [..]", "a  b", "", "...", "[..]", "{}", "# a"];
 

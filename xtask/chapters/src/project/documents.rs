@@ -184,6 +184,31 @@ pub(crate) fn load(project: &Project, path: &str, page: &str) -> Result<Chapter,
     if problems.is_empty() { Ok(chapter) } else { Err(problems) }
 }
 
+/// Reads a chapter again, as if these files had these texts.
+pub(crate) fn with_texts(
+    project: &Project,
+    page: &Page,
+    texts: &BTreeMap<String, String>,
+) -> Result<Chapter, Vec<Problem>> {
+    let read = |path: &str| texts.get(path).cloned().map_or_else(|| project.read(path), Ok);
+    let chapter = &page.chapter;
+    let new = if chapter.header.dialect.has_marks {
+        let path = &*chapter.source.at(0).file;
+        let text = read(path).map_err(|error| {
+            vec![Problem::new(chapter.source.at(0), format!("cannot read the page: {error}"))]
+        })?;
+        document::marks::read(path, &text, &read)?
+    } else {
+        // The path of an example outside the book starts at the project's root.
+        let in_book = project.page_path(&page.path);
+        let path = if read(&in_book).is_ok() { &in_book } else { &page.path };
+        let source = source::load(path, &read).map_err(|problem| vec![problem])?;
+        document::chapter(&chapter.name, source, &project.settings.defaults)?
+    };
+    // The header keeps what the command line has changed.
+    Ok(Chapter { name: chapter.name.clone(), header: chapter.header.clone(), ..new })
+}
+
 /// Whether a file of the book is a page with marks, and not a chapter.
 fn is_page(project: &Project, text: &str) -> bool {
     if project.is_own || project.settings.language == Language::One {

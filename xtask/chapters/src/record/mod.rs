@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::observed::{Answer, Observed, Outputs, Seen, Sign, Unit};
+pub(crate) use self::observed::{Answer, InstalledPackage, Observed, Outputs, Seen, Sign, Unit};
 pub(crate) use self::real::Line;
 use crate::document::{Block, Header, Language, Rules, digest, sum};
 use lab::project::{AGENT, VERSION};

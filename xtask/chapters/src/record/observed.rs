@@ -1,6 +1,7 @@
 //! What a run has observed. The judge needs nothing else from it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Line, StepRecord};
@@ -39,12 +40,33 @@ pub(crate) struct Seen {
     pub(crate) elapsed: Duration,
     /// The day on which it ran, like `2026-03-01`.
     pub(crate) date: Option<String>,
+    /// The packages of the nodes at the end of the run. Only asked for if output is written.
+    pub(crate) packages: Arc<[InstalledPackage]>,
+    /// Whether the block was repeated for all the time that `eventually` or `wait` allows.
+    pub(crate) has_waited_out: bool,
+    /// Why a further run has not confirmed the output that this one would write.
+    pub(crate) unconfirmed: Option<String>,
     /// What is wrong although no comparison shows it.
     pub(crate) findings: Vec<Finding>,
     /// A unit of systemd that was started before the end of this block, and has failed.
     pub(crate) failed_unit: Option<String>,
     /// Why the block could not finish, such as a timeout or a lost node.
     pub(crate) trouble: Option<String>,
+}
+
+/// A Debian package on a node.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct InstalledPackage {
+    pub(crate) name: String,
+    pub(crate) version: String,
+}
+
+impl InstalledPackage {
+    /// Reads a line of `dpkg-query --show`.
+    pub(crate) fn parse(line: &str) -> Option<InstalledPackage> {
+        let (name, version) = line.split_once(char::is_whitespace)?;
+        Some(InstalledPackage { name: name.to_owned(), version: version.to_owned() })
+    }
 }
 
 /// What the traps have noted.

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
 
-use super::commands::{Attempt, STEADY};
+use super::commands::Attempt;
 use super::session::{Ended, Progress, Script, Session};
 use super::survival::Background;
 use super::{HOME, Runner, in_time, locked, shells};
@@ -13,6 +13,8 @@ use crate::document::{Block, Console, Lifetime, Match, Step};
 use crate::judge::compare::{self, essential};
 use crate::record::Seen;
 
+/// A new command without `eventually` is ready when it has been silent for this time.
+const STEADY: Duration = Duration::from_secs(2);
 /// The terminal of a background command.
 const TERMINAL: (u16, u16) = (80, 24);
 /// The folder in a node for the script, output, PID and exit code of each command of version 1.
@@ -47,6 +49,10 @@ impl Runner<'_> {
             started.push((self.start_shell(&node, &script)?, node));
         }
         let limit = console.eventually.unwrap_or(console.timeout);
+        if is_new && console.eventually.is_some() {
+            // It waits the whole time, which a check will not do.
+            self.deadline += limit;
+        }
         let until = Instant::now() + self.time_left()?.min(limit);
         let (mut all, mut late) = (Vec::new(), None);
         for (mut session, node) in started {
@@ -107,9 +113,10 @@ impl Runner<'_> {
         let mut compared: Vec<String> = Vec::new();
         let mut is_right = !is_new && compare::fits(console, step, &compared);
         let mut progress = Progress::Printed;
+        let ends_at_silence = is_new && console.eventually.is_none();
         while !is_right && progress == Progress::Printed {
-            progress =
-                session.wait(if is_new { until.min(Instant::now() + STEADY) } else { until });
+            let silence = until.min(Instant::now() + STEADY);
+            progress = session.wait(if ends_at_silence { silence } else { until });
             while let Some(line) = session.lines.get(compared.len()).filter(|_| !is_right) {
                 compared.push(self.line_as(block, line, false, written.as_ref()).compared());
                 is_right =

@@ -13,9 +13,6 @@ use crate::document::{Block, Console, Finding, Layout, Lifetime, Mode, Role, Ste
 use crate::judge::{compare, http};
 use crate::record::Seen;
 
-/// A new block that waits is done when its output has stayed the same for this time.
-pub(super) const STEADY: Duration = Duration::from_secs(2);
-
 /// What the steps of a block leave for its later steps.
 #[derive(Clone, Default)]
 pub(super) struct Attempt {
@@ -71,11 +68,13 @@ impl Runner<'_> {
                 return Ok(());
             }
         }
-        let limit = console.wait.or(console.eventually);
-        self.repeat(block, last..console.steps.len(), limit, &mut attempt, seen)
+        self.repeat(block, last..console.steps.len(), console.waiting_time(), &mut attempt, seen)
     }
 
     /// Runs these steps until their output is right, or until `limit` is over.
+    ///
+    /// A new block shows no output to wait for, and its first output may be the very state that it
+    /// should wait out. So after its first success, it waits until `limit` is over, and runs again.
     fn repeat(
         &mut self,
         block: &Block,
@@ -85,7 +84,8 @@ impl Runner<'_> {
         seen: &mut Seen,
     ) -> anyhow::Result<()> {
         let console = block.console().context("the block has no commands")?;
-        let until = (Instant::now() + limit.unwrap_or_default()).min(self.deadline);
+        let end = Instant::now() + limit.unwrap_or_default();
+        let until = end.min(self.deadline);
         let is_new = self.run.policy.new.contains(&self.index) && steps.end == console.steps.len();
 
         // Each attempt starts from this state.
@@ -94,9 +94,9 @@ impl Runner<'_> {
         let Left { memory, jobs, states, .. } = self.left.clone();
         let raw_lines = self.raw.len();
 
-        let mut same_since = Instant::now();
+        let mut early_success: Option<Seen> = None;
         loop {
-            let before = std::mem::replace(seen, first_seen.clone()).steps;
+            seen.clone_from(&first_seen);
             attempt.clone_from(&first_attempt);
             self.left.memory.clone_from(&memory);
             self.left.jobs.clone_from(&jobs);
@@ -107,20 +107,38 @@ impl Runner<'_> {
 
             let began = Instant::now();
             let result = self.attempt(block, console, steps.clone(), attempt, seen);
-            if seen.steps != before {
-                same_since = Instant::now();
+            let is_right =
+                result.is_ok() && self.run.policy.ends_wait(self.chapter, self.index, seen);
+            if let Some(early) = early_success {
+                // A silent command such as `createdb` may succeed only once. That was its goal.
+                if !is_right && early.steps.iter().all(|step| step.lines.is_empty()) {
+                    *seen = early;
+                    return Ok(());
+                }
+                seen.has_waited_out = true;
+                return result;
             }
-            let is_steady = !is_new || same_since.elapsed() >= STEADY;
-            let is_right = || self.run.policy.ends_wait(self.chapter, self.index, seen);
-            let is_done = result.is_ok() && is_steady && is_right();
+            if is_right && is_new && began < end && limit.is_some() {
+                early_success = Some(seen.clone());
+                // A check will not wait so long, so this time does not count for the chapter.
+                let rest = end.saturating_duration_since(Instant::now());
+                self.deadline += rest;
+                thread::sleep(rest);
+                continue;
+            }
+
             let has_given_up = self.audience.as_ref().is_some_and(|it| it.has_given_up());
-            if is_done || self.is_stuck || has_given_up || Instant::now() + console.every > until {
+            let next = Instant::now() + console.every;
+            if is_right || self.is_stuck || has_given_up || next > until {
+                seen.has_waited_out = next > end;
                 return result;
             }
             self.tell(|audience| audience.repeats());
             // Slow answers mean a busy machine, and more attempts would only delay the nodes.
             let rest = began.elapsed().min(Duration::from_secs(1));
-            thread::sleep(console.every.max(rest.min(until - Instant::now())));
+            thread::sleep(
+                console.every.max(rest.min(until.saturating_duration_since(Instant::now()))),
+            );
         }
     }
 

@@ -21,7 +21,7 @@ mod tests;
 mod traps;
 mod units;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -34,7 +34,7 @@ use crate::document::redact::Memory;
 use crate::document::{Action, Block, Chapter, Place, Rules, values};
 use crate::judge::{Policy, Stop, compare};
 use crate::project::checked;
-use crate::record::{Observed, Seen};
+use crate::record::{InstalledPackage, Observed, Seen};
 use lab::Output;
 use lab::view::now_ms;
 
@@ -184,9 +184,27 @@ pub(crate) fn resume(
             break;
         }
     }
+    let has_debian = chapter.header.machines.is_some() || chapter.header.debian.is_some();
+    if run.policy.writes_output && has_debian {
+        let packages = installed_packages(cluster);
+        for seen in observed.seen.values_mut() {
+            seen.packages = Arc::clone(&packages);
+        }
+    }
     observed.logs = runner.logs();
     observed.fired = runner.left.memory.fired.keys().cloned().collect();
     observed
+}
+
+/// The packages of all nodes. A node that is off, or has no dpkg, adds none.
+fn installed_packages(cluster: &dyn Cluster) -> Arc<[InstalledPackage]> {
+    let mut packages = BTreeSet::new();
+    for node in cluster.nodes() {
+        if let Ok(output) = cluster.exec(&node, "dpkg-query --show 2>/dev/null", ASK) {
+            packages.extend(output.lines.iter().filter_map(|line| InstalledPackage::parse(line)));
+        }
+    }
+    packages.into_iter().collect()
 }
 
 struct Runner<'a> {

@@ -208,18 +208,27 @@ impl Pattern {
     }
 
     fn unordered(&self, actual: &[String]) -> Option<Vec<Checked>> {
-        let mut pairs = vec![Checked::Not; actual.len()];
-        // Match the patterns without wildcards first. Otherwise, a wildcard pattern could consume
-        // an output line that a literal pattern needs.
+        // A line of plain text chooses first, so that a wildcard rarely has to give way.
         let mut wanted: Vec<(usize, &Regex)> = self.lines().collect();
         wanted.sort_by_key(|(_, regex)| regex.as_str().contains(".*"));
-        let fits = self.matcher(actual);
-        for (at, _) in &wanted {
-            let mut left = pairs.iter_mut().enumerate().filter(|(_, pair)| **pair == Checked::Not);
-            *left.find(|(line, _)| fits(*at, *line))?.1 = Checked::By(*at);
-        }
         let has_gap = wanted.len() < self.items.len();
-        (has_gap || wanted.len() == actual.len()).then_some(pairs)
+        if !has_gap && wanted.len() != actual.len() {
+            return None;
+        }
+
+        let fits = self.matcher(actual);
+        let depth = |line: &str| line.len() - line.trim_start().len();
+        let mut candidates = vec![Vec::new(); self.items.len()];
+        let mut pairs = vec![Checked::Not; actual.len()];
+        for (at, _) in wanted {
+            candidates[at].extend((0..actual.len()).filter(|line| fits(at, *line)));
+            // A partner with another indentation would be a finding.
+            candidates[at].sort_by_key(|line| depth(&actual[*line]) != depth(&self.texts[at]));
+            if !assign(at, &candidates, &mut pairs, &mut vec![false; actual.len()]) {
+                return None;
+            }
+        }
+        Some(pairs)
     }
 
     /// Pairs expected lines with actual lines, so that as few lines as possible are dropped or
@@ -302,6 +311,25 @@ impl Pattern {
         }
         best
     }
+}
+
+/// Gives the expected line `at` one of its candidates among the actual lines. If all are taken,
+/// moves the expected line that has one of them to another candidate.
+fn assign(at: usize, candidates: &[Vec<usize>], pairs: &mut [Checked], tried: &mut [bool]) -> bool {
+    if let Some(free) = candidates[at].iter().find(|line| pairs[**line] == Checked::Not) {
+        pairs[*free] = Checked::By(at);
+        return true;
+    }
+    for &line in &candidates[at] {
+        if !std::mem::replace(&mut tried[line], true)
+            && let Checked::By(owner) = pairs[line]
+            && assign(owner, candidates, pairs, tried)
+        {
+            pairs[line] = Checked::By(at);
+            return true;
+        }
+    }
+    false
 }
 
 /// Merges consecutive `Gap` steps that belong to the same wildcard.

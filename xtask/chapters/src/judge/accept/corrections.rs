@@ -1,14 +1,16 @@
 //! Corrects the wrong lines of output that a page shows, with real text.
 
-use super::{BY_HAND, hidden, wildcards};
+use super::volatile::Volatile;
+use super::{BY_HAND, ORDER_CHANGES, hidden, order, varying, wildcards};
 use crate::document::marks::steps;
 use crate::document::markup::{NamedPrompt, is_remark};
+use crate::document::redact::{Piece, PieceKind};
 use crate::document::{Action, Block, Chapter, Console, Edit, Layout, Match, Op, Pattern, Step};
 use crate::judge::compare::{self, is_right, missed_exit};
-use crate::record::{Seen, StepRecord};
+use crate::record::{Line, Seen, StepRecord};
 
-const VARIES: &str = "the output differs between two runs; mask the values with `vary='REGEX'`, or \
-                      add `match=unordered` or `match=subset`";
+const VARIES: &str = "the output differs between two runs; write `[..]` for values that change, \
+                      or add `match=unordered` or `match=subset`";
 
 /// The edits for a block, or why it must stay. `again` is its output in a second run.
 pub(super) fn of(
@@ -25,9 +27,10 @@ pub(super) fn of(
         return Err("correct this block with an `accept` of its own page".to_owned());
     }
     if console.steps.last().is_some_and(|step| step.layout != Layout::Visible) {
-        return Ok(Vec::from_iter(hidden::edit(chapter, block, seen, again)));
+        return hidden::edit(chapter, block, seen, again).map(Vec::from_iter);
     }
 
+    let volatile = Volatile::of(chapter, seen);
     let first = block.frame.body.iter().find(|line| !is_remark(line));
     let has_named_prompts = first.is_some_and(|line| NamedPrompt::of(line).is_some());
     let frame = page.output.as_ref().unwrap_or(&block.frame);
@@ -37,9 +40,14 @@ pub(super) fn of(
         if !step.is_checked || missed_exit(console, &seen.steps, number).is_some() {
             continue;
         }
+        let second = again.and_then(|again| again.steps.get(number));
         let mut new = step.clone();
         if !is_right(console, step, &got.lines) {
             super::check_no_dialogue(chapter, step, got)?;
+            let other = &second.unwrap_or(got).lines;
+            if console.how == Match::Exact && order::can_change(&got.lines, other) {
+                return Err(ORDER_CHANGES.to_owned());
+            }
             new.expected.clear();
             let mut lines = Vec::new();
             let written = |at: usize| chapter.source.lines[step.first + at].as_str();
@@ -74,6 +82,17 @@ pub(super) fn of(
                                 "the page cannot show `{line}` as output; write `...`"
                             ));
                         }
+                        // The rules ignore a whole timestamp, so that readers can see a real one.
+                        let compared = page.rules.masked(&line);
+                        if volatile.masked(&compared) != compared {
+                            line = volatile.masked(&with_wildcards(&real[at]));
+                            if varying::is_blind(&line) {
+                                return Err(format!(
+                                    "`{}` can change; if any line is right here, write `[..]`",
+                                    real[at].shown()
+                                ));
+                            }
+                        }
                         if let Op::Replace(old, _) = op {
                             let is_right = |it: &str| {
                                 wildcards::matches(&page.rules.masked(it), &got.lines[at])
@@ -97,12 +116,18 @@ pub(super) fn of(
             at.line += step.first;
             edits.push(Edit { at, remove: step.expected.len(), lines });
         }
-        let second = again.and_then(|again| again.steps.get(number));
         if second.is_some_and(|it| it.exit == got.exit && !is_right(console, &new, &it.lines)) {
             return Err(VARIES.to_owned());
         }
     }
     Ok(edits)
+}
+
+/// A line with `[..]` for the values that rules have replaced.
+fn with_wildcards(line: &Line) -> String {
+    let Line::Printed(pieces) = line else { return line.shown() };
+    let is_value = |piece: &Piece| piece.kind == PieceKind::Value;
+    pieces.iter().map(|piece| if is_value(piece) { "[..]" } else { &piece.shown }).collect()
 }
 
 /// What happens to each line, in the order of the page.

@@ -3,12 +3,13 @@
 use std::sync::LazyLock;
 
 use regex::Regex;
-use similar::{Algorithm, DiffTag, capture_diff_slices};
 
-use super::{quote, varying};
+use super::volatile::Volatile;
+use super::{order, varying, wildcards};
 use crate::document::marks::comments::Expectation;
 use crate::document::marks::steps;
 use crate::document::markup::Part;
+use crate::document::syntax::Command;
 use crate::document::{Action, Block, Chapter, Console, Edit, Layout, Match, Mode, Step};
 use crate::judge::compare::{has_failed, is_right};
 use crate::judge::findings;
@@ -30,115 +31,185 @@ pub(crate) fn collect(chapter: &mut Chapter) {
     }
 }
 
-/// Adds or corrects the comment of a block. `again` is its output in a second run.
+/// Whether [`collect`] has asked for the output of a block.
+pub(super) fn is_collected(block: &Block) -> bool {
+    block
+        .console()
+        .and_then(|console| console.steps.last())
+        .is_some_and(|last| last.layout == Layout::Hidden && !last.is_checked)
+}
+
+/// Adds or corrects the comment of a block, or says why it cannot. `again` is its output in a
+/// second run.
 pub(super) fn edit(
     chapter: &Chapter,
     block: &Block,
     seen: &Seen,
     again: Option<&Seen>,
-) -> Option<Edit> {
-    let console = block.console()?;
-    let page = console.page.as_ref()?;
+) -> Result<Option<Edit>, String> {
+    let Some(console) = block.console().filter(|_| !has_failed(block, seen)) else {
+        return Ok(None);
+    };
     let number = console.steps.len() - 1;
+    let (Some(page), Some(got)) = (&console.page, seen.steps.get(number)) else { return Ok(None) };
     let step = &console.steps[number];
+    let one = &got.lines;
+    let other = &again.and_then(|again| again.steps.get(number)).unwrap_or(got).lines;
+    if step.is_checked && [one, other].iter().all(|lines| is_right(console, step, lines)) {
+        return Ok(None);
+    }
 
     // Nobody would see that the comment expects the message of an error.
-    let has_finding = findings::all(block, seen).iter().any(|finding| finding.line <= block.span.1);
-    if has_failed(block, seen) || (has_finding && !console.is_lenient) {
-        return None;
+    let findings = findings::all(block, seen);
+    if let Some(finding) = findings.iter().find(|finding| finding.line <= block.span.1) {
+        return Err(format!("{}; {}", finding.text, finding.next));
     }
-    let one = &seen.steps.get(number)?.lines;
-    let other = again.and_then(|again| again.steps.get(number)).map_or(one, |it| &it.lines);
-
-    let fits_both = |new: &Expectation, how: Match| {
-        let console = Console { how, ..console.clone() };
-        let mut step = Step { expected: new.lines.clone(), ..step.clone() };
-        steps::trim(&mut step, false);
-        [one, other].iter().all(|lines| is_right(&console, &step, lines))
-    };
-
-    let Some((first, last)) = page.expectation else {
-        let new = expectation(one, other, seen.date.as_deref()?);
-        let how = if new.words.is_empty() { console.how } else { Match::Unordered };
-        if !fits_both(&new, how) {
-            return None;
-        }
-        return Some(new.after(&chapter.source, page.code_start?, block.span.1));
-    };
-    if [one, other].iter().all(|lines| is_right(console, step, lines)) {
-        return None;
+    if !step.is_checked && console.steps.iter().any(runs_apt) {
+        return Err("the output of apt changes with Debian's archive".to_owned());
     }
 
-    let (comment, _) = Part::comment(&chapter.source.lines, first)?;
-    let lines = if one.len() == other.len() || console.how != Match::Exact {
-        super::merged(console, step, one, other)
+    let comment =
+        page.expectation.and_then(|(first, _)| Part::comment(&chapter.source.lines, first));
+    let mut new = match &comment {
+        Some((comment, _)) => Expectation::read(comment)?,
+        None => Expectation { words: String::new(), lines: Vec::new(), layout: Layout::Hidden },
+    };
+    let volatile = Volatile::of(chapter, seen).for_comment();
+    let mut how = console.how;
+    if let Some(lines) = corrected(console, step, [one, other], &volatile) {
+        new.lines = lines;
     } else {
-        common(one, other)
+        new.lines = common(console, step, [one, other], &volatile);
+        // No number of equal runs proves that an order is fixed.
+        if how == Match::Exact && new.lines.len() > 1 && !new.words.contains("match=") {
+            new.words = format!("match=unordered {}", new.words).trim_end().to_owned();
+            how = Match::Unordered;
+        }
+    }
+
+    let console = Console { how, ..console.clone() };
+    let mut step = Step { expected: new.lines.clone(), ..step.clone() };
+    steps::trim(&mut step, false);
+    let has_text = step
+        .expected
+        .iter()
+        .any(|line| !console.labels.contains(line) && !matches!(line.trim(), "" | "..."));
+    let is_silent = one.is_empty() && other.is_empty();
+    if !has_text && !is_silent {
+        return Err("no line of the output is sure to stay the same".to_owned());
+    }
+    if ![one, other].iter().all(|lines| is_right(&console, &step, lines)) {
+        return Err(super::LINES_DIFFER.to_owned());
+    }
+
+    let Some(((first, last), (comment, _))) = page.expectation.zip(comment) else {
+        return Ok(page.code_start.map(|start| new.after(&chapter.source, start, block.span.1)));
     };
-    let new = Expectation { lines, ..Expectation::read(&comment).ok()? };
-    if !fits_both(&new, console.how) {
+    let at = chapter.source.at(first);
+    let lines = new.written(&at.file, &comment.frame.prefix);
+    Ok(Some(Edit { lines, at, remove: last - first + 1 }))
+}
+
+fn runs_apt(step: &Step) -> bool {
+    Command::of(&step.command).runs_any(&["apt", "apt-get", "aptitude"])
+}
+
+/// The lines of the comment, corrected in their order. `None` if the order need not count, or if
+/// that would leave a line unchecked.
+fn corrected(
+    console: &Console,
+    step: &Step,
+    [one, other]: [&Vec<String>; 2],
+    volatile: &Volatile<'_>,
+) -> Option<Vec<String>> {
+    let keeps_order = match console.how {
+        Match::Json => true,
+        Match::Subset => step.expects_text(),
+        Match::Unordered => false,
+        Match::Exact => {
+            let is_reordered = |lines: &[String]| {
+                let pattern = console.pattern(&step.expected);
+                pattern.is_some_and(|pattern| {
+                    pattern.matches(lines, Match::Unordered)
+                        && !pattern.matches(lines, Match::Exact)
+                })
+            };
+            step.expected.len() > 1
+                && one.len() == other.len()
+                && !order::can_change(one, other)
+                && !is_reordered(one)
+        }
+    };
+    if !keeps_order {
         return None;
     }
-    let at = chapter.source.at(first);
-    Some(Edit { lines: new.written(&at.file, &comment.frame.prefix), at, remove: last - first + 1 })
+    let lines = super::merged(console, step, one, other, volatile);
+    (super::blind_lines(&lines) <= super::blind_lines(&step.expected)).then_some(lines)
 }
 
-/// What two runs have in common, without the values that are likely to differ in a later one.
-fn expectation(one: &[String], other: &[String], today: &str) -> Expectation {
-    static MEASURED: LazyLock<Regex> = LazyLock::new(|| {
-        let duration = r"(?:\d+m)?\d+\.\d+ ?(?:[mµn]?s|secs?|seconds)|\d+ ?[mµn]s";
-        Regex::new(&format!(r"\b(?:{duration}|[\d.]+ ?[kKMG]i?B/s)\b")).expect("a constant")
-    });
-    let sorted = |lines: &[String]| {
-        let mut lines = lines.to_vec();
-        lines.sort();
-        lines
-    };
-    let has_moved = one != other && sorted(one) == sorted(other);
-    let mut lines = common(one, if has_moved { one } else { other });
-
-    for line in &mut lines {
-        *line = MEASURED.replace_all(line, "[..]").replace(today, "[..]");
-    }
-    if lines.len() > LINES_MAX {
-        lines.splice(LINES_MAX / 2..lines.len() - LINES_MAX / 2, ["...".to_owned()]);
-    }
-    let words = if has_moved { "match=unordered" } else { "" };
-    Expectation { words: words.to_owned(), lines, layout: Layout::Hidden }
-}
-
-/// Expected lines that match both outputs.
-fn common(one: &[String], other: &[String]) -> Vec<String> {
+/// The lines that both runs have printed in any order, without the values that are likely to differ
+/// in a later run. `...` allows the other lines. An old expected line stays if it still matches.
+fn common(
+    console: &Console,
+    step: &Step,
+    [one, other]: [&Vec<String>; 2],
+    volatile: &Volatile<'_>,
+) -> Vec<String> {
+    let old = Vec::from_iter(step.expected.iter().filter(|line| wildcards::has_wildcard(line)));
+    let old_patterns = Vec::from_iter(old.iter().map(|line| console.pattern(&[(*line).clone()])));
+    let mut is_whole = one.len() == other.len() && !step.expected.iter().any(|line| line == "...");
     let mut lines = Vec::new();
-    for change in capture_diff_slices(Algorithm::Myers, one, other) {
-        let (kind, here, there) = change.as_tag_tuple();
-        if kind == DiffTag::Equal {
-            lines.extend(one[here].iter().map(|line| quote::printed(line)));
-        } else if here.len() == there.len() {
-            lines.extend(here.zip(there).map(|(a, b)| varying::pattern(&one[a], &other[b])));
-        } else {
-            lines.push("...".to_owned());
+
+    let others = of_each_node(console, other);
+    for (node, own) in of_each_node(console, one).into_iter().enumerate() {
+        let mut own = own.to_vec();
+        if own.len() > LINES_MAX {
+            own.drain(LINES_MAX / 2..own.len() - LINES_MAX / 2);
+            is_whole = false;
         }
+        let partners = order::partners(&own, others.get(node).copied().unwrap_or_default());
+        for (line, partner) in own.iter().zip(partners) {
+            let Some(partner) = partner else {
+                is_whole = false;
+                continue;
+            };
+            let kept = old_patterns.iter().position(|pattern| {
+                pattern.as_ref().is_some_and(|old| old.fits(0, line) && old.fits(0, partner))
+            });
+            let new = || without_padding(&volatile.masked(&varying::pattern(line, partner)));
+            let expected = kept.map_or_else(new, |at| old[at].clone());
+            if varying::is_blind(&expected) {
+                is_whole = false;
+            } else {
+                lines.push(expected);
+            }
+        }
+    }
+
+    // The borders of a table are as wide as its values.
+    if lines.iter().any(|line| line.contains("[..]")) {
+        static BORDER: LazyLock<Regex> = LazyLock::new(|| Regex::new("-{4,}").expect("a constant"));
+        for line in
+            lines.iter_mut().filter(|line| line.trim_matches(['-', '+', '|', ' ']).is_empty())
+        {
+            *line = BORDER.replace_all(line, "-[..]").into_owned();
+        }
+    }
+    if !is_whole {
+        lines.push("...".to_owned());
     }
     lines
 }
 
-#[cfg(test)]
-mod tests {
+/// Divides an output before each label such as `web:`.
+fn of_each_node<'l>(console: &Console, lines: &'l [String]) -> Vec<&'l [String]> {
+    lines.chunk_by(|_, next| !console.labels.contains(next)).collect()
+}
 
-    use super::*;
-
-    #[test]
-    fn comment_keeps_only_what_a_later_run_repeats() {
-        let lines = |text: &str| Vec::from_iter(text.split('|').map(str::to_owned));
-        for (one, other, expected) in [
-            ("id 1|a", "id 2|a", ":id [..]|a"),
-            ("a|retry|b", "a|b", ":a|...|b"),
-            ("a|b", "b|a", "match=unordered:a|b"),
-            ("2026-03-01 in 0.01s", "2026-03-01 in 0.01s", ":[..] in [..]"),
-        ] {
-            let found = expectation(&lines(one), &lines(other), "2026-03-01");
-            assert_eq!(format!("{}:{}", found.words, found.lines.join("|")), expected);
-        }
-    }
+/// Lets each wildcard also match the spaces that align its value.
+fn without_padding(line: &str) -> String {
+    static PADDED: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"( )? *\[\.\.\]( )? *").expect("a constant"));
+    let line = if line.trim_start().starts_with("[..]") { line.trim_start() } else { line };
+    PADDED.replace_all(line, "${1}[..]${2}").into_owned()
 }

@@ -1,12 +1,15 @@
 //! Computes the edits that make a document show new output. Lines that still match stay.
 //!
-//! An unexpected exit code is never accepted. The author must add `exit=` to the block.
+//! A block stays as it is if a later run is likely to contradict its new output. An unexpected exit
+//! code is never accepted. The author must add `exit=` to the block.
 
 mod corrections;
 pub(crate) mod hidden;
+mod order;
 mod quote;
 pub(crate) mod renew;
 mod varying;
+mod volatile;
 mod wildcards;
 
 use std::collections::BTreeSet;
@@ -15,8 +18,9 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use self::quote::Frame;
-use super::compare::{self, fits, has_failed, is_right, unchecked};
-use super::{Drift, client_errors};
+use self::volatile::Volatile;
+use super::compare::{self, has_failed, is_right, unchecked};
+use super::{Drift, client_errors, findings};
 use crate::document::pattern::json;
 use crate::document::{Action, Block, Chapter, Console, Edit, Match, Mode, Op, Step};
 use crate::record::{ChapterRecord, Observed, Outputs, Seen, StepRecord};
@@ -24,101 +28,221 @@ use crate::record::{ChapterRecord, Observed, Outputs, Seen, StepRecord};
 const LINES_DIFFER: &str = "the lines differ between two runs; write `...` for those that come and \
                             go, or add `match=subset`";
 
+const ORDER_CHANGES: &str = "the order of the lines can change; add `match=unordered`";
+
+pub(crate) const NOT_REACHED: &str =
+    "a further run ended before this block; correct its failure, and accept again";
+
+pub(crate) const FAILED_LATER: &str = "the block failed in a further run";
+
+const WRITE_GOAL: &str = "write the line to wait for";
+
 const BY_HAND: &str = "a check would reject the corrected lines; edit them or `match` by hand";
 
 /// Computes the edits that replace a chapter's expected output with the output of this run. `seen`
 /// is indexed by block position. `again` holds the output of a second run, if there was one.
 pub(crate) fn edits(chapter: &Chapter, seen: &Outputs, again: &Outputs) -> Vec<Edit> {
-    let mut edits = Vec::new();
-    for (index, block) in chapter.blocks.iter().enumerate() {
-        let (Action::Console(console), Some(seen)) = (&block.action, seen.get(&index)) else {
-            continue;
-        };
-        if obstacle(chapter, block, seen, again.get(&index)).is_some() {
-            continue;
-        }
-        if !chapter.header.dialect.is_recorded {
-            edits.extend(
-                corrections::of(chapter, block, seen, again.get(&index)).unwrap_or_default(),
-            );
-            continue;
-        }
+    let of_each = seen.iter().map(|(index, seen)| {
+        of_block(chapter, &chapter.blocks[*index], seen, again.get(index)).unwrap_or_default()
+    });
+    of_each.flatten().collect()
+}
 
-        for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
-            // If the exit code was unexpected, do not write the output into the chapter.
-            if step.exit.is_some_and(|exit| exit != got.exit) {
-                break;
-            }
-            let second = again.get(&index).and_then(|seen| seen.steps.get(number));
-            let second = second.filter(|second| second.exit == got.exit).unwrap_or(got);
-            if is_kept(chapter, block, step, [got, second]) {
-                continue;
-            }
-            let at = chapter.source.at(step.first);
-            let mark = &block.frame.mark;
-            let frame = Frame { mark, commands: !matches!(console.mode, Mode::Stop { .. }) };
-            let lines = quote::body(merged(console, step, &got.lines, &second.lines), frame);
-            let lines = lines.iter().map(|line| block.frame.indented(line)).collect();
-            edits.push(Edit { at, remove: step.expected.len(), lines });
+/// The positions of the blocks that [`edits`] changes.
+pub(crate) fn edited_blocks(chapter: &Chapter, observed: &Observed) -> Vec<usize> {
+    let mut edited = Vec::new();
+    for (index, seen) in &observed.seen {
+        let edits = of_block(chapter, &chapter.blocks[*index], seen, observed.again.get(index));
+        if edits.is_ok_and(|edits| !edits.is_empty()) {
+            edited.push(*index);
         }
     }
-    edits
+    edited
 }
 
 /// Says why the output of a block must not be written into the chapter. `again` is its output in a
 /// second run.
-pub(crate) fn obstacle(
+fn obstacle(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) -> Option<String> {
+    of_block(chapter, block, seen, again).err()
+}
+
+/// The edits for a block, or why it must stay.
+fn of_block(
     chapter: &Chapter,
     block: &Block,
     seen: &Seen,
     again: Option<&Seen>,
-) -> Option<String> {
-    let Action::Console(console) = &block.action else { return None };
-    if let Some(why) = [seen].into_iter().chain(again).find_map(|it| unasked_error(block, it)) {
-        return Some(why);
+) -> Result<Vec<Edit>, String> {
+    let Some(console) = block.console() else { return Ok(Vec::new()) };
+    if let Some(why) = [seen].into_iter().chain(again).find_map(|run| unasked_error(block, run)) {
+        return Err(why);
     }
-    if !chapter.header.dialect.is_recorded {
-        return corrections::of(chapter, block, seen, again).err();
+    if let Some(why) = &seen.unconfirmed {
+        return Err(why.clone());
     }
+
+    let edits = if chapter.header.dialect.is_recorded {
+        in_chapter(chapter, block, console, seen, again)?
+    } else {
+        corrections::of(chapter, block, seen, again)?
+    };
+    if !edits.is_empty() {
+        check_wait(block, console, seen, again)?;
+    }
+    Ok(edits)
+}
+
+/// Fails if new output may be a state that the block should wait out.
+fn check_wait(
+    block: &Block,
+    console: &Console,
+    seen: &Seen,
+    again: Option<&Seen>,
+) -> Result<(), String> {
+    let Some(time) = console.waiting_time().map(humantime::format_duration) else { return Ok(()) };
+    let has_goal = console.steps.iter().any(Step::expects_text);
+    let runs = Vec::from_iter([seen].into_iter().chain(again));
+    let reached = runs.iter().filter(|run| has_goal && compare::has_shown_output(block, run));
+
+    match reached.count() {
+        0 if runs.iter().all(|run| run.has_waited_out) => Ok(()),
+        0 if has_goal => Err(format!(
+            "the header's `timeout` was over before the block had waited {time}; raise it, or \
+             {WRITE_GOAL}"
+        )),
+        0 => Err(format!("the block waits, so its first output may be outdated; {WRITE_GOAL}")),
+        count if count < runs.len() => Err(format!(
+            "only one of two runs printed these lines within {time}; wait longer, or write `[..]` \
+             for a value that changes"
+        )),
+        // Only the spacing changes.
+        _ => Ok(()),
+    }
+}
+
+/// The edits for a block of a chapter, or why it must stay.
+fn in_chapter(
+    chapter: &Chapter,
+    block: &Block,
+    console: &Console,
+    seen: &Seen,
+    again: Option<&Seen>,
+) -> Result<Vec<Edit>, String> {
+    let volatile = Volatile::of(chapter, seen);
+    let mut edits = Vec::new();
     for (number, (step, got)) in console.steps.iter().zip(&seen.steps).enumerate() {
-        let second = again.and_then(|again| again.steps.get(number)).unwrap_or(got);
+        // If the exit code was unexpected, do not write the output into the chapter.
+        if step.exit.is_some_and(|exit| exit != got.exit) {
+            break;
+        }
+        let second = again.and_then(|again| again.steps.get(number));
+        let second = second.filter(|second| second.exit == got.exit).unwrap_or(got);
         if is_kept(chapter, block, step, [got, second]) {
             continue;
         }
-        if let Err(why) = check_no_dialogue(chapter, step, got) {
-            return Some(why);
+
+        check_no_dialogue(chapter, step, got)?;
+        if console.how == Match::Exact && order::can_change(&got.lines, &second.lines) {
+            return Err(ORDER_CHANGES.to_owned());
         }
-        if console.how == Match::Exact && has_moved(&got.lines, &second.lines) {
-            return Some("the lines come in another order each time; add `match=unordered`".into());
-        }
-        let new =
-            Step { expected: merged(console, step, &got.lines, &second.lines), ..step.clone() };
+        let expected = merged(console, step, &got.lines, &second.lines, &volatile);
+        let new = Step { expected, ..step.clone() };
         if !is_right(console, &new, &got.lines) {
-            return Some(BY_HAND.to_owned());
+            return Err(BY_HAND.to_owned());
         }
-        if second.exit == got.exit && !is_right(console, &new, &second.lines) {
-            return Some(LINES_DIFFER.to_owned());
+        if !is_right(console, &new, &second.lines) {
+            return Err(LINES_DIFFER.to_owned());
+        }
+        if blind_lines(&new.expected) > blind_lines(&step.expected) {
+            return Err(blind_advice(&got.lines, &second.lines));
+        }
+        if !chapter.source.is_in_one_piece(block.span) {
+            return Err("the block contains `{{#include}}`, so edit its output by hand".to_owned());
+        }
+
+        let commands = !matches!(console.mode, Mode::Stop { .. });
+        let lines = quote::body(new.expected, Frame { mark: &block.frame.mark, commands });
+        let lines = lines.iter().map(|line| block.frame.indented(line)).collect();
+        edits.push(Edit { at: chapter.source.at(step.first), remove: step.expected.len(), lines });
+    }
+    Ok(edits)
+}
+
+/// How many expected lines match any line.
+fn blind_lines(expected: &[String]) -> usize {
+    expected.iter().filter(|line| varying::is_blind(line)).count()
+}
+
+/// Names the line of which no word is sure to stay.
+fn blind_advice(first: &[String], second: &[String]) -> String {
+    let mut pairs = first.iter().zip(second);
+    let what = match pairs.find(|(one, other)| varying::is_blind(&varying::pattern(one, other))) {
+        Some((one, other)) => format!("one run printed `{one}`, and the other `{other}`"),
+        None => "all words of a line can change".to_owned(),
+    };
+    format!("{what}; if any line is right here, write `[..]`")
+}
+
+/// Says why a further run does not confirm the new text of a block. `old` is the block with its
+/// output in the first run.
+pub(crate) fn contradiction(
+    old: (&Block, &Seen),
+    new: &Block,
+    further: Option<&Seen>,
+) -> Option<String> {
+    let Some(further) = further else {
+        return Some(NOT_REACHED.to_owned());
+    };
+    if has_failed(new, further) && !has_failed(old.0, old.1) {
+        return Some(FAILED_LATER.to_owned());
+    }
+
+    let console = new.console()?;
+    for (number, (step, got)) in console.steps.iter().zip(&further.steps).enumerate() {
+        let has_right_exit = compare::missed_exit(console, &further.steps, number).is_none();
+        if has_right_exit && !unchecked(new, step) && !is_right(console, step, &got.lines) {
+            let pattern = console.pattern(&step.expected).filter(|_| console.how != Match::Json);
+            let missing = pattern.and_then(|lines| lines.first_missing(&got.lines, console.how));
+            let what = match missing {
+                Some(at) => format!("did not print `{}` in its place", step.expected[at].trim()),
+                None => "printed other lines".to_owned(),
+            };
+            return Some(format!(
+                "a further run {what}; write the output yourself, with `[..]` for values that \
+                 change, `match=unordered` for a changing order, or `eventually` to wait"
+            ));
         }
     }
-    if !chapter.source.is_in_one_piece(block.span) {
-        return Some("the block contains `{{#include}}`, so edit its output by hand".to_owned());
-    }
-    let bare = |lines: &[String]| lines.iter().filter(|line| line.trim() == "[..]").count();
-    let mut steps = console.steps.iter().zip(&seen.steps).zip(&again?.steps);
-    let (one, other) = steps.find_map(|((step, got), second)| {
-        let is_right = [got, second].iter().all(|got| fits(console, step, &got.lines));
-        if is_right || got.exit != second.exit {
-            return None;
+    let known = findings::of_run(old.0, old.1).len();
+    let finding = findings::of_run(new, further).into_iter().nth(known)?;
+    Some(format!("in a further run, {}", finding.text))
+}
+
+/// The blocks that pass as they are, and whose new output is not written, each with the reason.
+pub(crate) fn left_out<'c>(chapter: &'c Chapter, observed: &Observed) -> Vec<(&'c Block, String)> {
+    let mut found = Vec::new();
+    for (index, seen) in &observed.seen {
+        let block = &chapter.blocks[*index];
+        let again = observed.again.get(index);
+        let is_wanted = seen.unconfirmed.is_some() || hidden::is_collected(block);
+        if is_wanted && refusal(chapter, block, seen, again).is_none() {
+            found.extend(obstacle(chapter, block, seen, again).map(|why| (block, why)));
         }
-        let lines = merged(console, step, &got.lines, &second.lines);
-        let loses_line = bare(&lines) > bare(&step.expected)
-            && step.expected.iter().any(|line| !lines.contains(line));
-        let mut pairs = got.lines.iter().zip(&second.lines).filter(|_| loses_line);
-        pairs.find(|(one, other)| one != other && varying::pattern(one, other).trim() == "[..]")
-    })?;
-    Some(format!(
-        "one run printed `{one}`, and the other `{other}`; if any line is right here, write `[..]`"
-    ))
+    }
+    found
+}
+
+/// Tells the author which of the `new` blocks take their whole waiting time.
+pub(crate) fn long_waits(chapter: &Chapter, new: &BTreeSet<usize>) -> Vec<String> {
+    let note = |block: &Block| {
+        let console = block.console()?;
+        let time = humantime::format_duration(console.wait.or(console.eventually)?);
+        Some(format!(
+            "{}: the block shows no output, so it waits all of {time}; {WRITE_GOAL}",
+            block.at
+        ))
+    };
+    new.iter().filter_map(|index| note(&chapter.blocks[*index])).collect()
 }
 
 /// Whether the expected output of a step stays, after these two runs.
@@ -165,13 +289,6 @@ pub(super) fn check_no_dialogue(
     Err(format!("nothing has typed `{line}`; {next}, or remove the line"))
 }
 
-/// Whether lines have changed their places between two outputs.
-fn has_moved(one: &[String], other: &[String]) -> bool {
-    let pairs = one.iter().zip(other).filter(|(a, b)| one.len() == other.len() && a != b);
-    let (here, there): (BTreeSet<_>, BTreeSet<_>) = pairs.unzip();
-    here.intersection(&there).count() > 1
-}
-
 /// Computes the edits that give an ID to each block that has run well and needs one. `taken` holds
 /// the IDs of the whole book.
 pub(crate) fn ids(chapter: &Chapter, seen: &Outputs, taken: &BTreeSet<&str>) -> Vec<Edit> {
@@ -213,18 +330,20 @@ pub(crate) fn new_blocks(chapter: &Chapter, record: &ChapterRecord) -> BTreeSet<
 
 /// Returns the new expected output of a step, updated to match `actual`. Where possible, lines that
 /// still match are kept, including their wildcards. The other lines are taken from `actual`, with
-/// `[..]` for each word that is different in `second`, the output of another run.
-pub(crate) fn merged(
+/// `[..]` for each word that is different in `second`, the output of another run, or that is
+/// `volatile`.
+fn merged(
     console: &Console,
     step: &Step,
     actual: &[String],
     second: &[String],
+    volatile: &Volatile<'_>,
 ) -> Vec<String> {
     // Only outputs of the same length can be compared line by line.
     let second = if second.len() == actual.len() { second } else { actual };
-    let both = |(one, other): (&String, &String)| match one == other {
-        true => quote::printed(one),
-        false => varying::pattern(one, other),
+    let both = |(one, other): (&String, &String)| {
+        let line = volatile.masked(&varying::pattern(one, other));
+        if varying::is_blind(&line) { varying::form(one, other).unwrap_or(line) } else { line }
     };
     let all = |one: &[String], other: &[String]| one.iter().zip(other).map(both).collect();
     let pattern = match (console.how, console.pattern(&step.expected)) {
@@ -233,7 +352,10 @@ pub(crate) fn merged(
             let other = json(second).filter(|other| other.len() == one.len());
             return all(&one, other.as_ref().unwrap_or(&one));
         }
-        (Match::Unordered, _) => return all(actual, &in_order_of(actual, second)),
+        (Match::Unordered, _) => {
+            let pairs = actual.iter().zip(order::partners(actual, second));
+            return pairs.map(|(line, partner)| both((line, partner.unwrap_or(line)))).collect();
+        }
         (_, None) => return all(actual, second),
         (_, Some(pattern)) => pattern,
     };
@@ -271,17 +393,6 @@ pub(crate) fn merged(
     lines
 }
 
-/// Sorts `second` so that it has the same rank at each position as `first`.
-fn in_order_of(first: &[String], second: &[String]) -> Vec<String> {
-    let mut positions: Vec<usize> = (0..first.len()).collect();
-    positions.sort_by_key(|at| &first[*at]);
-    let mut sorted = second.to_vec();
-    sorted.sort();
-    let mut placed: Vec<(usize, String)> = positions.into_iter().zip(sorted).collect();
-    placed.sort();
-    placed.into_iter().map(|(_, line)| line).collect()
-}
-
 fn has_same_words(expected: &str, actual: &str) -> bool {
     expected.split_whitespace().eq(quote::printed(actual).split_whitespace())
 }
@@ -298,15 +409,25 @@ pub(crate) fn drop_unacceptable(chapter: &Chapter, observed: &mut Observed) -> V
 }
 
 fn refusal(chapter: &Chapter, block: &Block, seen: &Seen, again: Option<&Seen>) -> Option<Drift> {
-    let in_second_run = || {
-        let next = if has_failed(block, again?) {
-            "this happened only in the second run; if the block must wait, add `eventually=10s`"
-        } else {
-            LINES_DIFFER
+    let in_further_run = || {
+        let drift = compare::run(chapter, block, again?)?;
+        let next = match block.console().and_then(Console::waiting_time) {
+            _ if !has_failed(block, again?) => LINES_DIFFER.to_owned(),
+            Some(time) => format!(
+                "this happened only in a further run, although the block waits {}; wait longer, \
+                 or correct an earlier block",
+                humantime::format_duration(time)
+            ),
+            None => "this happened only in a further run; if the block must wait, add \
+                     `eventually=10s`"
+                .to_owned(),
         };
-        Some(Drift { next: next.to_owned(), ..compare::run(chapter, block, again?)? })
+        Some(Drift { next, ..drift })
     };
-    let drift = compare::run(chapter, block, seen).or_else(in_second_run)?;
+    if again.is_some_and(|again| has_failed(block, again)) && !has_failed(block, seen) {
+        return in_further_run();
+    }
+    let drift = compare::run(chapter, block, seen).or_else(in_further_run)?;
     let obstacle = obstacle(chapter, block, seen, again).filter(|_| !has_failed(block, seen));
     Some(Drift { next: obstacle.unwrap_or(drift.next), ..drift })
 }
@@ -328,7 +449,8 @@ mod tests {
         let chapter = chapter("```console {node=h1 id=a}\n$ ls\na  1\nb  2\n```\n").unwrap();
         let Action::Console(console) = &chapter.blocks[0].action else { panic!("no console") };
         let actual = ["a     1", "long  2"].map(String::from);
-        assert_eq!(merged(console, &console.steps[0], &actual, &actual), actual);
+        let volatile = Volatile::default();
+        assert_eq!(merged(console, &console.steps[0], &actual, &actual, &volatile), actual);
     }
 
     /// A run in which the first block has printed `text`. A line that ends with `:` is a label.
@@ -369,7 +491,45 @@ mod tests {
         assert_eq!(edits(&chapter, &one, &other), []);
         let why = obstacle(&chapter, &chapter.blocks[0], &one[&0], other.get(&0)).unwrap();
         assert!(why.starts_with("one run printed `yes`, and the other `no`"), "{why}");
-        assert_eq!(edits(&block("", ""), &one, &other)[0].lines, ["[..]"]);
+        assert_eq!(edits(&block("", ""), &one, &other), []);
+    }
+
+    #[test]
+    fn line_that_is_only_a_changing_value_keeps_its_form() {
+        for (one, other, later) in
+            [("12", "149", "7"), ("03 Jan 2027", "03 Jan 2027", "14 Feb 2028")]
+        {
+            let edits = edits(&block("", ""), &run(one), &run(other));
+            let chapter = block("", &(edits[0].lines.join("\n") + "\n"));
+            assert!(passes(&chapter, later) && !passes(&chapter, "no such file"), "{edits:?}");
+        }
+    }
+
+    #[test]
+    fn output_of_a_waiting_block_counts_only_after_the_whole_time() {
+        let waited = |text: &str| {
+            let mut outputs = run(text);
+            outputs.get_mut(&0).unwrap().has_waited_out = true;
+            outputs
+        };
+        for shown in ["", "is new\n"] {
+            let chapter = block("eventually=15s", shown);
+            let why = obstacle(&chapter, &chapter.blocks[0], &run("is old")[&0], None).unwrap();
+            assert!(why.ends_with(WRITE_GOAL), "{why}");
+            assert_eq!(edits(&chapter, &waited("is up"), &waited("is up"))[0].lines, ["is up"]);
+        }
+        // A slow second run must not turn the goal into a wildcard.
+        let chapter = block("eventually=15s", "is new\n");
+        assert_eq!(edits(&chapter, &run("is new"), &waited("is old")), []);
+    }
+
+    #[test]
+    fn block_that_waits_is_not_advised_to_wait() {
+        let chapter = block("eventually=30s", "up\n");
+        let mut failed = run("down").remove(&0).unwrap();
+        failed.steps[0].exit = 1;
+        let drift = refusal(&chapter, &chapter.blocks[0], &run("up")[&0], Some(&failed)).unwrap();
+        assert!(drift.next.contains("waits 30s") && !drift.next.contains("10s"), "{}", drift.next);
     }
 
     #[test]

@@ -9,6 +9,9 @@ const SEPARATORS: &str = ",;=\"'()[]{}<>";
 
 /// Returns a pattern that matches both lines. It has `[..]` for each word that differs.
 pub(super) fn pattern(one: &str, other: &str) -> String {
+    if one == other {
+        return quote::printed(one);
+    }
     let (words, others) = (split(one), split(other));
     let is_same = |(word, other): (&&str, &&str)| word == other || is_gap(word) && is_gap(other);
     let in_place = words.iter().zip(&others).map(|pair| is_same(pair).then_some(*pair.0));
@@ -26,6 +29,35 @@ pub(super) fn pattern(one: &str, other: &str) -> String {
         })
     };
     candidates.into_iter().flatten().find(fits).unwrap_or_else(|| "[..]".to_owned())
+}
+
+/// Whether an expected line has only wildcards, so that it checks nothing.
+pub(super) fn is_blind(line: &str) -> bool {
+    line.contains("[..]") && line.replace("[..]", "").trim().is_empty()
+}
+
+/// A pattern for two lines that consist of a changing value, such as a number, an ID or a date. It
+/// checks the form of that value. `None` for mere words, whose form says nothing.
+pub(super) fn form(one: &str, other: &str) -> Option<String> {
+    if one.split_whitespace().count() != other.split_whitespace().count() {
+        return None;
+    }
+    let mut forms = Vec::new();
+    for (word, partner) in one.split_whitespace().zip(other.split_whitespace()) {
+        let both = |test: &dyn Fn(&str) -> bool| test(word) && test(partner);
+        forms.push(if both(&|text| text.bytes().all(|byte| byte.is_ascii_digit())) {
+            r"\d+"
+        } else if both(&|text| text.len() > 6 && text.bytes().all(|b| b.is_ascii_hexdigit())) {
+            "[0-9a-fA-F]+"
+        } else if both(&|text| text.starts_with(|c: char| c.is_ascii_digit())) {
+            r"\d\S*"
+        } else {
+            r"\S+"
+        });
+    }
+    let margin = if one.starts_with(' ') || other.starts_with(' ') { r"\s*" } else { "" };
+    let has_value = forms.iter().any(|form| *form != r"\S+");
+    has_value.then(|| format!("{{{{re: {margin}{}}}}}", forms.join(" +")))
 }
 
 /// Whether a word separates two columns. Patterns treat all such words as equal.

@@ -32,7 +32,7 @@ pub(super) fn matches(expected: &str, line: &str) -> bool {
     Pattern::parse(&[expected.to_owned()]).is_ok_and(|pattern| pattern.fits(0, line))
 }
 
-fn has_wildcard(text: &str) -> bool {
+pub(super) fn has_wildcard(text: &str) -> bool {
     text.contains("[..]") || text.contains("{{re:")
 }
 
