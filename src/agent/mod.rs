@@ -16,6 +16,7 @@ pub(crate) mod jobs;
 mod live;
 mod locks;
 mod log_buffer;
+mod online_hosts;
 pub(crate) mod own_service;
 mod pause;
 mod private_files;

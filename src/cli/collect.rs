@@ -287,5 +287,5 @@ fn apply_rules(
     let (program, _) = check::program(graph, || Ok(Listed { me: me.clone(), ..known()? }))?;
     let (hosts, policy) = (site.hosts.clone(), policy.clone());
     let place = Arc::new(Site { complete: true, hosts, policy, proved });
-    Ok(trace::explain(Input::new(&Arc::new(program), &me, &place, &site.exports)))
+    Ok(trace::explain(Input::new(&Arc::new(program), &me, &place, &site.exports), &[]))
 }

@@ -6,7 +6,8 @@ use super::connection::Connection;
 use super::flags::{Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::{CommandError, EXIT_CODES, document, read, request_change, table};
-use quorate_base::ident::shown;
+use quorate_base::ident::{shown, shown_up_to};
+use quorate_exchange::deploy::progress::REASON_MAX;
 use quorate_exchange::exchange::requests::{Answer, Request};
 
 const EXAMPLES: &str = "\
@@ -22,7 +23,7 @@ Examples:
   quorate lock list --json
 
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
-`locks` has the keys `lock`, `holder` and `waiting`. The next host comes first in `waiting`.";
+`locks` has the keys `lock`, `holder` and `waiting`, and `why` with the holder's reason. The next host comes first in `waiting`.";
 
 const RELEASE_HELP: &str = "\
 Examples:
@@ -86,9 +87,15 @@ fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {
     }
 
     let mut rows = vec![["LOCK", "HOLDER", "WAITING"].map(str::to_owned)];
+    let mut reasons = Vec::new();
     for row in locks {
+        if let (Some(holder), Some(why)) = (&row.holder, &row.why) {
+            reasons.push(format!("{:8}  {}\n", shown(holder), shown_up_to(why, REASON_MAX)));
+        }
         let waiting = if row.waiting.is_empty() { "-".to_owned() } else { row.waiting.join(" ") };
         rows.push([shown(&row.lock), row.holder.unwrap_or_else(|| "-".to_owned()), waiting]);
     }
-    Ok(table(&rows))
+    reasons.sort();
+    reasons.dedup();
+    Ok(table(&rows) + &reasons.concat())
 }

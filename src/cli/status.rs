@@ -14,11 +14,14 @@ use crate::colour::{Palette, Tone};
 use crate::fleet::known::Known;
 use crate::protocol::socket::{self, Topic};
 use crate::protocol::status::{
-    ClusterView, Health, MemberView, ResourceStatus, State, Status, StoreState,
+    ClusterView, MemberView, Problem, State, Status, StoreState, with_reports,
 };
 use quorate_base::ident::{HostName, counted};
-use quorate_cluster::{Role, time};
+use quorate_cluster::Role;
 use quorate_exchange::questions::Query;
+use quorate_protocol::verdict::{
+    HostProblem, HostVerdict, ProblemKind, Purpose, WaitCause, WaitReason,
+};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,6 +50,9 @@ Main keys of the JSON output:
   paused:      null, or `until`, `by` and `message` of `quorate pause`
   drift:       how many resources differ, because of a pause or `noop`
   health:      `ok`, or `degraded` if exports have a problem or undos are held
+  problems:    what is wrong, each with `kind` and `text`
+  waits:       what is held back, each with `cause`, `subject`, `why`,
+               `since_ms`, `end`, and `delays` if work is still to come
   messages:    errors and warnings about exports and undos
   graph.name:  name of the running graph
   graph.file:  path of the graph file
@@ -69,7 +75,7 @@ Main keys of a resource:
   warning:       why the last job of a `cron` failed; otherwise absent
   blocked_by:    the resources that block this one
   outcome:       what the last run changed, or would have changed
-  note:          why a running resource waits; otherwise the key is absent
+  note:          why the resource waits; otherwise the key is absent
   from:          the hosts that export the resource
   next_retry_ms: the time of the next retry, in Unix milliseconds
   retries_left:  how many retries remain, or null if they are unlimited
@@ -80,13 +86,10 @@ Exit codes:
   1  a resource has failed or is blocked
   1  a probe is unhealthy, or a service is in a crash loop
   1  this host cannot apply a collected export, or cannot publish an export
-  1  the graph file was rejected, or undos wait for `quorate undo`
+  1  the graph file or a deploy was rejected, or undos wait for `quorate undo`
   2  invalid command line
 
 With --watch, the command exits with 0 after ctrl-c, and with 1 if the local agent stops.";
-
-/// The maximum number of reasons to show for a host that has not converged.
-const MAX_OBSTACLES: usize = 3;
 
 /// Arguments of `status`.
 #[derive(clap::Args)]
@@ -154,13 +157,13 @@ pub(super) fn run(args: &Args) -> CommandResult {
 }
 
 fn is_bad(status: &Status) -> bool {
-    status.graph.error.is_some() || status.health == Health::Degraded || has_failures(status)
+    status.verdict().fails(Purpose::Status)
 }
 
 /// Completes the answers. If each host read the reports of all hosts, the work would be quadratic.
 fn add_reports(known: Known, answers: &mut Answers<Value>) {
     let reports = known.hosts.into_iter().filter_map(|(name, host)| Some((name, host.record?)));
-    let all = Status::default().with_reports(&known.present, &reports.collect(), &known.digest);
+    let all = with_reports(Status::default(), &known.present, &reports.collect(), &known.digest);
     let all = all.to_json();
     for document in answers.values_mut().flatten().filter(|document| document.is_object()) {
         for key in ["cluster_converged", "cluster_missing", "deploys"] {
@@ -181,55 +184,59 @@ fn of_hosts(known: Known, mut answers: Answers<Value>, view: &View) -> Completed
         .failed_if(!answers.values().all(is_well))
 }
 
-fn has_failures(status: &Status) -> bool {
-    status.resources.iter().any(ResourceStatus::is_failed_or_blocked)
-}
-
 /// In the status, `converged` only means idle. A plain "yes" would hide the failures of the host.
-fn convergence(status: &Status, if_failed: &str) -> String {
+fn convergence(status: &Status, verdict: &HostVerdict, if_failed: &str) -> String {
     let (tone, text) = match status.converged {
         false => (Tone::Changed, "no"),
-        true if has_failures(status) => (Tone::Bad, if_failed),
+        true if verdict.fails(Purpose::DeployStep) => (Tone::Bad, if_failed),
         true => (Tone::Good, "yes"),
     };
     Palette::stdout().paint(tone, text)
 }
 
-/// A table with one row for each host, and each distinct problem with its hosts.
+/// A table with one row for each host, and each distinct problem and wait with its hosts.
 fn overview(answered: &[(HostName, Status)]) -> String {
     let mut rows = vec![["HOST", "ROLE", "DEPLOY", "CONVERGED", "RESOURCES"].map(str::to_owned)];
     let mut notes = Vec::new();
+    let mut waits = Vec::new();
     for (host, status) in answered {
+        let verdict = status.verdict();
         let deploy = status.deploy.as_ref().and_then(|deploy| deploy.id);
         let deploy = deploy.map_or_else(|| "-".to_owned(), |id| id.to_string());
         rows.push([
             host.to_string(),
             plain(&or_dash(&Role::shown(&status.role.to_string()))),
             deploy,
-            convergence(status, "failed"),
+            convergence(status, &verdict, "failed"),
             summary(status),
         ]);
-        let others = status.graph.error.iter().chain(&status.graph.stale).chain(&status.messages);
-        let texts = pause_line(status).into_iter().chain(errors(status)).chain(others.cloned());
-        notes.extend(texts.chain(warnings(status)).map(|text| (host, text)));
+        let problems = verdict.problems.into_iter().filter(|problem| !problem.text.is_empty());
+        notes.extend(problems.map(|problem| (host, problem.text)));
+        waits.extend(verdict.waits.into_iter().map(|reason| (host, reason)));
+    }
+
+    // Hosts that wait for the same share a line, with the first start and the last end.
+    let mut times: BTreeMap<String, (u64, Option<u64>)> = BTreeMap::new();
+    for (_, reason) in &waits {
+        let (since, until) = times.entry(reason.summary()).or_insert((u64::MAX, None));
+        *since = reason.since_ms.min(*since);
+        *until = reason.until_ms.max(*until);
+    }
+    for (host, mut reason) in waits {
+        (reason.since_ms, reason.until_ms) = times[&reason.summary()];
+        notes.push((host, reason.to_string()));
     }
     table(&rows) + &remote::lines(notes)
 }
 
-/// The errors of the failed resources.
+/// The errors of the failed resources, and of the probes that are about to fail.
 pub(super) fn errors(status: &Status) -> impl Iterator<Item = String> {
-    status
-        .resources
-        .iter()
-        .filter_map(|it| Some(format!("{} failed: {}", it.id, it.error.as_ref()?)))
-}
-
-fn warnings(status: &Status) -> impl Iterator<Item = String> {
-    status.resources.iter().filter_map(|it| Some(format!("{}: {}", it.id, it.warning.as_ref()?)))
-}
-
-fn pause_line(status: &Status) -> Option<String> {
-    status.paused.as_ref().map(|pause| format!("until {}, {pause}", time::date(pause.until)))
+    let verdict = status.verdict();
+    let failures = verdict.failures(Purpose::DeployStep).map(|problem| problem.text.clone());
+    let probes = verdict.waits.iter().filter(|reason| reason.cause == WaitCause::Probe);
+    let probes = probes
+        .filter_map(|reason| Some(format!("{}: {}", reason.subject, reason.detail.as_ref()?)));
+    Vec::from_iter(failures.filter(|text| !text.is_empty()).chain(probes)).into_iter()
 }
 
 impl View {
@@ -286,14 +293,48 @@ impl Lines {
         self.add_painted(key, Palette::stdout().paint(tone, replace_control_characters(&value)));
     }
 
+    /// Adds the problems of one part of the status.
+    fn problems(&mut self, verdict: &HostVerdict, section: Section) {
+        for problem in &verdict.problems {
+            if Section::of(problem) != section || problem.text.is_empty() {
+                continue;
+            }
+            if problem.fails(Purpose::Status) {
+                self.highlight("", Tone::Bad, problem.text.clone());
+            } else {
+                self.add("", problem.text.clone());
+            }
+        }
+    }
+
     /// `value` must have no text from the agent, which could control the terminal.
     fn add_painted(&mut self, key: &str, value: String) {
         self.0 += &format!("{key:<10} {value}\n");
     }
 }
 
+/// The line below which a problem stands.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Section {
+    Graph,
+    Resources,
+    Exchange,
+}
+
+impl Section {
+    fn of(problem: &HostProblem) -> Section {
+        match problem.in_store() {
+            Some(Problem::Graph | Problem::Stale) => Section::Graph,
+            Some(Problem::Resources) => Section::Resources,
+            None if problem.kind == ProblemKind::ResourceWarning => Section::Resources,
+            _ => Section::Exchange,
+        }
+    }
+}
+
 /// Formats a status for users, with one fact per line.
 fn render(status: &Status) -> String {
+    let verdict = status.verdict();
     let mut out = Lines::default();
     out.add("host", or_dash(&status.host));
     let reason = status.reason.as_ref().map(|why| format!(" ({why})")).unwrap_or_default();
@@ -315,18 +356,7 @@ fn render(status: &Status) -> String {
         (None, None) => String::new(),
     };
     out.add("graph", format!("{}{file}", graph.name.as_deref().unwrap_or("-")));
-    if let Some(error) = &graph.error {
-        out.highlight(
-            "",
-            Tone::Bad,
-            format!("graph file rejected, the previous graph keeps running: {error}"),
-        );
-    } else if let Some(rejected) = deploy.and_then(|deploy| deploy.rejected.as_ref()) {
-        out.highlight("", Tone::Bad, format!("deploy {} rejected: {}", rejected.id, rejected.why));
-    }
-    for why in &graph.stale {
-        out.add("", format!("not updated: {why}"));
-    }
+    out.problems(&verdict, Section::Graph);
     let deploys = deploys(status);
     if !deploys.is_empty() {
         out.add("deploys", deploys);
@@ -335,28 +365,9 @@ fn render(status: &Status) -> String {
         let state = state.as_str();
         out.add("store", format!("{state}: exports of other hosts may be missing or outdated"));
     }
-    pause_line(status).into_iter().for_each(|text| out.highlight("paused", Tone::Changed, text));
+
     out.add_painted("resources", summary(status));
-    for ResourceStatus { id, state, error, .. } in &status.resources {
-        let Some(error) = error else { continue };
-        out.highlight("", Tone::Bad, format!("{id} {state}: {error}"));
-    }
-    warnings(status).for_each(|text| out.add("", text));
-    for ResourceStatus { id, changed_back, .. } in &status.resources {
-        let Some(times) = changed_back else { continue };
-        out.add(
-            "",
-            format!(
-                "{id} had to be corrected {times} times in a row: something else keeps changing it"
-            ),
-        );
-    }
-    for resource in status.resources.iter().filter(|it| !it.in_loop.is_empty()) {
-        out.add("", crate::protocol::status::loop_message(&resource.id, &resource.in_loop));
-    }
-    for resource in status.resources_in(State::Blocked) {
-        out.add("", format!("{} waits for {}", resource.id, resource.blocked_by.join(", ")));
-    }
+    out.problems(&verdict, Section::Resources);
     if status.drift > 0 {
         let differ = counted(status.drift, "resource");
         out.add("drift", format!("{differ} left unchanged; see `quorate status --wide`"));
@@ -364,21 +375,19 @@ fn render(status: &Status) -> String {
     if status.exports > 0 || status.collected > 0 {
         out.add("exchange", format!("{} exported, {} collected", status.exports, status.collected));
     }
-    for message in &status.messages {
-        out.add("", message.clone());
-    }
-    if status.health == Health::Degraded {
-        let what = match status.held {
-            0 if !graph.stale.is_empty() => "a part of the site is not updated".to_owned(),
-            0 if status.held_undos.is_some() => "an undo needs an operator".to_owned(),
-            0 => "the store was replaced or went back to older data".to_owned(),
-            1 => "1 export not applied or not published".to_owned(),
-            n => format!("{n} exports not applied or not published"),
-        };
+    out.problems(&verdict, Section::Exchange);
+    if let Some(what) = verdict.degradation() {
         out.highlight("health", Tone::Bad, format!("degraded: {what}"));
     }
-    out.add_painted("converged", convergence(status, "yes, but with failures"));
-    convergence_obstacles(status).into_iter().for_each(|what| out.add("", what));
+
+    let (work, kept): (Vec<&WaitReason>, _) =
+        verdict.waits.iter().partition(|reason| reason.delays);
+    for reason in kept {
+        let key = if reason.cause == WaitCause::Pause { "paused" } else { "waiting" };
+        out.highlight(key, Tone::Changed, reason.to_string());
+    }
+    out.add_painted("converged", convergence(status, &verdict, "yes, but with failures"));
+    work.into_iter().for_each(|reason| out.add("", reason.to_string()));
     out.0
 }
 
@@ -397,17 +406,6 @@ fn deploys(status: &Status) -> String {
     // deploys.
     let some = hosts.keys().any(|id| *id > 0);
     if some { hosts.iter().rev().map(one).collect::<Vec<_>>().join(", ") } else { String::new() }
-}
-
-/// Returns the first few reasons why the host has not converged.
-fn convergence_obstacles(status: &Status) -> Vec<String> {
-    let mut all = status.waits_for.clone();
-    let more = all.len().saturating_sub(MAX_OBSTACLES);
-    all.truncate(MAX_OBSTACLES);
-    if more > 0 {
-        all.push(format!("and {more} more; `quorate status --wide` shows all resources"));
-    }
-    all
 }
 
 fn cluster_line(cluster: &ClusterView) -> String {
@@ -478,9 +476,9 @@ mod tests {
 
     #[test]
     fn idle_host_with_a_failure_is_not_listed_as_converged() {
-        let status = json!({"converged": true, "resources": [{"state": "failed"}]});
+        let status = json!({"converged": true, "resources": [{"id": "kv[k]", "state": "failed"}]});
         let shown = overview(&[(HostName::parse("h1").unwrap(), Status::from_json(&status))]);
-        assert!(shown.ends_with("  failed     1 failed\n"), "{shown}");
+        assert!(shown.contains("  failed     1 failed\n"), "{shown}");
     }
 
     #[test]
@@ -498,7 +496,7 @@ mod tests {
     #[test]
     fn status_shows_pending_work_and_repeated_changes() {
         let shown = rendered(&json!({
-            "host": "h1", "converged": false, "waits_for": ["a", "b", "c", "d", "e"],
+            "host": "h1", "converged": false, "waits_for": ["a", "b", "c", "d", "e", "f", "g"],
             "resources": [{"id": "kv[k]", "state": "ok", "changed_back": 12}]}));
         assert!(
             shown.contains(
@@ -506,9 +504,8 @@ mod tests {
             ),
             "{shown}"
         );
-        let end =
-            "\nconverged  no\n           a\n           b\n           c\n           and 2 more; ";
-        assert!(shown.contains(end), "{shown}");
+        assert!(shown.contains("\nconverged  no\n           a\n"), "{shown}");
+        assert!(shown.contains("\n           e\n           2 more "), "{shown}");
     }
 
     #[test]

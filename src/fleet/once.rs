@@ -20,7 +20,7 @@ use super::{CommandError, EXIT_INTERRUPTED};
 use crate::agent::{self, Input, Settings, Surroundings};
 use crate::colour::{Palette, Tone};
 use crate::installation;
-use crate::protocol::status::Status;
+use crate::protocol::status::{Problem, Status};
 use crate::protocol::{EXIT_PARTIAL, EXIT_TIME, socket};
 use crate::stderr::tell;
 use quorate_base::events::{Action, Listing, Selection};
@@ -28,6 +28,7 @@ use quorate_base::ident::{HostName, counted};
 use quorate_cluster::tls::Secret;
 use quorate_exchange::deploy::{Directory, SITE_FILE};
 use quorate_exchange::questions::{Decision, Difference, Query};
+use quorate_protocol::verdict::{ProblemKind, Purpose};
 
 /// How often to look for the socket of the starting agent.
 const LOOK: Duration = Duration::from_millis(20);
@@ -245,14 +246,23 @@ fn observe(
                 Err(why) => tell(plain(&why) + "\n"),
             }
         }
-        status.messages.iter().chain(&status.graph.stale).for_each(|text| tell(plain(text) + "\n"));
-        let (failed, good): (Vec<_>, Vec<_>) = status
+
+        let verdict = status.verdict();
+        // The events have told about the resources already.
+        for problem in &verdict.problems {
+            if problem.in_store() != Some(Problem::Resources) && !problem.text.is_empty() {
+                tell(plain(&problem.text) + "\n");
+            }
+        }
+        let purpose = if noop { Purpose::DryRun } else { Purpose::SingleRun };
+        let failures =
+            verdict.failures(purpose).filter(|problem| problem.kind != ProblemKind::UndoHeld);
+        let failed: usize = failures.map(|problem| problem.count).sum();
+        let good = status
             .resources
             .iter()
-            .filter(|it| !it.border)
-            .partition(|resource| resource.is_failed_or_blocked());
-        let failed = failed.len() + status.graph.stale.len();
-        let unchanged = good.iter().filter(|resource| !changed.contains(&resource.id)).count();
+            .filter(|resource| !resource.border && !resource.is_failed_or_blocked());
+        let unchanged = good.filter(|resource| !changed.contains(&resource.id)).count();
         let verb = if noop { "would change" } else { "changed" };
         summary.text =
             format!("converged: {} {verb}, {unchanged} unchanged, {failed} failed", changed.len());
@@ -260,7 +270,7 @@ fn observe(
             let next = "decide with --apply-undos or --forget-undos";
             summary.text += &format!(", {} held; {next}", counted(held, "undo"));
         }
-        summary.code = if failed + held == 0 { 0 } else { EXIT_PARTIAL };
+        summary.code = if verdict.fails(purpose) { EXIT_PARTIAL } else { 0 };
         summary.changed = !noop && !changed.is_empty();
         return Ok(Some(summary));
     }

@@ -5,10 +5,12 @@
 use std::fs;
 
 use quorate::protocol::socket;
+use quorate::protocol::status::verdict::WaitCause;
 use quorate::questions::{DrainQuery, Query};
 use support::{Said, quorate, wait_for};
 
 use crate::deploy::cluster::Cluster;
+use crate::deploy::waits::explains;
 
 const SITE: &str = "\
 language: 3
@@ -84,7 +86,7 @@ fn export_follows_its_probe_across_restarts_of_the_agent() {
 
     break_service(&cluster, "h2");
     loads(&cluster, "h3;");
-    h2_shows(&cluster, "status", "value[backend] is withdrawn: probe[health] is unhealthy");
+    explains(&cluster, "h2", WaitCause::Export, "is withdrawn: probe[health] is unhealthy");
     cluster.kill("h2");
     cluster.start(&["h2"]);
     h2_shows(&cluster, "status", "probe[health]");
@@ -124,7 +126,7 @@ fn restart_waits_for_the_reload_even_across_a_kill() {
     put(&cluster, "h2", "hook", "rm ok");
     put(&cluster, "h2", "conf", "drift");
     let waiting = "exec[restart] is waiting for h1 to drop value[backend]";
-    h2_shows(&cluster, "status", waiting);
+    assert!(explains(&cluster, "h2", WaitCause::Drain, waiting).until_ms.is_some());
     put(&cluster, "h2", "other", "drift");
     cluster.gets("h2", "other", "x");
     cluster.kill("h2");
@@ -134,7 +136,7 @@ fn restart_waits_for_the_reload_even_across_a_kill() {
     put(&cluster, "h1", "hook", "");
     cluster.gets("h2", "restarts", "h3;\n");
     h2_shows(&cluster, "events", "drained value[backend] for exec[restart]: dropped by h1");
-    h2_shows(&cluster, "status", "probe[health] is running");
+    h2_shows(&cluster, "status", "probe[health] has not passed yet");
     assert_eq!(cluster.agent("h2").status().exports, 0);
     put(&cluster, "h2", "ok", "");
     loads(&cluster, "h2;h3;");

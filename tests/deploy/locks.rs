@@ -5,12 +5,14 @@ use std::fs;
 
 use quorate::facts::{Ability, FactsRecord};
 use quorate::locks;
+use quorate::protocol::status::verdict::WaitCause;
 use quorate::store::Change;
 use serde_json::json;
 use support::{Said, Site, StatusExt as _, wait_with};
 
 use crate::deploy::cluster::{Cluster, put};
 use crate::deploy::sites::{site, store_facts};
+use crate::deploy::waits::explains;
 
 const HOSTS: [&str; 3] = ["h1", "h2", "h3"];
 const SITE: &str = "\
@@ -84,7 +86,7 @@ fn take_turns(cluster: &Cluster, restarts: &str) {
         let what = || format!("a restart: {:?}", run(cluster, "h1", "status --on all --wide"));
         let holder = left.remove(wait_with(what, || left.iter().position(has_restarted)));
         for host in &left {
-            shows(cluster, host, &format!("`quorate lock release {holder}`"));
+            shows(cluster, host, &format!("which {holder} holds"));
             assert!(!has_restarted(host));
         }
         recover(cluster, holder);
@@ -112,10 +114,13 @@ fn deploy_and_rollback_restart_one_host_at_a_time() {
 #[ignore = "needs etcd"]
 fn broken_holder_blocks_no_repair_and_can_be_released() {
     let cluster = stuck_farm();
-    shows(&cluster, "h2", "holds the lock `web` until exec[restart] is healthy");
+    explains(&cluster, "h2", WaitCause::LockHeld, "exec[restart] has not recovered");
+    let waiting = explains(&cluster, "h3", WaitCause::Lock, "which h2 holds");
+    assert!(!waiting.to_string().contains("lock release"), "that would spread the change");
     prints(&cluster, "h1", "deploy status", "which h2 holds");
-    prints(&cluster, "h1", "status --on all", "holds the lock `web`");
-    let listed = run(&cluster, "h1", "lock list --json").exits(0).json();
+    prints(&cluster, "h1", "lock list", "exec[restart] has not recovered");
+    let mut listed = run(&cluster, "h1", "lock list --json").exits(0).json();
+    listed["locks"][0].as_object_mut().unwrap().remove("why").unwrap();
     assert_eq!(listed["locks"], json!([{"lock": "web", "holder": "h2", "waiting": ["h3"]}]));
 
     fs::remove_file(cluster.path("h3", "motd")).unwrap();
@@ -154,7 +159,7 @@ fn lock_and_waiting_restart_survive_killed_agents() {
     cluster.kill("h2");
     cluster.kill("h3");
     cluster.start(&["h2", "h3"]);
-    shows(&cluster, "h2", "holds the lock `web` until exec[restart] is healthy");
+    shows(&cluster, "h2", "holds the lock `web`, because exec[restart] has not recovered");
     shows(&cluster, "h3", "which h2 holds");
     cluster.gets("h3", "restarts", "");
     recover(&cluster, "h2");

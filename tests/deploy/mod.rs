@@ -33,3 +33,5 @@ mod telling;
 mod undo_histories;
 mod undoing;
 mod units;
+mod verdicts;
+mod waits;

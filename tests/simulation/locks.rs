@@ -385,6 +385,6 @@ fn newer_or_damaged_record_still_locks() {
         world.commit(Txn { when: Vec::new(), then: vec![put] });
         world.ask(0);
         let wait = world.hosts[0].locker.as_ref().unwrap().wait().to_string();
-        assert!(wait.contains("`quorate lock release h9`"), "{wait}");
+        assert!(wait.contains("which h9 holds"), "{wait}");
     }
 }

@@ -2,7 +2,7 @@
 
 use support::{Agent, Site, State, StatusExt};
 
-use crate::undo::{apply, edit, has, names, once, put, removing, start, with};
+use crate::undo::{apply, apply_and_hold, edit, has, names, once, put, removing, start, with};
 
 const FILE: &str = "file: [{name: DIR/o/f, content: x}]";
 
@@ -22,7 +22,7 @@ fn eleven_resources_wait_for_a_decision() {
     let site = with(&[]);
     apply(&site, &files(21));
     apply(&site, &files(11));
-    apply(&site, "");
+    apply_and_hold(&site, "");
     // A later change of the site does not end the hold.
     let agent = start(&site, &removing("noop: [{name: later}]"));
     site.ask(&["status"]).exits(1).says("11 undos held; see `quorate undo`");
@@ -77,7 +77,10 @@ fn new_output_holds_the_old_line() {
     apply(&site, resources);
     assert!(!apply(&site, resources).contains("held"));
     put(&site, "value", "two");
-    has(&apply(&site, resources), "undo held, because a fact, an export or an output has changed");
+    has(
+        &apply_and_hold(&site, resources),
+        "undo held, because a fact, an export or an output has changed",
+    );
     assert_eq!(site.read("o/f").unwrap(), "one\ntwo\n");
 }
 
@@ -151,6 +154,6 @@ fn last_key_of_root_is_held() {
     let key = "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8g";
     let fields = format!("name: k, user: root, file: DIR/o/keys, content: {key}");
     apply(&site, &format!("'ssh:authorized_key': [{{{fields}}}]"));
-    has(&apply(&site, ""), "undo held, because it would lock out root");
+    has(&apply_and_hold(&site, ""), "undo held, because it would lock out root");
     has(&site.read("o/keys").unwrap(), key);
 }

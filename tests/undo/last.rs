@@ -2,7 +2,7 @@
 
 use support::{State, StatusExt};
 
-use crate::undo::{apply, edit, has, names, once, put, removing, start, with};
+use crate::undo::{apply, apply_and_hold, edit, has, names, once, put, removing, start, with};
 
 const OLD: &str = "file: [{name: DIR/o/old, content: x}]";
 const FAILING: &str = "exec: [{name: new, cmd: test -e DIR/ok}]";
@@ -144,7 +144,7 @@ fn undocmd_of_a_failed_command_is_held_alone() {
     let site = with(&[("db/data", "orders")]);
     let exec = "{name: db, cmd: mkdir DIR/o/db, undocmd: rm -r DIR/o/db, after: 'file[DIR/o/old]'}";
     once(&site, &removing(&format!("{OLD}, exec: [{exec}]")), 5);
-    has(&apply(&site, ""), "undo held, because its command has never succeeded");
+    has(&apply_and_hold(&site, ""), "undo held, because its command has never succeeded");
     assert_eq!(names(&site), ["db", "db/data"]);
 }
 
@@ -167,7 +167,10 @@ fn stored_runs_and_holds_of_a_ledger_are_read() {
     let site = with(&[("a/f", "")]);
     apply(&site, "");
     put(&site, "state/undo/ledger.jsonl", include_str!("../compat/ledger-1-runs.jsonl"));
-    has(&apply(&site, ""), "exec[failed]: undo held, because its command has never succeeded");
+    has(
+        &apply_and_hold(&site, ""),
+        "exec[failed]: undo held, because its command has never succeeded",
+    );
     assert!(!site.path("o/a/f").exists());
 }
 

@@ -48,6 +48,12 @@ fn apply(site: &Site, resources: &str) -> String {
     once(site, &removing(resources), 0)
 }
 
+/// Like [`apply`], for a site whose undo is held.
+#[track_caller]
+fn apply_and_hold(site: &Site, resources: &str) -> String {
+    once(site, &removing(resources), 5)
+}
+
 fn start(site: &Site, text: &str) -> Agent {
     edit(site, text);
     let agent = site.agent(&["yaml", "DIR/site.yaml"]);

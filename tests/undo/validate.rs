@@ -165,7 +165,7 @@ fn only_the_rule_can_give_a_collected_file_a_command() {
             "{export}\ncollect: [{{kind: file, within: DIR/o/, set: {{validate: '{command}'}}}}]"
         )
     };
-    has(&once(&site, &text("sh DIR/judge {{ name }}"), 0), "only the rule can set it");
+    has(&once(&site, &text("sh DIR/judge {{ name }}"), 5), "only the rule can set it");
     assert_eq!(judged(&site), 0);
     has(&once(&site, &text("sh DIR/judge"), 5), "1 file put back");
 }

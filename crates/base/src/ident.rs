@@ -1,13 +1,14 @@
-//! Names: resource ids, host names, and their encoding in store keys. The module also formats
-//! counts and untrusted text for messages.
+//! Names: resource ids, host names, and their encoding in store keys.
 
 use std::cmp::Ordering;
 use std::fmt;
 use std::sync::Arc;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
-use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+pub use quorate_protocol::Lenient;
+pub use quorate_protocol::text::{counted, listed, shown, shown_up_to};
 
 /// The percent-encoding for a key segment. Letters, digits and `._~:-` stay as they are.
 const SEGMENT: &AsciiSet =
@@ -134,95 +135,11 @@ pub fn decode_segment(segment: &str) -> Option<String> {
     (encode_segment(&text) == segment).then_some(text)
 }
 
-/// A message quotes at most this many characters of another host's text.
-const MAX_SHOWN: usize = 80;
-
-/// Prepares text from another host for a message: one line, limited length, no control characters.
-pub fn shown(text: &str) -> String {
-    shown_up_to(text, MAX_SHOWN)
-}
-
-/// Works like [`shown`], but keeps up to `limit` characters.
-pub fn shown_up_to(text: &str, limit: usize) -> String {
-    let plain = |c: char| if c.is_control() { '\u{fffd}' } else { c };
-    let mut shown: String = text.chars().take(limit).map(plain).collect();
-    if text.chars().nth(limit).is_some() {
-        shown.push('…');
-    }
-    shown
-}
-
-/// A count with its noun, such as `1 voter` or `2 voters`.
-pub fn counted(n: usize, what: &str) -> String {
-    if n == 1 { format!("1 {what}") } else { format!("{n} {what}s") }
-}
-
-/// Joins items as in a sentence: `a`, `a and b`, or `a, b and c`.
-pub fn listed<T: fmt::Display>(items: impl IntoIterator<Item = T>) -> String {
-    let mut items: Vec<String> = items.into_iter().map(|item| item.to_string()).collect();
-    let last = items.pop().unwrap_or_default();
-    if items.is_empty() { last } else { format!("{} and {last}", items.join(", ")) }
-}
-
-/// A word from the closed set `T`, as another version of quorate may have sent it.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(untagged)]
-pub enum Lenient<T> {
-    /// A word that this version knows.
-    Known(T),
-    /// Any other word. It is empty if the sender left the word out.
-    Unknown(String),
-}
-
-impl<T: Copy> Lenient<T> {
-    /// Returns the word if this version knows it.
-    pub fn known(&self) -> Option<T> {
-        match self {
-            Lenient::Known(word) => Some(*word),
-            Lenient::Unknown(_) => None,
-        }
-    }
-}
-
-impl<T> Default for Lenient<T> {
-    fn default() -> Self {
-        Lenient::Unknown(String::new())
-    }
-}
-
-impl<T> From<T> for Lenient<T> {
-    fn from(word: T) -> Self {
-        Lenient::Known(word)
-    }
-}
-
-impl<T: PartialEq> PartialEq<T> for Lenient<T> {
-    fn eq(&self, other: &T) -> bool {
-        matches!(self, Lenient::Known(word) if word == other)
-    }
-}
-
-impl<T: fmt::Display> fmt::Display for Lenient<T> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Lenient::Known(word) => word.fmt(f),
-            Lenient::Unknown(word) => f.pad(word),
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
-
-    #[test]
-    fn list_has_and_before_its_last_item() {
-        let of = |count: usize| listed(&["a", "b", "c"][..count]);
-        assert_eq!([0, 1, 2, 3].map(of), ["", "a", "a and b", "a, b and c"]);
-    }
 
     #[test]
     fn name_with_a_slash_becomes_one_segment() {

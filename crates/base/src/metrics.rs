@@ -1,7 +1,7 @@
 //! Metrics of an agent, in the text format of Prometheus. [`TABLE`] lists all metrics with their
 //! help texts.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write};
 use std::time::Duration;
 
@@ -41,6 +41,8 @@ pub const TABLE: &[Metric] = &[
         "1 while the graph file has errors and the agent keeps applying the previous graph.",
     ),
     gauge("quorate_converged", "1 when nothing is running or pending."),
+    gauge("quorate_well", "1 while `quorate status` succeeds on this host."),
+    gauge("quorate_waiting", "Always 1; the label gives a cause for which something is held back."),
     gauge("quorate_paused", "1 while `quorate pause` keeps the agent from changing the host."),
     gauge("quorate_drift", "Resources that differ and are left alone, because of a pause or noop."),
     gauge("quorate_exports", "Resources that this host has published for other hosts."),
@@ -113,6 +115,10 @@ pub struct Reading {
     pub refused: bool,
     /// Whether the agent has converged.
     pub converged: bool,
+    /// Whether the host has no problem.
+    pub is_well: bool,
+    /// The causes for which something is held back.
+    pub waits: BTreeSet<String>,
     /// Whether the agent is paused.
     pub paused: bool,
     /// Number of resources that differ and are left alone.
@@ -161,6 +167,10 @@ pub fn render(version: &str, counters: &Counters, now: &Reading) -> String {
     one("quorate_graph_start_time_seconds", &[], &now.graph_since.as_secs_f64());
     one("quorate_graph_refused", &[], &u8::from(now.refused));
     one("quorate_converged", &[], &u8::from(now.converged));
+    one("quorate_well", &[], &u8::from(now.is_well));
+    for cause in &now.waits {
+        one("quorate_waiting", &[("cause", cause)], &1);
+    }
     one("quorate_paused", &[], &u8::from(now.paused));
     one("quorate_drift", &[], &now.drift);
     one("quorate_exports", &[], &now.exports);
@@ -237,6 +247,7 @@ mod tests {
             healthy: vec![("probe[web]".to_owned(), true)],
             graph_since: Duration::from_millis(1_500),
             converged: true,
+            waits: ["pause".to_owned()].into(),
             cluster: Some(Cluster {
                 role: "voter",
                 members: [(("voter", true), 3)].into(),

@@ -33,4 +33,4 @@ pub mod topology;
 pub use error::StartError;
 pub use error::is_disk_full;
 
-pub use self::topology::status::{ClusterStatus, ClusterView, MemberView, Role};
+pub use self::topology::status::{ClusterStatus, ClusterView, MemberView, Role, missing_voters};

@@ -2,6 +2,8 @@
 
 use jiff::Timestamp;
 
+pub use quorate_protocol::text::date;
+
 const MINUTE: u64 = 60;
 const HOUR: u64 = 60 * MINUTE;
 const DAY: u64 = 24 * HOUR;
@@ -11,11 +13,6 @@ pub const LONGEST_ABSENCE: u64 = 7 * DAY;
 /// Formats a Unix timestamp as a time of day, such as `10:31 UTC`.
 pub fn clock(at: u64) -> String {
     in_utc(at, "%H:%M UTC")
-}
-
-/// Formats a Unix timestamp as date and time, such as `2026-11-22 10:31:07 UTC`.
-pub fn date(at: u64) -> String {
-    in_utc(at, "%Y-%m-%d %H:%M:%S UTC")
 }
 
 /// The date and time without seconds: `2026-11-22 10:31 UTC`.

@@ -14,7 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::reader::Reader;
-use super::selection::{Choice, Selection, UndoneDeploy};
+use super::selection::{Choice, PostponedDeploy, Selection, UndoneDeploy};
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
 use quorate_base::deadline::until;
 use quorate_base::events::Action;
@@ -47,6 +47,7 @@ pub(super) struct Follower {
     pub(super) saved: watch::Sender<Option<RunningDeploy>>,
     /// Why the last attempt to get the wanted deploy failed.
     pub(super) trouble: watch::Sender<Option<String>>,
+    pub(super) postponed: watch::Sender<Option<PostponedDeploy>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
     /// A paused host keeps its deploy.
@@ -151,6 +152,11 @@ impl Follower {
                 self.trouble.send_if_modified(|trouble| trouble.take().is_some());
             }
             self.report_rollback(&mut state).await;
+
+            let postponed = state.selection.postponed(&self.reader.host);
+            if *self.postponed.borrow() != postponed {
+                self.postponed.send_replace(postponed);
+            }
         }
     }
 

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 pub(super) use self::dry_run::DryRun;
 use self::follower::Follower;
 use self::reader::Reader;
+use self::selection::PostponedDeploy;
 use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
@@ -102,8 +103,7 @@ enum Activity {
 pub(super) enum DeployEvent {
     /// The agent should apply this deploy.
     Prepared(Box<Prepared>),
-    /// The running deploy has been saved to the state directory, or [`DeployFollower::trouble`]
-    /// has changed. Both decide whether the agent has converged.
+    /// The running deploy has been saved to the state directory, or a reason to wait has changed.
     Saved,
     /// The deploy with this ID was rolled back. A rollback can make this host switch to an older
     /// deploy. The `Prepared` event for that older deploy always arrives before `RolledBack`.
@@ -134,6 +134,7 @@ pub(super) struct DeployFollower {
     activity: watch::Sender<Activity>,
     saved: watch::Receiver<Option<RunningDeploy>>,
     trouble: watch::Receiver<Option<String>>,
+    postponed: watch::Receiver<Option<PostponedDeploy>>,
     /// If this host has rejected the newest deploy, this field holds the deploy's ID and the error.
     pub(super) rejected: Option<RejectedDeploy>,
     /// The ID of the newest rolled-back deploy. This field is set after the agent has handled the
@@ -178,7 +179,9 @@ impl DeployFollower {
         let (saves, saved) = watch::channel(reader.storage.running());
         let activity = watch::Sender::new(Activity::Busy);
         let (troubles, trouble) = watch::channel(None);
+        let postponed = watch::Sender::default();
         let follower = Follower {
+            postponed: postponed.clone(),
             trouble: troubles,
             reader: reader.clone(),
             pause,
@@ -199,6 +202,7 @@ impl DeployFollower {
             activity,
             saved,
             trouble,
+            postponed: postponed.subscribe(),
             rejected,
             tried,
             reader,
@@ -217,6 +221,7 @@ impl DeployFollower {
             }
             Ok(()) = self.saved.changed() => DeployEvent::Saved,
             Ok(()) = self.trouble.changed() => DeployEvent::Saved,
+            Ok(()) = self.postponed.changed() => DeployEvent::Saved,
             else => std::future::pending().await,
         }
     }
@@ -224,6 +229,11 @@ impl DeployFollower {
     /// Why the host cannot get the deploy that it should run, such as a full disk.
     pub(super) fn trouble(&self) -> Option<String> {
         self.trouble.borrow().clone()
+    }
+
+    /// Why the host keeps its deploy, although the store suggests another.
+    pub(super) fn postponed(&self) -> Option<PostponedDeploy> {
+        self.postponed.borrow().clone()
     }
 
     /// Whether this deploy is saved in the state directory. After a restart, the agent can apply a

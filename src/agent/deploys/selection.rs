@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::{DeployRecord, Deploys, Next, RunningDeploy, consent};
+use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_resources::kind::ledger::Deploy;
 use quorate_resources::undo::History;
 
@@ -61,7 +62,61 @@ pub enum Choice {
     Abandoned(RunningDeploy),
 }
 
+/// Why a host does not run the deploy that one would expect from the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PostponedDeploy {
+    /// The rollout of this deploy is at a step, and has not reached the host.
+    LaterStep { id: u64, step: u32, steps: u32 },
+    /// The host runs this deploy, whose rollback has not reached it.
+    LaterRollback(u64),
+    /// The host runs this deploy, although the store has lost it, or its successor's rollback.
+    UnknownToStore(u64),
+}
+
+impl PostponedDeploy {
+    pub fn reason(&self, since: Duration) -> WaitReason {
+        let reason = |id: &u64, why: &str, end| {
+            WaitReason::new(WaitCause::Rollout, format!("deploy {id}"), why, since, end)
+        };
+        match self {
+            PostponedDeploy::LaterStep { id, step, steps } => {
+                let why = format!("is at step {step} of {steps}, and has not reached this host");
+                reason(id, &why, "a later step includes it").with_advice(
+                    "If its command has stopped, `quorate deploy status` says what to do",
+                )
+            }
+            PostponedDeploy::LaterRollback(id) => {
+                reason(id, "is rolled back in steps, and still runs here", "this host's step comes")
+                    .with_advice(format!(
+                        "If its command has stopped, run `quorate deploy rollback --from {id}`"
+                    ))
+            }
+            PostponedDeploy::UnknownToStore(id) => {
+                reason(id, "stays, because the store went back to older data", "you deploy again")
+            }
+        }
+    }
+}
+
 impl Selection {
+    pub fn postponed(&self, host: &HostName) -> Option<PostponedDeploy> {
+        let known = self.known.as_ref()?;
+        let wanted = known.of_host(host);
+        if let Some(running) = &self.running {
+            if wanted.is_some_and(|(id, record)| id == running.id && record.rolled_back.is_some()) {
+                return Some(PostponedDeploy::LaterRollback(running.id));
+            }
+            let is_kept = known.next_for(host, Some(running), self.accepts) == Next::Keep;
+            if is_kept || wanted.is_some_and(|deploy| self.revives(deploy)) {
+                return Some(PostponedDeploy::UnknownToStore(running.id));
+            }
+        }
+
+        let (id, record) = known.newest().filter(|(_, record)| !record.is_for(host))?;
+        let (step, steps) = record.unfinished_step()?;
+        Some(PostponedDeploy::LaterStep { id, step, steps })
+    }
+
     pub fn choose(&mut self, host: &HostName, is_paused: bool) -> Choice {
         let Some(known) = &self.known else { return Choice::Keep };
         // A host may keep a rolled-back deploy until its step, but it never switches to one.

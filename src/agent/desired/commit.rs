@@ -132,7 +132,7 @@ impl Desired {
             }
             GraphChange::None => {}
             GraphChange::Amended(amendment) => self.run_amended(amendment),
-            GraphChange::Planned(plan) => self.run_planned(plan),
+            GraphChange::Planned(plan) => self.run_planned(*plan),
         }
     }
 

@@ -5,13 +5,37 @@ use std::time::Duration;
 
 use super::prepare::{Inputs, Omissions};
 use super::{Desired, Effect, Message, Report};
+use crate::agent::exchange::ComingChange;
 use crate::agent::exchange::site::depends_on_labels;
 use crate::protocol::status::StoreState;
+use quorate_base::ident::HostName;
 use quorate_base::spec::CollectRule;
+use quorate_protocol::verdict::{HostProblem, ProblemKind};
 
 /// How long more exports may arrive after a start, a new graph file or an outage. A host must read
 /// its own exports back, and learn which hosts are authenticated.
 const SETTLING_TIME: Duration = Duration::from_secs(5);
+
+/// Why the exchange of exports is not complete.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ExchangeWait {
+    /// The host does not know its deploy yet.
+    Deploy,
+    /// The store is in this state, or has not given the labels.
+    Store(StoreState),
+    Unread,
+    /// Another host is in the middle of publishing.
+    OtherPublisher,
+    Download,
+    /// This host has lost its lease, and has time to register again.
+    Grace(HostName),
+    /// A rule delays a change.
+    Rules,
+    /// The [`SETTLING_TIME`] lasts until then.
+    Settling(Duration),
+    /// This many exports are not in the store. With 0, the host has not read them back.
+    Unpublished(usize),
+}
 
 #[derive(Default)]
 pub(super) struct Completeness {
@@ -59,7 +83,7 @@ impl Desired {
         if self.collects() {
             for failure in view.unsaved.iter().chain(self.memory.unsaved.values().flatten()) {
                 messages.push(failure.clone());
-                problems.count += 1;
+                problems.add(HostProblem::new(ProblemKind::ExportRejected, failure));
             }
         }
         for message in messages.iter().filter(|new| !self.report.messages.contains(new)) {
@@ -132,30 +156,53 @@ impl Desired {
     /// Whether the graph has all exports of other hosts, and the store has those of this host.
     /// `undo_waits` says that an undo will be decided once the graph is whole.
     pub fn has_exchanged(&self, undo_waits: bool) -> bool {
-        if self.is_undecided() || !self.knows_labels() {
-            return false;
+        self.exchange_wait(undo_waits).is_none()
+    }
+
+    /// What [`Self::has_exchanged`] waits for.
+    pub fn exchange_wait(&self, undo_waits: bool) -> Option<ExchangeWait> {
+        if self.is_undecided() {
+            return Some(ExchangeWait::Deploy);
+        }
+        if !self.knows_labels() {
+            return Some(ExchangeWait::Store(StoreState::Syncing));
         }
         if self.publication.count == 0 && !self.collects() {
-            return true;
+            return None;
         }
 
-        let gathers =
-            |rule: &CollectRule| matches!(rule, CollectRule::Full(it) if it.gather.is_some());
-        let rule_waits = self.planner().is_waiting()
-            || (self.planner().is_unread() && self.program().collect.iter().any(gathers));
-        let is_settling = match self.completeness.state {
-            GraphState::Lacking { has_purge } => {
-                (has_purge || undo_waits) && self.completeness.settles_at.is_some()
-            }
-            GraphState::Whole | GraphState::JustCompleted => false,
-        };
         let view = self.inputs.usable_exports();
-        view.state == StoreState::Live
-            && self.has_read_topics()
-            && !view.partial
-            && view.waits_for.is_none()
-            && (!rule_waits || self.failure.is_some())
-            && !is_settling
-            && self.has_published()
+        if view.state != StoreState::Live {
+            return Some(ExchangeWait::Store(view.state));
+        }
+        if !self.has_read_topics() {
+            return Some(ExchangeWait::Unread);
+        }
+        match &view.coming {
+            Some(ComingChange::Download) => return Some(ExchangeWait::Download),
+            Some(ComingChange::Overdue(host)) => return Some(ExchangeWait::Grace(host.clone())),
+            None if view.partial => return Some(ExchangeWait::OtherPublisher),
+            None => {}
+        }
+        if !self.has_published() {
+            return Some(ExchangeWait::Unpublished(self.unpublished()));
+        }
+
+        // A plan that fails cannot advance the rules.
+        if self.failure.is_none() {
+            let gathers = |rule: &CollectRule| matches!(rule, CollectRule::Full(full) if full.gather.is_some());
+            if self.planner().is_waiting() {
+                return Some(ExchangeWait::Rules);
+            }
+            if self.planner().is_unread() && self.program().collect.iter().any(gathers) {
+                return Some(ExchangeWait::Unread);
+            }
+        }
+        match self.completeness.state {
+            GraphState::Lacking { has_purge } if has_purge || undo_waits => {
+                self.completeness.settles_at.map(ExchangeWait::Settling)
+            }
+            _ => None,
+        }
     }
 }

@@ -18,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use self::completeness::Completeness;
+pub use self::completeness::ExchangeWait;
 pub use self::effect::{Effect, Message, Run};
 pub use self::memory::{Memory, StateFile};
 pub use self::prepare::{Inputs, Options};

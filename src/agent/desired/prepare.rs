@@ -96,7 +96,7 @@ pub(super) struct Candidate {
 pub(super) enum GraphChange {
     None,
     Amended(Amendment),
-    Planned(Plan),
+    Planned(Box<Plan>),
 }
 
 /// New fields for some local resources.
@@ -278,7 +278,7 @@ pub(super) fn prepare(
     }
 
     match version.plan(inputs) {
-        Ok(plan) => Ok(Candidate { version, graph: GraphChange::Planned(plan) }),
+        Ok(plan) => Ok(Candidate { version, graph: GraphChange::Planned(Box::new(plan)) }),
         Err(findings) => Err(Obstacle::Rejected {
             refused: version.source.refusal(&findings),
             graph: Some(version.source.program.name.clone()),

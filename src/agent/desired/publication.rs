@@ -127,6 +127,11 @@ impl Desired {
         !self.publication.delayed.is_empty()
     }
 
+    /// The resources whose exports wait until they run. The gate explains those with `while`.
+    pub fn delayed_exports(&self) -> BTreeSet<&ResourceId> {
+        self.publication.delayed.keys().filter(|id| id.kind() != WAITS).collect()
+    }
+
     /// How many exports of this host are neither in the store nor delayed.
     pub fn unpublished(&self) -> usize {
         if self.inputs.options.overrides.noop {

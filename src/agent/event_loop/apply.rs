@@ -121,6 +121,7 @@ impl Agent {
 
     async fn run_graph(&mut self, run: Run) {
         self.guard_services(&run);
+        self.note_forgotten(&run);
         self.executor.report_removals(run.removals);
         self.executor.surroundings.is_graph_sure = self.desired.is_sure();
         // The engine must know about missing exports before it can converge on the graph.

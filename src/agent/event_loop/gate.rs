@@ -15,6 +15,7 @@ use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::{DrainReport, Gate, Subject, Surroundings, backends};
 use quorate_exchange::locks;
 use quorate_exchange::questions::{DrainQuery, DrainState};
+use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_resources::engine::{Event, State};
 use quorate_resources::kind::str_field;
 
@@ -45,6 +46,11 @@ impl Gating {
 
     pub(super) fn next_due(&self, start: Instant) -> Option<Instant> {
         self.machine.next_due().map(|due| start + due).into_iter().chain(self.reboot_expires).min()
+    }
+
+    /// Whether a job has announced a reboot.
+    pub(super) fn awaits_reboot(&self) -> bool {
+        self.reboot_expires.is_some()
     }
 
     /// Why a resource may not interrupt its service yet.
@@ -206,11 +212,17 @@ impl Agent {
         })
     }
 
-    pub(super) fn gate_messages(&self) -> Vec<String> {
-        let mut all = self.gate.machine.messages(&Host(self));
-        let reboot = self.gate.machine.state(&Subject::Reboot).filter(DrainState::is_waiting);
-        all.extend(reboot.map(|state| format!("a reboot is {}", state.text())));
-        all
+    pub(super) fn withheld_exports(&self) -> Vec<WaitReason> {
+        self.gate.machine.export_reasons(&Host(self))
+    }
+
+    /// Why the subject may not interrupt its service yet.
+    pub(super) fn gate_reason(&self, subject: &Subject) -> Option<WaitReason> {
+        let mut reason = self.gate.machine.wait_reason(subject)?;
+        if reason.cause == WaitCause::Lock {
+            reason.advice = self.lock_advice();
+        }
+        Some(reason)
     }
 
     pub(super) async fn follow_drain(

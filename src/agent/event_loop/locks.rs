@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +13,10 @@ use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::state_file::{self, Survives};
 use quorate_exchange::gate::Subject;
-use quorate_exchange::locks::{Demand, Locker, Names, NewProbes, Service, Wait, mention, services};
+use quorate_exchange::locks::{
+    Demand, Locker, Names, NewProbes, Service, Wait, mention, offline_advice, services,
+};
+use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_resources::engine::State;
 use quorate_resources::kind::health::Health;
 
@@ -65,6 +69,15 @@ impl Locks {
     /// An agent that exits when it has converged must not leave a lock behind.
     pub(super) fn is_releasing(&self) -> bool {
         self.is_releasing
+    }
+
+    pub(super) fn holds_any(&self) -> bool {
+        self.locker().is_some_and(|locker| locker.stored().is_some())
+    }
+
+    /// Whether the host waits for a lock.
+    pub(super) fn is_queued(&self) -> bool {
+        self.locker().is_some_and(|locker| locker.place().is_some())
     }
 
     /// The checks that must pass again after this interruption.
@@ -268,18 +281,50 @@ impl Agent {
         Some(format!("warning: {holder} holds {lock}, so it may be out of service too"))
     }
 
-    /// The line of a holder's status.
-    pub(super) fn lock_message(&self) -> Option<String> {
+    /// What the operator of a host in the queue can do. Only the holder knows whether it restarts,
+    /// is in maintenance or has a bad release, so a release is proposed only for an offline one.
+    pub(super) fn lock_advice(&self) -> Option<String> {
+        let Wait::Held { holder, .. } = self.locks.locker()?.wait() else { return None };
+        Some(match self.online_hosts.offline_since(holder.as_str()) {
+            None => format!("`quorate status --on {holder}` shows why"),
+            Some(_) => offline_advice(&holder),
+        })
+    }
+
+    /// Why this host keeps its locks.
+    pub(super) fn held_locks_reason(&self, since: Duration) -> Option<WaitReason> {
         let locker = self.locks.locker()?;
         let held = mention(&locker.stored()?.locks);
+        let reason = |cause: &str, end: &str| {
+            let why = format!("holds {held}{cause}");
+            WaitReason::new(WaitCause::LockHeld, "this host", why, since, end)
+        };
+
+        if self.gate.machine.state(&Subject::Maintenance).is_some() {
+            return Some(reason(" for maintenance", "the pause ends"));
+        }
+        if self.gate.awaits_reboot() {
+            return Some(reason(" for a reboot", "its services are healthy afterwards"));
+        }
         Some(match (self.unrecovered(), locker.error()) {
-            (Some(id), _) => format!(
-                "this host holds {held} until {id} is healthy; `quorate events` shows how its \
-                 restart went"
-            ),
-            (None, Some(error)) => format!("this host still holds {held}, because {error}"),
-            (None, None) => format!("this host holds {held}"),
+            (Some(id), _) if self.has_failed_restart(id) => {
+                let cause = format!(", because {id} has not recovered from its restart");
+                reason(&cause, "it is healthy").with_advice(format!(
+                    "Repair it, deploy a fix or roll back. `quorate lock release {}` would let \
+                     the next host restart with the same change",
+                    self.settings.host
+                ))
+            }
+            (Some(id), _) => reason(&format!(" for the restart of {id}"), "it is healthy"),
+            (None, Some(error)) => reason(&format!(", because {error}"), "the store answers"),
+            (None, None) => reason("", "its restart is over"),
         })
+    }
+
+    fn has_failed_restart(&self, id: &ResourceId) -> bool {
+        let checks = self.locks.services.get(id).into_iter().flat_map(|service| &service.checks);
+        let has_failed = |id| self.executor.engine.state_of(id) == Some(State::Failed);
+        checks.chain([id]).any(|id| has_failed(id) || self.executor.health_problem(id).is_some())
     }
 
     /// Updates [`FILE`]. The loop calls this before it lets the client send a request.

@@ -11,6 +11,7 @@ mod control;
 mod convergence;
 mod expansion;
 mod gate;
+mod holdups;
 mod locks;
 mod probe_memory;
 mod sealed_values;
@@ -18,6 +19,7 @@ mod secret_content;
 pub(super) mod startup;
 mod status;
 mod undos;
+mod verdict;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -35,6 +37,7 @@ use super::exchange::{Exchange, ExchangeEvent};
 use super::executor::{Executor, ExecutorEvent, ExecutorNews};
 use super::graph_file::{GraphFile, Loaded};
 use super::live::Live;
+use super::online_hosts::OnlineHosts;
 use super::own_service::OwnService;
 use super::pause::Pausing;
 use super::requests::Requests;
@@ -51,6 +54,7 @@ use quorate_base::deadline::until;
 use quorate_base::events::Cause;
 use quorate_base::facts::Facts;
 use quorate_base::store::Store;
+use quorate_base::store::follow::FollowEvent;
 use quorate_base::task;
 use quorate_cluster::ClusterStatus;
 use quorate_cluster::runtime::AgentOrder;
@@ -90,6 +94,9 @@ struct Agent {
     own_service: Arc<OwnService>,
     executor: Executor,
     gate: gate::Gating,
+    holdups: holdups::Holdups,
+    forgotten: verdict::Forgotten,
+    online_hosts: OnlineHosts,
     convergence: Convergence,
     shutdown: Shutdown,
     requests: Requests,
@@ -110,6 +117,7 @@ enum LoopEvent {
     Cluster,
     Collectors,
     Locks,
+    OnlineHosts(FollowEvent),
     Request(Request),
     Control(Control),
     Order(AgentOrder),
@@ -146,6 +154,7 @@ impl Agent {
                 }
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
                 () = self.locks.changed() => LoopEvent::Locks,
+                event = self.online_hosts.next() => LoopEvent::OnlineHosts(event),
                 Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
                 Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
                 Some(order) = self.orders.recv() => LoopEvent::Order(order),
@@ -188,7 +197,7 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
             // A site that has to wait for the labels keeps its cause.
             _ if self.executor.running.generation == 0 || self.desired.pending().is_some() => None,
-            LoopEvent::Locks => None,
+            LoopEvent::Locks | LoopEvent::OnlineHosts(_) => None,
             LoopEvent::FileRead(_) => Some(Cause::Edit),
             LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
             LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
@@ -241,6 +250,9 @@ impl Agent {
             | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
             // The review of the gate follows each event.
             LoopEvent::Locks => {}
+            LoopEvent::OnlineHosts(event) => {
+                self.online_hosts.observe(event, self.executor.now().0)
+            }
             LoopEvent::Request(request) => {
                 if !request.answer.is_closed() {
                     status::answer(self, request);

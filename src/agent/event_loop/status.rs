@@ -12,15 +12,15 @@ use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
 use crate::agent::exchange::convergence::Reports;
 use crate::agent::executor::disk_sync::DiskSync;
-use crate::agent::own_service::fallback;
 use crate::agent::requests::socket::Request;
 use crate::agent::settings::Input;
 use crate::protocol::socket::{Accepted, Topic};
 use crate::protocol::status::{
-    self, GraphStatus, Health, Mode, ResourceHealth, ResourceStatus, Status, StoreState,
-    StoreStatus,
+    self, GraphStatus, Health, Mode, Problem, ResourceHealth, ResourceStatus, Status, StoreState,
+    StoreStatus, with_reports,
 };
 use quorate_base::collections::CollectMap as _;
+use quorate_base::events::word;
 use quorate_base::ident::ResourceId;
 use quorate_base::metrics::{self, Cluster, Reading};
 use quorate_base::secrets;
@@ -28,6 +28,7 @@ use quorate_base::task;
 use quorate_cluster::{ClusterStatus, Role};
 use quorate_exchange::desired;
 use quorate_exchange::exchange::requests::document;
+use quorate_protocol::verdict::{Purpose, WaitCause, WaitReason};
 use quorate_resources::engine::{Timestamp, VertexView};
 use quorate_resources::graph::Origin;
 use quorate_resources::kind::Outcome;
@@ -64,6 +65,7 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
         (agent.desired.inputs().me.clone(), Arc::clone(&agent.desired.inputs().site));
     let known = agent.exchange.tasks.exports.borrow().exports.clone();
     let collected = agent.desired.planner().collected().to_vec();
+    let delays = agent.desired.planner().delays().to_vec();
     task::spawn(async move {
         // If the store does not answer, use the exports that this host knows.
         let exports = match timeout(READ, exchange::read_all(&*store)).await {
@@ -74,7 +76,9 @@ fn answer_with_all_exports(agent: &Agent, topic: Topic, answer: oneshot::Sender<
             Topic::Exports => document::write(&exports),
             _ => {
                 let site = (&me, &grants);
-                json!(desired::explain(&source.program, &exports, &collected, site)).to_string()
+                let explained =
+                    desired::explain(&source.program, &exports, &collected, &delays, site);
+                json!(explained).to_string()
             }
         };
         reply(answer, text);
@@ -96,9 +100,9 @@ impl Agent {
         reports.extend(current.map(|report| (self.settings.host.clone(), report)));
         let exports = self.exchange.tasks.exports.borrow();
         let mut status = if exports.digest.is_empty() {
-            status.with_reports(&present, &reports, &digest)
+            with_reports(status, &present, &reports, &digest)
         } else {
-            status.with_reports(&exports.hosts, &reports, &self.desired.report().digest)
+            with_reports(status, &exports.hosts, &reports, &self.desired.report().digest)
         };
         if exports.state != StoreState::Live {
             status.cluster_converged = Some(false);
@@ -111,37 +115,19 @@ impl Agent {
         // Call these methods first, because they borrow the same `watch` channels as the code
         // below. Each borrow holds a read lock, and nested read locks can deadlock if a writer is
         // waiting.
-        let (converged, waits_for) = (self.has_settled(), self.waits_for());
+        let converged = self.has_settled();
+        let reasons = self.wait_reasons();
+        let resources = self.all_resources(&reasons);
+        let messages = self.messages(&reasons);
+        let waits_for =
+            reasons.iter().filter(|reason| reason.delays).map(WaitReason::summary).collect();
+        let verdict = self.verdict(&resources, reasons);
         let deploy = self.cluster.is_some().then(|| self.deploy_status());
-        let held = self.export_problems();
-        let withheld = self.gate_messages();
-        let locks = self.lock_message();
+
         let unpublished = Some(self.desired.unpublished()).filter(|count| *count > 0);
         let published = self.exchange.tasks.published.borrow();
         let exports = self.exchange.tasks.exports.borrow();
-        let lost = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
-        let undos = self.undos.message();
-        let delay = self.undos.delay();
-        let messages: Vec<&String> = (self.desired.report().messages)
-            .iter()
-            .chain(&published.messages)
-            .chain(&withheld)
-            .chain(lost)
-            .chain(&exports.doubt)
-            .chain(&undos)
-            .chain(&delay)
-            .chain(&locks)
-            .collect();
-        let is_stale = self.desired.source().stale().next().is_some();
-        let degraded = held > 0 || exports.doubt.is_some() || is_stale || undos.is_some();
         let mode = if self.settings.cluster.is_some() { Mode::Cluster } else { Mode::Standalone };
-        let resources = self.executor.engine.vertices().map(|view| self.resource(&view));
-        let settings = fallback::error().map(|error| status::ResourceStatus {
-            id: fallback::RESOURCE.to_owned(),
-            state: status::State::Failed.into(),
-            error: Some(error),
-            ..Default::default()
-        });
         let status = Status {
             v: status::VERSION,
             host: self.settings.host.to_string(),
@@ -167,7 +153,7 @@ impl Agent {
             paused: self.pause.current.borrow().clone(),
             drift: self.executor.engine.count(status::State::WouldChange),
             waits_for,
-            resources: settings.into_iter().chain(resources).collect(),
+            resources,
             exports: published.exports,
             unpublished,
             collected: self.desired.planner().collected().len(),
@@ -176,10 +162,12 @@ impl Agent {
             collects_from: self.desired.planner().exporters().to_vec(),
             drained: self.gate.machine.is_drained(),
             judged: self.desired.planner().judged(),
-            messages: messages.into_iter().map(|text| secrets::hide(text).into()).collect(),
-            health: if degraded { Health::Degraded } else { Health::Ok }.into(),
-            held,
-            held_undos: undos.as_ref().map(|_| self.undos.undoer.held()),
+            messages,
+            health: verdict.degradation().map_or(Health::Ok, |_| Health::Degraded).into(),
+            held: verdict.count(Problem::Exports),
+            held_undos: self.undos.message().map(|_| self.undos.undoer.held()),
+            problems: Some(verdict.problems),
+            waits: verdict.waits,
             store: StoreStatus {
                 state: exports.state.into(),
                 revision: exports.revision,
@@ -193,8 +181,48 @@ impl Agent {
         Status { role: role.into(), reason, instance, cluster, etcd: Some(etcd), ..status }
     }
 
+    /// The status of each resource. A pending one gets its reason as a note.
+    fn all_resources(&self, reasons: &[WaitReason]) -> Vec<ResourceStatus> {
+        let mut notes = BTreeMap::new();
+        for reason in reasons.iter().filter(|reason| reason.delays && !reason.is_routine()) {
+            notes.entry(&reason.subject).or_insert(&reason.why);
+        }
+
+        let mut all = Vec::from_iter(self.failed_settings());
+        for view in self.executor.engine.vertices() {
+            let mut resource = self.resource(&view);
+            if resource.note.is_none() && resource.state == status::State::Pending {
+                resource.note =
+                    notes.get(&resource.id).map(|why| why.trim_start_matches("is ").into());
+            }
+            all.push(resource);
+        }
+        all
+    }
+
+    /// The key `messages`. Readers from before `problems` and `waits` show only this.
+    fn messages(&self, reasons: &[WaitReason]) -> Vec<String> {
+        let mut all = self.desired.report().messages.clone();
+        all.extend(self.exchange.tasks.published.borrow().messages.iter().cloned());
+        all.extend(self.executor.disk_sync.as_ref().and_then(DiskSync::failure).cloned());
+        all.extend(self.exchange.tasks.exports.borrow().doubt.clone());
+        all.extend(self.undos.message());
+
+        for reason in reasons.iter().filter(|reason| !reason.delays) {
+            use WaitCause::{Drain, Export, Lock, LockHeld, Undo};
+            let is_undo_held = reason.cause == Undo && self.undos.message().is_some();
+            if matches!(reason.cause.known(), Some(Export | Lock | Drain | LockHeld | Undo))
+                && !is_undo_held
+            {
+                all.push(reason.summary());
+            }
+        }
+        all.iter_mut().for_each(secrets::hide_in);
+        all
+    }
+
     /// Returns the status of one resource.
-    fn resource(&self, view: &VertexView<'_>) -> ResourceStatus {
+    pub(super) fn resource(&self, view: &VertexView<'_>) -> ResourceStatus {
         let id = &view.id.resource;
         let mut warning = self.executor.health_problem(id);
         let failure = warning.take_if(|problem| problem.is_failure);
@@ -216,7 +244,7 @@ impl Agent {
             blocked_by: view.blocked_by.iter().map(ToString::to_string).collect(),
             from: self.exporters(id),
             outcome: view.outcome.and_then(Outcome::status_text),
-            note: self.gate.wait_of(id).or_else(|| self.executor.notes.of(id)),
+            note: self.gate.wait_of(id).or_else(|| self.executor.note_of(id)),
             since_ms: Some(self.unix_ms(since)),
             next_retry_ms: view.retry.map(|next| self.unix_ms(next.at)),
             changed_back: self.executor.brake.fight_of(self.executor.now(), id),
@@ -255,7 +283,11 @@ impl Agent {
 
     /// Returns the metrics as text.
     pub(super) fn metrics(&self) -> String {
+        let reasons = self.wait_reasons();
+        let verdict = self.verdict(&self.all_resources(&reasons), reasons);
         let mut now = Reading {
+            is_well: !verdict.fails(Purpose::Status),
+            waits: verdict.waits.iter().map(|reason| word(&reason.cause)).collect(),
             generation: self.executor.running.generation,
             graph_since: self.executor.running.since,
             refused: self.desired.error().is_some(),

@@ -75,11 +75,6 @@ impl Exchange {
         });
     }
 
-    /// Why the exports will soon change without a write to the store.
-    pub(in crate::agent) fn waits_for(&self) -> Option<String> {
-        self.tasks.exports.borrow().waits_for.clone()
-    }
-
     /// True if the store seems to have been replaced or restored. The agent then ignores the
     /// exports in the store.
     pub(in crate::agent) fn distrusts_store(&self) -> bool {

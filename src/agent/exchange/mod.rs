@@ -84,12 +84,21 @@ pub struct ExportsView {
     pub known: bool,
     /// True if an online host has not finished publishing.
     pub partial: bool,
-    /// Why `exports` will soon change by itself, as a text for the status.
-    pub waits_for: Option<String>,
+    /// Why `exports` will soon change without a write to the store.
+    pub coming: Option<ComingChange>,
     /// A message for the user, set while the exports cannot be saved.
     pub unsaved: Option<String>,
     /// The requests for an acknowledgement whose exports are in this view, unless it is `partial`.
     pub requests: Vec<(i64, Arc<Request>)>,
+}
+
+/// Why the exports that a host uses will soon change by themselves.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ComingChange {
+    /// A large export is being downloaded.
+    Download,
+    /// The lease of this host has ended, and it has time to register again.
+    Overdue(HostName),
 }
 
 impl ExportsView {

@@ -11,7 +11,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::ExportsView;
+use super::{ComingChange, ExportsView};
 use crate::protocol::status::StoreState;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
@@ -574,12 +574,11 @@ impl Tracker {
     }
 
     /// Why the exports will change without another write to the store.
-    fn waits_for(&self) -> Option<String> {
+    fn coming(&self) -> Option<ComingChange> {
         if self.roster.is_downloading() {
-            return Some("a large export is being downloaded".to_owned());
+            return Some(ComingChange::Download);
         }
-        let host = self.used.overdue_host()?;
-        Some(format!("the lease of {host} has ended, and that host has time to register again"))
+        self.used.overdue_host().cloned().map(ComingChange::Overdue)
     }
 
     /// Brings the last view up to date, and returns whether it has changed. `unsaved` says why the
@@ -593,7 +592,7 @@ impl Tracker {
             slots: self.used.topics().clone(),
             known: true,
             partial: self.roster.incomplete().any(|(_, present)| present),
-            waits_for: self.waits_for(),
+            coming: self.coming(),
             unsaved,
             ..ExportsView::default()
         };

@@ -3,12 +3,13 @@
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
+use std::time::Duration;
 
 use super::Executor;
 use super::runs::RunEnd;
-use crate::protocol::status::loop_message;
 use quorate_base::events::Cause;
 use quorate_base::ident::ResourceId;
+use quorate_protocol::verdict::loop_reason;
 use quorate_resources::engine::brake::{Alarm, End, Nature, Reach, Start};
 use quorate_resources::engine::{Event, Timestamp, VertexId};
 use quorate_resources::graph::catalog;
@@ -90,7 +91,8 @@ impl Executor {
                 tracing::warn!("{id} had to be corrected {times} times in a row: {rival}");
             }
             Some(Alarm::Loop) => {
-                tracing::warn!("{}", loop_message(&id.to_string(), &self.loop_of(vertex)));
+                let reason = loop_reason(&id.to_string(), &self.loop_of(vertex), Duration::ZERO);
+                tracing::warn!("{}; mend that, or run `quorate retry`", reason.summary());
             }
             None => {}
         }

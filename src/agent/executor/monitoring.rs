@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -11,12 +12,17 @@ use quorate_base::events::{self, Action, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::{secrets, task};
+use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::engine::{Event, State, Timestamp, VertexView};
 use quorate_resources::graph::Graph;
 use quorate_resources::kind::health::{
     Alarm, Health, HealthBoard, MONITORED_KINDS, Monitor, MonitorLink, Verdict,
 };
 use quorate_resources::kind::{Resource, str_field};
+
+/// A resource is flapping if it has become unhealthy this often within [`FLAPPING_WINDOW`].
+const FLAPPING_FAILURES: usize = 3;
+const FLAPPING_WINDOW: Duration = Duration::from_mins(10);
 
 /// The running monitors.
 pub(super) struct Monitors {
@@ -37,6 +43,8 @@ struct Running {
     received: Option<Fields>,
     /// The probe had failed before this monitor began, and has not recovered.
     has_inherited_failure: bool,
+    /// When it has become unhealthy within the last [`FLAPPING_WINDOW`].
+    failures: Vec<Timestamp>,
     monitor: Arc<dyn Monitor>,
     task: JoinHandle<()>,
 }
@@ -122,6 +130,7 @@ impl Monitors {
             fields: fields.clone(),
             received: received.cloned(),
             has_inherited_failure,
+            failures: Vec::new(),
             monitor,
             task,
         };
@@ -161,6 +170,7 @@ impl Executor {
             return;
         }
         let mut recovered = Vec::new();
+        let mut failed = Vec::new();
         for id in self.monitors.running.keys() {
             let Some(verdict) = self.monitors.board.verdict(id) else { continue };
             let has_failed = self.engine.state_of(id) == Some(State::Failed);
@@ -175,6 +185,9 @@ impl Executor {
                 Some(alarm) => {
                     let now = self.now();
                     self.monitors.reported.insert(id.clone(), (alarm, now));
+                    if !matches!(alarm, Alarm::FailedJob { .. }) {
+                        failed.push(id.clone());
+                    }
                     let text = format!("{id}: {}", describe(alarm, &verdict));
                     tracing::warn!("{text}");
                     (Action::Failed, text)
@@ -193,6 +206,13 @@ impl Executor {
                 }
             };
             journal::record(events::Event::new(Kind::Resource, action, id, text));
+        }
+
+        let now = self.now();
+        for id in failed {
+            let Some(running) = self.monitors.running.get_mut(&id) else { continue };
+            running.failures.retain(|at| at.0 + FLAPPING_WINDOW > now.0);
+            running.failures.push(now);
         }
 
         self.note_failed_probes();
@@ -278,6 +298,35 @@ impl Executor {
     pub(in crate::agent) fn unhealthy(&self) -> impl Iterator<Item = &ResourceId> {
         let reported = self.monitors.reported.keys();
         reported.filter(|id| self.health_problem(id).is_some_and(|problem| problem.is_failure))
+    }
+
+    /// The resources that may be healthy now, but have not been for long.
+    pub(in crate::agent) fn flapping(&self) -> Vec<HostProblem> {
+        let now = self.now();
+        let mut all = Vec::new();
+        for (id, running) in &self.monitors.running {
+            let count = running.failures.iter().filter(|at| at.0 + FLAPPING_WINDOW > now.0).count();
+            if count >= FLAPPING_FAILURES {
+                let minutes = FLAPPING_WINDOW.as_secs() / 60;
+                let text = format!(
+                    "{id} has become unhealthy {count} times in the last {minutes} minutes; see \
+                     `quorate events --failed`"
+                );
+                all.push(HostProblem::new(ProblemKind::ResourceWarning, text).of(id));
+            }
+        }
+        all
+    }
+
+    /// Why a run waits. A probe leaves its checks to the monitor, which knows why they fail.
+    pub(in crate::agent) fn note_of(&self, id: &ResourceId) -> Option<String> {
+        let note = self.notes.of(id)?;
+        let verdict = self.monitors.board.verdict(id).filter(|_| id.kind() == "probe");
+        let note = match verdict.and_then(|verdict| verdict.reason) {
+            Some(reason) => format!("waiting for {reason}"),
+            None => note,
+        };
+        Some(secrets::hide(&note).into_owned())
     }
 
     /// The state of a resource as users see it.

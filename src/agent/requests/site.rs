@@ -19,11 +19,12 @@ use quorate_base::collections::CollectMap as _;
 use quorate_base::facts;
 use quorate_base::ident::{HostName, counted};
 use quorate_base::store::host_settings::{self, HostSettings, LabelError};
-use quorate_base::store::{Compare, Entry, Op, Rejection, Store, StoreError, Txn};
+use quorate_base::store::{Compare, Entry, Op, Rejection, Snapshot, Store, StoreError, Txn};
 use quorate_cluster::records::keys::PerHost;
 use quorate_cluster::runtime::requests::expel::Revoked;
 use quorate_cluster::runtime::{self as cluster, Operator};
 use quorate_cluster::tls::names;
+use quorate_exchange::exchange::convergence::ConvergenceRecord;
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::requests::listing::{self, ListFilter, Row, StoredSite};
 use quorate_exchange::exchange::requests::{
@@ -34,6 +35,7 @@ use quorate_exchange::exchange::site::rights;
 use quorate_exchange::exchange::{Address, Site};
 use quorate_exchange::jobs::removal;
 use quorate_exchange::locks::{self, Claim, Table};
+use quorate_protocol::verdict::WaitCause;
 
 /// The maximum number of attempts to update a record in the store. An attempt fails if another
 /// agent writes the record at the same time.
@@ -108,9 +110,7 @@ impl SiteRequests {
             Request::Hosts => self.list_hosts().await.map(Answer::Hosts),
             Request::Label { host, set, unset } => self.label(&host, &set, &unset).await,
             Request::Decommission { host, undo } => self.decommission(&host, undo).await,
-            Request::Locks => {
-                Ok(Answer::Locks(Table::new(&self.store.range(&locks::prefix()).await?).rows()))
-            }
+            Request::Locks => self.locks().await.map(Answer::Locks),
             Request::ReleaseLocks { host } => self.release_locks(&name(&host)?).await,
             Request::Policy => self.policy().await.map(Answer::Policy),
             Request::SetPolicy { policy } => self.set_policy(policy).await,
@@ -120,6 +120,7 @@ impl SiteRequests {
                 let (from, kind, name) = (from.as_ref(), kind.as_deref(), export.as_deref());
                 let mut listing = listing::list(&parts, ListFilter { from, kind, name, in_full });
                 self.fetch_bodies(&mut listing.rows).await?;
+                self.mark_offline_hosts(&mut listing.rows).await?;
                 Ok(Answer::Exports(listing))
             }
             Request::Purge { from, dry } => self.purge(from.as_deref(), dry).await,
@@ -155,6 +156,37 @@ impl SiteRequests {
             keys: read(keys).await?,
             proved: self.granted.borrow().proved,
         })
+    }
+
+    /// The locks, each with its holder's own reason.
+    async fn locks(&self) -> Result<Vec<locks::LockRow>, Refusal> {
+        let mut rows = Table::new(&self.store.range(&locks::prefix()).await?).rows();
+        let claims = self.store.range(&PerHost::Host.all()).await?;
+
+        for row in &mut rows {
+            let Some(holder) = row.holder.as_deref().map(name).transpose()? else { continue };
+            if is_offline(&claims, holder.as_str()) {
+                row.why = Some(locks::offline_advice(&holder));
+                continue;
+            }
+            let record = self.store.get(&keys::convergence(&holder)).await?;
+            let record = record.and_then(|entry| ConvergenceRecord::decode(&entry.value));
+            let reasons = record.and_then(|record| record.deploy).map(|deploy| deploy.reasons);
+            let reason = reasons.into_iter().flatten().find(|own| own.cause == WaitCause::LockHeld);
+            row.why = reason.map(|reason| reason.to_string());
+        }
+        Ok(rows)
+    }
+
+    /// An export outlives its host, which would otherwise look alive.
+    async fn mark_offline_hosts(&self, rows: &mut [Row]) -> Result<(), Refusal> {
+        let claims = self.store.range(&PerHost::Host.all()).await?;
+        for row in rows.iter_mut().filter(|row| row.is_live()) {
+            if is_offline(&claims, &row.from) {
+                row.why.get_or_insert_with(|| "its host is offline".to_owned());
+            }
+        }
+        Ok(())
     }
 
     /// Fetches the fields of large exports and adds them to `rows`. The store keeps these fields
@@ -627,6 +659,11 @@ fn expelled(host: &str, revoked: Revoked) -> String {
 
 fn conflict(what: &str) -> Refusal {
     Refusal::Refused(format!("another command changed {what} at the same time; try again"))
+}
+
+/// `claims` has the names of the running agents. A standalone agent claims none.
+fn is_offline(claims: &Snapshot, host: &str) -> bool {
+    !claims.entries.is_empty() && claims.get(&PerHost::Host.of(host)).is_none()
 }
 
 fn name(host: &str) -> Result<HostName, Refusal> {

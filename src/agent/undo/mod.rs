@@ -32,12 +32,6 @@ impl Undos {
         self.undoer.plan_again();
     }
 
-    /// The line for the status while the host is not certain enough for an undo.
-    pub(super) fn delay(&self) -> Option<String> {
-        let text = "undos wait while the site has an error, exports are missing, or a pause lasts";
-        self.undoer.is_undecided().then(|| text.to_owned())
-    }
-
     /// The line for the status, if an operator has to act.
     pub(super) fn message(&self) -> Option<String> {
         if let Some(why) = self.undoer.save_error() {

@@ -301,7 +301,7 @@ impl ThisServer {
         loop {
             let why = match status::ask(&self.folder) {
                 Ok(status) if is_reached(&status) => return Ok(()),
-                Ok(status) if status.has_quorum() => setup::reason_to_wait(&status).to_owned(),
+                Ok(status) if status.has_quorum() => setup::reason_to_wait(&status),
                 Ok(status) => status.reason.unwrap_or("the cluster has no quorum yet".to_owned()),
                 Err(_) if unit::property("Result").await? != "success" => {
                     return Err(unit::last_error().await.into());

@@ -27,7 +27,7 @@ use super::known::{Known, silent};
 use super::progress::{Waiting, say, warn};
 use super::summary::converged;
 use crate::fleet::roll::gate::{Gate, Next, View};
-use crate::protocol::status::{State, Status};
+use crate::protocol::status::Status;
 use quorate_base::facts::Ability;
 use quorate_base::ident::{HostName, counted, listed};
 use quorate_base::seal::PublicKey;
@@ -37,6 +37,7 @@ use quorate_cluster::runtime::store_access;
 use quorate_exchange::exchange::records::keys::seal_keys_prefix;
 use quorate_exchange::exchange::sealing::Keys;
 use quorate_exchange::jobs::{Job, JobState, Outcome, Task};
+use quorate_protocol::verdict::Purpose;
 
 /// How long a host waits for the end of a job, before it answers that the job still runs.
 const POLL_SECONDS: u64 = 3;
@@ -473,11 +474,14 @@ pub(crate) async fn revive(name: &HostName, host: &SshHost, job: &Job, wait: Dur
     }
 }
 
-/// The failed resources of a host, and the deploy that it rejects.
+/// What has failed on a host, as far as that stops a job.
 fn failures(status: &Status) -> Vec<String> {
-    let rejected = status.deploy.iter().flat_map(|deploy| &deploy.rejected);
-    let rejected = rejected.map(|deploy| format!("deploy {}", deploy.id));
-    status.resources_in(State::Failed).map(|resource| resource.id.clone()).chain(rejected).collect()
+    let verdict = status.verdict();
+    let mut names = Vec::from_iter(
+        verdict.failures(Purpose::RollingJob).map(|problem| problem.subject.clone()),
+    );
+    names.dedup();
+    names
 }
 
 /// Judges a host after its job. Returns `None` until it has converged.

@@ -30,7 +30,7 @@ use crate::installation::etcd::{self, Unpacked};
 use crate::installation::service::{self as unit, systemctl};
 use crate::installation::{self, controls_systemd, identity, state_dir};
 use crate::protocol::socket::{self, Accept};
-use crate::protocol::status::{self, Role, State, Status, StoreState};
+use crate::protocol::status::{self, Role, Status, StoreState};
 use quorate_base::ident::{HostName, listed};
 use quorate_base::state_file::{Survives, write};
 use quorate_cluster::etcd::flags::Version;
@@ -39,6 +39,7 @@ use quorate_cluster::runtime::etcd::process::Found;
 use quorate_cluster::runtime::state_folder::{self, reset};
 use quorate_cluster::runtime::{HostCertificate, Verdict, trusts};
 use quorate_exchange::exchange::requests::{Answer, AuthVerb, Request};
+use quorate_protocol::verdict::{ProblemKind, Purpose, WaitReason};
 
 /// How long a host that is in a cluster may take to show that it is well.
 const GRACE: Duration = Duration::from_secs(15);
@@ -448,7 +449,7 @@ impl Setup {
             let needs_operator = status.distrusts_store() && !status.resources.is_empty();
             let is_settled =
                 (status.converged && !has_accepted) || needs_operator || status.rejects_deploy();
-            if is_settled || !waiting.again(reason_to_wait(&status)).await {
+            if is_settled || !waiting.again(&reason_to_wait(&status)).await {
                 return Ok(status);
             }
         }
@@ -487,29 +488,30 @@ fn with_overrides(error: CommandError, settings: &Settings) -> CommandError {
     CommandError { sentence: format!("{}; note that {note}", error.sentence), ..error }
 }
 
-pub(super) fn reason_to_wait(status: &Status) -> &str {
-    status.waits_for.first().map_or("the agent has not converged", String::as_str)
+pub(super) fn reason_to_wait(status: &Status) -> String {
+    let verdict = status.verdict();
+    verdict.main_wait().map_or("the agent has not converged".to_owned(), WaitReason::summary)
 }
 
 fn problem(status: &Status) -> Option<String> {
-    if let Some(rejected) = status.deploy.as_ref().and_then(|deploy| deploy.rejected.as_ref()) {
-        return Some(format!("rejected deploy {}: {}", rejected.id, rejected.why));
+    let verdict = status.verdict();
+    let mut texts = Vec::new();
+    for problem in verdict.failures(Purpose::Join) {
+        texts.push(match problem.kind.known() {
+            Some(ProblemKind::StoreReplaced) => {
+                "it keeps its deploy and exports from before the restore; to drop them, run \
+                 `quorate collect accept --store` on it"
+            }
+            _ => &problem.text,
+        });
     }
-    if status.distrusts_store() {
-        return Some(
-            "it keeps its deploy and exports from before the restore; to drop them, run `quorate \
-             collect accept --store` on it"
-                .to_owned(),
-        );
+
+    if texts.is_empty() && !status.converged {
+        let reason =
+            verdict.main_wait().map_or_else(|| reason_to_wait(status), ToString::to_string);
+        return Some(format!("not ready after --wait: {reason}"));
     }
-    if !status.converged {
-        return Some(format!("not ready after --wait: {}", reason_to_wait(status)));
-    }
-    let failed = status.resources_in(State::Failed).map(|resource| {
-        format!("{} failed: {}", resource.id, resource.error.as_deref().unwrap_or_default())
-    });
-    let problems: Vec<String> = failed.chain(status.graph.stale.iter().cloned()).collect();
-    (!problems.is_empty()).then(|| problems.join("; "))
+    (!texts.is_empty()).then(|| texts.join("; "))
 }
 
 /// Runs `init` or `join` on another machine, after [`Session::upload`].

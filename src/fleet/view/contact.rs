@@ -53,7 +53,9 @@ pub(super) async fn monitor(
 async fn diagnose(access: &StoreAccess) -> Outage {
     match store_access::probe(access.clone()).await {
         Some(cluster) if cluster.quorum => Outage::Lost("the store is slow to answer".to_owned()),
-        Some(cluster) => Outage::NoQuorum(cluster.missing().unwrap_or_default()),
+        Some(cluster) => {
+            Outage::NoQuorum(quorate_cluster::missing_voters(&cluster).unwrap_or_default())
+        }
         None => Outage::Lost(format!(
             "no voter answers at {}; `quorate cluster status` also checks your login",
             access.urls.join(", ")

@@ -26,6 +26,7 @@ use super::connection::Connected;
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::follow_quietly;
 use quorate_base::task;
+use quorate_protocol::snapshot::Snapshot;
 
 /// The changes of this time become one snapshot, because all hosts report a deploy at once.
 const SNAPSHOT_DELAY: Duration = Duration::from_millis(100);
@@ -38,7 +39,7 @@ pub(crate) struct View<'a> {
     mirror: Mirror,
     updates: mpsc::Receiver<Update>,
     snapshot_due: Option<Instant>,
-    last_snapshot: Value,
+    last_snapshot: Option<Snapshot>,
 }
 
 impl<'a> View<'a> {
@@ -56,11 +57,11 @@ impl<'a> View<'a> {
         task::spawn(contact::monitor(connected.store.clone(), connected.access.clone(), sender));
 
         let mirror = Mirror::default();
-        View { connected, mirror, updates, snapshot_due: None, last_snapshot: Value::Null }
+        View { connected, mirror, updates, snapshot_due: None, last_snapshot: None }
     }
 
     /// Waits until the cluster looks different. Loses nothing if it is cancelled.
-    pub(crate) async fn next_snapshot(&mut self) -> Value {
+    pub(crate) async fn next_snapshot(&mut self) -> Snapshot {
         loop {
             let due = self.snapshot_due;
             tokio::select! {
@@ -74,9 +75,9 @@ impl<'a> View<'a> {
 
             self.snapshot_due = None;
             if let Some(snapshot) = snapshot::of(&self.mirror)
-                && snapshot != self.last_snapshot
+                && Some(&snapshot) != self.last_snapshot.as_ref()
             {
-                self.last_snapshot.clone_from(&snapshot);
+                self.last_snapshot = Some(snapshot.clone());
                 return snapshot;
             }
         }

@@ -1,8 +1,6 @@
-//! Describes a cluster for the picture. `xtask/lab/src/view/snapshot.rs` explains the keys.
+//! Describes a cluster for the picture.
 
 use std::collections::{BTreeMap, BTreeSet};
-
-use serde_json::{Map, Value, json};
 
 use super::mirror::{Mirror, Outage};
 use quorate_base::ident::HostName;
@@ -12,18 +10,20 @@ use quorate_cluster::records::keys::{self as records, ControllerRecord, Endpoint
 use quorate_exchange::deploy::progress::{HostState, KnownHost};
 use quorate_exchange::deploy::{self, DeployRecord, Deploys};
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, Problem};
+use quorate_protocol::snapshot::{Contact, HostReport, Rollout, Snapshot};
 use quorate_template::matching::Hosts;
 
 /// How many of the newest deploys the picture has.
 const DEPLOYS_MAX: usize = 5;
 
 /// `None` until the store has been read, or has failed to answer.
-pub(super) fn of(mirror: &Mirror) -> Option<Value> {
-    match &mirror.outage {
-        Some(Outage::NoQuorum(why)) => Some(json!({"contact": "no-quorum", "why": why})),
-        Some(Outage::Lost(why)) => Some(json!({"contact": "lost", "why": why})),
-        None => mirror.is_current().then(|| Cluster::new(mirror).describe()),
-    }
+pub(super) fn of(mirror: &Mirror) -> Option<Snapshot> {
+    let (contact, why) = match &mirror.outage {
+        Some(Outage::NoQuorum(why)) => (Contact::NoQuorum, why),
+        Some(Outage::Lost(why)) => (Contact::Lost, why),
+        None => return mirror.is_current().then(|| Cluster::new(mirror).describe()),
+    };
+    Some(Snapshot { contact, why: Some(why.clone()), ..Snapshot::default() })
 }
 
 struct Cluster<'a> {
@@ -73,8 +73,8 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    fn describe(&self) -> Value {
-        let mut hosts = Map::new();
+    fn describe(&self) -> Snapshot {
+        let mut hosts = BTreeMap::new();
         for (name, host) in &self.hosts {
             hosts.insert(name.to_string(), self.host(name, host));
         }
@@ -87,10 +87,10 @@ impl<'a> Cluster<'a> {
         // The controller runs on the leader's host.
         let controller = self.mirror.value(&records::controller());
         let leader = controller.and_then(records::read::<ControllerRecord>).map(|it| it.host);
-        json!({"contact": "live", "leader": leader, "hosts": hosts, "deploys": deploys})
+        Snapshot { contact: Contact::Live, leader, hosts, deploys, ..Snapshot::default() }
     }
 
-    fn host(&self, name: &HostName, host: &KnownHost) -> Value {
+    fn host(&self, name: &HostName, host: &KnownHost) -> HostReport {
         let silent = ConvergenceRecord::without_digest(0, false);
         let record = host.record.as_ref().unwrap_or(&silent);
         let mut status = host.status().cloned().unwrap_or_default();
@@ -107,23 +107,25 @@ impl<'a> Cluster<'a> {
         }
 
         let offers = self.offers.iter().filter(|offer| offer.from == name);
-        json!({
-            "role": self.role(name).as_str(),
-            "online": host.online,
-            "roles": record.roles,
-            "groups": groups,
-            "collects_from": self.exporters(name, record),
-            "exports": offers.map(|offer| offer.count).sum::<usize>(),
-            "drained": record.drained || status.paused.as_ref().is_some_and(|pause| pause.drain),
-            "deploy": status.id,
-            "has_file": !host.follows(),
-            "converged": record.converged && !is_behind,
-            "paused": status.paused.is_some(),
-            "failed": status.failed,
-            "failures": status.failures,
-            "problem": status.problem,
-            "rejected": status.rejected.map(|rejected| (rejected.id, rejected.why)),
-        })
+        status.reasons.retain(|reason| host.online && !reason.is_routine());
+        HostReport {
+            role: self.role(name).into(),
+            online: host.online,
+            roles: record.roles.clone(),
+            groups,
+            collects_from: self.exporters(name, record),
+            exports: offers.map(|offer| offer.count).sum(),
+            drained: record.drained || status.paused.as_ref().is_some_and(|pause| pause.drain),
+            deploy: status.id,
+            has_file: !host.follows(),
+            converged: record.converged && !is_behind,
+            paused: status.paused.is_some(),
+            failed: status.failed,
+            failures: status.failures,
+            problem: status.problem,
+            waits: status.reasons,
+            rejected: status.rejected.map(|rejected| (rejected.id, rejected.why)),
+        }
     }
 
     fn role(&self, name: &HostName) -> Role {
@@ -137,9 +139,9 @@ impl<'a> Cluster<'a> {
     }
 
     /// If a host does not list its exporting hosts, all count that offer it one of its topics.
-    fn exporters(&self, name: &HostName, record: &ConvergenceRecord) -> Value {
+    fn exporters(&self, name: &HostName, record: &ConvergenceRecord) -> BTreeSet<String> {
         if let Some(listed) = &record.collects_from {
-            return json!(listed);
+            return listed.iter().cloned().collect();
         }
 
         let settings = self.mirror.settings(name);
@@ -148,27 +150,27 @@ impl<'a> Cluster<'a> {
             if record.collects.as_ref().is_some_and(|topics| topics.contains(&offer.topic))
                 && offer.recipients.as_ref().is_some_and(|it| it.has(name, settings.labels()))
             {
-                exporters.insert(offer.from.as_str());
+                exporters.insert(offer.from.to_string());
             }
         }
-        json!(exporters)
+        exporters
     }
 
-    fn rollout(&self, id: u64, record: &DeployRecord) -> Value {
-        let mut hosts = Map::new();
+    fn rollout(&self, id: u64, record: &DeployRecord) -> Rollout {
+        let mut hosts = BTreeMap::new();
         for (name, host) in &self.hosts {
             if host.follows()
                 && let Some(step) = self.mirror.step_of(id, name)
             {
-                hosts.insert(name.to_string(), step.into());
+                hosts.insert(name.to_string(), step);
             }
         }
-        json!({
-            "id": id,
-            "message": record.message,
-            "step": record.step.zip(record.steps),
-            "hosts": hosts,
-            "rolled_back": record.rolled_back.is_some(),
-        })
+        Rollout {
+            id,
+            message: record.message.clone(),
+            step: record.step.zip(record.steps),
+            hosts,
+            rolled_back: record.rolled_back.is_some(),
+        }
     }
 }

@@ -54,7 +54,7 @@ fn put_step(mirror: &mut Mirror, step: u32, on: &[&str]) {
 }
 
 fn shown(mirror: &Mirror) -> Value {
-    snapshot::of(mirror).expect("a snapshot")
+    json!(snapshot::of(mirror).expect("a snapshot"))
 }
 
 #[test]

@@ -206,6 +206,12 @@ impl Semaphore {
         Semaphore { name: ":puppet".into(), count: 1 }
     }
 
+    /// Whether a file has named the lock, in contrast to those that the agent adds.
+    #[doc(hidden)]
+    pub fn is_declared(&self) -> bool {
+        !self.name.starts_with(':')
+    }
+
     /// The lock's name as written, including any `:COUNT`.
     pub fn name(&self) -> &Arc<str> {
         &self.name

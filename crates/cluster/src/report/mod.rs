@@ -12,7 +12,7 @@ use super::records::keys::{self, ChangeRecord};
 use super::time;
 use super::topology::MemberStatus;
 use super::topology::records::Records;
-use super::topology::status::{ClusterStatus, ClusterView, MemberView, Role};
+use super::topology::status::{ClusterStatus, ClusterView, MemberView, Role, votes_of};
 use quorate_base::collections::OrderBy as _;
 use quorate_base::ident::counted;
 
@@ -237,7 +237,7 @@ pub fn assemble(facts: &Facts<'_>) -> Report {
 
 fn cluster(facts: &Facts<'_>, view: &ClusterView) -> Cluster {
     let records = facts.records.cloned().unwrap_or_default();
-    let votes = view.votes();
+    let votes = votes_of(view);
     let readable = facts.records.is_some();
     let unread = "the store does not answer, so only etcd members are shown".to_owned();
     let hosts = hosts(facts, view, &records);

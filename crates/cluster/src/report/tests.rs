@@ -158,7 +158,7 @@ impl Scene {
         (member.up, member.answers, member.since) = (false, false, NOW - 420);
         self.members.remove(&wanted);
         self.records().hosts.remove(&format!("h{n}"));
-        let note = self.view().missing();
+        let note = crate::missing_voters(self.view());
         self.view().note = note;
     }
 

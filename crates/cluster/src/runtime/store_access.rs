@@ -15,6 +15,7 @@ use crate::report::{self, Facts, Report};
 use crate::requests::StoreAccess;
 use crate::tls::Secret;
 use crate::topology::records::Records;
+use crate::topology::status::{add_records, missing_voters, view_of};
 use crate::{ClusterStatus, ClusterView, Role};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::store::Store;
@@ -48,7 +49,7 @@ pub fn connect(access: StoreAccess) -> Arc<dyn Store> {
 pub async fn probe(access: StoreAccess) -> Option<ClusterView> {
     let urls = access.urls.clone();
     let (_, credentials) = open(access);
-    Some(ClusterView::of(&probed_members(&urls, credentials).await?))
+    Some(view_of(&probed_members(&urls, credentials).await?))
 }
 
 async fn probed_members(urls: &[String], credentials: Arc<Access>) -> Option<Vec<Member>> {
@@ -71,15 +72,15 @@ pub async fn report(access: StoreAccess) -> Option<Report> {
     let records = topology::records(&store, &Records::for_requests(), READ).await.ok();
 
     let now = now_seconds();
-    let mut view = ClusterView::of(&members);
+    let mut view = view_of(&members);
     if let Some(records) = &records {
-        view.add_records(records);
+        add_records(&mut view, records);
         let offline = records.offline();
         for member in view.members.iter_mut().filter(|member| !member.answers) {
             member.since = offline.get(&member.host).copied().unwrap_or_default();
         }
     }
-    view.note = view.missing();
+    view.note = missing_voters(&view);
     let status = ClusterStatus { cluster: Some(view), ..ClusterStatus::new(Role::Client, "") };
     let answers =
         members.into_iter().filter_map(|it| Some((show_id(it.id), it.status?))).collect_map();

@@ -14,6 +14,8 @@ use quorate_base::spec::rule::Wait;
 
 /// The maximum number of failed hosts that a record names. Every host reads every record.
 const FAILED_HOSTS_MAX: usize = 20;
+/// The longest reason to wait that is shown, with its times and its advice.
+pub const REASON_MAX: usize = 2 * WHY_MAX;
 
 /// A host's state according to the store.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -133,8 +135,7 @@ impl HostState {
         let kept = known.lost_deploy(deploys).filter(|id| Some(*id) >= wanted);
         let busy = || match known.distrusts_store() {
             true => HostState::Busy(Some(describe(&Problem::Store.into()).to_owned())),
-            false if let Some(pause) = &deploy.paused => HostState::Busy(Some(pause.to_string())),
-            false => HostState::Busy(deploy.waits.clone()),
+            false => HostState::Busy(deploy.main_wait()),
         };
         match (&deploy.rejected, kept) {
             _ if !deploy.follows && !known.online => {
@@ -215,7 +216,9 @@ impl HostState {
             }
             HostState::Converged(..) => "converged".to_owned(),
             HostState::Busy(None) => "not ready yet".to_owned(),
-            HostState::Busy(Some(why)) => format!("not ready yet: {}", shown_up_to(why, WHY_MAX)),
+            HostState::Busy(Some(why)) => {
+                format!("not ready yet: {}", shown_up_to(why, REASON_MAX))
+            }
             HostState::Failed { count, names } => {
                 let names: Vec<String> = names.iter().take(3).map(|name| shown(name)).collect();
                 let named = match names.len() {

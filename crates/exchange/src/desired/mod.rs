@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::collector::{
-    self, AwaitedExport, Collector, FirstResults, ImpliedEdges, KnownExports, Problems,
+    self, AwaitedExport, Collector, FirstResults, ImpliedEdges, KnownExports, Problems, RuleDelay,
     SavedGuards, trace,
 };
 use crate::exchange::publish::plan::{self, WantedExport};
@@ -15,6 +15,7 @@ use crate::exchange::{Collection, Export, Policy, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Meta, Semaphore};
+use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::graph::{
     self, Collected, Compiled, EdgeSpec, Graph, Program, ResourceSpec, RulePlace, Vertex,
 };
@@ -236,8 +237,14 @@ impl Planner {
             let (mut compiled, invalid) = compile(&here, &resources, &edges, overrides)?;
             add_implied_edges(&mut compiled.graph, &implied_edges);
             compiled.graph.keep(&self.graph);
-            messages.extend(compiled.messages);
-            problems.count += invalid;
+            for message in compiled.messages {
+                let kind = match invalid.contains(&message) {
+                    true => ProblemKind::ExportRejected,
+                    false => ProblemKind::ExportWarning,
+                };
+                problems.add(HostProblem::new(kind, &message));
+                messages.push(message);
+            }
             notes = compiled.notes;
             self.misnamed = misnamed(program, me);
             if compiled.graph != *self.graph {
@@ -252,7 +259,10 @@ impl Planner {
             places.iter_mut().for_each(|place| place.wait = None);
         }
 
-        messages.extend(self.misnamed.clone());
+        if let Some(warning) = &self.misnamed {
+            problems.add(HostProblem::new(ProblemKind::ExportWarning, warning));
+            messages.push(warning.clone());
+        }
         self.made_of = Some(MadeOf::new(&input));
         self.exporters = Arc::new(exporters_of(&resources));
         self.collected = Arc::new(resources);
@@ -405,6 +415,11 @@ impl Planner {
         self.is_waiting
     }
 
+    /// What the rules have held back in the last step.
+    pub fn delays(&self) -> &[RuleDelay] {
+        self.collector.delays()
+    }
+
     /// The number of exports that were checked against the rules in the last step. Unchanged
     /// exports are not checked again.
     pub fn judged(&self) -> usize {
@@ -419,7 +434,7 @@ fn compile(
     collected: &[Collected],
     edges: &[EdgeSpec],
     overrides: &Overrides,
-) -> Result<(Compiled, usize), Vec<Diagnostic>> {
+) -> Result<(Compiled, Vec<String>), Vec<Diagnostic>> {
     if edges.is_empty() && overrides.is_usual() {
         return graph::compile_counting(here, collected);
     }
@@ -449,15 +464,16 @@ pub fn exports(program: &Program, me: &ThisHost, policy: &Policy) -> Vec<WantedE
 }
 
 /// Explains for each export whether this host collects it, and why. `collected` lists the collected
-/// resources that this host currently applies.
+/// resources that this host currently applies, and `delays` what its rules hold back.
 pub fn explain(
     program: &Arc<Program>,
     exports: &[Arc<Export>],
     collected: &[Collected],
+    delays: &[RuleDelay],
     (me, site): (&ThisHost, &Arc<Site>),
 ) -> Vec<trace::Explained> {
     let input = collector::Input::new(program, me, site, exports);
-    trace::explain(collector::Input { applied: collected, ..input })
+    trace::explain(collector::Input { applied: collected, ..input }, delays)
 }
 
 /// Returns a warning if this host's name has the wrong capitalization in a `hosts` list. An example

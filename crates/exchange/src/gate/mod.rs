@@ -23,6 +23,7 @@ use self::collectors::{Collectors, Standing};
 use crate::exchange::Address;
 use crate::questions::DrainState;
 use quorate_base::ident::{ResourceId, listed};
+use quorate_protocol::verdict::{WaitCause, WaitReason};
 
 /// What wants to interrupt a service.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -97,6 +98,8 @@ struct Passage {
     service: Option<ResourceId>,
     phase: Phase,
     report: Option<DrainReport>,
+    /// The time of its first step.
+    since: Option<Duration>,
 }
 
 impl Passage {
@@ -116,6 +119,8 @@ pub struct Gate {
     retired: Backends,
     passages: BTreeMap<Subject, Passage>,
     offers: BTreeMap<Address, Offer>,
+    /// Since when each export has had its offer.
+    offered_since: BTreeMap<Address, Duration>,
     round: Round,
     /// The answers in this round. `None` until the store has confirmed the withdrawal.
     collectors: Option<Collectors>,
@@ -139,7 +144,7 @@ impl Gate {
     pub fn ask(&mut self, subject: Subject, service: Option<ResourceId>) {
         if self.passages.get(&subject).is_none_or(|it| it.phase == Phase::Recovering) {
             let phase = Phase::Locking(String::new());
-            self.passages.insert(subject, Passage { service, phase, report: None });
+            self.passages.insert(subject, Passage { service, phase, report: None, since: None });
         }
     }
 
@@ -171,6 +176,7 @@ impl Gate {
         let mut draining = BTreeSet::new();
         let mut timers = Vec::new();
         for (subject, mut passage) in std::mem::take(&mut self.passages) {
+            passage.since.get_or_insert(now);
             reports.extend(self.advance(&subject, &mut passage, now, host));
             match passage.phase {
                 Phase::Draining { since } => {
@@ -193,7 +199,14 @@ impl Gate {
             self.collectors = None;
         }
         let offers = self.backends.iter().map(|(at, it)| (at.clone(), self.offer(at, it, host)));
-        self.offers = offers.collect();
+        let offers: BTreeMap<Address, Offer> = offers.collect();
+        if offers != self.offers {
+            self.offered_since.retain(|export, _| self.offers.get(export) == offers.get(export));
+            for export in offers.keys() {
+                self.offered_since.entry(export.clone()).or_insert(now);
+            }
+            self.offers = offers;
+        }
         reports
     }
 
@@ -342,20 +355,64 @@ impl Gate {
         Some(DrainState::Draining(why))
     }
 
-    /// Says for the status why exports are not published.
-    pub fn messages(&self, host: &dyn Surroundings) -> Vec<String> {
+    /// Why the subject may not interrupt its service yet. Times count from the start of the agent.
+    pub fn wait_reason(&self, subject: &Subject) -> Option<WaitReason> {
+        let passage = self.passages.get(subject)?;
+        let why = format!("is {}", self.state(subject)?.text());
+        let reason = |cause, end| {
+            WaitReason::new(cause, subject, why, passage.since.unwrap_or_default(), end)
+        };
+        match passage.phase {
+            Phase::Locking(_) => Some(reason(WaitCause::Lock, "the lock is free")),
+            Phase::Draining { since } => {
+                let affected = self.backends.values().filter(|backend| passage.affects(backend));
+                let limit = affected.map(|backend| since + backend.terms.drain_limit).max();
+                let end = "the collectors have answered, or its `drain` ends";
+                Some(reason(WaitCause::Drain, end).ending_at(limit))
+            }
+            Phase::Lingering { until } => {
+                Some(reason(WaitCause::Drain, "its `linger` ends").ending_at(Some(until)))
+            }
+            Phase::Open | Phase::Recovering => None,
+        }
+    }
+
+    /// Whether [`Gate::export_reasons`] has any.
+    pub fn withholds_exports(&self) -> bool {
+        self.offers.values().any(|offer| *offer != Offer::Publish)
+    }
+
+    /// Says why exports are not published as the site declares them.
+    pub fn export_reasons(&self, host: &dyn Surroundings) -> Vec<WaitReason> {
         let mut all = Vec::new();
         for (export, backend) in &self.backends {
             let check = &backend.terms.check;
+            let services = listed(&backend.services);
             let cause = self.passages.iter().find(|(_, passage)| passage.withdraws(backend));
-            let text = match (self.offers.get(export), cause) {
-                (_, Some((subject, _))) => format!("is withdrawn for {subject}"),
-                _ if host.is_unhealthy(check) => format!("is withdrawn: {check} is unhealthy"),
-                _ if !host.is_healthy(check) => format!("waits for a result of {check}"),
-                (Some(Offer::Withdraw), _) => format!("waits for {}", listed(&backend.services)),
-                _ => continue,
+            let (why, end) = match (self.offers.get(export), cause) {
+                (None | Some(Offer::Publish), _) => continue,
+                (_, Some((Subject::Maintenance, _))) => {
+                    ("is withdrawn for maintenance".to_owned(), "the pause ends".to_owned())
+                }
+                (_, Some((subject, _))) => {
+                    (format!("is withdrawn for {subject}"), format!("{check} passes afterwards"))
+                }
+                _ if host.is_unhealthy(check) => {
+                    (format!("is withdrawn: {check} is unhealthy"), "it is healthy".to_owned())
+                }
+                _ if !host.is_healthy(check) => {
+                    (format!("waits for a result of {check}"), "it passes".to_owned())
+                }
+                (Some(Offer::Withdraw), _) => {
+                    (format!("waits for {services}"), "that has run".to_owned())
+                }
+                (Some(Offer::Keep), _) => (
+                    format!("keeps its published version, because {services} may restart"),
+                    "that has run".to_owned(),
+                ),
             };
-            all.push(format!("{} {text}", export.id()));
+            let since = self.offered_since.get(export).copied().unwrap_or_default();
+            all.push(WaitReason::new(WaitCause::Export, export.id(), why, since, end));
         }
         all
     }

@@ -20,4 +20,6 @@ mod table;
 
 pub use self::locker::{Demand, Locker, Request};
 pub use self::services::{NewProbes, Service, services};
-pub use self::table::{Claim, LockRow, Names, Table, Wait, held_key, mention, prefix, waiting_key};
+pub use self::table::{
+    Claim, LockRow, Names, Table, Wait, held_key, mention, offline_advice, prefix, waiting_key,
+};

@@ -25,6 +25,14 @@ pub fn mention(locks: &Names) -> String {
     format!("the {noun} {}", listed(locks.iter().map(|lock| format!("`{}`", shown(lock)))))
 }
 
+/// What an operator can do about a holder that is offline.
+pub fn offline_advice(holder: &HostName) -> String {
+    format!(
+        "{holder} is offline. `quorate lock release {holder}` lets the next host restart, which \
+         spreads the change even if it has broken {holder}"
+    )
+}
+
 /// The prefix of all records. Other keys share it.
 pub fn prefix() -> String {
     keys::presence_prefix()
@@ -96,12 +104,9 @@ pub enum Wait {
 impl fmt::Display for Wait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Wait::Held { lock, holder } => write!(
-                f,
-                "waiting for the lock `{}`, which {holder} holds; if {holder} does not \
-                 recover, run `quorate lock release {holder}`",
-                shown(lock)
-            ),
+            Wait::Held { lock, holder } => {
+                write!(f, "waiting for the lock `{}`, which {holder} holds", shown(lock))
+            }
             Wait::Behind { lock, host } => {
                 write!(f, "waiting for the lock `{}`, which {host} gets first", shown(lock))
             }
@@ -118,6 +123,9 @@ pub struct LockRow {
     pub holder: Option<String>,
     /// The next host comes first.
     pub waiting: Vec<String>,
+    /// Why the holder keeps the lock, and since when. An older agent does not say.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub why: Option<String>,
 }
 
 /// The records of all hosts at one revision.
@@ -193,6 +201,7 @@ impl Table {
                 lock: lock.clone(),
                 holder: holder.map(|(host, _)| host.to_string()),
                 waiting: waiting.map(|((_, host), _)| host.to_string()).collect(),
+                why: None,
             });
         }
         rows

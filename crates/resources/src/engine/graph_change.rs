@@ -77,6 +77,7 @@ impl Engine {
             vertex,
             run: run.id,
             locks,
+            since: slot.since,
             deadline,
             cancelled: run.cancelled,
             notifies: self.lasting_targets(slot),

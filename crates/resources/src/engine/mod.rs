@@ -29,6 +29,7 @@ mod timers;
 mod turns;
 mod vertex;
 mod view;
+mod waits;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

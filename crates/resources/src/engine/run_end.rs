@@ -20,6 +20,8 @@ pub(super) struct RemovedVertex {
     pub(super) cancelled: bool,
     /// The resources that a change refreshes even if no new vertex takes over.
     pub(super) notifies: Vec<ResourceId>,
+    /// When the run began.
+    pub(super) since: Timestamp,
 }
 
 /// The result of a run.

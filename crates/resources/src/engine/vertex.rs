@@ -419,7 +419,7 @@ impl VertexState {
         if !self.retries.is_default_run {
             self.since = now;
         }
-        self.was_troubled |= state.successor_gate() == SuccessorGate::Blocked;
+        self.was_troubled |= SuccessorGate::of(state) == SuccessorGate::Blocked;
     }
 
     /// Whether the resource has changed and its successors have not been notified yet. The flag
@@ -455,7 +455,7 @@ impl VertexState {
     /// refresh `b`. So `b` makes `c` wait, even if `b` itself has nothing to do. Otherwise `c`
     /// could run before `b` is refreshed.
     pub(super) fn derive_gate(&self) -> SuccessorGate {
-        match self.shown_state().successor_gate() {
+        match SuccessorGate::of(self.shown_state()) {
             // In a catalog, an order leads through the borders of classes, which are seldom dirty.
             SuccessorGate::Open if self.place.is_some() && self.failed_predecessors > 0 => {
                 SuccessorGate::Blocked

@@ -2,9 +2,6 @@
 //! codes are based on this data.
 
 use std::collections::BTreeSet;
-use std::fmt;
-
-use serde::{Deserialize, Serialize};
 
 use super::phase::Phase;
 use super::vertex::{VertexState, Watch};
@@ -12,25 +9,7 @@ use super::{Engine, Timestamp, VertexId};
 use crate::graph::Vertex;
 use crate::kind::Outcome;
 use quorate_base::ident::ResourceId;
-
-/// The state of a vertex.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum State {
-    /// The vertex is waiting for its watch, its predecessors, a lock, its rate limit or the end of
-    /// a pause.
-    Pending,
-    /// A run is under way.
-    Running,
-    /// The last run succeeded.
-    Ok,
-    /// The last run found something to change, but was not allowed to change it (`noop`).
-    WouldChange,
-    /// The last run failed, or the watch could not be set up.
-    Failed,
-    /// The vertex needs a run, but a direct predecessor has failed or is blocked.
-    Blocked,
-}
+pub use quorate_protocol::status::State;
 
 /// Every state that a vertex can be in.
 const STATES: [State; 6] =
@@ -47,31 +26,14 @@ pub(super) enum SuccessorGate {
     Blocked,
 }
 
-impl State {
-    /// The name of the state in status output.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            State::Pending => "pending",
-            State::Running => "running",
-            State::Ok => "ok",
-            State::WouldChange => "would-change",
-            State::Failed => "failed",
-            State::Blocked => "blocked",
-        }
-    }
-
-    pub(super) fn successor_gate(self) -> SuccessorGate {
-        match self {
+impl SuccessorGate {
+    /// The gate of a vertex in this state.
+    pub(super) fn of(state: State) -> SuccessorGate {
+        match state {
             State::Pending | State::Running => SuccessorGate::Waiting,
             State::Ok | State::WouldChange => SuccessorGate::Open,
             State::Failed | State::Blocked => SuccessorGate::Blocked,
         }
-    }
-}
-
-impl fmt::Display for State {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.as_str())
     }
 }
 
@@ -183,6 +145,12 @@ impl Engine {
     /// All vertices of the graph, sorted by id.
     pub fn vertices(&self) -> impl Iterator<Item = VertexView<'_>> {
         (0..self.slots.len()).map(|at| self.view(at))
+    }
+
+    /// The resources in this state, in the order of their IDs.
+    pub fn in_state(&self, state: State) -> impl Iterator<Item = VertexView<'_>> {
+        let slots = 0..self.slots.len();
+        slots.filter(move |at| self.slots[*at].shown_state() == state).map(|at| self.view(at))
     }
 
     /// The state of a resource, if the graph has it.

@@ -42,12 +42,12 @@ pub fn compile_with(
     compile_kinds(kinds, program, collected).map(|(compiled, _)| compiled)
 }
 
-/// Like [`compile`], but also returns how many of the messages report an invalid resource. The
+/// Like [`compile`], but also returns the messages that report an invalid resource. The
 /// other messages report a resource that is ignored on purpose.
 pub fn compile_counting(
     program: &Program,
     collected: &[Collected],
-) -> Result<(Compiled, usize), Vec<Diagnostic>> {
+) -> Result<(Compiled, Vec<String>), Vec<Diagnostic>> {
     compile_kinds(kind::all(), program, collected)
 }
 
@@ -55,7 +55,7 @@ fn compile_kinds(
     kinds: &[&Kind],
     program: &Program,
     collected: &[Collected],
-) -> Result<(Compiled, usize), Vec<Diagnostic>> {
+) -> Result<(Compiled, Vec<String>), Vec<Diagnostic>> {
     let mut compiled = Compiled::default();
     compiled.graph.name.clone_from(&program.name);
     let stated = stated_edges(program);
@@ -72,11 +72,13 @@ fn compile_kinds(
         diag::sort(&mut mistakes);
         return Err(mistakes);
     }
-    let mut invalid = 0;
+    let mut invalid = Vec::new();
     // The exports of Puppet go to its compiler.
     for one in collected.iter().filter(|it| it.id.kind() != kind::puppet::PUPPET) {
         if let Err(left_out) = add_collected(kinds, &mut compiled.graph, one) {
-            invalid += usize::from(matches!(left_out, LeftOut::Invalid(_)));
+            if let LeftOut::Invalid(message) = &left_out {
+                invalid.push(message.clone());
+            }
             let (LeftOut::Ignored(message) | LeftOut::Invalid(message)) = left_out;
             compiled.messages.push(message);
         }

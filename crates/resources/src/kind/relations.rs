@@ -134,6 +134,8 @@ pub struct Notes(Arc<SharedNotes>);
 struct SharedNotes {
     /// Why runs wait. The status shows these notes.
     waits: Mutex<BTreeMap<ResourceId, String>>,
+    /// The commands whose last run a condition has prevented, with the key of that condition.
+    skipped: Mutex<BTreeMap<ResourceId, &'static str>>,
     /// The warnings that each resource has logged.
     warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
     /// The files that an edit creates for their owner alone, because they get a secret.
@@ -191,8 +193,23 @@ impl Notes {
         }
     }
 
+    /// Notes which condition has prevented a command, if any has.
+    pub(crate) fn set_skipped(&self, id: &ResourceId, condition: Option<&'static str>) {
+        let mut skipped = self.0.skipped.lock().unwrap_or_else(PoisonError::into_inner);
+        match condition {
+            Some(key) => skipped.insert(id.clone(), key),
+            None => skipped.remove(id),
+        };
+    }
+
+    /// The commands that a condition has prevented, each with the key of that condition.
+    pub fn skipped(&self) -> BTreeMap<ResourceId, &'static str> {
+        self.0.skipped.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
     /// Forgets the warnings of a resource that has left the graph.
     pub fn forget(&self, id: &ResourceId) {
+        self.set_skipped(id, None);
         self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
     }
 

@@ -189,7 +189,7 @@ async fn context(agent: &Context) -> Result<RequestContext, Answer> {
 /// reason is unknown.
 fn silence(agent: &Context) -> String {
     let view = agent.status.borrow().cluster.clone().unwrap_or_default();
-    view.missing().unwrap_or_else(|| "the store does not answer".into())
+    crate::missing_voters(&view).unwrap_or_else(|| "the store does not answer".into())
 }
 
 /// `quorate cluster status`. The report leaves out data that cannot be read.

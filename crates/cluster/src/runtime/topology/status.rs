@@ -21,7 +21,9 @@ use crate::runtime::first_use::FORMS;
 use crate::runtime::{Context, fault, now_seconds};
 use crate::state_folder::Phase;
 use crate::topology::last_members;
-use crate::topology::status::{ClusterView, MemberView, Role};
+use crate::topology::status::{
+    ClusterView, MemberView, Role, add_records, missing_voters, silent_member, view_of,
+};
 use quorate_base::store::retry::Backoff;
 
 /// How often to probe the members. Polling is needed because no event reports that a member has
@@ -235,7 +237,7 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     let lonely = !earlier.quorum;
     let Some(mut members) = list(agent, lonely).await else {
         let known = match earlier.members.is_empty() {
-            true => met.iter().map(MemberView::silent).collect(),
+            true => met.iter().map(silent_member).collect(),
             false => earlier.members.clone(),
         };
         let silent = |one| MemberView { up: false, answers: false, leader: false, ..one };
@@ -249,13 +251,13 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     };
     let stranger = ask(agent, (expected, lonely), &mut members).await;
     let mut view =
-        ClusterView { uuid: uuid.clone(), desired: earlier.desired, ..ClusterView::of(&members) };
+        ClusterView { uuid: uuid.clone(), desired: earlier.desired, ..view_of(&members) };
     view.remember(&earlier, now_seconds());
     let prefixes = [keys::size(), keys::cluster(), keys::controller()];
     if view.quorum
         && let Ok(records) = super::records(&agent.store, &prefixes, UNLIMITED).await
     {
-        view.add_records(&records);
+        add_records(&mut view, &records);
     }
     let other = other_cluster(stranger.or_else(|| agent.endpoints.foreign()), &uuid, &view);
     // Without a quorum, the diagnosis logs the cause.
@@ -264,7 +266,7 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     {
         tracing::warn!("{other}");
     }
-    let problem = lockout(agent).or(other).or_else(|| view.missing());
+    let problem = lockout(agent).or(other).or_else(|| missing_voters(&view));
     let is_external = identity.token.is_some_and(|token| token.is_empty());
     let space = space::notice(agent.settings.quota, &members, is_external);
     view.note = problem.into_iter().chain(space).reduce(|one, other| format!("{one}; {other}"));

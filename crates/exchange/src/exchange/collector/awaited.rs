@@ -40,6 +40,8 @@ pub(super) struct Waits {
     pub(super) blocked: BTreeSet<Arc<str>>,
     /// The rules that select an export whose last usable version is lost.
     pub(super) with_lost_export: BTreeSet<Arc<str>>,
+    /// The rules that use the last usable version of an export.
+    pub(super) with_outdated_export: BTreeSet<Arc<str>>,
     /// The blocked rules that wait for something that this host is working on.
     pub(super) busy: BTreeSet<Arc<str>>,
 }
@@ -60,7 +62,10 @@ impl Waits {
             let is_own = matches!(earlier, EarlierVersion::Unpublished(_));
             for rule in context.selecting(export, !is_own) {
                 match earlier {
-                    EarlierVersion::InUse => messages.push(outdated(context, export)),
+                    EarlierVersion::InUse => {
+                        waits.with_outdated_export.insert(rule.name());
+                        messages.push(outdated(context, export));
+                    }
                     EarlierVersion::Unpublished(before) if before.contains(&rule.name()) => {}
                     EarlierVersion::Unpublished(_) => waits.postpone(rule),
                     // The download begins when the follower learns about the rule.

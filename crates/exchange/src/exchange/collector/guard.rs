@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::delays::DelayCause;
 use super::hold::last_set;
 use super::judgements::{Judged, Judgements, selected};
 use super::messages::accept_command;
@@ -266,6 +267,15 @@ impl Violation {
         &self.rule.declared.id
     }
 
+    /// `None` unless the violation is reported.
+    pub(super) fn cause(&self, guard: &Guard) -> Option<DelayCause> {
+        Some(match *self.problem.as_ref()? {
+            Problem::TooFew { min, .. } => DelayCause::TooFew { min },
+            Problem::TooMany { max, .. } => DelayCause::TooMany { max },
+            Problem::SuddenDrop { .. } => DelayCause::SuddenDrop(guard.held_until()),
+        })
+    }
+
     pub(super) fn is_reported(&self) -> bool {
         self.problem.is_some()
     }
@@ -323,14 +333,18 @@ impl Violation {
             text += &format!(", so the entries of {} stay", listed(&hosts));
         }
 
-        let is_drop = match problem {
-            Problem::TooFew { .. } => count > 0 || !hosts.is_empty(),
-            Problem::TooMany { .. } => false,
-            Problem::SuddenDrop { .. } => true,
+        let left = match problem {
+            Problem::TooFew { .. } if count == 0 && hosts.is_empty() => return text,
+            Problem::TooMany { .. } => return text,
+            Problem::TooFew { found, .. } | Problem::SuddenDrop { found, .. } => *found,
         };
-        if is_drop {
-            text += &format!(". To accept the drop, run {}", accept_command(self.rule()));
-        }
+        let accept = accept_command(self.rule());
+        text += &match left {
+            0 => format!(
+                ". Repair the exporting hosts first, because {accept} would leave the list empty"
+            ),
+            _ => format!(". To accept the drop, run {accept}"),
+        };
         text
     }
 }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::checks::build;
+use super::delays::{DelayCause, RuleDelay};
 use super::gather::Gathered;
 use super::guard::{Guard, Violation};
 use super::identity::{EarlierNames, earlier_names, targets};
@@ -205,11 +206,6 @@ impl Holds {
         until.filter(|until| *until > now).chain(self.end_of_waits(now)).min()
     }
 
-    /// Whether any collect rule is delaying a change because of its `wait` setting.
-    pub(super) fn is_waiting(&self, now: Duration) -> bool {
-        self.end_of_waits(now).next().is_some()
-    }
-
     fn end_of_waits(&self, now: Duration) -> impl Iterator<Item = Duration> {
         let changes = self.rules.values().filter_map(|hold| hold.settled.as_ref()?.change.as_ref());
         changes.map(|change| change.due).filter(move |due| *due > now)
@@ -222,6 +218,7 @@ impl Holds {
         &mut self,
         context: &Context<'_>,
         judged: &[Judged],
+        delays: &mut Vec<RuleDelay>,
     ) -> BTreeMap<usize, Vec<Judged>> {
         let mut waiting = BTreeMap::new();
         for (at, rule) in context.rules.all.iter().enumerate() {
@@ -230,7 +227,12 @@ impl Holds {
             let exports: Vec<Judged> = selected(judged, at).cloned().collect();
             let settled = &mut self.of(&rule.declared).settled;
             if let Some(settled) = settled {
-                if settled.waits(&exports, context.now, wait) {
+                if let Some(due) = settled.waits(&exports, context.now, wait) {
+                    let found = exports.iter().map(|(export, _)| export);
+                    delays.push(RuleDelay {
+                        unapplied: unapplied(found, &settled.exports),
+                        ..RuleDelay::new(&rule.declared.id, DelayCause::Quiet(due), context.now)
+                    });
                     waiting.insert(at, settled.exports.clone());
                 }
             } else {
@@ -251,6 +253,7 @@ impl Holds {
         judged: &[Judged],
         blocked: &BTreeSet<Arc<str>>,
         earlier: &mut BTreeMap<usize, Vec<Judged>>,
+        delays: &mut Vec<RuleDelay>,
     ) -> Vec<Violation> {
         let mut found = vec![Vec::new(); context.rules.all.len()];
         for (export, verdicts) in judged {
@@ -272,6 +275,14 @@ impl Holds {
                 guard.check_incomplete(rule, found, context.now)
             };
             let Some(violation) = violation else { continue };
+            if let Some(cause) = violation.cause(guard) {
+                let mut delay = RuleDelay::new(violation.rule(), cause, context.now);
+                if let Some(kept) = &violation.kept {
+                    delay.unapplied =
+                        unapplied(selected(judged, at).map(|(export, _)| export), kept);
+                }
+                delays.push(delay);
+            }
             if let Some(kept) = &violation.kept {
                 earlier.insert(at, kept.clone());
             }
@@ -308,12 +319,12 @@ impl Hold {
 }
 
 impl Settled {
-    /// Remembers the current exports. Returns true if the rule must still wait before it applies
-    /// these exports.
-    fn waits(&mut self, exports: &[Judged], now: Duration, wait: Wait) -> bool {
+    /// Remembers the current exports. If the rule must still wait before it applies them, returns
+    /// the end of that wait.
+    fn waits(&mut self, exports: &[Judged], now: Duration, wait: Wait) -> Option<Duration> {
         let apply = |settled: &mut Settled| {
             *settled = Settled { exports: exports.to_vec(), change: None };
-            false
+            None
         };
         if same(exports, &self.exports) {
             return apply(self);
@@ -328,18 +339,33 @@ impl Settled {
             return apply(self);
         }
         self.change = Some(Change { exports: exports.to_vec(), first, last, due });
-        true
+        Some(due)
     }
 }
 
-/// Whether two lists of exports have the same content. Their store revisions are ignored.
+/// Whether two exports have the same content. Their store revisions are ignored.
+fn is_alike(a: &Arc<Export>, b: &Arc<Export>) -> bool {
+    Arc::ptr_eq(a, b)
+        || (&a.address, &a.content, &a.labels, &a.to) == (&b.address, &b.content, &b.labels, &b.to)
+}
+
 fn same(one: &[Judged], other: &[Judged]) -> bool {
-    let alike = |((a, _), (b, _)): (&Judged, &Judged)| {
-        Arc::ptr_eq(a, b)
-            || (&a.address, &a.content, &a.labels, &a.to)
-                == (&b.address, &b.content, &b.labels, &b.to)
-    };
-    one.len() == other.len() && one.iter().zip(other).all(alike)
+    one.len() == other.len() && one.iter().zip(other).all(|((a, _), (b, _))| is_alike(a, b))
+}
+
+/// The addresses of the exports that `kept` lacks, or has in another version. It must be sorted.
+fn unapplied<'e>(
+    found: impl Iterator<Item = &'e Arc<Export>>,
+    kept: &[Judged],
+) -> BTreeSet<Address> {
+    let mut addresses = BTreeSet::new();
+    for export in found {
+        let at = kept.binary_search_by(|(old, _)| old.address.cmp(&export.address));
+        if !at.is_ok_and(|at| is_alike(&kept[at].0, export)) {
+            addresses.insert(export.address.clone());
+        }
+    }
+    addresses
 }
 
 /// Returns the resources in the running graph that this rule has collected. The caller can then
@@ -422,6 +448,7 @@ pub(super) fn freeze(
     context: &Context<'_>,
     held: [&[HeldExport]; 2],
     candidates: &mut Vec<Candidate>,
+    delays: &mut Vec<RuleDelay>,
 ) {
     let is_refused = |one: &Candidate| {
         let refusal = |held: &&HeldExport| {
@@ -432,6 +459,12 @@ pub(super) fn freeze(
     for rule in context.rules.full().filter(|rule| rule.declared.gone == Gone::Freeze) {
         let there: BTreeSet<ResourceId> = candidates.iter().map(|one| one.id.clone()).collect();
         let last = last_set(context, rule).into_iter();
-        candidates.extend(last.filter(|one| !there.contains(&one.id) && !is_refused(one)));
+        let frozen =
+            Vec::from_iter(last.filter(|one| !there.contains(&one.id) && !is_refused(one)));
+        if !frozen.is_empty() {
+            let cause = DelayCause::Frozen(frozen.iter().map(|kept| kept.id.clone()).collect());
+            delays.push(RuleDelay::new(&rule.declared.id, cause, context.now));
+        }
+        candidates.extend(frozen);
     }
 }

@@ -1,6 +1,7 @@
 //! The collector's messages, and how they affect the agent's health.
 
 use super::outcome::{HeldExport, ReasonCode};
+use quorate_protocol::verdict::{HostProblem, ProblemKind};
 
 /// A message for the user about a rule or an export.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -8,7 +9,7 @@ pub(super) struct Message {
     /// The complete text, which starts with the code. It is the first field, so that messages are
     /// sorted by it.
     text: String,
-    degrades: bool,
+    kind: ProblemKind,
     /// See [`HeldExport::template_failure`].
     template_failure: Option<String>,
 }
@@ -23,21 +24,38 @@ pub struct Problems {
     pub template_failures: Vec<String>,
     /// The number of rules that hold back a change until the exports return or an operator acts.
     pub held_rules: usize,
+    /// All messages, for the verdict on the host.
+    pub findings: Vec<HostProblem>,
+}
+
+impl Problems {
+    /// Adds a message.
+    pub fn add(&mut self, finding: HostProblem) {
+        self.count += usize::from(finding.kind != ProblemKind::ExportWarning);
+        if finding.kind == ProblemKind::TemplateFailed {
+            self.template_failures.push(finding.subject.clone());
+        }
+        self.findings.push(finding);
+    }
+}
+
+fn kind_of(code: ReasonCode) -> ProblemKind {
+    match code {
+        ReasonCode::Xc08 => ProblemKind::ExpectationMissed,
+        _ if code.degrades() => ProblemKind::ExportRejected,
+        _ => ProblemKind::ExportWarning,
+    }
 }
 
 impl Message {
     /// Creates a message that consists of `code` and `text`.
     pub(super) fn new(code: ReasonCode, text: &str) -> Self {
-        Message {
-            text: format!("{code} {text}"),
-            degrades: code.degrades(),
-            template_failure: None,
-        }
+        Message { text: format!("{code} {text}"), kind: kind_of(code), template_failure: None }
     }
 
     /// Like [`Message::new`], but the message degrades the health whatever its code is.
     pub(super) fn failure(code: ReasonCode, text: &str) -> Self {
-        Message { degrades: true, ..Message::new(code, text) }
+        Message { kind: ProblemKind::ExportRejected, ..Message::new(code, text) }
     }
 
     /// Reports that this host cannot read the export policy. Other messages with this code report
@@ -52,14 +70,14 @@ impl Message {
     /// Reports a template of a rule whose result may not be meant.
     pub(super) fn surprise(rule: &super::rule::CompiledRule) -> Option<Self> {
         let text = format!("in a template of the rule {}, {}", rule.declared.id, rule.warning()?);
-        Some(Message { degrades: false, ..Message::new(ReasonCode::Xc05, &text) })
+        Some(Message { kind: ProblemKind::ExportWarning, ..Message::new(ReasonCode::Xc05, &text) })
     }
 
     /// Reports an export that is not applied.
     pub(super) fn of(held: &HeldExport) -> Self {
         Message {
             text: held.message.clone(),
-            degrades: held.code.degrades(),
+            kind: kind_of(held.code),
             template_failure: held.template_failure.clone(),
         }
     }
@@ -75,10 +93,12 @@ pub(super) fn accept_command(rule: &str) -> String {
 pub(super) fn split(messages: Vec<Message>) -> (Vec<String>, Problems) {
     let mut texts = Vec::with_capacity(messages.len());
     let mut problems = Problems::default();
-    for Message { text, degrades, template_failure } in messages {
+    for Message { text, kind, template_failure } in messages {
+        problems.add(match template_failure {
+            Some(resource) => HostProblem::new(ProblemKind::TemplateFailed, &text).of(resource),
+            None => HostProblem::new(kind, &text),
+        });
         texts.push(text);
-        problems.count += usize::from(degrades);
-        problems.template_failures.extend(template_failure);
     }
     (texts, problems)
 }
@@ -117,9 +137,8 @@ collect:
         ];
         let me = HostName::parse("lb1").unwrap();
         let found = run(&exports, &program.collect, &me, &program, &[]);
-        let template_failures = vec!["file[a] from web1".to_owned()];
-        let wanted = Problems { count: 2, template_failures, held_rules: 0 };
-        assert_eq!(found.problems, wanted, "{found:?}");
+        assert_eq!(found.problems.count, 2, "{found:?}");
+        assert_eq!(found.problems.template_failures, ["file[a] from web1"]);
     }
 
     #[test]

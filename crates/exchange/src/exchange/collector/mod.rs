@@ -33,6 +33,7 @@ use quorate_template::matching::ThisHost;
 mod awaited;
 mod checks;
 mod conflicts;
+mod delays;
 mod export;
 mod faulty;
 mod first_results;
@@ -56,6 +57,8 @@ pub mod trace;
 
 use self::awaited::Waits;
 pub use self::awaited::{AwaitedExport, EarlierVersion};
+use self::delays::DelayCause;
+pub use self::delays::RuleDelay;
 use self::export::Candidate;
 pub use self::first_results::FirstResults;
 use self::first_results::RuleResult;
@@ -158,6 +161,8 @@ pub struct Collector {
     rules: Arc<Rules>,
     judgements: Judgements,
     holds: Holds,
+    /// What the rules have held back in the last step.
+    delays: Vec<RuleDelay>,
     /// Which rules have had a result. The agent saves this, and sets it before the first step.
     pub first_results: FirstResults,
     local: Arc<LocalIndex>,
@@ -206,8 +211,11 @@ impl Collector {
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
         let judged = self.judgements.update(input.exports, judge);
         let all = self.judgements.all();
-        let (collection, results) =
+        let (collection, results, mut delays) =
             context.collect(all, &mut self.holds, &mut self.pending_removals);
+        delays.iter_mut().for_each(|delay| delay.continue_from(&self.delays));
+        self.delays = delays;
+
         let resources = &collection.resources;
         let places = places::of_rules(&context, resources, &results, &mut self.first_results);
         let implied_edges = places::implied_edges(&context, resources, &mut self.holds);
@@ -219,7 +227,7 @@ impl Collector {
             places,
             implied_edges,
             next_look: self.holds.next_look(now),
-            is_waiting: collection.is_waiting || self.holds.is_waiting(now),
+            is_waiting: self.delays.iter().any(RuleDelay::is_work),
             guards: self.holds.to_save(),
             pending_removals: removal::pending(rules, &collection.resources, pending),
             ..collection
@@ -231,6 +239,11 @@ impl Collector {
     /// update with `quorate collect accept`.
     pub fn holds(&self, rule: &str) -> bool {
         self.holds.keeps(rule)
+    }
+
+    /// What the rules have held back in the last step.
+    pub fn delays(&self) -> &[RuleDelay] {
+        &self.delays
     }
 
     /// The earlier exports that the rules keep applying instead of the present ones.
@@ -426,13 +439,13 @@ impl<'a> Context<'a> {
 impl Context<'_> {
     /// Decides which exports become resources, and gives a reason for each export that is not
     /// applied. The parameter `judged` contains the verdict of the collect rules on each export.
-    /// Also returns the result of each rule that has one.
+    /// Also returns the result of each rule that has one, and what the rules hold back.
     fn collect(
         &self,
         judged: &[judgements::Judged],
         holds: &mut Holds,
         pending_removals: &mut Vec<Collected>,
-    ) -> (Collection, BTreeMap<Arc<str>, RuleResult>) {
+    ) -> (Collection, BTreeMap<Arc<str>, RuleResult>, Vec<RuleDelay>) {
         let mut messages = self.rules.messages.clone();
         if let Err(why) = &*self.rules.policy {
             messages.push(Message::unreadable_policy(why));
@@ -449,14 +462,23 @@ impl Context<'_> {
                 ..Collection::default()
             };
             let held = self.rules.full().map(|rule| (rule.declared.id.clone(), RuleResult::Held));
-            return (collection, held.collect());
+            return (collection, held.collect(), Vec::new());
         }
 
         let waits = Waits::of(self, &holds.going_on, &mut messages);
         let mut held_rules = holds.note_lost(self, waits.with_lost_export);
         let lacks_export = !held_rules.is_empty() || !waits.blocked.is_empty();
-        let mut earlier = holds.waiting(self, judged);
-        let violations = holds.expect(self, judged, &waits.blocked, &mut earlier);
+        let mut delays = Vec::new();
+        for (rules, cause) in [
+            (&waits.busy, DelayCause::Incoming),
+            (&waits.with_outdated_export, DelayCause::OutdatedExport),
+            (&held_rules, DelayCause::LostExport),
+        ] {
+            delays.extend(rules.iter().map(|rule| RuleDelay::new(rule, cause.clone(), self.now)));
+        }
+
+        let mut earlier = holds.waiting(self, judged, &mut delays);
+        let violations = holds.expect(self, judged, &waits.blocked, &mut earlier, &mut delays);
         let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &earlier);
         let Sorted { mut candidates, mut held, sealed_for_others, unselected, gathered } = sorted;
         gather::all(self, gathered, &waits.blocked, holds, &mut candidates, &mut held);
@@ -472,7 +494,7 @@ impl Context<'_> {
                 held_rules.insert(Arc::clone(violation.rule()));
             }
         }
-        hold::freeze(self, [&held, &unselected], &mut candidates);
+        hold::freeze(self, [&held, &unselected], &mut candidates, &mut delays);
 
         candidates.sort_by(|a, b| (&a.id, &a.from).cmp(&(&b.id, &b.from)));
         let (mut resources, open) = conflicts::settle(self, candidates, &mut held);
@@ -507,10 +529,9 @@ impl Context<'_> {
             messages,
             problems,
             is_withheld,
-            is_waiting: !waits.busy.is_empty(),
             ..Collection::default()
         };
-        (collection, results)
+        (collection, results, delays)
     }
 
     /// The result of each rule that has read its exports, and is not `busy` with one of them.

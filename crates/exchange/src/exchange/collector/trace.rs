@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::judgements::Verdict;
-use super::{Collector, Context, Input, Rule};
+use super::{Collector, Context, Input, Rule, RuleDelay};
 use crate::exchange::records::record::shown;
 use crate::exchange::site::policy::Policy;
 use crate::exchange::{Export, HeldExport};
@@ -46,11 +46,12 @@ pub struct Explained {
 }
 
 /// Runs a new collector on `input`, and returns one explanation for each export, in input order.
-pub fn explain(input: Input<'_>) -> Vec<Explained> {
+/// A new collector has no past, so `delays` has what the rules of a running agent hold back.
+pub fn explain(input: Input<'_>, delays: &[RuleDelay]) -> Vec<Explained> {
     let mut collector = Collector::default();
     let collection = collector.step(Duration::ZERO, input);
     let program = collector.program_here(input.program);
-    let Collector { rules, local, .. } = &collector;
+    let Collector { rules, local, delays: own_delays, .. } = &collector;
     let context = Context::new(Duration::ZERO, &input, &program, rules, local);
     // Index the resources by kind and name. A search through all resources for each export would
     // take quadratic time.
@@ -64,7 +65,17 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
         let mut trace = Trace::default();
         let verdicts = context.judge(export, &mut trace);
         let (mut became, mut held) = (None, None);
+        let mut delayed = None;
         for verdict in verdicts {
+            let rule = verdict.rule().map(|at| context.rules.all[at].name());
+            let of_rule = |delay: &&RuleDelay| Some(&delay.rule) == rule.as_ref();
+            let mut running = delays.iter().filter(of_rule);
+            if let Some(delay) = running.find(|delay| delay.unapplied.contains(&export.address)) {
+                held = Some(delay.reason().summary());
+                continue;
+            }
+            delayed = delayed.or(delays.iter().chain(own_delays).find(of_rule));
+
             let id = match verdict {
                 Verdict::Taken(_, candidate) => Some(candidate.id),
                 Verdict::Gathered(at) => match &context.rules.all[at] {
@@ -86,6 +97,7 @@ pub fn explain(input: Input<'_>) -> Vec<Explained> {
                 }
             }
         }
+        let held = held.or(delayed.map(|delay| delay.reason().summary()));
         explained(export, context.is_proved(export), (became, held), trace)
     };
     input.exports.iter().map(one).collect()

@@ -72,6 +72,11 @@ pub struct Row {
 }
 
 impl Row {
+    /// Whether other hosts can collect the export.
+    pub fn is_live(&self) -> bool {
+        self.state == "live"
+    }
+
     /// Adds the fields of a large export to the row. Such fields must be fetched separately (see
     /// [`Row::missing_body`]). If the fetch failed, the row gets the reason instead.
     pub fn add_fields(&mut self, content: Content) {

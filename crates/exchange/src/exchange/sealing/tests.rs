@@ -323,7 +323,7 @@ fn opened_fields_are_hidden_in_explanations_and_debug() {
     let (program, site) = (Arc::new(yaml::parse(text).0.unwrap()), Arc::default());
     let exports = [Arc::new(export(&sealed(&wanted(&["lb1"]))))];
     let input = Input::new(&program, &me, &site, &exports);
-    let shown = trace::text(&trace::explain(input), true);
+    let shown = trace::text(&trace::explain(input, &[]), true);
     assert!(shown.contains("sealed") && shown.contains("content, encrypted for 1 host"), "{shown}");
     assert!(shown.contains("content: hidden, because it may be secret"), "{shown}");
     let collection = Collector::default().step(Duration::ZERO, input);

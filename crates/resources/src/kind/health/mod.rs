@@ -11,25 +11,14 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use async_trait::async_trait;
-use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 pub use self::rules::{CrashHistory, Tally};
 use quorate_base::ident::ResourceId;
+pub use quorate_protocol::status::ResourceHealth as Health;
 
 /// The kinds whose resources can have a monitor.
 pub const MONITORED_KINDS: [&str; 3] = ["cron", "probe", "svc"];
-
-/// Whether a resource works now.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Health {
-    /// There is no verdict yet, or the resource has no monitor.
-    #[default]
-    Unknown,
-    Healthy,
-    Unhealthy,
-}
 
 /// A problem that no run reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

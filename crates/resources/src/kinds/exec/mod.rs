@@ -81,6 +81,16 @@ struct Settings {
     fallback: Fallback,
 }
 
+/// Whether a command runs now.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Admission {
+    Allowed,
+    /// It has no refresh, or its files show that it is done.
+    NotDue,
+    /// The condition with this key forbids it.
+    Prevented(&'static str),
+}
+
 impl Settings {
     async fn start(&self, line: &Line, cx: &Context) -> Result<Ended, String> {
         process::run(line, self.limits, &cx.cancel).await
@@ -92,35 +102,37 @@ impl Settings {
 
     /// Whether conditions such as `creates` and `ifcmd` allow the command to run. The parameter
     /// `times` says when each file listed in `mtimes` was last modified.
-    async fn allowed(&self, cx: &Context, times: &Times) -> Result<bool, String> {
+    async fn admission(&self, cx: &Context, times: &Times) -> Result<Admission, String> {
         if self.refresh_only && !cx.refresh {
-            return Ok(false);
+            return Ok(Admission::NotDue);
         }
         if !self.mtimes.is_empty() {
             let last = on_note(cx, &self.id, |note| stamp::load(&note)).await?;
             if is_newer(times, &last, stamp::clock()) {
-                return Ok(true);
+                return Ok(Admission::Allowed);
             }
             // No file in `mtimes` has changed. If `creates`, `ifcmd` or `nifcmd` is set, those
             // guards decide whether the command runs. If none is set, the command runs only on a
             // refresh.
             let alone = self.creates.is_none() && self.guard.is_none() && self.nif.is_none();
             if alone && !cx.refresh {
-                return Ok(false);
+                return Ok(Admission::NotDue);
             }
         }
         if self.is_created().await? {
-            return Ok(false);
+            return Ok(Admission::NotDue);
         }
         if let Some(guard) = &self.guard
             && !allows(guard, &self.start_guard(guard, cx).await?, &self.equals)?
         {
-            return Ok(false);
+            return Ok(Admission::Prevented("ifcmd"));
         }
-        match &self.nif {
-            Some(guard) => allows_not(guard, &self.start_guard(guard, cx).await?),
-            None => Ok(true),
+        if let Some(guard) = &self.nif
+            && !allows_not(guard, &self.start_guard(guard, cx).await?)?
+        {
+            return Ok(Admission::Prevented("nifcmd"));
         }
+        Ok(Admission::Allowed)
     }
 
     async fn is_created(&self) -> Result<bool, String> {
@@ -258,7 +270,17 @@ impl Resource for Exec {
             Err(_) if !cx.apply => return Ok(settings.would_run()),
             times => times?,
         };
-        if !settings.allowed(cx, &times).await? {
+        let admission = settings.admission(cx, &times).await?;
+        // After a run, a condition usually says that the work is done, which needs no explanation.
+        let is_owed = cx.refresh || !self.ran.load(Ordering::Relaxed);
+        match admission {
+            Admission::Prevented(key) if is_owed => {
+                cx.in_graph.notes.set_skipped(&settings.id, Some(key));
+            }
+            Admission::Allowed => cx.in_graph.notes.set_skipped(&settings.id, None),
+            Admission::Prevented(_) | Admission::NotDue => {}
+        }
+        if admission != Admission::Allowed {
             self.send_fallback(cx);
             return Ok(Outcome::Unchanged);
         }

@@ -131,7 +131,7 @@ impl Probe {
                 ));
             }
 
-            cx.in_graph.note(&format!("waiting for {target}"));
+            cx.in_graph.note(&format!("waiting for {target}: {why}"));
             sleep(RETRY_INTERVAL).await;
         }
         Ok(Outcome::Unchanged)

@@ -160,7 +160,7 @@ impl Try {
         let exports: Vec<Arc<Export>> = self.exports.iter().cloned().map(Arc::new).collect();
         let site = self.site();
         let input = self.input(&site, &exports);
-        let all = trace::explain(Input { applied: &self.previous, ..input });
+        let all = trace::explain(Input { applied: &self.previous, ..input }, &[]);
         all.into_iter().find(|one| one.name == name).unwrap()
     }
 }

@@ -403,8 +403,8 @@ fn removal_continues_while_rule_keeps_its_last_set() {
     let found = agent.at(2);
     assert_eq!(found.resources, before.resources);
     let held = "XC08 rule `r` expects at least 1 export, but finds 0; it keeps applying the export \
-        that it collected earlier, so the entries of web1 stay. To accept the drop, run `quorate \
-        collect accept r`";
+        that it collected earlier, so the entries of web1 stay. Repair the exporting hosts \
+        first, because `quorate collect accept r` would leave the list empty";
     assert_eq!(found.messages, [held]);
 }
 

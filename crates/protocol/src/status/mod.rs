@@ -1,25 +1,23 @@
 //! The status of an agent, as the agent sends it and `quorate status --json` prints it.
-//!
-//! Within format version 1, keys may be added but are never changed or removed. The reader may be
-//! older or newer than the agent. So a missing key gets its default, an unknown key is ignored, and
-//! an unknown word is kept as [`Lenient::Unknown`].
+
+mod cluster;
+mod deploy;
+mod resource;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
-use std::io;
-use std::path::Path;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
 
-use crate::protocol::socket::{self, Topic};
-use quorate_base::collections::CollectMap as _;
-use quorate_base::ident::HostName;
-pub use quorate_base::ident::Lenient;
-pub use quorate_cluster::{ClusterView, MemberView, Role};
-use quorate_exchange::exchange::convergence::{self, ConvergenceRecord};
-pub use quorate_exchange::exchange::convergence::{DeployStatus, Missing, Obstacle, Pause};
-pub use quorate_resources::engine::State;
-pub use quorate_resources::kind::health::Health as ResourceHealth;
+pub use self::cluster::{ClusterView, MemberView, Role};
+pub use self::deploy::{
+    DeployStatus, FAILED_MAX, Missing, Obstacle, Pause, Problem, RejectedDeploy, WHY_MAX,
+};
+pub use self::resource::{ResourceHealth, ResourceStatus, State};
+use crate::Lenient;
+use crate::verdict::{HostFacts, HostProblem, HostVerdict, WaitReason, assess};
 
 /// Whether this host has up-to-date exports from the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -47,17 +45,8 @@ impl StoreState {
     }
 }
 
-#[cfg(test)]
-mod tests;
-
 /// The version of the format.
 pub const VERSION: u64 = 1;
-
-/// Asks the agent whose state directory is `state_dir` for its status. Blocks until the agent
-/// answers, for at most a few seconds.
-pub fn ask(state_dir: &Path) -> io::Result<Status> {
-    Ok(Status::parse(&socket::ask(state_dir, Topic::Status)?)?)
-}
 
 /// The status of an agent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +84,12 @@ pub struct Status {
     pub drift: usize,
     /// The reasons why the host has not converged.
     pub waits_for: Vec<String>,
+    /// What is wrong. An older agent leaves this key and the next out; use [`Status::verdict`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub problems: Option<Vec<HostProblem>>,
+    /// What the host holds back, and why.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub waits: Vec<WaitReason>,
     /// All resources of the running graph.
     pub resources: Vec<ResourceStatus>,
     /// The number of exports that the host has published.
@@ -183,49 +178,6 @@ pub struct GraphStatus {
     pub stale: Vec<String>,
 }
 
-/// The status of one resource.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ResourceStatus {
-    /// Whether it only orders the resources of a catalog, such as the end of a class.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub border: bool,
-    /// `KIND[NAME]`.
-    pub id: String,
-    /// The state of the resource.
-    pub state: Lenient<State>,
-    /// Why the resource failed.
-    pub error: Option<String>,
-    /// Set for a probe with `every`, a service that should run, and a `cron`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub health: Option<Lenient<ResourceHealth>>,
-    /// Why the last job of a `cron` failed.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub warning: Option<String>,
-    /// The resources that block this one.
-    pub blocked_by: Vec<String>,
-    /// The hosts that export the resource. Empty if it comes from this host's graph file.
-    pub from: Vec<String>,
-    /// The changes that the last run made or would have made.
-    pub outcome: Option<String>,
-    /// Why the running resource waits.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub note: Option<String>,
-    /// When the resource entered its state, in Unix milliseconds. `None` only if the agent did not
-    /// send it.
-    pub since_ms: Option<u64>,
-    /// The time of the next retry, in Unix milliseconds.
-    pub next_retry_ms: Option<u64>,
-    /// How many times in a row another program has undone this resource's changes. `None` if the
-    /// count is below 10, or if the agent has not repaired the resource in the last minute.
-    pub changed_back: Option<u32>,
-    /// The members of a loop, if the agent leaves this resource as it is to end that loop.
-    #[serde(rename = "loop", skip_serializing_if = "Vec::is_empty")]
-    pub in_loop: Vec<String>,
-    /// The number of retries left, including the next one. `None` if retries are unlimited.
-    pub retries_left: Option<u32>,
-}
-
 /// How current a host's view of the store is.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -237,15 +189,6 @@ pub struct StoreStatus {
     /// When the view became stale, in seconds since 1970. `None` if the view is current, or if the
     /// agent has never read the store.
     pub stale_since: Option<u64>,
-}
-
-/// Explains why a resource with [`ResourceStatus::in_loop`] is left as it is.
-pub(crate) fn loop_message(id: &str, members: &[String]) -> String {
-    let cause = match members {
-        [] | [_] => "each of its changes leads to another".to_owned(),
-        _ => format!("{} keep undoing each other's changes", quorate_base::ident::listed(members)),
-    };
-    format!("{id} is in a loop, so the agent leaves it: {cause}; mend that, or run `quorate retry`")
 }
 
 impl Status {
@@ -271,23 +214,12 @@ impl Status {
         serde_json::to_value(self).expect("all maps in a status have text keys")
     }
 
-    /// Adds the keys about all hosts. `digest` stands for the exports that they should have.
-    pub(crate) fn with_reports(
-        self,
-        present: &[HostName],
-        reports: &BTreeMap<HostName, ConvergenceRecord>,
-        digest: &str,
-    ) -> Status {
-        let missing = convergence::missing(present, reports, digest);
-        let deploys = reports.iter().filter_map(|(host, report)| {
-            let deploy = report.deploy.as_ref().filter(|deploy| deploy.follows)?;
-            Some((host.to_string(), deploy.id.unwrap_or_default()))
-        });
-        Status {
-            cluster_converged: Some(!present.is_empty() && missing.is_empty()),
-            cluster_missing: Some(missing),
-            deploys: Some(deploys.collect_map()),
-            ..self
+    /// The problems of the host, and its reasons to wait. For an older agent, they follow from the
+    /// other keys.
+    pub fn verdict(&self) -> HostVerdict {
+        match &self.problems {
+            Some(problems) => HostVerdict { problems: problems.clone(), waits: self.waits.clone() },
+            None => assess(HostFacts::of_older_agent(self)),
         }
     }
 
@@ -297,26 +229,19 @@ impl Status {
     }
 
     /// Whether the agent keeps its old labels and exports, because the store was replaced.
-    pub(crate) fn distrusts_store(&self) -> bool {
+    pub fn distrusts_store(&self) -> bool {
         let problem = self.deploy.as_ref().and_then(|deploy| deploy.problem.as_ref());
-        problem.is_some_and(|problem| *problem == convergence::Problem::Store)
+        problem.is_some_and(|problem| *problem == Problem::Store)
     }
 
     /// Whether the agent cannot use the deploy that is meant for it.
-    pub(crate) fn rejects_deploy(&self) -> bool {
+    pub fn rejects_deploy(&self) -> bool {
         self.deploy.as_ref().is_some_and(|deploy| deploy.rejected.is_some())
     }
 
     /// Whether the host sees a cluster that has a quorum.
     pub fn has_quorum(&self) -> bool {
         self.cluster.as_ref().is_some_and(|cluster| cluster.quorum)
-    }
-}
-
-impl ResourceStatus {
-    /// Whether the resource has failed or is blocked.
-    pub fn is_failed_or_blocked(&self) -> bool {
-        self.state == State::Failed || self.state == State::Blocked
     }
 }
 

@@ -1,0 +1,38 @@
+//! Asks the local agent for its status, and adds what the other hosts report.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::Path;
+
+use crate::protocol::socket::{self, Topic};
+use quorate_base::collections::CollectMap as _;
+use quorate_base::ident::HostName;
+use quorate_exchange::exchange::convergence::{self, ConvergenceRecord};
+pub use quorate_protocol::status::*;
+pub use quorate_protocol::{Lenient, verdict};
+
+/// Asks the agent whose state directory is `state_dir` for its status. Blocks until the agent
+/// answers, for at most a few seconds.
+pub fn ask(state_dir: &Path) -> io::Result<Status> {
+    Ok(Status::parse(&socket::ask(state_dir, Topic::Status)?)?)
+}
+
+/// Adds the keys about all hosts. `digest` stands for the exports that they should have.
+pub(crate) fn with_reports(
+    status: Status,
+    present: &[HostName],
+    reports: &BTreeMap<HostName, ConvergenceRecord>,
+    digest: &str,
+) -> Status {
+    let missing = convergence::missing(present, reports, digest);
+    let deploys = reports.iter().filter_map(|(host, report)| {
+        let deploy = report.deploy.as_ref().filter(|deploy| deploy.follows)?;
+        Some((host.to_string(), deploy.id.unwrap_or_default()))
+    });
+    Status {
+        cluster_converged: Some(!present.is_empty() && missing.is_empty()),
+        cluster_missing: Some(missing),
+        deploys: Some(deploys.collect_map()),
+        ..status
+    }
+}
