@@ -11,7 +11,9 @@ use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::node;
-use super::observation::{Event, Kind, Observation, Power, Role, Settings, Status, VERSION, What};
+use super::observation::{
+    Kind, Observation, Power, Role, Settings, Status, VERSION, What, event_of,
+};
 use crate::cluster::inside::command;
 use crate::cluster::plan::{Listed, cuts, names};
 use crate::cluster::{find, lock};
@@ -333,9 +335,9 @@ impl Agent {
             return self.report(Status::of(line)).await;
         }
         let Some(stamp) = line["at_ms"].as_u64().zip(line["n"].as_u64()) else { return };
-        let Some(event) = Event::of(line).filter(|_| stamp > self.newest) else { return };
+        let Some(event) = event_of(line).filter(|_| stamp > self.newest) else { return };
         self.newest = stamp;
-        if matches!(event.kind, Kind::Resource | Kind::Deploy) {
+        if matches!(event.kind.known(), Some(Kind::Resource | Kind::Deploy)) {
             self.status = None;
         }
         send(&self.sender, stamp.0, &self.host, What::Event(event)).await;

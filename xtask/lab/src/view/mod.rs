@@ -11,14 +11,13 @@ mod follow;
 mod history;
 mod node;
 mod observation;
-mod snapshot;
 mod story;
 
 pub use details::{Answers, Details, details};
 pub use follow::{Follower, now_ms};
 pub use history::History;
 pub use observation::{Banner, Observation, Port, Tone, What, plain, recording};
-pub use snapshot::{Contact, HostReport, Rollout, Snapshot};
+pub use quorate_protocol::snapshot::{Contact, HostReport, Rollout, Snapshot};
 pub use story::{Button, FIRST_DEPLOY, Step, Story};
 
 /// The styles of the picture. They apply only below an element of the class `view`.

@@ -8,7 +8,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::error_text::unfolded;
-use super::snapshot::Snapshot;
+use quorate_protocol::Lenient;
+pub(super) use quorate_protocol::event::{Action, Cause, Event, Kind, word};
+use quorate_protocol::snapshot::Snapshot;
+pub(super) use quorate_protocol::status::State;
+use quorate_protocol::status::{self, Problem, ResourceStatus};
+use quorate_protocol::verdict::WaitReason;
 
 /// The version of the formats of observations and steps.
 pub(super) const VERSION: u32 = 1;
@@ -119,71 +124,7 @@ pub enum Power {
     Removed,
 }
 
-/// The keys of an event that the picture needs. `quorate events --help` explains them.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Event {
-    pub(super) kind: Kind,
-    pub(super) action: Action,
-    pub(super) subject: String,
-    pub(super) text: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) cause: Option<Cause>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) step: Option<(u32, u32)>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) message: Option<String>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Kind {
-    Role,
-    Election,
-    Resource,
-    Export,
-    Deploy,
-    Pause,
-    #[serde(other)]
-    Other,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Action {
-    Changed,
-    WouldChange,
-    Failed,
-    Recovered,
-    LostLeader,
-    Candidate,
-    Voted,
-    Elected,
-    Published,
-    Withdrawn,
-    Stored,
-    RolledBack,
-    Applied,
-    Rejected,
-    Abandoned,
-    Paused,
-    Resumed,
-    #[serde(other)]
-    Other,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum Cause {
-    Start,
-    Deploy,
-    Edit,
-    Export,
-    Refresh,
-    Drift,
-    #[serde(other)]
-    Other,
-}
-
+/// What a node is in the picture: the role of its agent, or that it has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Role {
@@ -209,7 +150,7 @@ impl Role {
     }
 }
 
-/// The parts of `quorate status --json` that the picture needs.
+/// What a recording keeps of an agent's status.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Status {
@@ -259,9 +200,12 @@ pub struct Status {
     /// The agent's word for a problem that the listed resources may not show.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) problem: Option<String>,
+    /// Why it holds something back, apart from ordinary work.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) waits: Vec<String>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Resource {
     pub(super) state: State,
@@ -272,73 +216,99 @@ pub(super) struct Resource {
     pub(super) error: Option<String>,
 }
 
-/// The state of a resource. The order says which resources a full picture keeps.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) enum State {
-    Failed,
-    Blocked,
-    WouldChange,
-    Running,
-    Ok,
-    #[default]
-    #[serde(other)]
-    Pending,
+impl Default for Resource {
+    fn default() -> Self {
+        Resource { state: State::Pending, from: None, error: None }
+    }
+}
+
+impl Resource {
+    fn of(resource: &ResourceStatus) -> Resource {
+        Resource {
+            state: resource.state.known().unwrap_or(State::Pending),
+            from: resource.from.first().map(|host| plain(host)),
+            error: resource.error.as_deref().map(|error| plain(&unfolded(error))),
+        }
+    }
 }
 
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
-impl Event {
-    /// Reads a line of `quorate events --json`.
-    pub(super) fn of(line: &Value) -> Option<Event> {
-        let event = Event::deserialize(line).ok()?;
-        let subject = plain(&event.subject);
-        let text = plain(&unfolded(&event.text));
-        Some(Event { subject, text, message: event.message.as_deref().map(plain), ..event })
-    }
+/// Reads a line of `quorate events --json`. An observation has its own time and order.
+pub(super) fn event_of(line: &Value) -> Option<Event> {
+    let event = Event::deserialize(line).ok().filter(|event| event.kind != Lenient::default())?;
+    Some(Event {
+        subject: plain(&event.subject),
+        text: plain(&unfolded(&event.text)),
+        message: event.message.as_deref().map(plain),
+        kind: event.kind,
+        action: event.action,
+        cause: event.cause,
+        step: event.step,
+        ..Event::default()
+    })
+}
+
+/// The reasons as the picture shows them. Ordinary work comes and goes too fast to read.
+pub(super) fn shown_waits(reasons: &[WaitReason]) -> Vec<String> {
+    let lasting =
+        reasons.iter().filter(|reason| reason.cause.known().is_some() && !reason.is_routine());
+    lasting.map(|reason| plain(&unfolded(&reason.to_string()))).collect()
 }
 
 impl Status {
     /// Reads a line of `quorate status --json`.
     pub(super) fn of(line: &Value) -> Status {
-        let text = |value: &Value| value.as_str().map(plain);
-        let word = |value: &Value| text(value).unwrap_or_default();
-        let words = |key: &str| line[key].as_array().into_iter().flatten().map(word);
-        let count = |value: &Value| value.as_u64().and_then(|it| usize::try_from(it).ok());
-        let (cluster, deploy) = (&line["cluster"], &line["deploy"]);
-        let member =
-            |it: &Value| (word(&it["id"]), (word(&it["host"]), Role::of(&word(&it["role"]))));
-        let state = |it: &Value| State::deserialize(&it["state"]).unwrap_or_default();
-        let mut resources = Vec::from_iter(line["resources"].as_array().into_iter().flatten());
-        resources.sort_by_cached_key(|it| state(it).min(State::Running));
-        let resource = |it: &&Value| {
-            let from = text(&it["from"][0]);
-            let error = it["error"].as_str().map(|error| plain(&unfolded(error)));
-            (word(&it["id"]), Resource { state: state(it), from, error })
-        };
+        let agent = status::Status::from_json(line);
+        let verdict = agent.verdict();
+        let cluster = agent.cluster.clone().unwrap_or_default();
+        let deploy = agent.deploy.clone().unwrap_or_default();
+        let texts = |texts: &[String]| Vec::from_iter(texts.iter().map(|text| plain(text)));
+
+        let mut members = BTreeMap::new();
+        for member in &cluster.members {
+            let role = Role::of(&member.role.to_string());
+            members.insert(plain(&member.id), (plain(&member.host), role));
+        }
+
+        // A full picture keeps the resources that need attention.
+        let mut sorted = Vec::from_iter(&agent.resources);
+        sorted.sort_by_key(|resource| match resource.state.known() {
+            Some(State::Failed) => 0,
+            Some(State::Blocked) => 1,
+            Some(State::WouldChange) => 2,
+            _ => 3,
+        });
+        let listed = sorted.iter().take(RESOURCES_MAX);
+
+        let rejected = deploy.rejected.map(|rejected| rejected.why).or(agent.graph.error);
+        let problem = verdict.main_problem().filter(|problem| *problem != Problem::Resources);
         Status {
-            name: word(&line["host"]),
-            role: Role::of(&word(&line["role"])),
-            reason: text(&line["reason"]),
-            leads: cluster["quorum"] == true && cluster["leader"] == line["host"],
-            desired: count(&cluster["desired"]),
-            members: cluster["members"].as_array().into_iter().flatten().map(member).collect(),
-            graph: word(&line["graph"]["name"]),
-            deploy: deploy["id"].as_u64(),
-            has_file: deploy["follows"] != true && line["graph"]["file"].is_string(),
-            rejected: text(&deploy["rejected"]["why"]).or_else(|| text(&line["graph"]["error"])),
-            exports: count(&line["exports"]).unwrap_or_default(),
-            resources: resources.iter().take(RESOURCES_MAX).map(resource).collect(),
-            more: resources.len().saturating_sub(RESOURCES_MAX),
-            roles: words("roles").collect(),
-            groups: words("groups").collect(),
-            collects_from: words("collects_from").collect(),
-            drained: line["drained"] == true,
-            paused: line["paused"].is_object(),
+            name: plain(&agent.host),
+            role: Role::of(&agent.role.to_string()),
+            reason: agent.reason.as_deref().map(plain),
+            leads: cluster.quorum && cluster.leader.as_ref() == Some(&agent.host),
+            desired: cluster.desired.map(usize::from),
+            members,
+            graph: plain(&agent.graph.name.unwrap_or_default()),
+            deploy: deploy.id,
+            has_file: !deploy.follows && agent.graph.file.is_some(),
+            rejected: rejected.as_deref().map(plain),
+            exports: agent.exports,
+            resources: listed
+                .map(|resource| (plain(&resource.id), Resource::of(resource)))
+                .collect(),
+            more: sorted.len().saturating_sub(RESOURCES_MAX),
+            roles: texts(&agent.roles),
+            groups: texts(&agent.groups),
+            collects_from: texts(&agent.collects_from).into_iter().collect(),
+            drained: agent.drained,
+            paused: agent.paused.is_some(),
             busy: false,
-            problem: text(&deploy["problem"]).filter(|problem| problem != "resources"),
+            problem: problem.as_ref().map(word),
+            waits: shown_waits(&verdict.waits),
         }
     }
 

@@ -79,7 +79,7 @@ pub(super) fn groups<'a>(burst: &'a [Observation], world: &World) -> Vec<Vec<Mem
                 groups.in_order(Key::Power(*power), host, NODE)
             }
             What::Event(event) => {
-                if matches!(event.kind, Kind::Resource | Kind::Deploy) {
+                if matches!(event.kind.known(), Some(Kind::Resource | Kind::Deploy)) {
                     outdated.insert(host);
                 }
                 groups.of_event(host, event, world)
@@ -119,9 +119,9 @@ impl<'a> Groups<'a> {
     fn of_event(&mut self, host: &'a str, event: &'a Event, world: &World) -> usize {
         let subject = event.subject.as_str();
         let started = self.last(host, NODE).unwrap_or_default();
-        match (event.kind, event.action) {
-            (Kind::Role, _) => self.in_order(Key::Role(subject), host, NODE),
-            (Kind::Election, Action::Candidate | Action::Voted | Action::Elected) => {
+        match (event.kind.known(), event.action.known()) {
+            (Some(Kind::Role), _) => self.in_order(Key::Role(subject), host, NODE),
+            (Some(Kind::Election), Some(Action::Candidate | Action::Voted | Action::Elected)) => {
                 // Rivals ask for votes in one step, which comes before the victory of either.
                 let asking = self.place(Key::Election(Action::Candidate, ""), 0);
                 if event.action == Action::Candidate {
@@ -133,8 +133,10 @@ impl<'a> Groups<'a> {
                 }
                 self.in_order(Key::Election(Action::Elected, subject), host, ELECTION)
             }
-            (Kind::Deploy, Action::RolledBack) => self.in_order(Key::Rollback, host, DEPLOY),
-            (Kind::Deploy, Action::Stored | Action::Applied) => {
+            (Some(Kind::Deploy), Some(Action::RolledBack)) => {
+                self.in_order(Key::Rollback, host, DEPLOY)
+            }
+            (Some(Kind::Deploy), Some(Action::Stored | Action::Applied)) => {
                 let mut key = Key::Deploy(subject, event.step.map(|(step, _)| step));
                 if event.action == Action::Applied {
                     let id = subject.parse().ok();
@@ -145,10 +147,10 @@ impl<'a> Groups<'a> {
                 }
                 self.in_order(key, host, DEPLOY)
             }
-            (Kind::Export, _) => {
+            (Some(Kind::Export), _) => {
                 self.place(Key::Export, self.last(host, DEPLOY).unwrap_or(started))
             }
-            (Kind::Resource, _) => {
+            (Some(Kind::Resource), _) => {
                 let place = self.of_resource(host, event);
                 self.order.insert((host, subject), place);
                 place
@@ -164,7 +166,7 @@ impl<'a> Groups<'a> {
         if event.action == Action::Failed {
             return self.place(Key::Same(&event.text), earliest);
         }
-        let cause = match event.cause {
+        let cause = match event.known_cause() {
             Some(Cause::Deploy | Cause::Start) => deploy,
             Some(Cause::Refresh) => self.last(host, ANY).max(deploy),
             Some(Cause::Export) => {
@@ -174,7 +176,7 @@ impl<'a> Groups<'a> {
             _ => None,
         };
         let cause = cause.filter(|place| Some(*place) >= own);
-        let place = cause.unwrap_or_else(|| self.place(Key::Change(event.cause), earliest));
+        let place = cause.unwrap_or_else(|| self.place(Key::Change(event.known_cause()), earliest));
         self.order.insert((host, ANY), place);
         place
     }

@@ -115,6 +115,7 @@ fn site(world: &World, name: &str, host: &Host) -> Value {
         "paused": status.paused,
         "busy": status.busy,
         "problem": status.problem,
+        "waits": status.waits,
         "ports": Vec::from_iter(ports),
     })
 }

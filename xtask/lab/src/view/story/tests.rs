@@ -4,7 +4,7 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::*;
-use crate::view::observation::{Event, Status};
+use crate::view::observation::{Status, event_of};
 
 fn seen(t: u64, host: &str, key: &str, value: Value) -> Observation {
     serde_json::from_value(json!({"t": t, "host": host, key: value})).unwrap()
@@ -15,7 +15,7 @@ fn event(t: u64, host: &str, words: &str) -> Observation {
     let words = Vec::from_iter(words.split(' '));
     let line = json!({"kind": words[0], "action": words[1], "subject": words[2],
         "cause": words.get(3), "text": format!("{} {}: why", words[2], words[1])});
-    Observation { t, host: host.into(), what: What::Event(Event::of(&line).unwrap()) }
+    Observation { t, host: host.into(), what: What::Event(event_of(&line).unwrap()) }
 }
 
 /// The status of a voter that runs deploy 1. The ID of each member is its number.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::world::{World, sorted};
 use crate::ui::counted;
 use crate::view::observation::{Cause, Power, Role};
-use crate::view::snapshot::Contact;
+use quorate_protocol::snapshot::Contact;
 
 /// The place of the store in the picture.
 const STORE: &str = "store";

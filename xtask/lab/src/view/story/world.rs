@@ -10,7 +10,7 @@ use crate::view::observation::{
     Action, Banner, Cause, Event, Kind, Observation, Port, Power, RESOURCES_MAX, Resource, Role,
     Settings, State, Status, What,
 };
-use crate::view::snapshot::Contact;
+use quorate_protocol::snapshot::Contact;
 
 /// How many deploys the picture has.
 pub(super) const DEPLOYS_MAX: usize = 5;
@@ -249,14 +249,14 @@ impl World {
                 }
                 news
             }
-            What::Event(event) if self.hosts.contains_key(host) => match event.kind {
-                Kind::Role => own(self.take_role(host, event)),
-                Kind::Election => self.elect(host, event, t),
-                Kind::Deploy => self.deploy(host, event, t),
-                Kind::Resource => own(self.run(host, event, t)),
-                Kind::Export => own(self.export(host, event)),
-                Kind::Pause => own(Some(News::Pauses(event.action == Action::Paused))),
-                Kind::Other => Vec::new(),
+            What::Event(event) if self.hosts.contains_key(host) => match event.kind.known() {
+                Some(Kind::Role) => own(self.take_role(host, event)),
+                Some(Kind::Election) => self.elect(host, event, t),
+                Some(Kind::Deploy) => self.deploy(host, event, t),
+                Some(Kind::Resource) => own(self.run(host, event, t)),
+                Some(Kind::Export) => own(self.export(host, event)),
+                Some(Kind::Pause) => own(Some(News::Pauses(event.action == Action::Paused))),
+                Some(Kind::Job) | None => Vec::new(),
             },
             What::Status(_) | What::Event(_) | What::Command(_) => Vec::new(),
         };
@@ -428,25 +428,25 @@ impl World {
         }
         let Some(member) = self.nodes.get(&event.subject).cloned() else { return Vec::new() };
         let is_leader = self.leader.as_ref() == Some(&member);
-        let news = match event.action {
+        let news = match event.action.known() {
             // A leader reports its loss before it asks for votes, so this event has arrived late.
-            Action::Candidate if is_leader => None,
-            Action::Candidate => {
+            Some(Action::Candidate) if is_leader => None,
+            Some(Action::Candidate) => {
                 self.depose(t);
                 self.end_claims(t);
                 self.candidates.insert(member);
                 let voters = self.voters().count();
                 (voters > 1 || (voters == 0 && self.has_past)).then_some(News::AsksForVotes)
             }
-            Action::Voted if !is_leader => {
+            Some(Action::Voted) if !is_leader => {
                 self.has_past = true;
                 Some(News::VotesFor(member))
             }
-            Action::Elected if !is_leader && self.has_majority(&member) => {
+            Some(Action::Elected) if !is_leader && self.has_majority(&member) => {
                 self.end_claims(t);
                 return Vec::from_iter(self.crown(member, t));
             }
-            Action::LostLeader if is_leader && member == name => {
+            Some(Action::LostLeader) if is_leader && member == name => {
                 self.end_claims(t);
                 self.depose(t)
             }
@@ -517,8 +517,8 @@ impl World {
         let absent = self.out_of_reach(id);
         let out_of_reach = absent.iter().map(|host| (News::OutOfReach, host.clone()));
         let Some(deploy) = self.deploy_entry(id) else { return Vec::new() };
-        match event.action {
-            Action::Stored | Action::Applied => {
+        match event.action.known() {
+            Some(Action::Stored | Action::Applied) => {
                 let is_new = step > deploy.step;
                 deploy.step = deploy.step.max(step);
                 deploy.message = deploy.message.take().or_else(|| event.message.clone());
@@ -533,7 +533,7 @@ impl World {
                 let news = own(News::Stored(id, step)).into_iter();
                 news.chain(out_of_reach.filter(|_| is_last)).filter(|_| is_new).collect()
             }
-            Action::RolledBack => {
+            Some(Action::RolledBack) => {
                 let is_new = !std::mem::replace(&mut deploy.is_rolled_back, true);
                 // Only a host's own events can show that it has not run the deploy.
                 let is_spared = deploy.step.0 < deploy.step.1 && !deploy.hosts.contains_key(name);
@@ -547,7 +547,7 @@ impl World {
                 }
                 news.chain(out_of_reach.filter(|_| is_silent)).collect()
             }
-            Action::Rejected | Action::Abandoned => {
+            Some(Action::Rejected | Action::Abandoned) => {
                 let error = event.text.split_once(": ").map_or("", |(_, why)| why).to_owned();
                 let failure =
                     Failure { host: name.to_owned(), resource: None, error: error.clone() };
@@ -566,15 +566,15 @@ impl World {
         let from = self.sources.get(&id).cloned();
         let host = self.hosts.get_mut(name)?;
         let deploy = host.status.deploy.and_then(|id| self.deploys.get_mut(&id));
-        let (state, error) = match event.action {
-            Action::Failed => (State::Failed, Some(detail.clone())),
-            Action::WouldChange => (State::WouldChange, None),
+        let (state, error) = match event.action.known() {
+            Some(Action::Failed) => (State::Failed, Some(detail.clone())),
+            Some(Action::WouldChange) => (State::WouldChange, None),
             _ => (State::Ok, None),
         };
         host.put(&id, Resource { state, from, error });
-        match event.action {
-            Action::Failed => {
-                let is_due = |applied: &u64| match event.cause {
+        match event.action.known() {
+            Some(Action::Failed) => {
+                let is_due = |applied: &u64| match event.known_cause() {
                     Some(Cause::Refresh) => t < applied + DEPLOY_WAIT,
                     cause => cause == Some(Cause::Deploy),
                 };
@@ -589,7 +589,7 @@ impl World {
                 self.focus = Some(name.to_owned());
                 Some(News::Fails(id, detail))
             }
-            Action::Recovered => {
+            Some(Action::Recovered) => {
                 if let Some(deploy) = deploy.filter(|it| !it.is_rolled_back) {
                     deploy
                         .failure
@@ -597,17 +597,17 @@ impl World {
                 }
                 host.told.remove(&id).map(|_| News::WorksAgain(id))
             }
-            Action::WouldChange => Some(News::Leaves(id)),
-            Action::Changed if event.cause == Some(Cause::Drift) => {
-                Some(News::Restores(id, detail))
-            }
-            Action::Changed
-                if matches!(event.cause, Some(Cause::Deploy | Cause::Refresh | Cause::Start))
-                    && host.applied.is_some_and(|applied| t < applied + DEPLOY_MOMENT) =>
+            Some(Action::WouldChange) => Some(News::Leaves(id)),
+            Some(Action::Changed) if event.is_drift() => Some(News::Restores(id, detail)),
+            Some(Action::Changed)
+                if matches!(
+                    event.known_cause(),
+                    Some(Cause::Deploy | Cause::Refresh | Cause::Start)
+                ) && host.applied.is_some_and(|applied| t < applied + DEPLOY_MOMENT) =>
             {
                 None
             }
-            Action::Changed => Some(News::Changes(event.cause, id)),
+            Some(Action::Changed) => Some(News::Changes(event.known_cause(), id)),
             _ => None,
         }
     }

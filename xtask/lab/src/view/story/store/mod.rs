@@ -8,8 +8,11 @@ mod tests;
 
 use super::words::News;
 use super::world::{DEPLOYS_MAX, Deploy, Failure, Host, World};
-use crate::view::observation::{Power, RESOURCES_MAX, Resource, Role, State, Status, plain};
-use crate::view::snapshot::{Contact, HostReport, Rollout, Snapshot};
+use crate::view::observation::{
+    Power, RESOURCES_MAX, Resource, Role, State, Status, plain, shown_waits, word,
+};
+use quorate_protocol::snapshot::{Contact, HostReport, Rollout, Snapshot};
+use quorate_protocol::status::Problem;
 
 /// Limits the work for a damaged record. No rollout has more steps than the cluster has hosts.
 const STEPS_MAX: u32 = 10_000;
@@ -59,7 +62,7 @@ impl World {
             host.power = if report.online { Power::Running } else { Power::Stopped };
 
             // A host names its failed resources only while it has converged.
-            if report.failed.is_empty() && report.problem.as_deref() == Some("resources") {
+            if report.failed.is_empty() && report.problem == Some(Problem::Resources.into()) {
                 host.status.resources.clone_from(&before.resources);
                 host.status.more = report.failures.saturating_sub(before.resources.len());
             }
@@ -119,7 +122,7 @@ impl World {
 fn status(report: &HostReport) -> Status {
     let failed = |id: &String| (plain(id), Resource { state: State::Failed, ..Default::default() });
     Status {
-        role: Role::of(&report.role),
+        role: Role::of(&report.role.to_string()),
         deploy: report.deploy,
         has_file: report.has_file,
         rejected: report.rejected.as_ref().map(|(_, why)| plain(why)),
@@ -132,7 +135,8 @@ fn status(report: &HostReport) -> Status {
         drained: report.drained,
         paused: report.paused,
         busy: !report.converged,
-        problem: report.problem.as_deref().map(plain),
+        problem: report.problem.as_ref().map(|problem| plain(&word(problem))),
+        waits: shown_waits(&report.waits),
         ..Status::default()
     }
 }
