@@ -37,6 +37,8 @@ const WITH_LEDGER: &str = "bb5c221.tar.xz";
 const WITH_CLIENT: &str = "847d61e.tar.xz";
 /// The first version that unpacks an `archive`. It has a client too.
 const WITH_ARCHIVE: &str = "ea7bfaa.tar.xz";
+/// The first version with probes' verdicts, and with `once` in an archive. It has a client too.
+const WITH_PROBE: &str = "2e079b1.tar.xz";
 
 fn unpack(archive: &str) -> Site {
     let site = Site::new();
@@ -226,6 +228,22 @@ fn unpacked_archive_of_released_version_opens_and_undoes() {
     sample.stop();
 }
 
+/// The export follows a probe, and the application has written to a path in `once`.
+#[test]
+#[ignore = "needs etcd, needs xz"]
+fn archive_with_once_of_released_version_keeps_its_data() {
+    if !has_xz() {
+        return support::skip("some tests need xz");
+    }
+    let sample = open_and_undo(WITH_PROBE);
+    let data = fs::read_to_string(Path::new(FILES).join("app/data")).expect("a file");
+    assert_eq!(data.trim_end(), "orders");
+
+    let stored = sample.site.read("out/status.json").expect("a stored status");
+    assert_eq!(support::Status::parse(&stored).expect("JSON").verdict().problems, []);
+    sample.stop();
+}
+
 /// Checks a sample with a ledger, and deploys its site without the resources that can be undone.
 fn open_and_undo(archive: &str) -> Sample {
     let sample = Sample::start(archive, &["empty"]);
@@ -275,6 +293,7 @@ fn saved_exports_of_released_client_open_without_the_store() {
     }
     write_list_from_saved_exports(WITH_CLIENT);
     write_list_from_saved_exports(WITH_ARCHIVE);
+    write_list_from_saved_exports(WITH_PROBE);
 }
 
 fn write_list_from_saved_exports(archive: &str) {
@@ -329,8 +348,14 @@ fn released_flags_parse_and_keep_their_meaning() {
     if !has_xz() {
         return support::skip("some tests need xz");
     }
-    let stored = |archive| unpack(archive).read("out/help.txt").expect("the stored help");
-    let old = [FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER, WITH_CLIENT, WITH_ARCHIVE].map(stored);
+    // The newer help has other names for some flags, and a command cannot take both at once.
+    check_flags(&[FIRST, WITH_DEPLOYS, WITH_SITES, WITH_LEDGER, WITH_CLIENT, WITH_ARCHIVE]);
+    check_flags(&[WITH_PROBE]);
+}
+
+fn check_flags(archives: &[&str]) {
+    let stored = |archive: &&str| unpack(archive).read("out/help.txt").expect("the stored help");
+    let old = Vec::from_iter(archives.iter().map(stored));
     let mut commands: BTreeMap<&str, BTreeMap<String, String>> = BTreeMap::new();
     for section in old.iter().flat_map(|help| help.split("## quorate").skip(1)) {
         let (command, text) = section.split_once('\n').expect("a heading");
@@ -390,6 +415,7 @@ fn with_sample_value(flag: &str, entry: &str) -> String {
     let value = match between(entry, &format!("{flag} <"), '>') {
         None => return flag.to_owned(),
         Some("TIME") => "5m",
+        Some("DURATION") if flag == "--ttl" => "1d",
         Some("IP" | "ADDR" | "ADDRESS") => "127.0.0.1",
         Some("ID") => "5151000000aa",
         Some("KEY=VALUE" | "NAME=FILE") => "a=b",
