@@ -112,8 +112,9 @@ mod tests {
     fn every_example_can_be_followed_from_its_first_files_on() {
         for name in examples::names(&Project::own().unwrap()).unwrap() {
             let example = described(&name).unwrap();
-            // Nodes that wait for a deploy can get it from this machine.
-            assert!(!example.files.is_empty() || example.agent == Agent::Empty, "{name}");
+            // Nodes that wait for a deploy can get it from this machine, as those of `hello` do.
+            let is_deployed = example.agent == Agent::Empty || name == "hello";
+            assert!(!example.files.is_empty() || is_deployed, "{name}");
             for file in &example.files {
                 assert!(paths::root().join(&file.path).is_file(), "{file:?}");
                 assert!(file.to.starts_with('/'), "{file:?}");

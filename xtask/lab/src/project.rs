@@ -21,6 +21,10 @@ pub const CONFIGURATION: &str = "/etc/quorate";
 pub const GRAPH: &str = "/etc/quorate/site.yaml";
 /// The content of the graph file in a new node.
 pub(crate) const EMPTY_GRAPH: &str = "graph: site\n";
+/// The script that starts the agent in a node of `cluster up`.
+pub(crate) const START_SCRIPT: &str = "/etc/quorate/start";
+/// The site that is the first example everywhere, from the repository's root.
+pub const FIRST_SITE: &str = "examples/hello/site";
 /// Where a joining node finds its token.
 pub const TOKEN: &str = "/etc/quorate/token";
 /// The agent's state directory in a node.

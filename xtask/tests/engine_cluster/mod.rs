@@ -27,6 +27,7 @@ mod deployed;
 mod doctor;
 mod faults;
 mod figures;
+mod first_site;
 mod kept;
 mod live;
 mod local;

@@ -57,7 +57,7 @@ fn engine_readme_works_for_an_ordinary_user_of_debian_13() {
             --volume "$(rustc --print sysroot):/rust:ro" --env PATH=/rust/bin:/usr/bin "$image" \
             bash -ec 'mkdir ~/quorate; cd ~/quorate; tar --extract
                 time cargo xtask cluster up
-                cargo xtask cluster exec h1 -- quorate status
+                cargo xtask cluster deploy examples/hello/site
                 cargo xtask cluster down
                 cargo xtask examples run etcd1'"#);
     println!("{output}");

@@ -71,6 +71,7 @@ impl Picture {
         Router::new()
             .route("/steps", get(steps).with_state(self.history.clone()))
             .route("/host/{name}", get(host))
+            .route("/web-address", get(web_address))
             .route("/act", post(act))
             .layer(DefaultBodyLimit::max(BODY_MAX))
             .with_state(Arc::new(self.clone()))
@@ -187,6 +188,11 @@ async fn steps(
 /// Sends the log of a host, its exports, and why it collects what it does.
 async fn host(State(picture): State<Arc<Picture>>, Path(name): Path<String>) -> Response {
     server::json(&lab::view::details(&picture.engine, &picture.cluster, &name).await)
+}
+
+/// Sends the address at which this machine reaches the web server of h1, or null.
+async fn web_address(State(picture): State<Arc<Picture>>) -> Response {
+    server::json(&lab::cluster::web_address(&picture.engine, &picture.cluster).await)
 }
 
 /// Passes a request for details on to the source. The page adds `?click` after a click.

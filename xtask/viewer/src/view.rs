@@ -7,7 +7,8 @@ use std::process::{ExitCode, Stdio};
 use lab::cluster::{VIEWED, ViewRequest};
 use lab::interrupt::Stop;
 use lab::paths::{self, Exit};
-use lab::view::{FILES, FIRST_DEPLOY, plain};
+use lab::project::FIRST_SITE;
+use lab::view::{FILES, plain};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tokio::io::AsyncReadExt as _;
@@ -66,7 +67,7 @@ impl Session<'_> {
         if self.request.exists {
             self.say_how_to_end();
         } else {
-            self.start(&format!("cluster up --deploy {FIRST_DEPLOY}"), 0, None)?;
+            self.start(&format!("cluster up --deploy {FIRST_SITE}"), 0, None)?;
         }
         loop {
             tokio::select! {

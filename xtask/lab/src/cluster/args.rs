@@ -233,7 +233,7 @@ impl Shape {
             nodes: self.nodes,
             voters: self.voters.unwrap_or(3).min(self.nodes),
             lease: Lease::Keep,
-            agent: if self.insecure { Agent::Insecure } else { Agent::Running },
+            agent: if self.insecure { Agent::Insecure } else { Agent::Switchable },
             debian,
             machines: None,
             net_admin: self.allow_net_admin,
@@ -253,7 +253,7 @@ impl Shape {
 Examples:
   cargo xtask cluster up                                 three nodes
   cargo xtask cluster up --os debian                     with systemd and apt
-  cargo xtask cluster up --deploy examples/deploy/site   deploy this directory")]
+  cargo xtask cluster up --deploy examples/hello/site    deploy this directory")]
 pub(crate) struct Up {
     #[command(flatten)]
     pub shape: Shape,
@@ -282,7 +282,7 @@ pub(crate) struct Up {
     /// README
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "voters", "no_agents"])]
     pub example: Option<String>,
-    /// Start agents without a graph file, then deploy this directory to them
+    /// Deploy this directory when the cluster is ready
     #[arg(long, value_name = "DIR")]
     #[arg(conflicts_with_all = ["no_agents", "insecure", "example", "no_wait"])]
     pub deploy: Option<PathBuf>,
@@ -317,14 +317,21 @@ impl Up {
     /// the tag of the nodes' image, and the digest of the image's inputs.
     pub(crate) fn wanted(&self, cluster: &str, image: (&str, &str)) -> Wanted {
         let mut wanted = Wanted { persist: self.persist, ..self.shape.of_image(cluster, image) };
-        let example = self.described.as_ref().map(|example| example.agent);
-        wanted.agent = match example {
-            _ if self.no_agents => Agent::Manual,
-            _ if self.deploy.is_some() => Agent::Empty,
-            Some(agent @ (Agent::Manual | Agent::Empty)) => agent,
-            _ => wanted.agent,
-        };
+        if self.no_agents || self.agent_of_example() == Some(Agent::Manual) {
+            wanted.agent = Agent::Manual;
+        } else if self.is_for_deploys() {
+            wanted.agent = Agent::Switchable;
+        }
         wanted
+    }
+
+    /// Whether the nodes apply deploys from the start.
+    pub(crate) fn is_for_deploys(&self) -> bool {
+        self.deploy.is_some() || self.agent_of_example() == Some(Agent::Empty)
+    }
+
+    fn agent_of_example(&self) -> Option<Agent> {
+        self.described.as_ref().map(|example| example.agent)
     }
 }
 
@@ -410,12 +417,13 @@ pub(crate) struct Exec {
 #[derive(clap::Args)]
 #[command(after_help = "\
 Examples:
-  cargo xtask cluster deploy examples/deploy/site
+  cargo xtask cluster deploy examples/hello/site
   cargo xtask cluster deploy examples/deploy/site --on h1 --message 'new motd'
   cargo xtask cluster exec h1 -- quorate deploy status   which deploy runs where
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
-Nodes accept deploys only if you started them with `cargo xtask cluster up --deploy DIR`.
+The first deploy restarts the nodes. A node on which you have written /etc/quorate/site.yaml \
+applies that file instead. If h1 then serves a page on port 8080, the command prints its link.
 The exit code is that of `quorate deploy`.")]
 pub(crate) struct Deploy {
     /// The directory or single graph file to deploy

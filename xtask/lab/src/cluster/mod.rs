@@ -17,6 +17,7 @@ use crate::engine::{Engine, Power};
 use crate::image::{self, Planned};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
+use crate::project::{CONFIGURATION, FIRST_SITE};
 use crate::ui::{Ui, counted, table};
 
 mod args;
@@ -31,24 +32,30 @@ pub(crate) mod plan;
 mod schema;
 pub mod status;
 mod terminal;
+pub(crate) mod web_page;
 
 pub use args::Args;
 use args::{
     CutVerb, Deploy, Global, Isolate, NodeVerb, Nodes, Partition, Shape, SnapshotVerb, Up, Verb,
 };
 pub use plan::example::{Example, Placed};
+pub use web_page::web_address;
 
 use self::inside::deploy::Sent;
 use self::network::partition::CutOptions;
+use self::nodes::graph_source;
 use self::nodes::resize::ResizeOptions;
 use self::nodes::up::UpOptions;
 use self::plan::measure::Measure;
-use self::plan::objects::Wanted;
+use self::plan::objects::{Agent, Wanted};
 
 /// `cluster view` sets this variable for its commands. `up` then does not suggest the page.
 pub const VIEWED: &str = "QUORATE_VIEWED";
 /// A book sets this variable for its commands. They then print no notes about this machine.
 pub const RECORDED: &str = "QUORATE_RECORDED";
+
+/// The subcommand that shows the state of an agent.
+const SHOW_STATUS: &str = "exec h1 -- quorate status";
 
 /// What `cluster view` has been asked to show.
 pub struct ViewRequest<'a> {
@@ -172,7 +179,15 @@ async fn act(
             let sent = up.deploy.as_deref().map(Sent::read).transpose()?;
             let sent = sent.filter(|_| !up.plan);
             let names_view = !up.no_agents && std::env::var_os(VIEWED).is_none();
-            let is_new = bring_up(engine, global, *up, stop, &ui).await?;
+            let is_new = bring_up(engine, global, &up, stop, &ui).await?;
+            // Nodes that existed before may have another source than the example needs.
+            if up.described.is_some() && !up.plan {
+                if up.is_for_deploys() {
+                    graph_source::prefer_deploys(engine, cluster, (stop, &ui)).await?;
+                } else {
+                    graph_source::follow_files(engine, cluster, (stop, &ui)).await?;
+                }
+            }
             let code = match sent {
                 Some(sent) => {
                     inside::deploy::deploy(engine, global, &sent, &[], (stop, &ui)).await?
@@ -213,6 +228,9 @@ async fn act(
         Verb::Cp { source, target } => {
             for line in inside::copy::copy(engine, cluster, &source, &target).await? {
                 ui.line("copied", &line);
+            }
+            if inside::copy::may_write_below(&target, CONFIGURATION) {
+                graph_source::follow_files(engine, cluster, (stop, &ui)).await?;
             }
             Ok(ExitCode::SUCCESS)
         }
@@ -344,7 +362,8 @@ async fn bring_back(
     image::report(ui, &image, &loaded, start);
     nodes::snapshot::restore(engine, &wanted, file, stop, ui).await?;
     let ours = find::cluster(engine, &global.name).await?;
-    print_made(&status::look::view(engine, &global.name, &ours).await, global, ui);
+    let view = status::look::view(engine, &global.name, &ours).await;
+    print_made(&view, Some(SHOW_STATUS), global, ui);
     Ok(ExitCode::SUCCESS)
 }
 
@@ -352,7 +371,7 @@ async fn bring_back(
 async fn bring_up(
     engine: &Engine,
     global: &Global,
-    up: Up,
+    up: &Up,
     stop: &Stop,
     ui: &Ui,
 ) -> anyhow::Result<bool> {
@@ -372,7 +391,7 @@ async fn bring_up(
         ui.line("engine", &format!("docker context {context}"));
     }
     if up.plan {
-        return plan(engine, global, &up, ui).await.map(|_| false);
+        return plan(engine, global, up, ui).await.map(|_| false);
     }
     let lock = lock::lock(&global.name)?;
     let mut image = image::prepare(engine, &up.shape.given, up.shape.debian().as_ref(), ui).await?;
@@ -402,12 +421,18 @@ async fn bring_up(
     let loaded = stop.race(image::ensure(engine, &mut image, ui)).await?;
     image::report(ui, &image, &loaded, start);
     let wait = nodes::wait::Wait::of_flags(up.wait, up.no_wait);
+    let mut files = BTreeMap::new();
+    if up.is_for_deploys() && wanted.agent == Agent::Switchable {
+        for host in wanted.names() {
+            files.insert(host, graph_source::without_graph_file());
+        }
+    }
     let manner = UpOptions {
         wait,
         keep_on_failure: up.keep_on_failure,
         goal: status::Goal::All,
         parallel: usize::from(up.parallel),
-        files: BTreeMap::new(),
+        files,
         logs: None,
     };
     let made = nodes::up::up(engine, &wanted, &manner, stop, ui).await?;
@@ -420,11 +445,25 @@ async fn bring_up(
             status::View::new(&global.name, &ours, lock::now())
         }
     };
-    print_made(&view, global, ui);
+    print_made(&view, next_step(up, &wanted).as_deref(), global, ui);
     Ok(true)
 }
 
-fn print_made(view: &status::View, global: &Global, ui: &Ui) {
+/// The subcommand that `up` suggests. `None` if a deploy follows anyway.
+fn next_step(up: &Up, wanted: &Wanted) -> Option<String> {
+    if up.deploy.is_some() {
+        return None;
+    }
+    Some(match wanted.agent {
+        Agent::Manual => "shell h1".to_owned(),
+        // The first site needs busybox, which Debian nodes lack.
+        Agent::Switchable if up.described.is_none() && wanted.debian => "deploy DIR".to_owned(),
+        Agent::Switchable if up.described.is_none() => format!("deploy {FIRST_SITE}"),
+        _ => SHOW_STATUS.to_owned(),
+    })
+}
+
+fn print_made(view: &status::View, next: Option<&str>, global: &Global, ui: &Ui) {
     if global.json {
         println!("{}", view.json());
         return;
@@ -432,11 +471,9 @@ fn print_made(view: &status::View, global: &Global, ui: &Ui) {
     for (number, line) in table(&view.table()).iter().enumerate() {
         ui.line(if number == 0 { "ready" } else { "" }, line);
     }
-    let next = match view.nodes.iter().any(|node| node.managed) {
-        true => "exec h1 -- quorate status",
-        false => "shell h1",
-    };
-    ui.line("next", &format!("cargo xtask cluster{} {next}", plan::names::flag(&global.name)));
+    if let Some(next) = next {
+        ui.line("next", &format!("cargo xtask cluster{} {next}", plan::names::flag(&global.name)));
+    }
 }
 
 /// Prints the steps of `up` without running them.

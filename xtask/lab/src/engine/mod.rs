@@ -276,6 +276,9 @@ pub struct ContainerSpec {
     /// The port to publish, as (container port, host port). The host port is on the loopback
     /// address.
     pub publish: Option<(u16, u16)>,
+    /// Like `publish`, for a web server.
+    #[serde(default)]
+    pub(crate) publish_web: Option<(u16, u16)>,
     /// The name of a volume, and its mount point in the container.
     pub state: Option<(String, String)>,
     /// The memory limit in bytes.

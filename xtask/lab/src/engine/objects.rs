@@ -433,7 +433,7 @@ fn body(spec: &ContainerSpec, limits: Limits) -> models::ContainerCreateBody {
         image: Some(spec.image.clone()),
         cmd: Some(spec.command.clone()),
         labels: Some(spec.labels.clone().into_iter().collect()),
-        exposed_ports: spec.publish.map(|(inside, _)| vec![format!("{inside}/tcp")]),
+        exposed_ports: port_bindings(spec).map(|ports| ports.into_keys().collect()),
         host_config: Some(limits.fit(host_config(spec))),
         networking_config: Some(models::NetworkingConfig {
             endpoints_config: Some(HashMap::from([(spec.network.clone(), endpoint)])),
@@ -457,14 +457,19 @@ fn body(spec: &ContainerSpec, limits: Limits) -> models::ContainerCreateBody {
     }
 }
 
-fn host_config(spec: &ContainerSpec) -> models::HostConfig {
-    let ports = spec.publish.map(|(inside, outside)| {
+fn port_bindings(spec: &ContainerSpec) -> Option<models::PortMap> {
+    let mut ports = models::PortMap::new();
+    for (inside, outside) in spec.publish.into_iter().chain(spec.publish_web) {
         let binding = models::PortBinding {
             host_ip: Some("127.0.0.1".to_owned()),
             host_port: Some(outside.to_string()),
         };
-        HashMap::from([(format!("{inside}/tcp"), Some(vec![binding]))])
-    });
+        ports.insert(format!("{inside}/tcp"), Some(vec![binding]));
+    }
+    (!ports.is_empty()).then_some(ports)
+}
+
+fn host_config(spec: &ContainerSpec) -> models::HostConfig {
     let log_options = LOG_OPTIONS.map(|(name, value)| (name.to_owned(), value.to_owned()));
     let plain = models::HostConfig {
         memory: Some(spec.memory),
@@ -473,7 +478,7 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
         init: Some(true),
         network_mode: Some(spec.network.clone()),
         binds: spec.state.as_ref().map(|(volume, folder)| vec![format!("{volume}:{folder}")]),
-        port_bindings: ports,
+        port_bindings: port_bindings(spec),
         cap_drop: Some(vec!["ALL".to_owned()]),
         security_opt: Some(vec!["no-new-privileges".to_owned()]),
         log_config: Some(models::HostConfigLogConfig {

@@ -18,7 +18,7 @@ pub use follow::{Follower, now_ms};
 pub use history::History;
 pub use observation::{Banner, Observation, Port, Tone, What, plain, recording};
 pub use quorate_protocol::snapshot::{Contact, HostReport, Rollout, Snapshot};
-pub use story::{Button, FIRST_DEPLOY, Step, Story};
+pub use story::{Button, Step, Story};
 
 /// The styles of the picture. They apply only below an element of the class `view`.
 pub const STYLE: &str = include_str!("page/style.css");

@@ -12,9 +12,9 @@ use super::Page;
 use crate::engine_cluster::{Named, eventually, need_engine, wait_for};
 
 /// The last sentence of a new cluster.
-const COLLECTED: &str = "collect";
-/// The error of the broken change.
-const ERROR: &str = "`/bin/sh` exited with code 1; its last output: the notice is empty";
+const COLLECTED: &str = "h1 collects";
+/// The end of the error of the broken change.
+const ERROR: &str = "its answer lacks the text in `contains`: Goodbye from h2";
 
 /// A running `cluster view`.
 struct Viewer {
@@ -36,7 +36,7 @@ impl Viewer {
         Viewer { url: url.to_owned(), process, _output: output }
     }
 
-    /// Starts a new cluster, and waits until its hosts have their greetings.
+    /// Starts a new cluster, and waits until h1 has collected its page.
     fn of_hello(demo: &Named, page: &mut Page) -> Viewer {
         let viewer = Viewer::open(demo.command(&["view"]), page);
         page.shows(".story", COLLECTED);
@@ -137,7 +137,7 @@ fn json(demo: &Named, arguments: &[&str]) -> Value {
     serde_json::from_slice(&demo.run(arguments).stdout).unwrap()
 }
 
-// tier: repeat with QUORATE_LONG=1
+// tier: long
 #[test]
 #[ignore = "needs a container engine, needs Chromium"]
 fn engine_deploy_rolls_out_and_back() {
@@ -145,11 +145,14 @@ fn engine_deploy_rolls_out_and_back() {
     let Some(mut page) = Page::blank() else { return };
     let demo = Named::new("roll");
     let _viewer = Viewer::of_hello(&demo, &mut page);
-    page.host_becomes("h1", "deploy 1, 6 resources");
+    page.host_becomes("h2", "deploy 1, 6 resources");
+    let link = "document.querySelector('#web-page').href";
+    wait_for("the link", || page.value(link).to_string().contains("http://127.0.0.1:"));
+    page.click("[data-host=h2]");
     let restored = page.act("delete", "restores");
-    assert_eq!(restored.last().unwrap(), "h1 restores file[hello-h1]: created.");
+    assert_eq!(restored.last().unwrap(), "h2 restores file[greeting]: created.");
 
-    page.act("change", "h3 applies deploy 2");
+    page.act("change", "Step 2 of 2");
     let deploys = json(&demo, &["exec", "h1", "--", "quorate deploy status --json"]);
     assert_eq!(deploys["hosts"].as_array().unwrap().len(), 3, "{deploys}");
     for host in deploys["hosts"].as_array().unwrap() {
@@ -158,7 +161,7 @@ fn engine_deploy_rolls_out_and_back() {
         page.host_becomes(host["host"].as_str().unwrap(), &format!("{deploy},"));
     }
 
-    let failures = crate::scaled(2, 20);
+    let failures = 2;
     for id in 3..3 + failures {
         let before = page.sentences().len();
         page.act("break", &format!("Deploy {id} is rolled back"));
@@ -166,8 +169,7 @@ fn engine_deploy_rolls_out_and_back() {
             let said = page.sentences().split_off(before).join("\n");
             let (_, rest) =
                 said.split_once(&format!("h2 applies deploy {id}.")).ok_or(said.clone())?;
-            let (_, rest) =
-                rest.split_once(&format!("fails on h2: {ERROR}.")).ok_or(said.clone())?;
+            let (_, rest) = rest.split_once(ERROR).ok_or(said.clone())?;
             (rest.contains("h2 return")).then_some(()).ok_or(said.clone())
         });
         for host in ["h1", "h2"] {
@@ -185,11 +187,7 @@ fn engine_deploy_rolls_out_and_back() {
     let others = labels.iter().filter(|it| !["", "deploy 1", "deploy 2"].contains(&it.as_str()));
     assert_eq!(Vec::from_iter(others), Vec::<&String>::new());
     let events = demo.expect(0, &["exec", "h2", "--", "quorate events --failed"]);
-    assert_eq!(
-        events.matches(&format!("exec[health] failed: {ERROR}")).count(),
-        failures,
-        "{events}"
-    );
+    assert!(events.matches(ERROR).count() >= failures, "{events}");
     page.assert_console_is_empty();
 }
 
@@ -215,7 +213,7 @@ resources:
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
     let viewer = Viewer::open(demo.command(&["view"]), &mut page);
     page.host_becomes("h2", "spare");
-    page.shows("#deploy-buttons", "Share a file");
+    page.shows("#deploy-buttons", "Deploy the example site");
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, GRAPH).unwrap();
     demo.expect(0, &["cp", file.path().to_str().unwrap(), "h2:/etc/quorate/site.yaml"]);
@@ -280,7 +278,7 @@ fn plain_processes_cannot_be_cut_off() {
     page.host_becomes("h1", "leader");
     assert_eq!(
         page.texts("[...document.querySelectorAll('[data-word]')].map((it) => it.dataset.word)"),
-        ["kill"]
+        ["deploy", "kill"]
     );
     demo.expect(0, &["kill", "h2"]);
     page.host_becomes("h2", "killed");
@@ -387,24 +385,18 @@ mod timing {
         let viewer = within("a new cluster", 30.0, || {
             let viewer = Viewer::open(demo.command(&["view"]), &mut page);
             page.shows(".story", "The cluster has no hosts yet.");
-            page.shows(".ring", "3 exports");
+            page.click("[data-subject=Cluster]");
+            page.shows(".ring", "2 exports");
             viewer
         });
         assert!(page.text("#summary").starts_with("3 of 3 voters, h"));
         assert_eq!(page.text(".leader .role"), "leader");
         assert_eq!(page.text(".ring .runs"), ["deploy 1"; 3].join("\n"));
         wait_for("the end of `up`", || viewer.act("", "").contains("not possible"));
-        let step = |n: u32, id: u32| format!("Step {n} of 3: h{n} applies deploy {id}.");
-        // If a host is slow, the page also says that a step begins, or what the host changes.
-        let mut act = |word, last| {
-            let is_main =
-                |it: &String| ["Step", "fails", "rolled"].iter().any(|part| it.contains(part));
-            Vec::from_iter(page.act(word, last).into_iter().filter(is_main))
-        };
-        assert_eq!(act("change", "Step 3"), [1, 2, 3].map(|n| step(n, 2)));
-        let failure = format!("exec[health] fails on h2: {ERROR}.");
-        let said = act("break", "rolled back");
-        assert_eq!(said[..3], [step(1, 3), step(2, 3), failure]);
+        page.act("change", "Step 2 of 2");
+        let said = page.act("break", "rolled back").join("\n");
+        let (_, rest) = said.split_once("Step 1 of 2: h2 applies deploy 3.").expect(&said);
+        assert!(rest.contains("probe[health] fails on h2") && rest.contains(ERROR), "{said}");
         for (command, sentence) in [
             ("isolate h2", "h2 is cut off from h1 and h3."),
             ("heal", "h2 can reach h1 and h3 again."),

@@ -35,6 +35,12 @@ pub(crate) fn end(text: &str) -> End {
     }
 }
 
+/// Whether a copy to `target` can change a file in this folder of a node.
+pub(crate) fn may_write_below(target: &str, folder: &str) -> bool {
+    let End::There(_, path) = end(target) else { return false };
+    Path::new(&path).starts_with(folder) || Path::new(folder).starts_with(&path)
+}
+
 /// `cluster cp`: copies the path `from` to the path `to`.
 pub(crate) async fn copy(
     engine: &Engine,

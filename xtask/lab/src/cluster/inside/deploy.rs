@@ -2,15 +2,17 @@
 //! node's agent already has access to the store, so this machine needs no published ports or
 //! certificates.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
 use super::command;
 use super::command::Output;
 use crate::cluster::args::Global;
+use crate::cluster::nodes::graph_source;
 use crate::cluster::plan::cuts::{self, Cut};
 use crate::cluster::plan::{labels, names};
-use crate::cluster::{find, lock};
+use crate::cluster::{find, lock, web_page};
 use crate::engine::{Engine, FileEntry, NO_LIMIT, State};
 use crate::interrupt::Stop;
 use crate::paths::Exit;
@@ -108,6 +110,12 @@ pub(crate) async fn deploy(
             format!("no node is running; start the nodes: {start}"),
         ));
     };
+    let own_files = graph_source::prefer_deploys(engine, &global.name, (stop, ui)).await?;
+    let advice = graph_source::own_file_advice(&global.name, &own_files);
+    if own_files.len() == ours.nodes().len() {
+        return Err(Exit::error(Exit::FAILED, advice));
+    }
+
     stop.hold();
     let phase = ui.phase("deploy", 0);
     phase.say(&format!("from {host}"));
@@ -132,6 +140,14 @@ pub(crate) async fn deploy(
         return Err(Exit::error(u8::try_from(output.exit).unwrap_or(Exit::FAILED), text));
     }
     output.lines.iter().for_each(|line| println!("{line}"));
+    if !own_files.is_empty() {
+        ui.line("note", &advice);
+    }
+    if output.exit == 0
+        && let Some(link) = web_page::link(engine, &global.name).await
+    {
+        ui.line("open", &link);
+    }
     let is_small = !engine.is_local() && labels::get(&node.labels, labels::OS) != "debian";
     if output.exit != 0
         && is_small
@@ -158,14 +174,26 @@ fn failed_debian_kind(line: &str) -> Option<&str> {
 
 /// Whether no host of the cluster follows deploys.
 async fn has_only_own_files(engine: &Engine, id: &str) -> bool {
+    let states = host_states(engine, id).await;
+    !states.is_empty() && states.values().all(|state| state == "own-file")
+}
+
+/// Asks a node for the `state` of each host in `quorate deploy status`. Empty without an answer.
+pub(crate) async fn host_states(engine: &Engine, id: &str) -> BTreeMap<String, String> {
     let words = ["quorate", "deploy", "status", "--json"].map(str::to_owned);
     let Ok(output) = command::program(engine, id, &words, engine.step_limit()).await else {
-        return false;
+        return BTreeMap::new();
     };
     let status: serde_json::Value =
         serde_json::from_str(&output.lines.join("\n")).unwrap_or_default();
-    let hosts = status["hosts"].as_array().filter(|hosts| !hosts.is_empty());
-    hosts.is_some_and(|hosts| hosts.iter().all(|host| host["state"] == "own-file"))
+
+    let mut states = BTreeMap::new();
+    for host in status["hosts"].as_array().into_iter().flatten() {
+        if let (Some(name), Some(state)) = (host["host"].as_str(), host["state"].as_str()) {
+            states.insert(name.to_owned(), state.to_owned());
+        }
+    }
+    states
 }
 
 /// Creates an empty directory in a node, and returns its path.

@@ -29,6 +29,7 @@ pub(crate) async fn exec(
     let named: Vec<String> = exec.node.into_iter().collect();
     let nodes = find::nodes(engine, &global.name, &named).await?;
     let input = if exec.stdin { Some(stop.race(input::read()).await?) } else { None };
+    let lacks_terminal = !exec.stdin && is_interactive_shell(&exec.command);
     stop.hold();
     let words = match &exec.workdir {
         Some(directory) => in_directory(directory, exec.command),
@@ -62,6 +63,12 @@ pub(crate) async fn exec(
     print(global, &done, nodes.len() > 1);
     if !exec.stdin && input::is_waiting(std::io::stdin()) {
         eprintln!("warning: standard input was ignored; to pass it to the command, add --stdin");
+    } else if lacks_terminal && let Some((node, _)) = done.first() {
+        eprintln!(
+            "note: `exec` has no terminal, so the shell exited immediately; to open one, run \
+             `cargo xtask cluster{} shell {node}`",
+            names::flag(&global.name)
+        );
     }
     if !lost.is_empty() {
         let code = if done.is_empty() { Exit::FAILED } else { Exit::PARTIAL };
@@ -75,6 +82,14 @@ pub(crate) async fn exec(
     }
     let codes: Vec<i64> = done.iter().map(|(_, output)| output.exit).collect();
     Ok(ExitCode::from(code(&codes)))
+}
+
+/// Whether the command is a shell that has nothing to run, and so would wait for typed commands.
+fn is_interactive_shell(command: &[String]) -> bool {
+    let mut words = command.iter().flat_map(|argument| argument.split_whitespace());
+    let program = words.next().and_then(|path| path.rsplit('/').next());
+    matches!(program, Some("sh" | "ash" | "bash" | "dash"))
+        && words.all(|flag| ["-i", "-l", "-il", "-li", "--login"].contains(&flag))
 }
 
 /// Makes a command start in another directory. A single word is a line for the shell.
@@ -144,6 +159,21 @@ mod tests {
             let words = in_directory(folder.path().to_str().unwrap(), command);
             let output = std::process::Command::new(&words[0]).args(&words[1..]).output().unwrap();
             assert_eq!(output.stdout, b"here");
+        }
+    }
+
+    #[test]
+    fn only_a_shell_without_a_script_needs_a_terminal() {
+        for (command, wanted) in [
+            (&["sh"][..], true),
+            (&["/bin/bash", "-l"], true),
+            (&["sh -i"], true),
+            (&["sh", "-c", "true"], false),
+            (&["sh script"], false),
+            (&["ls"], false),
+        ] {
+            let words = Vec::from_iter(command.iter().map(|word| (*word).to_owned()));
+            assert_eq!(is_interactive_shell(&words), wanted, "{command:?}");
         }
     }
 

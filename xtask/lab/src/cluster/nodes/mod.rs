@@ -2,6 +2,7 @@
 
 pub(crate) mod down;
 pub(crate) mod example;
+pub(crate) mod graph_source;
 mod hosts;
 pub(crate) mod power;
 pub(crate) mod resize;

@@ -12,12 +12,12 @@ use futures_util::{FutureExt, StreamExt};
 use tokio::sync::OnceCell;
 
 use super::wait::{Deadline, Wait};
-use super::{down, hosts, token};
+use super::{down, graph_source, hosts, token};
 use crate::cluster::inside::{command, copy};
 use crate::cluster::network::{partition, unplug};
 use crate::cluster::plan::addresses::{Place, Site};
 use crate::cluster::plan::labels::Owner;
-use crate::cluster::plan::objects::Wanted;
+use crate::cluster::plan::objects::{Agent, Wanted};
 use crate::cluster::plan::{Conflict, Listed, Step, addresses, labels, leftovers, names};
 use crate::cluster::status::{Goal, Node, View, look};
 use crate::cluster::{RECORDED, find, lock, plan};
@@ -329,8 +329,10 @@ impl<'a> Run<'a> {
             .filter_map(|n| labels::get(&n.labels, labels::PORTS).parse().ok())
             .collect();
         let free = |base: &u16| {
-            self.wanted.machines.is_some()
-                || (1..=self.wanted.nodes).all(|n| port_free(base + u16::from(n)))
+            let place = Place { subnet: [0; 3], ports: *base };
+            let clients = (1..=self.wanted.nodes).map(|number| place.port(number));
+            let web = self.wanted.has_web_port().then(|| place.web_port());
+            self.wanted.machines.is_some() || clients.chain(web).all(port_free)
         };
         let site = &self.wanted.site;
         let stored = listed.of(cluster).stored().1;
@@ -389,7 +391,7 @@ impl<'a> Run<'a> {
                 // seeds.
                 let back = self.wanted.persist && ours.stored().0.contains(&names::node(*number));
                 let seeds = if back { Vec::new() } else { seeds(*number, place, steps, &ours) };
-                self.make(*number, place, &seeds, back).await?;
+                self.make(*number, place, &seeds, back, &ours).await?;
                 partition::again(self.engine, &self.wanted.cluster, &[names::node(*number)]).await
             }
             Step::Network | Step::Marker => Ok(()),
@@ -402,6 +404,7 @@ impl<'a> Run<'a> {
         place: &Place,
         seeds: &[String],
         back: bool,
+        ours: &Listed,
     ) -> anyhow::Result<()> {
         let spec = self.wanted.node(number, place, seeds, &self.owner, lock::now());
         if self.wanted.persist && !back {
@@ -427,6 +430,10 @@ impl<'a> Run<'a> {
         self.remember(Object::Container(id.clone()));
         if let Some(machines) = &self.wanted.machines {
             hosts::create(self.engine, &id, &spec, &machines.hosts_file(number, place)).await?;
+        }
+        if self.wanted.agent == Agent::Switchable {
+            let files = graph_source::first_files(self.engine, ours).await?;
+            self.engine.upload(&id, "/", &files).await?;
         }
         if let Some(files) = self.manner.files.get(&spec.host) {
             self.engine.upload(&id, "/", files).await?;
@@ -639,8 +646,8 @@ fn seeds(number: u8, place: &Place, steps: &[Step], ours: &Listed) -> Vec<String
 fn no_ports(site: &Site) -> anyhow::Error {
     let text = match site.ports {
         Some(ports) => format!(
-            "a port that a node needs is already in use (node hN uses port {ports} + N). Choose \
-             another --publish-base, or leave it out."
+            "a port that a node needs is already in use (node hN uses port {ports} + N, and h1 \
+             also {ports} + 31). Choose another --publish-base, or leave it out."
         ),
         None => "no range of 32 ports is free between 24000 and 32191. Choose other ports with \
                  --publish-base."

@@ -54,6 +54,11 @@ impl Place {
     pub fn port(&self, number: u8) -> u16 {
         self.ports + u16::from(number)
     }
+
+    /// The published port of h1's web server. It is the last one of the cluster's range.
+    pub(crate) fn web_port(&self) -> u16 {
+        self.ports + PORTS_EACH - 1
+    }
 }
 
 /// The subnet and ports that the user wants.

@@ -84,6 +84,7 @@ pub(crate) const TIMER: &str = "dev.quorate.timer";
 /// - `running`: with TLS and a graph file.
 /// - `insecure`: with a graph file, but without TLS.
 /// - `empty`: with TLS, but without a graph file.
+/// - `switchable`: with TLS, and with a graph file if the node has one.
 /// - `manual`: no agent runs until a user starts one.
 pub(crate) const AGENT: &str = "dev.quorate.agent";
 

@@ -14,7 +14,7 @@ pub(crate) mod network_faults;
 pub(crate) mod objects;
 
 use self::addresses::Place;
-use self::objects::{Agent, Wanted};
+use self::objects::Wanted;
 use crate::engine::{Container, Network, State, Volume};
 use crate::paths::Exit;
 
@@ -318,13 +318,8 @@ fn differences(wanted: &Wanted, ours: &Listed) -> Vec<String> {
     let spec = kept()
         .filter(|(n, _, _)| *n <= wanted.nodes)
         .filter(|(n, _, c)| labels::get(&c.labels, labels::SPEC) != wanted.node_digest(*n, &place))
-        .map(|(_, node, c)| (node.as_str(), Agent::parse(labels::get(&c.labels, labels::AGENT))));
-    let follows = |agent| agent == Agent::Empty && wanted.agent != Agent::Empty;
-    let (follow, other): (Vec<_>, Vec<_>) = spec.partition(|(_, agent)| follows(*agent));
-    let follow = follow.into_iter().map(|(node, _)| node).collect();
-    differs.extend(list(follow, "started with --deploy; add --deploy DIR to reuse these nodes"));
-    let other = other.into_iter().map(|(node, _)| node).collect();
-    differs.extend(list(other, "made with other options"));
+        .map(|(_, node, _)| node.as_str());
+    differs.extend(list(spec.collect(), "made with other options"));
     differs
 }
 

@@ -6,8 +6,9 @@ use sha2::{Digest, Sha256};
 use super::addresses::{Place, Site};
 use super::labels::{Lease, Owner};
 use super::{labels, names};
+use crate::cluster::web_page::WEB_PORT;
 use crate::engine::{ContainerSpec, Labels, MachineSpec, NetworkSpec};
-use crate::project::{AGENT_PATH, GRAPH, NODE_INIT, STATE, TOKEN};
+use crate::project::{AGENT_PATH, GRAPH, NODE_INIT, START_SCRIPT, STATE, TOKEN};
 
 /// Port on which each node's etcd serves clients.
 pub(crate) const CLIENT_PORT: u16 = 2379;
@@ -24,6 +25,8 @@ pub enum Agent {
     /// The agent uses TLS and starts without a graph file. It applies the graphs that
     /// `quorate deploy` sends.
     Empty,
+    /// The agent uses TLS. It applies the node's graph file, or deploys if there is none.
+    Switchable,
     /// No agent runs. The node sleeps until a user starts an agent.
     Manual,
 }
@@ -90,6 +93,11 @@ impl Wanted {
         (1..=self.nodes).map(names::node).collect()
     }
 
+    /// Whether h1 publishes a port for a web server.
+    pub(crate) fn has_web_port(&self) -> bool {
+        self.agent == Agent::Switchable && !self.internal
+    }
+
     /// The settings of the cluster's network. One label records the cluster's base port, so that a
     /// later `up` can read it.
     pub(crate) fn network(&self, place: &Place, owner: &Owner, now: u64) -> NetworkSpec {
@@ -154,6 +162,7 @@ impl Wanted {
             network: names::network(&self.cluster),
             address: place.address(number),
             publish: (!self.internal).then(|| (CLIENT_PORT, place.port(number))),
+            publish_web: (number == 1 && self.has_web_port()).then(|| (WEB_PORT, place.web_port())),
             state: self.persist.then(|| (names::state(&self.cluster, &host), STATE.to_owned())),
             memory: self.memory,
             nano_cpus: self.nano_cpus,
@@ -266,6 +275,9 @@ impl Wanted {
         }
         match self.agent {
             Agent::Empty => command.push("empty".to_owned()),
+            Agent::Switchable => {
+                command.splice(..0, ["/bin/sh", START_SCRIPT].map(str::to_owned));
+            }
             _ => command.extend(["yaml".to_owned(), GRAPH.to_owned()]),
         }
         command
@@ -275,7 +287,7 @@ impl Wanted {
 impl Agent {
     /// Whether the container runs an agent with TLS. Such an agent needs a token to join a cluster.
     pub(crate) fn has_tls(self) -> bool {
-        matches!(self, Agent::Running | Agent::Empty)
+        matches!(self, Agent::Running | Agent::Empty | Agent::Switchable)
     }
 
     /// The text that represents this agent mode in a container label.
@@ -284,6 +296,7 @@ impl Agent {
             Agent::Running => "running",
             Agent::Insecure => "insecure",
             Agent::Empty => "empty",
+            Agent::Switchable => "switchable",
             Agent::Manual => "manual",
         }
     }
@@ -294,6 +307,7 @@ impl Agent {
             "manual" => Agent::Manual,
             "insecure" => Agent::Insecure,
             "empty" => Agent::Empty,
+            "switchable" => Agent::Switchable,
             _ => Agent::Running,
         }
     }
@@ -361,7 +375,9 @@ pub(crate) mod tests {
         let command = second.command.join(" ");
         assert!(command.contains("--seeds http://10.91.12.11:2379 --log-format"), "{command}");
         assert!(command.contains(" --insecure-network "), "{command}");
-        for agent in [Agent::Running, Agent::Insecure, Agent::Empty, Agent::Manual] {
+        for agent in
+            [Agent::Running, Agent::Insecure, Agent::Empty, Agent::Switchable, Agent::Manual]
+        {
             assert_eq!(Agent::parse(agent.as_str()), agent);
         }
     }

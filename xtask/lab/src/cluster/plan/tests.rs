@@ -107,11 +107,6 @@ fn different_cluster_is_kept_and_its_differences_named() {
             made(&wanted(1)),
             vec!["its network was created with other options", "h1: made with other options"],
         ),
-        (
-            wanted(2),
-            made(&Wanted { agent: Agent::Empty, ..wanted(2) }),
-            vec!["h1, h2: started with --deploy; add --deploy DIR to reuse these nodes"],
-        ),
         (wanted(2), no_network, vec!["its network is missing"]),
     ] {
         let what: Vec<String> = what.into_iter().map(str::to_owned).collect();

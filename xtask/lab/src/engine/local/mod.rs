@@ -387,6 +387,8 @@ impl Node {
         [
             ("PATH", format!("{}:{path}", programs.display())),
             ("HOSTNAME", made.spec.host.clone()),
+            // The fact `ip` is this machine's address, which all nodes share.
+            ("NODE_ADDRESS", made.spec.address.clone()),
             ("QUORATE_HOSTNAME", made.spec.host.clone()),
             ("QUORATE_PREFIX", state.display().to_string()),
             (process::MARK, self.folder.display().to_string()),
@@ -463,6 +465,7 @@ mod tests {
             network: "n".to_owned(),
             address: "127.0.9.11".to_owned(),
             publish: None,
+            publish_web: None,
             state: None,
             memory: 0,
             nano_cpus: 0,

@@ -1,6 +1,6 @@
 // The live page: reads the steps from the toolkit, and has the banners, the selected host and
 // the deploys.
-/* global html, below, counted, roleOf, byName, update, isAtWork, systemLink, createPlayer, createDetails */
+/* global html, below, counted, roleOf, byName, update, isAtWork, systemAddress, systemLink, createPlayer, createDetails */
 "use strict";
 
 /** The toolkit sends a line every 15 s. After this many milliseconds without one, it is gone. */
@@ -112,6 +112,20 @@ const drawDeploy = (picture, id, { state, step, steps = [], message, error }) =>
   return html("li", {}, html("b", {}, `deploy ${id}`), ...shown, message || "", html("em", {}, result), error ? html("p", {}, error) : "");
 };
 
+/** @type {(hasPage: boolean) => Promise<void>} */
+const drawPageLink = async (hasPage) => {
+  const link = part("web-page");
+  if (link.hidden !== hasPage) return;
+  link.hidden = !hasPage;
+  if (!hasPage) return;
+
+  // A new cluster with the same name may have other ports.
+  const address = await fetch("web-address", { headers }).then((response) => response.json()).catch(() => null);
+  if (!address) return link.removeAttribute("href");
+  const [host, port] = address.split(":");
+  link.setAttribute("href", host === "127.0.0.1" ? systemAddress(Number(port)) : `http://${address}/`);
+};
+
 const player = createPlayer(part("player"), (picture, hosts, selected) => {
   /** @type {Cluster} */
   const cluster = picture.get("cluster");
@@ -127,6 +141,7 @@ const player = createPlayer(part("player"), (picture, hosts, selected) => {
   document.body.classList.toggle("at-work", isAtWork(picture));
   document.body.classList.toggle("real", Boolean(contact));
   document.body.classList.toggle("storeless", Boolean(storeless));
+  drawPageLink(Boolean(cluster.page));
   drawButtons("deploy-buttons", buttons);
   const deploys = below(picture, "deploy/").reverse().map(([id, deploy]) => drawDeploy(picture, id, deploy));
   update(part("deploys"), deploys);

@@ -7,8 +7,8 @@
  * The values of a picture's keys. A field that is false or empty is left out.
  * @typedef {{word: string, node: string, label: string, command: string}} Button
  * @typedef {{name: string, leader?: string, voters: number[], exports: number, focus?: string,
- *   storeless?: boolean, foreign?: boolean, contact?: string, why?: string, buttons?: Button[]}} Cluster
- *   The key `cluster`. Only a real cluster has `contact`.
+ *   storeless?: boolean, foreign?: boolean, contact?: string, why?: string, page?: boolean,
+ *   buttons?: Button[]}} Cluster The key `cluster`. Only a real cluster has `contact`. With `page`, h1 serves the first site.
  * @typedef {{role: string, election?: string, reason?: string, ring?: boolean, down?: boolean,
  *   trouble?: boolean, votes?: boolean, isolated?: boolean, more?: number, buttons?: Button[]}} Host The keys `host/H`.
  * @typedef {{id?: number, file?: boolean, rejected?: string}} Runs The keys `runs/H`.

@@ -4,15 +4,15 @@ use serde::Serialize;
 
 use super::world::{Host, World};
 use crate::cluster::plan::names;
-use crate::project::GRAPH;
+use crate::project::FIRST_SITE;
 use crate::view::observation::Power;
 
-/// The directory that `cluster view` deploys to a new cluster.
-pub const FIRST_DEPLOY: &str = "examples/hello/first";
-/// The graphs of that example are named after their directories, such as `hello-first`.
-const GRAPH_PREFIX: &str = "hello-";
-/// The graph file that the page offers to nodes which have nothing to do.
-const SHARING: &str = "examples/sharing/site.yaml";
+/// The versions of the first site: the name of each graph, and its directory.
+const FIRST: (&str, &str) = ("hello", FIRST_SITE);
+const CHANGED: (&str, &str) = ("hello-changed", "examples/hello/changed");
+const BROKEN: (&str, &str) = ("hello-broken", "examples/hello/broken");
+/// The hosts of that site which export their address.
+const WEB_SERVERS: [&str; 2] = ["h2", "h3"];
 /// `quorate deploy` ends with this code if a host has failed.
 const DEPLOY_FAILED: u8 = 6;
 
@@ -42,11 +42,11 @@ fn button(
     Button { word, node: node.to_owned(), label, command, exit: 0 }
 }
 
-/// The directory of the example `hello` that a host runs.
-fn example<'a>(world: &'a World, host: &str) -> Option<&'a str> {
-    let status = &world.hosts.get(host).filter(|it| it.power == Power::Running)?.status;
-    let directory = status.deploy.and(status.graph.strip_prefix(GRAPH_PREFIX));
-    directory.filter(|directory| ["first", "second", "broken"].contains(directory))
+/// The name of the graph, if a host runs a version of the first site.
+pub(super) fn example<'a>(world: &'a World, host: &str) -> Option<&'a str> {
+    let status = &world.hosts.get(host).filter(|host| host.power == Power::Running)?.status;
+    let graph = status.deploy.and(Some(status.graph.as_str()));
+    graph.filter(|graph| [FIRST.0, CHANGED.0, BROKEN.0].contains(graph))
 }
 
 pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
@@ -66,9 +66,9 @@ pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
     if lost.any(|other| world.cut_count(other) <= cuts) {
         buttons.push(verb("heal", "Heal"));
     }
-    if example(world, node).is_some() {
-        let command = format!("exec {node} -- rm /tmp/hello-{node}/{node}");
-        buttons.push(button(world, node, "delete", "Delete a file", &command));
+    if example(world, node).is_some() && (node == "h1" || WEB_SERVERS.contains(&node)) {
+        let command = format!("exec {node} -- rm /tmp/hello-{node}/index.html");
+        buttons.push(button(world, node, "delete", "Delete its page", &command));
     }
     buttons
 }
@@ -87,28 +87,51 @@ pub(super) fn of_cluster(world: &World, has_both: bool) -> Vec<Button> {
         return Vec::new();
     }
 
-    // Plain processes would write the files of the example on the user's own machine.
-    let can_share = world.has_store() && !world.settings.local && !world.settings.manual;
-    if can_share && world.hosts.values().all(is_idle) {
-        let command = format!("cp {SHARING} all:{GRAPH}");
-        return vec![button(world, "", "share", "Share a file between the hosts", &command)];
+    if world.has_store() && !world.settings.manual && world.hosts.values().all(is_idle) {
+        let command = format!("deploy {FIRST_SITE}");
+        return vec![button(world, "", "deploy", "Deploy the example site", &command)];
     }
 
     let running = world
         .hosts
         .iter()
         .filter_map(|(name, host)| Some((example(world, name)?, host.status.deploy)));
-    let Some((directory, _)) = running.max_by_key(|(_, id)| *id) else { return Vec::new() };
-    let deploy = |word, label, directory| {
-        let command = format!("deploy examples/hello/{directory} --steps 1,2,all --again");
-        button(world, "", word, label, &command)
+    let Some((graph, _)) = running.max_by_key(|(_, id)| *id) else { return Vec::new() };
+    let deploy = |word, label, (_, directory)| {
+        button(world, "", word, label, &format!("deploy {directory} --steps 1,all --again"))
     };
-    let changes = [("change", "second"), ("revert", "first")].into_iter();
-    let changes =
-        changes.filter(|(_, next)| has_both || (*next == "first") == (directory == "second"));
-    let changes = changes.map(|(word, next)| deploy(word, "Deploy a change", next));
-    // The broken change fails only on h2. Without h2, it would reach all other hosts.
-    let can_fail = example(world, "h2").is_some() && world.cut_count("h2") * 2 < world.hosts.len();
-    let broken = deploy("break", "Deploy a broken change", "broken");
-    changes.chain(can_fail.then_some(Button { exit: DEPLOY_FAILED, ..broken })).collect()
+
+    let mut buttons = Vec::new();
+    if has_both || graph != CHANGED.0 {
+        buttons.push(deploy("change", "Deploy a change", CHANGED));
+    }
+    if has_both || graph == CHANGED.0 {
+        buttons.push(deploy("revert", "Deploy a change", FIRST));
+    }
+    // Only a web server can notice that the change is broken.
+    let can_fail = |host: &&str| {
+        example(world, host).is_some() && world.cut_count(host) * 2 < world.hosts.len()
+    };
+    if WEB_SERVERS.iter().any(can_fail) {
+        let broken = deploy("break", "Deploy a broken change", BROKEN);
+        buttons.push(Button { exit: DEPLOY_FAILED, ..broken });
+    }
+    buttons
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn versions_of_the_first_site_differ_only_in_the_greeting() {
+        let other_lines = |(graph, directory): (&str, &str)| {
+            let file = crate::paths::root().join(directory).join("site.yaml");
+            let text = std::fs::read_to_string(file).unwrap();
+            let text = text.replace(&format!("graph: {graph}\n"), "");
+            String::from_iter(text.lines().filter(|line| !line.starts_with("  greeting: ")))
+        };
+        assert_eq!(other_lines(CHANGED), other_lines(FIRST));
+        assert_eq!(other_lines(BROKEN), other_lines(FIRST));
+    }
 }

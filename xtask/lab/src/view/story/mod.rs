@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Serialize;
 use serde_json::Value;
 
-pub use self::buttons::{Button, FIRST_DEPLOY};
+pub use self::buttons::Button;
 use self::words::News;
 use self::world::World;
 use super::observation::{Observation, What};

@@ -86,6 +86,7 @@ pub(super) fn cluster(world: &World, has_buttons: bool) -> Picture {
             "voters": [world.voters().filter(is_up).count(), world.voters().count()],
             "exports": world.hosts.iter().map(|(name, it)| exports(world, name, it)).sum::<usize>(),
             "focus": world.focus,
+            "page": has_buttons && buttons::example(world, "h1").is_some(),
             "buttons": has_buttons.then(|| buttons::of_cluster(world, false)),
         }),
     );

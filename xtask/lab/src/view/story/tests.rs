@@ -24,7 +24,7 @@ fn status(t: u64, host: &str, leader: &str, resources: Value) -> Observation {
         ["1", "2", "3"].map(|id| json!({"id": id, "host": format!("h{id}"), "role": "voter"}));
     let line = json!({"host": host, "role": "voter", "deploy": {"follows": true, "id": 1},
         "cluster": {"quorum": true, "leader": leader, "members": members},
-        "graph": {"name": "hello-first"}, "resources": resources});
+        "graph": {"name": "hello"}, "resources": resources});
     Observation { t, host: host.into(), what: What::Status(Box::new(Status::of(&line))) }
 }
 
@@ -344,7 +344,7 @@ fn example_is_offered_only_while_all_graphs_are_empty() {
         let statuses = ["h1", "h2", "h3"].into_iter().zip(exports).map(|(host, count)| {
             seen(100, host, "status", json!({"graph": "site", "has_file": true, "exports": count}))
         });
-        tell(statuses).0.buttons().iter().any(|button| button.word == "share")
+        tell(statuses).0.buttons().iter().any(|button| button.word == "deploy")
     };
     assert!(is_offered([0, 0, 0]));
     assert!(!is_offered([0, 1, 0]));

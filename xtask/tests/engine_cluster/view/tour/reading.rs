@@ -129,6 +129,7 @@ fn engine_all_pages_of_the_first_three_parts_pass() {
     let titles = parts.flat_map(str::lines).filter_map(|line| line.split(['[', ']']).nth(1));
     let mut tour = Tour::start(xtask(&["tour"]));
     page.0.go(&tour.url).unwrap();
+    page.click_through();
     for title in titles.skip(1) {
         eprintln!("{title}");
         page.shows("[rel=next]", title);

@@ -1,0 +1,265 @@
+//! Lets the nodes of `cluster up` apply either a graph file of their own or deploys.
+//!
+//! An agent cannot change its source while it runs. `start.sh` chooses one at each start of a node,
+//! by one rule: the graph file applies unless it is missing or empty. So the toolkit switches a
+//! node by changing that file and restarting the node.
+
+use std::io::Read as _;
+use std::time::{Duration, Instant};
+
+use futures_util::future::try_join_all;
+
+use super::power;
+use crate::cluster::inside::{command, copy, deploy};
+use crate::cluster::plan::objects::Agent;
+use crate::cluster::plan::{Listed, cuts, labels, names};
+use crate::cluster::status::look;
+use crate::cluster::{find, lock};
+use crate::engine::{Container, Engine, FileEntry, Power, State, Trouble};
+use crate::interrupt::Stop;
+use crate::project::{EMPTY_GRAPH, GRAPH, START_SCRIPT};
+use crate::ui::Ui;
+
+/// `start.sh` writes its choice to this file.
+const STARTED_WITH: &str = "/etc/quorate/started-with";
+/// How long restarted agents may take to report to the store. Without a quorum, they never do.
+const REPORT_LIMIT: Duration = Duration::from_secs(60);
+/// The pause between two questions about that. Nothing tells a process outside the nodes.
+const REPORT_PAUSE: Duration = Duration::from_millis(100);
+
+/// Where an agent gets its graph.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GraphSource {
+    File,
+    Deploys,
+}
+
+/// The state of a node's graph file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum GraphFile {
+    /// It is missing or empty.
+    Absent,
+    /// It is still the file of a new node, which has no resources.
+    Untouched,
+    /// The user has written it.
+    Own,
+}
+
+/// A node that can change its source.
+struct SwitchableNode {
+    host: String,
+    id: String,
+    file: GraphFile,
+    /// The source of its agent. `None` unless the agent is running.
+    running: Option<GraphSource>,
+}
+
+/// The files that a new node needs before its first start. It applies deploys if an existing node
+/// does.
+pub(super) async fn first_files(engine: &Engine, ours: &Listed) -> anyhow::Result<Vec<FileEntry>> {
+    let mut files = copy::entries(START_SCRIPT, include_bytes!("start.sh"), 0o755);
+    for (_, node) in ours.nodes() {
+        if graph_file(engine, node).await? == GraphFile::Absent {
+            files.extend(without_graph_file());
+            break;
+        }
+    }
+    Ok(files)
+}
+
+/// The files that make a new node start with deploys.
+pub(crate) fn without_graph_file() -> Vec<FileEntry> {
+    copy::entries(GRAPH, b"", 0o644)
+}
+
+/// Makes each node apply deploys, unless the user has written its graph file. Returns the nodes
+/// with such a file.
+pub(crate) async fn prefer_deploys(
+    engine: &Engine,
+    cluster: &str,
+    watched: (&Stop, &Ui),
+) -> anyhow::Result<Vec<String>> {
+    let nodes = switch(engine, cluster, GraphSource::Deploys, watched).await?;
+    let own = nodes.into_iter().filter(|node| node.file == GraphFile::Own);
+    Ok(own.map(|node| node.host).collect())
+}
+
+/// Restarts the nodes that applied deploys and now have a graph file, or the reverse.
+pub(crate) async fn follow_files(
+    engine: &Engine,
+    cluster: &str,
+    watched: (&Stop, &Ui),
+) -> anyhow::Result<()> {
+    switch(engine, cluster, GraphSource::File, watched).await.map(drop)
+}
+
+/// Says that the graph file of these nodes wins, and how to change that.
+pub(crate) fn own_file_advice(cluster: &str, hosts: &[String]) -> String {
+    format!(
+        "deploys do not reach {}, because a node's own {GRAPH} takes precedence. To change that, \
+         run `cargo xtask cluster{} exec {} -- rm {GRAPH}`, and deploy again",
+        hosts.join(", "),
+        names::flag(cluster),
+        hosts.join(","),
+    )
+}
+
+/// Restarts the nodes whose agent has the wrong source. `untouched` is the source for a node whose
+/// graph file the user has not written.
+async fn switch(
+    engine: &Engine,
+    cluster: &str,
+    untouched: GraphSource,
+    (stop, ui): (&Stop, &Ui),
+) -> anyhow::Result<Vec<SwitchableNode>> {
+    let ours = find::cluster(engine, cluster).await?;
+    let nodes = stop.race(inspect(engine, &ours)).await?;
+    let (mut outdated, mut emptied) = (Vec::new(), Vec::new());
+    for node in &nodes {
+        let wanted = match node.file {
+            GraphFile::Absent => GraphSource::Deploys,
+            GraphFile::Untouched => untouched,
+            GraphFile::Own => GraphSource::File,
+        };
+        if node.file == GraphFile::Untouched && wanted == GraphSource::Deploys {
+            emptied.push(node.id.as_str());
+        }
+        if node.running.is_some_and(|source| source != wanted) {
+            outdated.push((node.host.clone(), wanted));
+        }
+    }
+
+    let empty_files = async || {
+        let files = without_graph_file();
+        try_join_all(emptied.iter().map(|id| engine.upload(id, "/", &files))).await
+    };
+    if outdated.is_empty() {
+        empty_files().await?;
+        return Ok(nodes);
+    }
+
+    let hosts = Vec::from_iter(outdated.iter().map(|(host, _)| host.clone()));
+    let phase = ui.phase("restart", 0);
+    phase.say(&hosts.join(" "));
+    let before = look::view(engine, cluster, &ours).await;
+
+    // A running agent would report its emptied file as a mistake. Ctrl-C must not leave it stopped.
+    stop.hold();
+    let silent = Ui::new(true, true);
+    power::power(engine, cluster, &hosts, Power::Stop, &silent).await?;
+    let written = empty_files().await;
+    power::power(engine, cluster, &hosts, Power::Start, &silent).await?;
+    stop.release();
+    written?;
+
+    if let Some(leader) = before.leader() {
+        stop.race(await_cluster(engine, &ours, leader, &outdated)).await?;
+    }
+    drop(phase);
+    report(cluster, &outdated, ui);
+    Ok(nodes)
+}
+
+async fn inspect(engine: &Engine, ours: &Listed) -> anyhow::Result<Vec<SwitchableNode>> {
+    let mut nodes = ours.nodes();
+    nodes.retain(|(_, node)| {
+        Agent::parse(labels::get(&node.labels, labels::AGENT)) == Agent::Switchable
+    });
+    let inspections = nodes.into_iter().map(async |(host, node)| {
+        let (file, started) =
+            tokio::try_join!(graph_file(engine, node), started_with(engine, node))?;
+        let running = started.filter(|_| node.state == State::Running);
+        Ok(SwitchableNode { host, id: node.id.clone(), file, running })
+    });
+    try_join_all(inspections).await
+}
+
+fn report(cluster: &str, restarted: &[(String, GraphSource)], ui: &Ui) {
+    let hosts_with = |wanted| {
+        let chosen = restarted.iter().filter(|(_, source)| *source == wanted);
+        Vec::from_iter(chosen.map(|(host, _)| host.clone()))
+    };
+
+    let hosts = hosts_with(GraphSource::Deploys);
+    if !hosts.is_empty() {
+        ui.line("restarted", &format!("{}, to apply deploys from now on", hosts.join(" ")));
+    }
+    let hosts = hosts_with(GraphSource::File);
+    if !hosts.is_empty() {
+        ui.line("restarted", &format!("{}, to apply {GRAPH} from now on", hosts.join(" ")));
+        ui.line("note", &own_file_advice(cluster, &hosts));
+    }
+}
+
+/// Waits until the store knows the new source of each restarted host, because `quorate deploy`
+/// reads it there. Then gives the cluster its former leader back.
+async fn await_cluster(
+    engine: &Engine,
+    ours: &Listed,
+    leader: &str,
+    restarted: &[(String, GraphSource)],
+) -> anyhow::Result<()> {
+    let nodes = ours.nodes();
+    let Some((_, node)) = nodes.iter().find(|(host, _)| host == leader) else { return Ok(()) };
+    let mut recorded = cuts::recorded(ours);
+    recorded.retain(|cut| cut.holds(lock::now()));
+    let reaches_leader = |host: &str| {
+        let ends = [names::number(host), names::number(leader)];
+        !recorded.iter().any(|cut| ends.contains(&Some(cut.node)) && ends.contains(&Some(cut.peer)))
+    };
+
+    let start = Instant::now();
+    while start.elapsed() < REPORT_LIMIT {
+        let states = deploy::host_states(engine, &node.id).await;
+        let has_reported =
+            |(host, source): &(String, GraphSource)| match states.get(host).map(String::as_str) {
+                None | Some("offline" | "silent") => !reaches_leader(host),
+                Some("own-file") => *source == GraphSource::File,
+                Some(_) => *source == GraphSource::Deploys,
+            };
+        if restarted.iter().all(has_reported) {
+            break;
+        }
+        tokio::time::sleep(REPORT_PAUSE).await;
+    }
+
+    // The cluster works with any leader, so a refusal is no error.
+    let words = ["quorate", "cluster", "move-leader", leader].map(str::to_owned);
+    command::program(engine, &node.id, &words, engine.step_limit()).await?;
+    Ok(())
+}
+
+async fn graph_file(engine: &Engine, node: &Container) -> anyhow::Result<GraphFile> {
+    Ok(match read(engine, node, GRAPH).await?.as_deref() {
+        Some([]) => GraphFile::Absent,
+        Some(bytes) if bytes == EMPTY_GRAPH.as_bytes() => GraphFile::Untouched,
+        _ => GraphFile::Own,
+    })
+}
+
+/// `None` if the node has not yet started its agent.
+async fn started_with(engine: &Engine, node: &Container) -> anyhow::Result<Option<GraphSource>> {
+    Ok(match read(engine, node, STARTED_WITH).await?.as_deref() {
+        Some(b"file\n") => Some(GraphSource::File),
+        Some(b"deploys\n") => Some(GraphSource::Deploys),
+        _ => None,
+    })
+}
+
+/// Reads a file of a node, which need not be running. A missing file is empty. `None` for a link or
+/// a directory.
+async fn read(engine: &Engine, node: &Container, path: &str) -> anyhow::Result<Option<Vec<u8>>> {
+    let archive = match engine.download(&node.id, path).await {
+        Err(failure) if failure.trouble == Trouble::Missing => return Ok(Some(Vec::new())),
+        archive => archive?,
+    };
+    let mut archive = tar::Archive::new(archive.as_slice());
+    let first = archive.entries()?.next().transpose()?;
+    let Some(mut file) = first.filter(|entry| entry.header().entry_type().is_file()) else {
+        return Ok(None);
+    };
+
+    let mut bytes = Vec::new();
+    file.read_to_end(&mut bytes)?;
+    Ok(Some(bytes))
+}

@@ -1,0 +1,12 @@
+#!/bin/sh
+# Starts the agent of a test node. The arguments are its command, without the source of its graph.
+# The agent applies the node's graph file. If that file is missing or empty, it applies deploys.
+set -eu
+folder=${0%/*}
+
+if [ -s "$folder/site.yaml" ]; then
+    echo file >"$folder/started-with"
+    exec "$@" yaml "$folder/site.yaml"
+fi
+echo deploys >"$folder/started-with"
+exec "$@" empty

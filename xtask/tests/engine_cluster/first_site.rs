@@ -1,0 +1,155 @@
+//! Runs the commands of the README's first screen, as a newcomer types them.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Command, Stdio};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::{Named, eventually, need_engine};
+
+/// The lines of the README's first block in this language.
+fn block(language: &str) -> Vec<String> {
+    let readme = std::fs::read_to_string(lab::paths::root().join("README.md")).unwrap();
+    let start = format!("{language}\n");
+    let block = readme.split("```").find_map(|block| block.strip_prefix(&start)).unwrap();
+    block.lines().map(str::to_owned).collect()
+}
+
+fn fetch(link: &str) -> Result<String, ureq::Error> {
+    let client: ureq::Agent = ureq::Agent::config_builder().proxy(None).build().into();
+    client.get(link).call()?.body_mut().read_to_string()
+}
+
+/// Waits until the collected page lists exactly these web servers. Returns their addresses.
+#[track_caller]
+fn await_servers(link: &str, wanted: &[&str]) -> Vec<String> {
+    eventually(|| {
+        let page = fetch(link).map_err(|why| why.to_string())?;
+        let entries = page
+            .lines()
+            .filter_map(|line| line.strip_prefix("<p>")?.strip_suffix("</p>")?.split_once(" at "));
+        let (hosts, addresses): (Vec<&str>, Vec<&str>) = entries.unzip();
+        if hosts != wanted {
+            return Err(format!("{wanted:?} in {page}"));
+        }
+        Ok(addresses.into_iter().map(str::to_owned).collect())
+    })
+}
+
+/// Starts a command that serves a page, fetches the page, and presses Ctrl-C.
+fn assert_serves_a_page(mut command: Command) {
+    let mut server = command.arg("--no-open").stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(server.stdout.take().unwrap()).lines();
+    let first = lines.next().unwrap().unwrap();
+    let page = fetch(first.strip_prefix("page      ").unwrap());
+
+    kill(Pid::from_raw(server.id().cast_signed()), Signal::SIGINT).unwrap();
+    assert_eq!(server.wait().unwrap().code(), Some(0));
+    assert!(page.unwrap().starts_with("<!doctype html>"));
+}
+
+/// Runs the README's commands for `cluster`. Returns the addresses of the web servers.
+fn follow_readme(demo: &Named) -> Vec<String> {
+    let (mut link, mut addresses, mut verbs) = (String::new(), Vec::new(), Vec::new());
+    for line in block("console") {
+        let Some(rest) = line.strip_prefix("cargo xtask cluster ") else { continue };
+        let words = shlex::split(rest).unwrap();
+        let words = Vec::from_iter(words.iter().map(String::as_str));
+        verbs.push(words[0].to_owned());
+        if words[0] == "view" {
+            assert_serves_a_page(demo.command(&words));
+            continue;
+        }
+
+        let done = demo.command(&words).current_dir(lab::paths::root()).output().unwrap();
+        assert!(done.status.success(), "{line}: {done:?}");
+        let text = String::from_utf8(done.stdout).unwrap();
+        match words[0] {
+            "up" => assert!(text.contains(" deploy examples/hello/site\nwatch "), "{text}"),
+            "deploy" => {
+                // Only the link differs between machines.
+                let shown = block("text").join("\n");
+                let (start, _) = shown.split_once("http://").unwrap();
+                let (_, rest) = text.split_once(start).unwrap_or_else(|| panic!("{text}"));
+                link = rest.trim().to_owned();
+                addresses = await_servers(&link, &["h2", "h3"]);
+            }
+            "exec" => drop(await_servers(&link, &["h3"])),
+            _ => assert!(fetch(&link).is_err(), "the page outlives its cluster"),
+        }
+    }
+    assert_eq!(verbs, ["up", "deploy", "view", "exec", "down"]);
+    addresses
+}
+
+/// The command of a line in the README's first block.
+fn readme_command(words: &str) -> Command {
+    let line = format!("cargo xtask {words} ");
+    assert!(block("console").iter().any(|shown| shown.starts_with(&line)), "{line}");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_xtask"));
+    command.args(words.split(' '));
+    command
+}
+
+/// `cargo xtask test` cannot run inside itself. The book's check runs `etcd1` for every change.
+// tier: repeat with QUORATE_LONG=1
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_killed_web_server_leaves_the_page_of_the_readme() {
+    need_engine();
+    follow_readme(&Named::new("readme"));
+    assert_serves_a_page(readme_command("tour"));
+
+    let mut example = readme_command("examples run etcd1");
+    if crate::scaled(0, 1) == 0 {
+        example.arg("--list");
+    }
+    let done = example.output().unwrap();
+    assert!(done.status.success(), "{done:?}");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs etcd"]
+fn first_site_of_plain_processes_listens_only_on_loopback() {
+    let addresses = follow_readme(&Named::local("t-readme"));
+    assert!(addresses.iter().all(|address| address.starts_with("127.")), "{addresses:?}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn own_graph_file_takes_precedence_over_deploys() {
+    const GRAPH: &str = "/etc/quorate/site.yaml";
+    let demo = Named::local("t-source");
+    let graph = |name: &str| {
+        let file = demo.folder().join(format!("{name}.yaml"));
+        std::fs::write(&file, format!("graph: {name}\n")).unwrap();
+        file.to_str().unwrap().to_owned()
+    };
+    let (own, deployed) = (graph("own"), graph("deployed"));
+    let runs = |host: &str, name: &str| {
+        demo.until(&["exec", host, "--", &format!("quorate status | grep '^graph *{name} '")]);
+    };
+    let advice = |host: &str| format!("exec {host} -- rm {GRAPH}`, and deploy again");
+
+    demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
+    let text = demo.expect(0, &["cp", &own, &format!("h2:{GRAPH}")]);
+    assert!(!text.contains("restarted"), "{text}");
+    let text = demo.expect(0, &["deploy", &deployed]);
+    assert!(text.starts_with("restarted h1, ") && text.contains(&advice("h2")), "{text}");
+    runs("h1", "deployed");
+    runs("h2", "own");
+
+    let text = demo.expect(0, &["cp", &own, &format!("h1:{GRAPH}")]);
+    assert!(text.contains(&advice("h1")), "{text}");
+    runs("h1", "own");
+    assert!(demo.expect(1, &["deploy", &deployed]).contains(&advice("h1,h2")));
+
+    demo.expect(0, &["exec", "h1,h2", "--", "rm", GRAPH]);
+    demo.expect(0, &["deploy", &deployed]);
+    demo.expect(0, &["node", "add", "h3", "--wait", "120s"]);
+    for host in ["h1", "h2", "h3"] {
+        runs(host, "deployed");
+    }
+}
