@@ -3,6 +3,7 @@
 //! The crate `chapters` does the work. The commands that need mdBook start `quorate-book`, so that
 //! the toolkit's first build does not compile mdBook.
 
+mod picture;
 mod prose;
 mod verbs;
 
@@ -98,6 +99,8 @@ enum Verb {
     },
     /// Check the commands and flags that the text of quorate's own documents names
     Prose,
+    /// Renew the picture of the README from a new cluster with the name `picture`; needs Chromium
+    Picture,
     /// Run as an mdBook preprocessor: read standard input, write standard output
     Preprocess {
         /// mdBook runs `preprocess supports html` to ask whether this preprocessor supports HTML
@@ -140,6 +143,7 @@ pub(crate) fn run(args: Args, program: &clap::Command) -> anyhow::Result<ExitCod
             println!("the commands in {} pages exist", pages.len() + DOCUMENTS.len());
             Ok(ExitCode::SUCCESS)
         }
+        Verb::Picture => picture::run(),
         Verb::List { paths, json } => list::run(open(&paths)?, json),
         Verb::Tour(tour) => viewer::tour::run(open(&tour.paths)?, &tour, args.allow_systemd),
         Verb::Shell(args) => shell::run(&open(&args.paths())?, &args),

@@ -4,9 +4,10 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use chapters::commands::build::devtools::View;
 use serde_json::json;
 
-use super::Page;
+use super::{DESK, Page};
 use crate::engine_cluster::{eventually, need_engine};
 
 /// The pages of quorate's book that have a recording, each with some of its sentences in order.
@@ -39,6 +40,26 @@ fn book(words: &[&str], last: &Path) -> (bool, String) {
         Command::new(env!("CARGO_BIN_EXE_xtask")).arg("book").args(words).arg(last).output();
     let output = output.unwrap();
     (output.status.success(), String::from_utf8([output.stdout, output.stderr].concat()).unwrap())
+}
+
+impl Page {
+    /// The fonts and the main colours of a page.
+    fn look_of(&mut self, address: &str, dark: bool) -> Vec<String> {
+        self.0.view(View { dark, ..DESK }).unwrap();
+        self.0.go(address).unwrap();
+        self.texts(
+            "(() => {
+                const probe = document.body.appendChild(document.createElement('div'));
+                const read = (key, value) => {
+                    probe.style[key] = value;
+                    return getComputedStyle(probe)[key];
+                };
+                const colours = ['bg', 'fg', 'quote-bg', 'sidebar-active'];
+                return [read('fontFamily', ''), read('fontFamily', 'var(--mono-font)'),
+                    ...colours.map((name) => read('color', `var(--${name})`))];
+            })()",
+        )
+    }
 }
 
 /// The name says `engine_`, so that `quorate-book` is built before the test begins.
@@ -78,6 +99,12 @@ fn engine_clips_play_from_files_and_without_scripts() {
         assert_eq!(Some(&page.text(".caption")), sentences.last());
         page.assert_console_is_empty();
     }
+    // The tour gets these from the styles of the picture.
+    let picture = lab::paths::root().join("xtask/lab/src/view/page/index.html");
+    let [of_book, of_picture] = [address("index"), format!("file://{}", picture.display())]
+        .map(|address| [false, true].map(|dark| page.look_of(&address, dark)));
+    assert_eq!(of_book, of_picture);
+
     page.0.go(&format!("{}?search=votes+asks+killed", address("index"))).unwrap();
     page.shows("a[href*='failures.html?highlight=']", "Split the network");
 }

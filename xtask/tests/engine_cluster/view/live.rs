@@ -11,8 +11,6 @@ use serde_json::Value;
 use super::Page;
 use crate::engine_cluster::{Named, eventually, need_engine, wait_for};
 
-/// The last sentence of a new cluster.
-const COLLECTED: &str = "h1 collects";
 /// The end of the error of the broken change.
 const ERROR: &str = "its answer lacks the text in `contains`: Goodbye from h2";
 
@@ -39,7 +37,7 @@ impl Viewer {
     /// Starts a new cluster, and waits until h1 has collected its page.
     fn of_hello(demo: &Named, page: &mut Page) -> Viewer {
         let viewer = Viewer::open(demo.command(&["view"]), page);
-        page.shows(".story", COLLECTED);
+        page.shows(".flow", "h1 collects from h3");
         // The page takes commands as soon as `cluster up` has ended.
         wait_for("the end of `up`", || viewer.act("", "").contains("not possible"));
         viewer
@@ -276,9 +274,10 @@ fn plain_processes_cannot_be_cut_off() {
     demo.expect(0, &["up", "--nodes", "2", "--voters", "1", "--wait", "120s"]);
     let _viewer = Viewer::open(demo.command(&["view"]), &mut page);
     page.host_becomes("h1", "leader");
+    page.shows("#deploy-buttons", "Deploy the example site");
     assert_eq!(
         page.texts("[...document.querySelectorAll('[data-word]')].map((it) => it.dataset.word)"),
-        ["deploy", "kill"]
+        ["kill", "deploy"]
     );
     demo.expect(0, &["kill", "h2"]);
     page.host_becomes("h2", "killed");

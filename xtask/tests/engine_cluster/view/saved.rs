@@ -168,7 +168,6 @@ fn nothing_moves_without_a_reason() {
     assert_eq!(page.at_each_step(parcels), Vec::<String>::new());
 }
 
-/// With `QUORATE_BLESS=1`, this test saves the picture of the README.
 #[test]
 #[ignore = "needs Chromium"]
 fn failure_selects_its_host_and_shows_the_error() {
@@ -185,11 +184,44 @@ fn failure_selects_its_host_and_shows_the_error() {
     assert!(page.text("#who").starts_with("web2 "));
     assert!(page.text("#resources li:first-child").starts_with("probe[health]failed: "));
     assert_eq!(page.value(FAULTS), json!([]));
-    if std::env::var_os("QUORATE_BLESS").is_some() {
-        let height = page.value("document.body.offsetHeight").as_u64().unwrap();
-        let picture = page.0.picture(DESK, height).unwrap();
-        std::fs::write(lab::paths::root().join("docs/view.png"), picture).unwrap();
-    }
+    assert_eq!(page.text("#deploys li:first-child .step.failed"), "4 hosts: 1 failed");
+    let columns = "[...resources.querySelectorAll('span')].map((it) => it.offsetLeft)";
+    assert_eq!(page.value(&format!("new Set({columns}).size")), 1);
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn second_role_keeps_a_host_in_its_lane() {
+    let Some(mut page) = open() else { return };
+    page.load(include_str!("streams/web-farm.jsonl"));
+    let roles = json!({"site/web3": {"roles": ["cache", "web"]}});
+    page.feed(&format!("{}\n", json!({"n": 999, "t": 0, "say": "new", "set": roles, "go": []})));
+
+    page.shows("[data-host=web3]", "also cache");
+    assert_eq!(page.text(".lane b"), "balancer\nweb");
+    assert_eq!(page.text(".flow title"), "lb1 collects from web1\nlb1 collects from web3");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn ring_has_arrows_from_the_exporting_hosts() {
+    let Some(mut page) = open() else { return };
+    page.load(THREE);
+    let arrows = page.text(".collects[data-to=h1] title");
+    assert_eq!(arrows, "h1 collects from h2\nh1 collects from h3");
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn events_fill_the_height_of_the_window() {
+    let Some(mut page) = open() else { return };
+    let mut list_height = |window| {
+        page.0.view(View { size: (1366, window), ..DESK }).unwrap();
+        page.load(THREE);
+        page.value("document.querySelector('.story ol').clientHeight").as_u64().unwrap()
+    };
+    let (low, high) = (list_height(800), list_height(1100));
+    assert!(low > 300 && high >= low + 290, "{low}, {high}");
 }
 
 #[test]

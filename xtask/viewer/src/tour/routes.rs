@@ -78,6 +78,7 @@ pub(super) fn private(site: Site) -> Router {
 
 async fn book(State(site): State<Arc<Site>>) -> Response {
     server::json(&json!({
+        "product": site.book.product(),
         "contents": site.book.contents(),
         "cluster": site.cluster,
         "why_no_nodes": (!site.has_containers).then(|| Refusal::NoContainers.to_string()),

@@ -61,6 +61,11 @@ impl Book {
         Ok(Book { project, pages })
     }
 
+    /// The name in the header of the tour.
+    pub fn product(&self) -> &'static str {
+        if self.project.is_own() { "quorate" } else { "quorate-book" }
+    }
+
     /// The path of the chapter with this name. The error suggests a similar name.
     pub fn path_of(&self, chapter: &str) -> anyhow::Result<String> {
         if self.page(chapter).is_some() {

@@ -1,6 +1,6 @@
 // The live page: reads the steps from the toolkit, and has the banners, the selected host and
 // the deploys.
-/* global html, below, counted, roleOf, byName, update, isAtWork, systemAddress, systemLink, createPlayer, createDetails */
+/* global UNFILTERED_MAX, html, below, counted, roleOf, byName, update, isAtWork, systemAddress, systemLink, createPlayer, createDetails */
 "use strict";
 
 /** The toolkit sends a line every 15 s. After this many milliseconds without one, it is gone. */
@@ -9,6 +9,8 @@ const SILENCE = 30000;
 const RETRY = 2000;
 /** A longer list of names or steps is shortened. */
 const NAMES_MAX = 6;
+/** Older deploys are listed only while a host runs them. */
+const DEPLOYS_MAX = 3;
 const headers = { Authorization: `Bearer ${location.hash.slice(1)}` };
 
 /** @type {(id: string) => HTMLElement} */
@@ -25,8 +27,7 @@ const details = createDetails(part, headers, () => player.redraw());
 
 /** @type {(id: string, buttons?: Button[]) => void} */
 const drawButtons = (id, buttons = []) => update(part(id), buttons.map(({ word, node, label, command }, at) =>
-  html("button", { "data-key": at, "data-word": word, "data-node": node, "title": `cargo xtask ${command}` },
-    label, html("code", {}, command))));
+  html("button", { "data-key": at, "data-word": word, "data-node": node, "title": `cargo xtask ${command}` }, label)));
 
 /** @type {(id: string, banner?: Banner) => void} */
 const drawBanner = (id, banner) => {
@@ -93,20 +94,28 @@ const drawHost = (described, hosts, isReal) => {
   update(part("resources"), [...rows, ...[more, note].filter(Boolean).map((text) => html("li", { class: "quiet" }, text))]);
 };
 
-/** @type {(picture: Picture, id: string, deploy: Deploy) => HTMLElement} */
-const drawDeploy = (picture, id, { state, step, steps = [], message, error }) => {
-  const chips = steps.map((hosts, at) => {
-    const isReached = hosts.length || picture.get("cluster").contact;
+/** @type {(picture: Picture, hosts: Described[], id: string, deploy: Deploy) => HTMLElement} */
+const drawDeploy = (picture, hosts, id, { state, step, steps = [], message, error }) => {
+  const running = hosts.filter(({ runs }) => runs.id === Number(id));
+  // A host can fail after its step has succeeded.
+  const failing = running.filter(({ health }) => health.kind === "failed").map(({ name }) => name);
+  const chips = steps.map((members, at) => {
+    const isReached = members.length || picture.get("cluster").contact;
     const isDone = isReached && (at + 1 < step || (at + 1 === step && state === "done"));
     const isOpen = !isDone && at + 1 === step;
-    const [kind, sign] = isDone ? ["done", " \u2713"] : isOpen && error ? ["failed", " \u2715"]
-      : isOpen && state !== "rolled back" ? ["running", " \u2026"] : ["", ""];
-    const names = hosts.length > 3 ? counted(hosts.length, "host") : hosts.join(", ") || `step ${at + 1}`;
+    const failures = members.filter((name) => failing.includes(name)).length;
+    const names = members.length > 3 ? counted(members.length, "host") : members.join(", ") || `step ${at + 1}`;
+
+    let [kind, sign] = ["", ""];
+    if (failures && failures < members.length) [kind, sign] = ["failed", `: ${failures} failed`];
+    else if (failures || (isOpen && error)) [kind, sign] = ["failed", " \u2715"];
+    else if (isDone) [kind, sign] = ["done", " \u2713"];
+    else if (isOpen && state !== "rolled back") [kind, sign] = ["running", " \u2026"];
     return html("span", { class: `step ${kind}`, title: `step ${at + 1}: ${kind || "not reached"}` }, names + sign);
   });
   // A long rollout shows only the steps around its present one.
   const shown = chips.length > NAMES_MAX ? [...chips.slice(Math.max(0, step - 2), step + 1), html("span", {}, `(step ${step} of ${chips.length})`)] : chips;
-  const count = below(picture, "runs/").filter(([, runs]) => runs.id === Number(id)).length;
+  const count = running.length;
   const isOver = state === "rolled back";
   const result = isOver ? state : count ? `on ${counted(count, "host")}` : state === "done" ? "replaced" : "";
   return html("li", {}, html("b", {}, `deploy ${id}`), ...shown, message || "", html("em", {}, result), error ? html("p", {}, error) : "");
@@ -143,11 +152,14 @@ const player = createPlayer(part("player"), (picture, hosts, selected) => {
   document.body.classList.toggle("storeless", Boolean(storeless));
   drawPageLink(Boolean(cluster.page));
   drawButtons("deploy-buttons", buttons);
-  const deploys = below(picture, "deploy/").reverse().map(([id, deploy]) => drawDeploy(picture, id, deploy));
+  const deploys = below(picture, "deploy/").reverse()
+    .filter(([id], at) => at < DEPLOYS_MAX || hosts.some(({ runs }) => runs.id === Number(id)))
+    .map(([id, deploy]) => drawDeploy(picture, hosts, id, deploy));
   update(part("deploys"), deploys);
   part("deploys-title").textContent = deploys.length ? "Deploys" : "Something to try";
-  // A real cluster needs the left column for its hosts, and has few details on the right.
-  if (contact && !part("selected").nextElementSibling) part("selected").after(part("deploys-section"));
+  // Many hosts need the whole left column.
+  const column = part("player").children[hosts.length > UNFILTERED_MAX ? 1 : 0];
+  if (part("selected").parentElement !== column) column.append(part("selected"));
   // Beside a book, the text says what to try.
   part("deploys-section").hidden = !deploys.length && (isBeside || !buttons);
 });

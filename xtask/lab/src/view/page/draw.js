@@ -29,6 +29,8 @@
 
 /** How many resources of a host get a dot. More become one bar. */
 const DOTS = 9;
+/** If the ring would have more arrows, it has only those of the selected host. */
+const RING_ARROWS_MAX = 8;
 /** How long a parcel travels, in milliseconds. */
 const TRAVEL = 800;
 /** The kinds of health, the most urgent first. */
@@ -185,7 +187,7 @@ const disc = ({ name, host, resources, states, health, source, isOk, attributes 
       const angle = (at - (resources.length - 1) / 2) * 0.4;
       const [dx, dy] = [Math.round(49 * Math.sin(angle)), Math.round(-49 * Math.cos(angle))];
       if (states[at] === "failed") return failureMark(dx, dy);
-      const [kind, title] = [`dot ${states[at]}`, svg("title", {}, `${id}: ${states[at]}`)];
+      const [kind, title] = [`dot ${states[at]}`, svg("title", {}, `${id}: ${states[at]}${resource.from ? `, from ${resource.from}` : ""}`)];
       return resource.from ? svg("rect", { class: kind, x: dx - 5, y: dy - 5, width: 10, height: 10, rx: 2 }, title)
         : svg("circle", { class: kind, cx: dx, cy: dy, r: 5.5 }, title);
     });
@@ -202,6 +204,34 @@ const disc = ({ name, host, resources, states, health, source, isOk, attributes 
 const tile = ({ name, host, runs, health, attributes }) => html("li", {}, html("button", attributes,
   html("span", { class: "name" }, name), html("small", { class: "runs" }, runs.id ? `#${runs.id}` : ""),
   html("small", {}, health.kind === "failed" ? "\u2715 failed" : host.role)));
+
+/**
+ * An arrow between two discs. It runs to the left of their link, so that it covers neither that nor an arrow back.
+ * @type {(ends: string[], from: {x: number, y: number}, to: {x: number, y: number}) => SVGElement}
+ */
+const ringArrow = ([exporter, collector], from, to) => {
+  const length = Math.round(Math.hypot(to.x - from.x, to.y - from.y));
+  const turn = Math.round(Math.atan2(to.y - from.y, to.x - from.x) * 180 / Math.PI);
+  // It keeps clear of the dots and the caption around each disc.
+  const gap = Math.min(62, length / 2 - 14);
+  const tip = length - gap;
+  return svg("g", { "class": "collects", "data-from": exporter, "data-to": collector, "transform": `translate(${from.x} ${from.y}) rotate(${turn})` },
+    svg("title", {}, `${collector} collects from ${exporter}`),
+    svg("path", { d: `M${gap} -8H${tip - 7}` }), svg("path", { class: "head", d: `M${tip} -8l-8 -4v8z` }));
+};
+
+/** @type {(members: Described[], place: (seat: number) => {x: number, y: number}) => SVGElement[]} */
+const ringArrows = (members, place) => {
+  const pairs = members.filter(({ host }) => !host.down).flatMap((collector) => {
+    const sources = [...collector.site.sources || [], ...collector.resources.map(([, resource]) => resource.from)];
+    return members.filter((member) => member !== collector && sources.includes(member.name)).map((exporter) => [exporter, collector]);
+  });
+  const shown = pairs.length <= RING_ARROWS_MAX ? pairs : pairs.filter(([, collector]) => collector.attributes["aria-pressed"]);
+  return shown.map((pair) => {
+    const [from, to] = pair.map((member) => place(members.indexOf(member)));
+    return ringArrow(pair.map(({ name }) => name), from, to);
+  });
+};
 
 /**
  * Draws the ring with the store, and the tiles. Returns the places for parcels.
@@ -239,7 +269,7 @@ const drawCluster = (ring, tiles, picture, hosts) => {
       : svg("text", { y: 9, class: "wrong" }, cluster.contact === "lost" ? "unknown" : "no writes"));
   const discs = members.map((member, seat) => disc(member, place(seat).x, place(seat).y));
   ring.setAttribute("viewBox", `0 0 ${2 * centre.x} ${height}`);
-  update(ring.children[0], [svg("g", {}, ...links), store, ...discs]);
+  update(ring.children[0], [svg("g", {}, ...links, ...ringArrows(members, place)), store, ...discs]);
   update(tiles, problemsFirst(hosts.filter(({ host, isWanted }) => isWanted && !host.ring)).map(tile));
   /** @type {Places} */
   const places = new Map([["store", centre], ["", { x: centre.x, y: height - 30 }]]);

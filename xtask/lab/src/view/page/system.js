@@ -8,7 +8,8 @@
 "use strict";
 
 /**
- * @typedef {{title: string, all: Described[], shown: Described[]}} Lane
+ * @typedef {{title: string, all: Described[], shown: Described[], otherJobs: Map<string, string>}} Lane
+ *   `otherJobs` has the roles or groups of each host that the title leaves out.
  * @typedef {{from: Lane, to: Lane, pairs: string[][], hasFewPairs: boolean}} Flow
  *   The exports from one lane to another, or within a lane. A pair is an exporter and a collector.
  */
@@ -28,20 +29,39 @@ const SYSTEM_PIXELS = { card: 100, letter: 10, title: 120, track: 12 };
 
 /**
  * Sorts hosts into lanes. A role or a group that all of them have, such as `base`, tells none apart.
+ * A host with several roles joins the lane of the one that it shares with the most hosts.
  * @type {(hosts: Described[]) => Lane[]}
  */
 const groupHosts = (hosts) => {
   const placed = hosts.filter(({ site }) => site.roles || site.groups);
   /** @type {(site: Site, key: "roles" | "groups") => string[]} */
   const distinct = (site, key) => (site[key] || []).filter((name) => placed.some((it) => !(it.site[key] || []).includes(name)));
+  /** @type {(host: Described) => string[]} */
+  const jobsOf = ({ site }) => {
+    const choices = [distinct(site, "roles"), distinct(site, "groups"), site.roles, site.groups];
+    return choices.find((names) => names && names.length) || [placed.length ? "no role" : "all hosts"];
+  };
+  // Hosts that collect are counted apart, so that a load balancer stays above its backends even if it is one of them.
+  /** @type {(host: Described, job: string) => string} */
+  const keyOf = ({ site }, job) => `${Boolean(site.sources || site.former)} ${job}`;
+
+  /** @type {Map<string, number>} */
+  const counts = new Map();
+  for (const host of hosts) {
+    for (const job of jobsOf(host)) counts.set(keyOf(host, job), (counts.get(keyOf(host, job)) || 0) + 1);
+  }
 
   /** @type {Map<string, Lane>} */
   const lanes = new Map();
   for (const host of hosts) {
-    const choices = [distinct(host.site, "roles"), distinct(host.site, "groups"), host.site.roles, host.site.groups];
-    const title = (choices.find((names) => names && names.length) || [placed.length ? "no role" : "all hosts"]).join(", ");
-    const lane = lanes.get(title) || { title, all: [], shown: [] };
+    const jobs = jobsOf(host);
+    const most = Math.max(...jobs.map((job) => counts.get(keyOf(host, job)) || 0));
+    const main = jobs.filter((job) => counts.get(keyOf(host, job)) === most);
+    const title = main.join(", ");
+    /** @type {Lane} */
+    const lane = lanes.get(title) || { title, all: [], shown: [], otherJobs: new Map() };
     lane.all.push(host);
+    lane.otherJobs.set(host.name, jobs.filter((job) => !main.includes(job)).join(", "));
     if (host.isWanted) lane.shown.push(host);
     lanes.set(title, lane);
   }
@@ -85,6 +105,11 @@ const systemOrder = (lanes, flows) => {
     rest.delete(next);
   }
 
+  // A lane that collects from two others stands between them, so that neither arrow has to pass a lane.
+  const [top, , third] = ordered;
+  const ofThird = between.filter(({ from, to }) => from === third || to === third);
+  if (ofThird.length && ofThird.every(({ from, to }) => from === top || to === top)) ordered.unshift(...ordered.splice(2, 1));
+
   /** @type {(lane: Lane) => number} */
   const urgency = (lane) => Number(lane.shown.some((host) => host.isProblem));
   return lanes.length > SYSTEM_LANES_MAX ? ordered.sort((a, b) => urgency(b) - urgency(a)) : ordered;
@@ -107,8 +132,8 @@ const systemLink = ({ host, port, local }) => html("a", {
   title: `Port ${port} of ${host} is forwarded to 127.0.0.1:${local}`,
 }, `:${port}\u00a0\u2197`);
 
-/** @type {(described: Described, size: string) => HTMLElement} */
-const systemHost = ({ name, host, site, health, source, standsOut, attributes }, size) => {
+/** @type {(described: Described, size: string, otherJobs?: string) => HTMLElement} */
+const systemHost = ({ name, host, site, health, source, standsOut, attributes }, size, otherJobs) => {
   const button = html("button", { ...attributes, title: `${name}: ${health.text}` });
   const item = html("li", { "class": size, "data-health": health.kind }, button);
   if (size === "square") {
@@ -125,7 +150,7 @@ const systemHost = ({ name, host, site, health, source, standsOut, attributes },
     return item;
   }
 
-  button.append(html("span", { class: "health" }, health.text),
+  button.append(html("span", { class: "health" }, health.text), otherJobs ? html("small", {}, `also ${otherJobs}`) : "",
     html("span", { class: "facts" }, html("span", { class: "runs" }, source), badge));
   if (site.ports && !host.down) item.append(html("span", { class: "ports" }, ...site.ports.map(systemLink)));
   return item;
@@ -211,10 +236,10 @@ const drawSystem = (root, hosts) => {
     const lists = ["card", "chip", "square"].map((size) => members.filter((it) => sizeOf(it, lane) === size));
     const count = `${lane.shown.length < lane.all.length ? `${lane.shown.length} of ` : ""}${counted(lane.all.length, "host")}`;
     return html("div", { "class": classes.filter(Boolean).join(" "), "role": "group", "aria-label": lane.title },
-      html("div", { class: "title" }, html("b", {}, lane.title), html("small", {}, count)),
-      html("div", { class: "members" },
-        ...lists.filter((list) => list.length).map((list) => html("ul", {}, ...list.map((it) => systemHost(it, sizeOf(it, lane))))),
-        note && html("small", {}, `collects from ${note}`)));
+      // No arrow passes the title, so the note stands there.
+      html("div", { class: "title" }, html("b", {}, lane.title), html("small", {}, count), note && html("small", {}, `collects from ${note}`)),
+      html("div", { class: "members" }, ...lists.filter((list) => list.length).map((list) =>
+        html("ul", {}, ...list.map((host) => systemHost(host, sizeOf(host, lane), lane.otherJobs.get(host.name)))))));
   }), true);
 
   const origin = root.getBoundingClientRect();

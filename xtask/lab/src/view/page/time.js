@@ -25,8 +25,6 @@ const ICONS = {
   pause: "M3 2h4v12H3zM9 2h4v12H9z",
 };
 
-/** @type {(ms: number) => string} */
-const clock = (ms) => ms < 100000 ? (ms / 1000).toFixed(1) : new Date(ms).toISOString().slice(ms < 3600000 ? 14 : 11, 19);
 
 /**
  * Whether the picture shows the user's own servers or site. It then teaches nothing, and so it shows
@@ -84,7 +82,7 @@ const createPlayer = (root, listener) => {
   const tiles = html("ul", { "class": "tiles", "aria-label": "Hosts without a vote" });
   const caption = html("p", { "class": "caption", "aria-live": "polite" });
   const bar = svg("svg", { "preserveAspectRatio": "none", "aria-hidden": true }, svg("path"), svg("path", { class: "stuck" }));
-  const slider = /** @type {HTMLInputElement} */ (html("input", { "type": "range", "aria-label": "Step" }));
+  const slider = /** @type {HTMLInputElement} */ (html("input", { "type": "range", "aria-label": "Step", "title": "Red marks a time in which the store was unavailable" }));
   const list = html("ol");
   const time = html("div", { class: "time" }, back, play, next, html("div", { class: "track" }, bar, slider), listener ? now : "");
   const system = html("div", { class: "system" }, html("div"), svg("svg"));
@@ -96,10 +94,11 @@ const createPlayer = (root, listener) => {
   const tools = html("div", { class: "tools" }, html("div", { class: "subjects" }, ...subjects), tally, filter);
   const remark = html("p", { class: "remark" });
   const stage = html("section", { "class": "stage", "aria-label": "Hosts" }, tools,
-    html("div", { class: "scene" }, system, ring, tiles, remark), caption, time);
+    html("div", { class: "scene" }, system, ring, tiles, remark), caption, listener ? "" : time);
   const unfold = html("button", { "class": "unfold", "aria-expanded": false });
   const story = html("section", { "class": "history", "aria-label": "What happened" },
-    html("div", { class: "heading" }, html(listener ? "h2" : "b", {}, "What happened"), unfold), html("div", { class: "story" }, list));
+    html("div", { class: "heading" }, html(listener ? "h2" : "b", {}, "What happened"), unfold),
+    listener ? time : "", html("div", { class: "story" }, list));
   const [left = root, right = root] = root.querySelectorAll(".column");
   right.prepend(story);
   left.prepend(stage);
@@ -214,7 +213,8 @@ const createPlayer = (root, listener) => {
     } else {
       steps.push(step);
       const commands = step.run ? step.run.split("\n").map((line) => html("code", {}, `$ ${line}`)) : [];
-      const when = isReal ? new Date(step.t).toTimeString().slice(0, 8) : clock(step.t - origin);
+      // A live page shows the time of day, and a recording counts seconds.
+      const when = listener ? new Date(step.t).toTimeString().slice(0, 8) : `${((step.t - origin) / 1000).toFixed(1)}\u00a0s`;
       list.append(html("li", {}, html("button", { tabindex: -1 },
         html("time", {}, when), html("span", {}, ...commands, step.say))));
     }
@@ -299,8 +299,9 @@ const createPlayer = (root, listener) => {
     unfold.setAttribute("aria-expanded", String(story.classList.toggle("unfolded")));
     revealStep();
   });
-  // The time bar is as wide as the picture, and its height never changes.
-  new ResizeObserver(() => requestAnimationFrame(redraw)).observe(time);
+  // The caption is as wide as the picture, and its height never changes.
+  new ResizeObserver(() => requestAnimationFrame(redraw)).observe(caption);
+  if (listener) new ResizeObserver(() => steps.length && revealStep()).observe(list);
 
   /**
    * While the page is out of touch with the cluster, no step shows a healthy host.

@@ -4,7 +4,23 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{PAGE, Page, Tour, block, book, tour_of, xtask};
+use crate::engine_cluster::view::saved::LAPTOP;
 use crate::engine_cluster::{need_engine, wait_for};
+
+#[test]
+#[ignore = "needs a container engine, needs Chromium"]
+fn engine_first_screen_has_the_name_and_a_button_to_run() {
+    need_engine();
+    let Some(mut page) = Page::blank() else { return };
+    let tour = Tour::start(xtask(&["tour"]));
+    page.0.view(LAPTOP).unwrap();
+    page.0.go(&tour.url).unwrap();
+
+    page.shows(".block", "deploy examples/hello/site");
+    assert_eq!(page.text("#product"), "quorate");
+    let is_seen = "document.querySelector('.run').getBoundingClientRect().bottom < innerHeight";
+    assert_eq!(page.value(is_seen), true);
+}
 
 #[test]
 #[ignore = "needs a container engine, needs Chromium"]

@@ -1,5 +1,5 @@
 // A block of the book with its buttons, and the result of a job. Output only ever becomes text nodes.
-/* global html, update, createDraft */
+/* global html, update, systemAddress, createDraft */
 /* exported createBlock */
 "use strict";
 
@@ -46,6 +46,16 @@ const askReader = (place, sentence, ...answers) => {
 };
 
 /**
+ * Turns the address that `cluster deploy` prints into a link.
+ * @type {(line: string) => (Node | string)[]}
+ */
+const withLinks = (line) => {
+  const [, label, address, port] = /^(open +)(http:\/\/127\.0\.0\.1:(\d+)\/)\n$/.exec(line) || [];
+  if (!address) return [line];
+  return [label, html("a", { href: systemAddress(Number(port)), target: "_blank", rel: "noreferrer" }, address), "\n"];
+};
+
+/**
  * The output and the verdict of a job. `root` gets its state as an attribute.
  * @param {HTMLElement} root
  * @param {Job} job
@@ -67,7 +77,7 @@ const createResult = (root, job, wish) => {
     stop.hidden = state !== (job === "typed" ? "running" : "waiting");
 
     const nodes = (entry.nodes || []).join(",");
-    update(output, entry.lines.map(({ kind, text }) => html("span", { "data-kind": kind, "data-nodes": nodes }, `${text}\n`)));
+    update(output, entry.lines.map(({ kind, text }) => html("span", { "data-kind": kind, "data-nodes": nodes }, ...withLinks(`${text}\n`))));
     legend.textContent = root.dataset.state === "conflict" ? "The difference: \u2212 is on the node, + would replace it"
       : "The difference: \u2212 is the book, + is your output";
     lines.textContent = verdict ? verdict.difference.join("\n") : "";

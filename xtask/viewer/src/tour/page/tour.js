@@ -5,7 +5,7 @@
 
 /**
  * @typedef {{path: string, title: string, part: string | null}} Listed
- * @typedef {{contents: Listed[], cluster: string, why_no_nodes: string | null, why_no_systemd: string | null}} Book
+ * @typedef {{product: string, contents: Listed[], cluster: string, why_no_nodes: string | null, why_no_systemd: string | null}} Book
  * @typedef {{html: string, blocks: Part[], nodes: string[], starts_itself: boolean, has_systemd: boolean,
  *   has_toolkit: boolean, is_recorded: boolean}} PageText
  * @typedef {{generation: number, page: string, phase: string, has_picture: boolean, progress: string[]}} Nodes
@@ -164,7 +164,7 @@ const phaseSentence = (text, phase, other) => {
   if (phase === "failed") return "The nodes are not running.";
   if (phase === "starting") return text.starts_itself ? "Preparing the image for the nodes" : `Starting ${nodes}`;
   if (phase === "ready") return text.starts_itself ? "The blocks of this page start and remove its nodes." : "Ready. Click Run below a block.";
-  const own = text.starts_itself ? "Click Run below the first block to begin." : `This page runs on ${nodes}, in containers on your machine.`;
+  const own = text.starts_itself ? "Click Run below the first block. A live picture of the nodes will appear here." : `This page runs on ${nodes}, in containers on your machine.`;
   return other ? `${own} Starting will remove the nodes of \u201c${other.title}\u201d, with any edits on them.` : own;
 };
 
@@ -268,6 +268,7 @@ const load = async () => {
   /** @type {Book} */
   const book = await (await request("book")).json();
   const path = query.get("page") || book.contents[0].path;
+  element("product").textContent = book.product;
   drawNavigation(book.contents, path);
   drawPage(book, path, await (await request(`text/${encodeURIComponent(path)}`)).json());
 };
