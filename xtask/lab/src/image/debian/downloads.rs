@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use anyhow::Context as _;
 
@@ -26,13 +27,23 @@ const BOOTSTRAP: [&str; 4] = [
      etc/apt/sources.list etc/apt/sources.list.d/*",
 ];
 
+/// A longer wait for the lock gets a note.
+const SILENT_WAIT: Duration = Duration::from_secs(1);
+
 /// Waits until no other process builds a Debian image. Dropping the file ends the lock.
 pub(super) async fn lock() -> anyhow::Result<File> {
     fs::create_dir_all(folder())?;
     let file = File::create(folder().join("lock"))?;
     // The runtime would wait for one of its own threads when it ends, also after Ctrl-C.
-    let (sender, receiver) = tokio::sync::oneshot::channel();
+    let (sender, mut receiver) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || sender.send(file.lock().map(|()| file)));
+    if let Ok(locked) = tokio::time::timeout(SILENT_WAIT, &mut receiver).await {
+        return Ok(locked??);
+    }
+
+    if std::env::var_os(crate::cluster::RECORDED).is_none() {
+        eprintln!("note: waiting for another check, which is building an image for its nodes");
+    }
     Ok(receiver.await??)
 }
 
