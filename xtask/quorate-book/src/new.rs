@@ -37,6 +37,7 @@ pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
     let inside = repository.and_then(|root| full.strip_prefix(root).ok()).unwrap_or(Path::new(""));
     for (path, text) in FILES {
         let text = text.replace("BOOK_DIRECTORY", &Path::new(".").join(inside).to_string_lossy());
+        let text = text.replace("VERSION_OF_QUORATE", concat!("v", env!("CARGO_PKG_VERSION")));
         let text = match env!("CARGO_PKG_REPOSITORY") {
             "" => text,
             address => text.replace(REPOSITORY, address),

@@ -19,19 +19,50 @@ jobs:
     runs-on: ubuntu-24.04
     env:
       BOOK: "BOOK_DIRECTORY"
+      VERSION: VERSION_OF_QUORATE
       UPDATE: ${{ github.event_name == 'schedule' && '--update' || '' }}
     steps:
       - uses: actions/checkout@v7
+      - id: program
+        uses: actions/cache@v5
+        with:
+          path: ~/.cargo/bin/quorate-book
+          key: quorate-book-${{ env.VERSION }}-${{ runner.arch }}
       - name: Install
+        if: steps.program.outputs.cache-hit != 'true'
+        run: cargo install --locked --git ADDRESS_OF_QUORATE --tag "$VERSION" quorate-book
+      - name: Prepare
         run: |
           sudo apt-get update
           sudo apt-get install --yes mmdebstrap uidmap debian-archive-keyring
           # Ubuntu forbids the user namespaces in which mmdebstrap builds Debian.
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
-          cargo install --locked --git ADDRESS_OF_QUORATE quorate-book
+      # The saved images keep the versions of the packages. Only the weekly run starts without them.
+      - id: saved
+        if: github.event_name != 'schedule'
+        uses: actions/cache/restore@v5
+        with:
+          path: ~/nodes.tar
+          key: nodes-${{ env.VERSION }}
+          restore-keys: nodes-${{ env.VERSION }}-
+      - name: Load the images
+        if: steps.saved.outputs.cache-matched-key
+        run: docker load --input ~/nodes.tar
       # If a chapter has `systemd = true`, add --allow-systemd. For `net_admin = true`, add --allow-net-admin.
       - name: Check
         run: quorate-book --book "$BOOK" check --keep-going --junit "$RUNNER_TEMP/book.xml" ${UPDATE:+"$UPDATE"}
+      - id: images
+        name: Save the images
+        run: |
+          ids=$(docker images --quiet localhost/quorate-book | sort)
+          [ -n "$ids" ] || exit 0
+          docker save --output ~/nodes.tar localhost/quorate-book
+          echo "key=nodes-$VERSION-$(sha256sum <<<"$ids" | cut -c -16)" >>"$GITHUB_OUTPUT"
+      - uses: actions/cache/save@v5
+        if: steps.images.outputs.key && steps.images.outputs.key != steps.saved.outputs.cache-matched-key
+        with:
+          path: ~/nodes.tar
+          key: ${{ steps.images.outputs.key }}
       - uses: actions/upload-artifact@v7
         if: always()
         with:
