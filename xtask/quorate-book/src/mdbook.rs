@@ -52,7 +52,27 @@ pub(crate) fn build(project: &Project, texts: Option<Texts>, out: &Path) -> anyh
         book.with_preprocessor(Recorded { texts, checked: render::checked_lines(project)? });
     }
     book.build()?;
-    search::add_keys(&book.build_dir_for("html"))
+
+    let pages = book.build_dir_for("html");
+    if pages.is_dir() {
+        build::links::repair(&pages, source_of_index(&book).as_deref())?;
+    }
+    search::add_keys(&pages)
+}
+
+/// The first chapter, which mdBook copies to `index.html` unless another one has this path.
+fn source_of_index(book: &MDBook) -> Option<String> {
+    let mut paths = Vec::new();
+    for item in book.iter() {
+        if let BookItem::Chapter(chapter) = item
+            && let Some(path) = &chapter.path
+        {
+            paths.push(path.to_string_lossy().trim_start_matches("./").to_owned());
+        }
+    }
+
+    let is_index = |path: &String| path == "index.md" || path.eq_ignore_ascii_case("readme.md");
+    if paths.iter().any(is_index) { None } else { paths.into_iter().next() }
 }
 
 /// Rejects the preprocessors and renderers that are programs on this machine.

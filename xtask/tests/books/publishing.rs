@@ -11,7 +11,7 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
     run(&mut book.shell("git init -q && quorate-book new docs"), 0);
     run(&mut book.shell("git add . && git -c user.name=a -c user.email=a@b commit -qm a"), 0);
     let workflow = book.read("docs/publish.yml");
-    assert_has(&workflow, &["BOOK: \"./docs\""]);
+    assert_has(&workflow, &["BOOK: \"./docs\"", concat!("VERSION: v", env!("CARGO_PKG_VERSION"))]);
     let lines = workflow.lines().filter_map(|line| line.trim().strip_prefix("run: quorate-book "));
     let [check, build] = lines.collect::<Vec<_>>()[..] else { panic!("{workflow}") };
     let step = |line: &str, code| {
@@ -80,6 +80,18 @@ fn engine_build_runs_no_program_and_stays_in_the_repository() {
         assert_has(&book.run("build --out site", 1), &[expected]);
         assert!(!book.path("ran").exists() && !book.path("../new.txt").exists(), "{script}");
     }
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_build_repairs_the_links_that_mdbook_breaks() {
+    let book = Book::new("a", "nodes = 1", "[Guide](guide/README.md#guide)\n");
+    book.write("src/SUMMARY.md", "- [Guide](guide/README.md)\n- [B](guide/b.md)\n- [A](a.md)\n");
+    book.write("src/guide/README.md", "# Guide\n[A](../a.md) [B](b.md)\n");
+    book.write("src/guide/b.md", "# B\n[Guide](README.md)\n");
+
+    assert_has(&book.page(), &["href=\"guide/index.html#guide\""]);
+    assert_has(&book.read("../site/index.html"), &["href=\"guide/b.html\">B<"]);
 }
 
 #[test]

@@ -1,12 +1,64 @@
 //! Checks that all links between built pages have a target, and that no page loads anything from
-//! another machine.
+//! another machine. Also repairs the valid links that mdBook breaks.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::Path;
 use std::sync::OnceLock;
 
-use regex::Regex;
+use percent_encoding::percent_decode_str;
+use regex::{Captures, Regex};
 
 use crate::document::source::beside;
+
+/// Repairs the links of the built pages. If mdBook has made `index.html` from a chapter in a
+/// subdirectory, `first` is the path of that chapter.
+pub fn repair(pages: &Path, first: Option<&str>) -> anyhow::Result<()> {
+    let files = super::files(pages)?;
+    for name in files.iter().filter(|name| Path::new(name).extension() == Some("html".as_ref())) {
+        let Ok(html) = fs::read_to_string(pages.join(name)) else { continue };
+        let source = first.filter(|_| name == "index.html");
+        let repaired = repaired(name, &html, source, &files);
+        if repaired != html {
+            fs::write(pages.join(name), repaired)?;
+        }
+    }
+    Ok(())
+}
+
+/// The page at `path` with working links in its text. They were written for `source`, if the page
+/// is a copy of that chapter.
+fn repaired(path: &str, html: &str, source: Option<&str>, files: &BTreeSet<String>) -> String {
+    let Some((start, end)) = html.find("<main>").zip(html.rfind("</main>")) else {
+        return html.to_owned();
+    };
+    let Some(text) = html.get(start..end) else { return html.to_owned() };
+
+    let repair = |found: &Captures<'_>| {
+        let link = &found[1];
+        let (target, rest) = link.split_at(link.find(['#', '?']).unwrap_or(link.len()));
+        if target.is_empty() || target.starts_with('/') || has_scheme(target) {
+            return found[0].to_owned();
+        }
+
+        let mut target = match source.and_then(|source| source.rsplit_once('/')) {
+            Some((directory, _)) => format!("{directory}/{target}"),
+            None => target.to_owned(),
+        };
+        // mdBook renames the chapter `README.md`, but not the links to it.
+        let name = target.rfind('/').map_or(0, |slash| slash + 1);
+        let index = format!("{}index.html", &target[..name]);
+        let exists = |target: &str| files.contains(&beside(path, &decoded(target)));
+        if target[name..].eq_ignore_ascii_case("readme.html") && !exists(&target) && exists(&index)
+        {
+            target = index;
+        }
+
+        let tag = &found[0][..found[0].len() - link.len() - 1];
+        format!("{tag}{target}{rest}\"")
+    };
+    format!("{}{}{}", &html[..start], links().replace_all(text, repair), &html[end..])
+}
 
 /// Returns one message for each dead link, and for each URL that a page loads from another machine.
 /// `pages` maps the path of each HTML or CSS file to its content. `files` holds the paths of all
@@ -20,23 +72,39 @@ pub(crate) fn check(pages: &BTreeMap<String, String>, files: &BTreeSet<String>) 
             wrong.push(format!("{path} loads {url} from another machine"));
         }
         for link in values(html, links()) {
-            if outside(link) || link.starts_with("data:") || link.starts_with("javascript:") {
+            if outside(link) || has_scheme(link) {
                 continue;
             }
             let (target, anchor) = link.split_once('#').unwrap_or((link, ""));
             let target = target.split('?').next().unwrap_or_default();
-            let full = if target.is_empty() { path.clone() } else { beside(path, target) };
-            let full = if full.is_empty() { "index.html".to_owned() } else { full };
+            let mut full =
+                if target.is_empty() { path.clone() } else { beside(path, &decoded(target)) };
+            if !files.contains(&full) {
+                // A server answers for a directory with its index.
+                full = beside(&format!("{full}/"), "index.html").trim_start_matches('/').to_owned();
+            }
             if !files.contains(&full) {
                 wrong.push(format!("{path} links to {link}, which does not exist"));
-            } else if !anchor.is_empty()
-                && anchors.get(full.as_str()).is_some_and(|known| !known.contains(anchor))
+            } else if !["", "top"].contains(&anchor)
+                && anchors.get(full.as_str()).is_some_and(|known| {
+                    !known.contains(anchor) && !known.contains(decoded(anchor).as_str())
+                })
             {
                 wrong.push(format!("{path} links to {link}, but {full} has no such anchor"));
             }
         }
     }
     wrong
+}
+
+/// Whether a link starts like `tel:`.
+fn has_scheme(link: &str) -> bool {
+    url::Url::parse(link).is_ok()
+}
+
+/// A part of a link, as the name of a file or an anchor.
+fn decoded(part: &str) -> String {
+    percent_decode_str(&part.replace("&amp;", "&")).decode_utf8_lossy().into_owned()
 }
 
 fn outside(url: &str) -> bool {
@@ -56,7 +124,9 @@ fn values<'a>(html: &'a str, what: &Regex) -> BTreeSet<&'a str> {
 
 fn ids() -> &'static Regex {
     static IDS: OnceLock<Regex> = OnceLock::new();
-    IDS.get_or_init(|| Regex::new(r#"\sid="([^"]+)""#).expect("a constant that compiles"))
+    IDS.get_or_init(|| {
+        Regex::new(r#"(?:\sid|<a\s+name)="([^"]+)""#).expect("a constant that compiles")
+    })
 }
 
 fn links() -> &'static Regex {
@@ -80,15 +150,42 @@ mod tests {
     use super::*;
 
     fn check_one(html: &str) -> Vec<String> {
-        let other = ("b/two.html".to_owned(), "<h1 id=\"top\">x</h1>".to_owned());
+        let other = ("b/two.html".to_owned(), "<h1 id=\"high\">x</h1>".to_owned());
         let pages = BTreeMap::from([("a.html".to_owned(), html.to_owned()), other]);
         check(&pages, &pages.keys().cloned().chain(["x.css".to_owned()]).collect())
     }
 
     #[test]
     fn good_links_and_links_for_readers_pass() {
-        let html = "<link href=\"x.css\"><a href=\"b/two.html#top\">x</a><a href=\"https://x.y/\">";
+        let html =
+            "<link href=\"x.css\"><a href=\"b/two.html#high\">x</a><a href=\"https://x.y/\">";
         assert_eq!(check_one(html), Vec::<String>::new());
+    }
+
+    #[test]
+    fn link_passes_in_each_spelling_that_a_browser_follows() {
+        let index = ("a b/index.html".to_owned(), "<a name=\"é\"></a>".to_owned());
+        for link in ["a%20b/", "a%20b/index.html#%C3%A9", "#top", "tel:110", "./"] {
+            let page = ("index.html".to_owned(), format!("<a href=\"{link}\">"));
+            let pages = BTreeMap::from([page, index.clone()]);
+            assert_eq!(check(&pages, &pages.keys().cloned().collect()), Vec::<String>::new());
+        }
+    }
+
+    #[test]
+    fn links_to_a_readme_and_from_the_first_chapter_are_repaired() {
+        let files = ["index.html", "a/index.html", "a/b.html"].map(str::to_owned).into();
+        let page = |link: &str| format!("<a href=\"b.html\"><main><a href=\"{link}\"></main>");
+        for (path, source, link, expected) in [
+            ("a/b.html", None, "README.html#c", "index.html#c"),
+            ("a/b.html", None, "../none/README.html", "../none/README.html"),
+            ("index.html", Some("a/b.md"), "readme.html", "a/index.html"),
+            ("index.html", Some("a/b.md"), "c.png", "a/c.png"),
+            ("index.html", Some("a/b.md"), "#c", "#c"),
+            ("index.html", Some("a/b.md"), "https://x.y/README.html", "https://x.y/README.html"),
+        ] {
+            assert_eq!(repaired(path, &page(link), source, &files), page(expected));
+        }
     }
 
     #[test]

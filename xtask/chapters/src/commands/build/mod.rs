@@ -2,7 +2,7 @@
 
 mod browser;
 pub mod devtools;
-pub(crate) mod links;
+pub mod links;
 mod progress;
 mod shown;
 
