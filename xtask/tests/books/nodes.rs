@@ -22,6 +22,59 @@ fn engine_node_with_systemd_owns_its_hosts_file() {
     check_page(include_str!("pages/own-hosts.md"), "systemd = true,", "--allow-systemd", 0);
 }
 
+/// Checks `addresses.md` twice at the same time.
+fn check_addresses(keys: &str, flags: &str) {
+    let book = Book::empty("page");
+    let page =
+        include_str!("pages/addresses.md").replacen("quorate:", &format!("quorate: {keys}"), 1);
+    book.write("one.md", &page);
+    book.write("two.md", &page);
+
+    let said = book.shell(&format!("quorate-book check --jobs 2 {flags} .")).output().unwrap();
+    let notes = String::from_utf8_lossy(&said.stderr);
+    if lab::has_own_switches().unwrap() {
+        assert!(said.status.success(), "{}{notes}", String::from_utf8_lossy(&said.stdout));
+        assert!(!notes.contains("translated"), "{notes}");
+    } else {
+        assert_has(&notes, &["one.md:1: the nodes cannot have the addresses", "needs Docker"]);
+    }
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_nodes_have_the_addresses_of_their_page() {
+    check_addresses("", "");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_nodes_with_systemd_have_the_addresses_of_their_page() {
+    check_addresses("systemd = true,", "--allow-systemd");
+}
+
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_page_gets_its_directory_without_ignored_files() {
+    let book = Book::empty("page");
+    let script = "git init -q; mkdir -p docs examples/out; echo out >.gitignore
+        echo secret >examples/out/key; echo 'echo open' >examples/shop; chmod +x examples/shop";
+    run(&mut book.shell(script), 0);
+    let page = "<!-- quorate: -->\n```console\n$ ls -A examples; examples/shop\nshop\nopen\n```\n";
+    book.write("docs/page.md", page);
+    book.write(".quorate-book.toml", "directory = '.'");
+    book.run("check docs", 0);
+
+    book.write(".quorate-book.toml", "directory = 'examples'");
+    book.write("examples/shop", "echo closed");
+    assert_has(&book.run("check docs", 1), &["+ closed"]);
+
+    std::os::unix::fs::symlink("/etc/passwd", book.path("examples/users")).unwrap();
+    assert_has(&book.run("check docs", 1), &["docs/page.md:1", "users: leads out of"]);
+    book.write(".quorate-book.toml", "directory = 'none'");
+    assert_has(&book.run("check docs", 4), &["none is no directory"]);
+}
+
 // tier: long
 #[test]
 #[ignore = "needs a container engine"]
@@ -63,6 +116,7 @@ fn engine_root_has_usual_rights_and_files_arrive_unchanged() {
     assert_has(&book.run("check", 1), &["src/rights.md:3", "bytes leads out of"]);
 }
 
+// tier: long
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_changed_package_image_or_file_is_checked_again() {

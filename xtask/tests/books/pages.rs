@@ -74,6 +74,20 @@ fn engine_finding_is_a_warning_unless_the_check_is_strict() {
 
 #[test]
 #[ignore = "needs a container engine"]
+fn engine_daemon_that_dies_by_itself_is_a_finding() {
+    assert_warns_at_wrong_lines(&project(include_str!("pages/daemons.md")));
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_daemon_that_dies_beside_systemd_is_a_finding() {
+    let page = include_str!("pages/daemons.md").replacen("quorate:", "quorate: systemd = true,", 1);
+    assert_warns_at_wrong_lines(&project(&page));
+}
+
+#[test]
+#[ignore = "needs a container engine"]
 fn engine_page_for_several_machines_runs_as_it_is_written() {
     let project = Book::empty("p");
     project.write("machines.md", include_str!("pages/machines.md"));

@@ -12,6 +12,13 @@ pub(crate) fn note(options: &Options, text: &str) {
     }
 }
 
+/// Says if new nodes differ from what their header asks for.
+pub(super) fn new_nodes(cluster: &crate::run::Real) {
+    if let Some(note) = &cluster.note {
+        eprintln!("note: {}", problem::printable(note));
+    }
+}
+
 /// Prints the findings that fail nothing.
 pub(super) fn warnings(project: &Project, warnings: &[Drift]) {
     for warning in warnings {

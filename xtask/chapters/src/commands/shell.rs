@@ -73,7 +73,7 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
         blocks: *end..*end,
         progress: &|block: &Block| eprintln!("  {:<28} {}", block.label(), block.place_name()),
     };
-    let cluster = Real::up(project, chapter)?;
+    let cluster = Real::up(project, chapter).inspect(report::new_nodes)?;
     let mut left = Vec::new();
     let observed = run::resume(chapter, &cluster, &run, &mut left);
     lab::wait_if_ending();

@@ -77,7 +77,7 @@ pub(super) fn run(
     };
 
     // After an error or a panic, dropping the cluster removes it.
-    let cluster = Real::up(project, chapter)?;
+    let cluster = Real::up(project, chapter).inspect(super::report::new_nodes)?;
     before(&cluster)?;
     let observed = run::chapter(chapter, &cluster, &run);
     lab::wait_if_ending();

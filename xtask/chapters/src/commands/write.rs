@@ -307,7 +307,7 @@ impl Author<'_> {
         let mut ready = Ready {
             chapter: chapter.clone(),
             files: files.clone(),
-            cluster: Real::up(self.project, chapter)?,
+            cluster: Real::up(self.project, chapter).inspect(report::new_nodes)?,
             left: Vec::new(),
             passed: 0,
         };

@@ -10,7 +10,7 @@ use lab::project::CHAPTER_HEADER;
 use lab::{Agent, Debian};
 
 /// The keys of a header.
-pub(crate) const KEYS: [&str; 22] = [
+pub(crate) const KEYS: [&str; 23] = [
     "language",
     "nodes",
     "packages",
@@ -20,6 +20,7 @@ pub(crate) const KEYS: [&str; 22] = [
     "net_admin",
     "ssh",
     "programs",
+    "directory",
     "hosts",
     "timeout",
     "command_timeout",
@@ -38,8 +39,8 @@ pub(crate) const KEYS: [&str; 22] = [
 /// The keys that ask for quorate's own nodes.
 const AGENT_KEYS: [&str; 5] = ["agent", "voters", "os", "cluster", "isolation"];
 /// The keys that only nodes without an agent have.
-const MACHINE_KEYS: [&str; 7] =
-    ["image", "systemd", "internet", "net_admin", "ssh", "programs", "hosts"];
+const MACHINE_KEYS: [&str; 8] =
+    ["image", "systemd", "internet", "net_admin", "ssh", "programs", "directory", "hosts"];
 
 /// The version of the syntax for chapter headers and block attributes. Adding a keyword does not
 /// need a new version.
@@ -80,6 +81,8 @@ pub(crate) struct Machines {
     pub(crate) ssh: bool,
     /// Paths of the project's own programs.
     pub(crate) programs: Vec<String>,
+    /// The path of the project's directory that each node gets.
+    pub(crate) directory: Option<String>,
     /// The tutorial's own host names and addresses, each with the name of its node.
     pub(crate) hosts: BTreeMap<String, String>,
 }
@@ -332,6 +335,7 @@ pub(crate) fn of_table(table: &toml::Table, at: &At) -> Result<Header, Vec<Probl
             "net_admin" => switch(value).map(|on| machines.net_admin = on),
             "ssh" => switch(value).map(|on| machines.ssh = on),
             "programs" => programs(value).map(|paths| machines.programs = paths),
+            "directory" => directory(value).map(|path| machines.directory = Some(path)),
             "hosts" => hosts(value).map(|hosts| machines.hosts = hosts),
             // `cluster` and `isolation` are two names for the same setting.
             "cluster" | "isolation" => {
@@ -453,6 +457,11 @@ fn programs(value: &toml::Value) -> Result<Vec<String>, String> {
         }
     }
     Ok(paths)
+}
+
+fn directory(value: &toml::Value) -> Result<String, String> {
+    let path = value.as_str().filter(|path| !path.is_empty());
+    Ok(path.ok_or("expected one path in quotes, like \"examples\" or \".\"")?.to_owned())
 }
 
 fn hosts(value: &toml::Value) -> Result<BTreeMap<String, String>, String> {

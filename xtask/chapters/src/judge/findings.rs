@@ -74,7 +74,7 @@ pub(crate) fn failure(text: &str, signs: &[Sign], output: &[String]) -> Option<F
             is_failure.then(|| Failure { command: command.clone(), code: *code })
         }
         Sign::Pipe { codes, ran } => in_pipeline(&whole, codes, ran, output),
-        Sign::Job(_) | Sign::Http(_) => None,
+        Sign::Job(_) | Sign::Http(_) | Sign::Clock(_) => None,
     })
 }
 

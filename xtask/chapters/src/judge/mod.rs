@@ -8,6 +8,7 @@ pub(crate) mod accept;
 mod advice;
 mod client_errors;
 pub(crate) mod compare;
+pub(crate) mod daemons;
 pub(crate) mod findings;
 pub(crate) mod http;
 #[cfg(test)]

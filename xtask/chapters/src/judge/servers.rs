@@ -24,8 +24,8 @@ pub(crate) const REQUESTS: [&str; 12] = [
 ];
 
 /// These programs end by themselves, so their success is no finding.
-const CLIENTS: [&str; 9] =
-    ["sleep", "timeout", "nc", "ncat", "socat", "curl", "wget", "ping", "tcpdump"];
+const CLIENTS: [&str; 10] =
+    ["sleep", "timeout", "nc", "ncat", "netcat", "socat", "curl", "wget", "ping", "tcpdump"];
 
 /// So does a command that has only these programs.
 const TOOLS: &str = "cat cd cp dd echo find gzip make mkdir mv printf rm rsync scp tar tee touch";
@@ -46,7 +46,9 @@ pub(crate) fn steps(block: &Block) -> &[Step] {
 
 pub(crate) fn has_request(step: &Step) -> bool {
     let command = Command::of(&step.command);
-    let mut words = command.calls().flatten().flat_map(|it| it.split(|c: char| !c.is_alphabetic()));
+    // Only an argument of this program tells whether it stops a server.
+    let arguments = command.calls().flatten().filter(|word| !word.ends_with("start-stop-daemon"));
+    let mut words = arguments.flat_map(|word| word.split(|c: char| !c.is_alphabetic()));
     words.any(|word| REQUESTS.iter().any(|it| it.eq_ignore_ascii_case(word)))
 }
 

@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Project, host_files, inputs, records};
+use super::{Project, directory, host_files, inputs, records};
 use crate::document::{Chapter, Making, Place, digest, sum};
 use crate::record::software;
 
@@ -29,7 +29,7 @@ pub(crate) struct Note {
 }
 
 /// Increase this version when you change how chapters are run or compared.
-const RUNNER: &str = concat!("6 ", env!("CARGO_PKG_VERSION"));
+const RUNNER: &str = concat!("7 ", env!("CARGO_PKG_VERSION"));
 
 /// A digest of what a result depends on besides the [`inputs`].
 pub(crate) fn key(project: &Project, chapter: &Chapter, image: &str, toolkit: &str) -> String {
@@ -50,6 +50,7 @@ pub(crate) fn inputs(project: &Project, chapter: &Chapter) -> String {
         parts.push(sum(&inputs::read(project, chapter, path).unwrap_or_default()));
     }
     parts.extend(inputs::programs(project, chapter).into_values());
+    parts.extend(directory::fingerprint(project, chapter));
     if chapter.header.dialect.is_recorded {
         parts.push(project.read(&records::path(project, &chapter.name)).unwrap_or_default());
         parts.extend(records::rules_text(project).ok().flatten());

@@ -1,7 +1,8 @@
 //! Asks git about the checkout of a project.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::Project;
@@ -33,13 +34,34 @@ pub(crate) fn commit(project: &Project) -> Option<String> {
     found.map(str::to_owned)
 }
 
-/// Whether git reports changes below a path. `None` if git cannot tell, for example outside a
-/// checkout.
-pub(crate) fn changed(project: &Project, path: &str) -> Option<bool> {
+fn command() -> Command {
     // A directory of the book may look like a bare repository, whose settings could name a command.
     let mut git = Command::new("git");
     git.args(["-c", "safe.bareRepository=explicit", "-c", "core.fsmonitor=false"]);
-    git.args(["--literal-pathspecs", "status", "--porcelain", "--"]).arg(project.root().join(path));
+    git.arg("--literal-pathspecs");
+    git
+}
+
+/// The files and directories below `directory` that git ignores. If it ignores the directory
+/// itself, the list has nothing below that.
+pub(crate) fn ignored(project: &Project, directory: &Path) -> BTreeSet<PathBuf> {
+    let root = &project.limit.0;
+    let mut git = command();
+    git.args(["ls-files", "-z", "--others", "--ignored", "--exclude-standard", "--directory"]);
+    let Ok(output) = git.arg("--").arg(directory).current_dir(root).output() else {
+        return BTreeSet::new();
+    };
+    String::from_utf8_lossy(&output.stdout)
+        .split_terminator('\0')
+        .map(|path| root.join(path))
+        .collect()
+}
+
+/// Whether git reports changes below a path. `None` if git cannot tell, for example outside a
+/// checkout.
+pub(crate) fn changed(project: &Project, path: &str) -> Option<bool> {
+    let mut git = command();
+    git.args(["status", "--porcelain", "--"]).arg(project.root().join(path));
     let output = git.current_dir(checkout(project)?).output().ok()?;
     output.status.success().then_some(!output.stdout.is_empty())
 }

@@ -64,7 +64,9 @@ pub(crate) fn check(project: &Project, chapter: &Chapter) -> Vec<Problem> {
         }
     };
     let machines = chapter.header.machines.iter();
-    for path in machines.flat_map(|it| it.package_files.iter().chain(&it.programs)) {
+    for path in machines.flat_map(|machines| {
+        machines.package_files.iter().chain(&machines.programs).chain(&machines.directory)
+    }) {
         check(&chapter.source.at(0), path, &locate(project, chapter, path));
     }
     let mut binary = Vec::new();

@@ -2,6 +2,7 @@
 //! here reads one sort of them.
 
 pub(crate) mod checked;
+pub(crate) mod directory;
 pub mod documents;
 pub mod examples;
 pub(crate) mod git;

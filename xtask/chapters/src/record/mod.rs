@@ -6,6 +6,7 @@
 pub(crate) mod generated;
 pub(crate) mod help;
 mod observed;
+mod processes;
 pub(crate) mod real;
 pub(crate) mod recording;
 pub(crate) mod timeline;
@@ -16,6 +17,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use self::observed::{Answer, InstalledPackage, Observed, Outputs, Seen, Sign, Unit};
+pub(crate) use self::processes::{NodeClock, Orphan};
 pub(crate) use self::real::Line;
 use crate::document::{Block, Header, Language, Rules, digest, sum};
 use lab::project::{AGENT, VERSION};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Line, StepRecord};
+use super::{Line, NodeClock, StepRecord};
 use crate::document::Finding;
 
 /// The output of some blocks, by their indices in the chapter.
@@ -80,6 +80,8 @@ pub(crate) enum Sign {
     Job(i64),
     /// `curl` has received an answer.
     Http(Answer),
+    /// The command has ended.
+    Clock(NodeClock),
 }
 
 impl Sign {
@@ -93,6 +95,7 @@ impl Sign {
                 ran: text.split(' ').map(str::to_owned).collect(),
             }),
             "http" => Answer::parse(rest).map(Sign::Http),
+            "clock" => NodeClock::parse(rest).map(Sign::Clock),
             "job" => number.parse().ok().map(Sign::Job),
             _ => None,
         }

@@ -1,4 +1,5 @@
-//! Exchanges the addresses and the networks of a tutorial for those of its nodes.
+//! Translates the addresses and the networks of a tutorial into those of its nodes, where these
+//! cannot have the addresses of [`super::own_addresses`].
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -12,19 +13,19 @@ use crate::document::Header;
 pub(super) const BOOK_SUBNET: &str = "10.91.1.";
 
 /// Numbers with dots, and what makes them a network: a prefix length, a mask or a wildcard.
-static NUMBERS: LazyLock<Regex> = LazyLock::new(|| {
+pub(super) static NUMBERS: LazyLock<Regex> = LazyLock::new(|| {
     let mask = r"(?<gap>/|[ \t]+(?:netmask[ \t]+)?)(?<mask>255(?:\.[0-9]+){3})";
     let network = format!(r"{mask}|/(?<length>[0-9]+)|(?<any>(?:\.[%*])+)");
     Regex::new(&format!(r"(?<numbers>[0-9]+(?:\.[0-9]+)+)(?:{network})?")).expect("a constant")
 });
 
-fn in_book(header: &Header, node: &str) -> String {
+pub(super) fn in_book(header: &Header, node: &str) -> String {
     let index = header.names.iter().position(|name| name == node).unwrap_or_default();
     format!("{BOOK_SUBNET}{}", 11 + index)
 }
 
 /// Each address in `hosts`, with its node.
-fn own(header: &Header) -> impl Iterator<Item = (Ipv4Addr, &String)> {
+pub(super) fn own(header: &Header) -> impl Iterator<Item = (Ipv4Addr, &String)> {
     let hosts = header.machines.iter().flat_map(|machines| &machines.hosts);
     hosts.filter_map(|(host, node)| Some((host.parse().ok()?, node)))
 }
@@ -42,7 +43,7 @@ pub(super) fn has_any(header: &Header, text: &str) -> bool {
 }
 
 /// The prefix length after an address, in either notation.
-fn prefix_length(found: &Captures<'_>) -> Option<u32> {
+pub(super) fn prefix_length(found: &Captures<'_>) -> Option<u32> {
     match found.name("mask") {
         Some(mask) => Some(mask.as_str().parse::<Ipv4Addr>().ok()?.to_bits().leading_ones()),
         None => found.name("length")?.as_str().parse().ok(),

@@ -7,7 +7,6 @@
 
 use std::ffi::OsString;
 use std::io::{BufRead as _, BufReader};
-use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, Stdio};
@@ -16,8 +15,10 @@ use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use super::addresses::{Addresses, BOOK_SUBNET};
+use super::machines::{self, StartedMachines};
+use super::own_addresses::OwnAddresses;
 use crate::document::{Chapter, Making, colour, digest};
-use crate::project::{Project, inputs};
+use crate::project::Project;
 use lab::view::Observation;
 use lab::{Acting, Attachment, Event, Lab, LabSpec, Lease, NodeState, Output, Process, Recorder};
 
@@ -91,6 +92,10 @@ pub(crate) struct Real {
     /// Stands in for [`BOOK_PACKAGES`], so that a chapter does not replace the user's packages.
     packages: tempfile::TempDir,
     addresses: Addresses,
+    /// The addresses of the text, if the nodes have them. Then nothing needs a translation.
+    own: Option<OwnAddresses>,
+    /// What the user should know about these nodes.
+    pub(crate) note: Option<String>,
 }
 
 impl Real {
@@ -114,35 +119,26 @@ impl Real {
         let header = &chapter.header;
         let packages = tempfile::tempdir()?;
         if let Some(settings) = &header.machines {
-            let number = |node| header.names.iter().zip(1..).find(|it| it.0 == node).map(|it| it.1);
-            let hosts = settings
-                .hosts
-                .iter()
-                .filter_map(|(host, node)| Some((host.clone(), number(node)?)));
-            let machines = lab::Machines {
-                aliases: hosts.filter(|(host, _)| host.parse::<Ipv4Addr>().is_err()).collect(),
-                names: header.names.clone(),
-                image: super::requirements::image(project, chapter, lab::ui::Ui::new(false, true))?,
-                systemd: settings.systemd,
-                internet: settings.internet,
-                net_admin: settings.net_admin,
-                ssh: settings.ssh,
-            };
-            let mut real = Real::of(Lab::of_machines(name, machines, logs)?, root, packages)?;
-            real.addresses = Addresses::of(header, &chapter.source.text());
-            for path in &settings.programs {
-                let bytes = inputs::read(project, chapter, path)?;
-                let to = format!("/usr/local/bin/{}", path.rsplit('/').next().unwrap_or(path));
-                for node in &header.names {
-                    real.lab.upload(node, &to, &bytes, 0o755)?;
-                }
-            }
+            let StartedMachines { lab, own, note } =
+                machines::start(project, chapter, settings, &name)?;
+            let addresses = Addresses::of(header, &chapter.source.text());
+            let real = Real { addresses, own, note, ..Real::of(lab, root, packages)? };
+            machines::copy_files(project, chapter, settings, &real)?;
             return Ok(real);
         }
         if header.making != Making::Fresh {
             let lab = Lab::promised(&name, header.nodes, header.debian.as_ref())?;
             let (recorder, subnet, addresses) = Default::default();
-            return Ok(Real { recorder, lab, root, subnet, packages, addresses });
+            return Ok(Real {
+                recorder,
+                lab,
+                root,
+                subnet,
+                packages,
+                addresses,
+                own: None,
+                note: None,
+            });
         }
         let agent = header.agents.of_node();
         let (nodes, voters) = (header.nodes, header.voters);
@@ -157,7 +153,16 @@ impl Real {
         let hosts = lab.exec(&lab.nodes()[0], "cat /etc/hosts", lab::STEP_LIMIT)?;
         let subnet = Mutex::new(subnet_of(&hosts.lines));
         let addresses = Addresses::default();
-        Ok(Real { recorder: OnceLock::new(), lab, root, subnet, packages, addresses })
+        Ok(Real {
+            recorder: OnceLock::new(),
+            lab,
+            root,
+            subnet,
+            packages,
+            addresses,
+            own: None,
+            note: None,
+        })
     }
 
     /// Runs a shell script in a node, on the user's terminal.
@@ -262,6 +267,9 @@ impl Cluster for Real {
     }
 
     fn localise(&self, text: &str) -> String {
+        if let Some(own) = &self.own {
+            return own.to_real(text);
+        }
         let text = self.addresses.to_book(text);
         self.subnet().map_or_else(|| text.clone(), |own| text.replace(BOOK_SUBNET, &own))
     }
@@ -272,9 +280,10 @@ impl Cluster for Real {
         // Without `./`, apt would take the shortened path for the name of a package.
         let text = text.replace(&format!("apt install {own}"), &format!("apt install ./{own}"));
         let text = text.replace(&*own, BOOK_PACKAGES);
-        match self.subnet() {
-            Some(own) => self.addresses.to_text(&with_book_subnet(&text, &own)),
-            None => text,
+        match (&self.own, self.subnet()) {
+            (Some(own), _) => own.to_text(&text),
+            (None, Some(subnet)) => self.addresses.to_text(&with_book_subnet(&text, &subnet)),
+            (None, None) => text,
         }
     }
 }

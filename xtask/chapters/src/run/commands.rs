@@ -182,6 +182,7 @@ impl Runner<'_> {
                 http_errors.extend(http::errors(number, node, &one.signs));
             }
             self.watch_jobs(block, console, step, &ended);
+            self.watch_daemons(block, step, &ended);
             self.note(block, console, step, &ended, seen)?;
             if compare::has_failed(block, seen) {
                 break;

@@ -7,10 +7,13 @@ mod captured_values;
 pub(crate) mod cluster;
 mod commands;
 mod curl;
+mod daemons;
 mod dialogue;
 mod figures;
 mod files;
 mod lines;
+mod machines;
+mod own_addresses;
 pub(crate) mod requirements;
 mod session;
 mod shells;
@@ -76,6 +79,7 @@ pub(crate) struct Left {
     background: Vec<survival::Background>,
     /// The jobs that commands have started with `&`.
     jobs: Vec<survival::Job>,
+    daemons: daemons::Daemons,
     units: units::Units,
     /// How many output lines of each background command have been shown.
     shown: BTreeMap<String, usize>,
@@ -146,6 +150,9 @@ pub(crate) fn resume(
     let clips: Vec<Range<usize>> = chapter.blocks.iter().filter_map(clip).collect();
     if left.is_empty() && chapter.header.machines.is_some() {
         curl::watch(cluster);
+        if chapter.header.has_systemd() {
+            daemons::install_reaper(cluster);
+        }
     }
     if left.is_empty() && !clips.is_empty() {
         cluster.record();

@@ -49,6 +49,12 @@ pub(crate) fn check_allowed(project: &Project, chapter: &Chapter) -> anyhow::Res
             return Err(Exit::error(Exit::MISSING, crate::document::problem::printable(&text)));
         }
     }
+    let directory = header.machines.as_ref().and_then(|machines| machines.directory.as_ref());
+    if let Some(path) = directory.filter(|path| !inputs::locate(project, chapter, path).is_dir()) {
+        let full = inputs::locate(project, chapter, path);
+        let text = format!("{at}: header key `directory`: {} is no directory", full.display());
+        return Err(Exit::error(Exit::ABSENT, crate::document::problem::printable(&text)));
+    }
 
     let mut risks = Vec::new();
     let mut flags = Vec::new();

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 use regex::Regex;
 
 use super::single::Echo;
-use super::{Cluster, curl, traps};
+use super::{Cluster, curl, daemons, traps};
 use crate::document::block::{SECOND, Stderr};
 use crate::document::colour;
 use crate::record::Sign;
@@ -72,7 +72,9 @@ impl Script {
             let stop =
                 expected.map_or_else(String::new, |code| format!("[ $__code = {code} ] || exit;"));
             let (depth, save) = match self.is_watched {
-                true => (traps::depth(command), format!("{} {save}", traps::REPORT)),
+                true => {
+                    (traps::depth(command), format!("{} {} {save}", traps::REPORT, daemons::REPORT))
+                }
                 false => (String::new(), save),
             };
             let save = format!("{} {save}", curl::REPORT);
@@ -85,6 +87,7 @@ impl Script {
     /// The script that starts the shell.
     fn launcher(&self) -> String {
         let shell = "$s -c 'eval \"$QUORATE_BLOCK\"'";
+        let reaper = if self.is_watched { daemons::below_reaper() } else { ":".to_owned() };
         match self.terminal {
             Some((width, height)) => {
                 format!("{CHOOSE}; stty cols {width} rows {height} -echo; exec {shell}")
@@ -92,7 +95,8 @@ impl Script {
             // A command that ends with `&` may print after the runner has stopped reading. The
             // second `cat` then takes its output, or it would die of a broken pipe.
             None => format!(
-                "{CHOOSE}; {shell} 2>&1 </dev/null | {{ cat; exec cat >/dev/null; }} 2>/dev/null"
+                "{CHOOSE}; {reaper}; \
+                 {shell} 2>&1 </dev/null | {{ cat; exec cat >/dev/null; }} 2>/dev/null"
             ),
         }
     }
@@ -251,7 +255,7 @@ impl Session {
         state: Option<&str>,
     ) -> anyhow::Result<Session> {
         let attachment = Attachment { has_terminal: false, has_input: true, user };
-        let launcher = format!("{CHOOSE}; exec $s 2>&1");
+        let launcher = format!("{CHOOSE}; {}; exec $s 2>&1", daemons::below_reaper());
         let variables = ["COLUMNS=80", "USER=root", "LOGNAME=root"].map(str::to_owned);
         let mut shell =
             Session::of(cluster.spawn(node, &launcher, &variables, attachment)?, new_mark());
@@ -282,7 +286,7 @@ impl Session {
         self.set_aside();
         let text = lab::quoted(&traps::completed(command));
         let quoted = format!("{}{text} </dev/null", traps::replay(command));
-        let before = format!("{} {} {}", traps::REPORT, curl::REPORT, copy_state(save));
+        let before = [traps::REPORT, daemons::REPORT, curl::REPORT, &copy_state(save)].join(" ");
         self.type_in(&format!("{}{}\n", traps::depth(command), run(&quoted, stderr, &before, "")));
     }
 

@@ -16,7 +16,7 @@ use crate::judge::servers::{
 use crate::record::{Observed, Sign};
 
 /// A command gets this time to fail, before something else may end it.
-const TRIAL: Duration = Duration::from_millis(500);
+pub(super) const TRIAL: Duration = Duration::from_millis(500);
 const ADVICE: &str = "correct its command; if it may end, add the word `lenient`";
 
 /// A background command of version 2 on one node.
@@ -163,11 +163,12 @@ impl Runner<'_> {
         if self.left.jobs.iter().any(|job| job.is_watched) && next.is_none_or(may_ask) {
             self.report_jobs(observed);
         }
+        self.report_daemons(next, observed);
         troubles(observed) > before || (self.run.policy.is_strict && !observed.late.is_empty())
     }
 
     /// Notes a finding for the earlier block at `index`, unless that is lenient.
-    fn report(&self, index: usize, finding: Finding, observed: &mut Observed) {
+    pub(super) fn report(&self, index: usize, finding: Finding, observed: &mut Observed) {
         if self.chapter.blocks[index].console().is_some_and(|console| !console.is_lenient) {
             observed.late.push((index, finding));
         }

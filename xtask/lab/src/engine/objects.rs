@@ -490,6 +490,8 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
     let plain = match &spec.machine {
         None => plain,
         Some(machine) => models::HostConfig {
+            // The command of a machine adopts the orphans itself.
+            init: Some(false),
             pids_limit: Some(MACHINE_PIDS),
             extra_hosts: Some(machine.hosts.clone()),
             dns_options: machine.is_offline.then(|| vec!["timeout:1".into(), "attempts:1".into()]),

@@ -52,6 +52,8 @@ impl Engine {
             network_mode: Some(name.to_owned()),
             cap_drop: Some(vec!["ALL".to_owned()]),
             security_opt: Some(vec!["no-new-privileges".to_owned()]),
+            // A node may have the same address as this container, which therefore never answers.
+            sysctls: Some(HashMap::from([("net.ipv4.conf.all.arp_ignore".into(), "8".into())])),
             // After a restart of the engine, the user starts only the nodes again.
             restart_policy: Some(models::RestartPolicy {
                 name: Some(models::RestartPolicyNameEnum::ALWAYS),

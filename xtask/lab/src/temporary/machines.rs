@@ -70,6 +70,14 @@ pub fn machine_image(software: &Software, ui: Ui) -> anyhow::Result<String> {
     }
 }
 
+/// Whether the engine can put nodes on a switch that has no connection to this machine.
+///
+/// # Errors
+/// Fails if no engine answers.
+pub fn has_own_switches() -> anyhow::Result<bool> {
+    Ok(runtime()?.block_on(Engine::connect())?.filters_bridges())
+}
+
 /// Makes [`machine_image`] install today's versions of all packages.
 ///
 /// # Errors

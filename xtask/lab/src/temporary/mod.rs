@@ -23,7 +23,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 
 pub use self::machines::{
-    NodeState, Software, clean, machine_image, package_archive, update_machines,
+    NodeState, Software, clean, has_own_switches, machine_image, package_archive, update_machines,
 };
 pub use self::process::{Next, Process};
 pub use self::recorder::Recorder;
@@ -36,14 +36,15 @@ use crate::cluster::nodes::up::UpOptions;
 use crate::cluster::nodes::wait::Wait;
 use crate::cluster::nodes::{down, up};
 use crate::cluster::plan::addresses::Site;
+pub use crate::cluster::plan::chosen::ChosenAddresses;
 pub use crate::cluster::plan::labels::Lease;
 pub use crate::cluster::plan::objects::Agent;
-pub use crate::cluster::plan::objects::Machines;
 use crate::cluster::plan::objects::Wanted;
+pub use crate::cluster::plan::objects::{Machines, REAPER, REAPER_NOTES};
 use crate::cluster::plan::{Conflict, labels, leftovers, limits, names};
 use crate::cluster::status::Goal;
 use crate::cluster::{find, lock, plan};
-pub use crate::engine::{Attachment, Power, STEP_LIMIT, quoted};
+pub use crate::engine::{Attachment, FileEntry, Power, STEP_LIMIT, quoted};
 use crate::engine::{Container, Engine, ExecRequest, Terminal};
 pub use crate::image::debian::installed::Packages;
 use crate::image::{self, Given};
@@ -253,6 +254,11 @@ impl Lab {
             let container = self.listed(node).await?;
             copy::put(&self.engine, &container, path, bytes, mode).await
         })
+    }
+
+    /// Writes files and directories in a node. Their paths start at `/`.
+    pub fn upload_all(&self, node: &str, entries: &[FileEntry]) -> anyhow::Result<()> {
+        Ok(runtime()?.block_on(self.engine.upload(&self.container(node)?, "/", entries))?)
     }
 
     /// Reads a file from the disk of a node, which need not run. `None` if the file is missing.

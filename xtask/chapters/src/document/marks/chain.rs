@@ -98,6 +98,13 @@ pub(super) fn inherit(keys: &mut toml::Table, own: toml::Table, page: &str) {
                 *item = source::beside(page, name).into();
             }
         }
+        if key == "directory"
+            && let Some(path) = value.as_str().filter(|path| !path.is_empty())
+            && let Some((start, _)) = page.rsplit_once('/')
+        {
+            // The path stays as it is written, because dots at its end have a meaning.
+            value = format!("{start}/{path}").into();
+        }
         match (keys.get_mut(&key), value) {
             (Some(toml::Value::Array(all)), toml::Value::Array(more)) if key != "nodes" => {
                 all.retain(|item| !more.contains(item));

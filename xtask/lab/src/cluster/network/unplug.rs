@@ -147,8 +147,9 @@ impl Scene<'_> {
                 // First remove the routes that block the node's peers. While these routes exist,
                 // the container engine cannot assign the node's address.
                 self.apply(&BTreeSet::from([cut.node]), &BTreeSet::new()).await?;
-                let end = (self.place.address(cut.node), host.clone());
+                let end = (self.place.engine_ip(cut.node).to_string(), host.clone());
                 self.engine.plug_in(&node.id, self.network(), end).await?;
+                self.exchange_address(cut.node).await?;
             }
             hosts.push(host);
         }

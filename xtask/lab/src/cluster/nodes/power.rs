@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use futures_util::future::join_all;
 
 use super::hosts;
-use crate::cluster::network::{partition, unplug};
+use crate::cluster::network::{exchange, partition, unplug};
 use crate::cluster::{find, lock};
 use crate::engine::{Answer, Container, Engine, Power, State, Trouble};
 use crate::paths::Exit;
@@ -44,6 +44,7 @@ pub(crate) async fn power(
         }
     }
     if starts {
+        exchange::addresses(engine, cluster, &names).await?;
         partition::again(engine, cluster, &names).await?;
     }
     if failed.is_empty() {

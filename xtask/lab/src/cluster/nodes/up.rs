@@ -14,8 +14,9 @@ use tokio::sync::OnceCell;
 use super::wait::{Deadline, Wait};
 use super::{down, graph_source, hosts, token};
 use crate::cluster::inside::{command, copy};
-use crate::cluster::network::{partition, unplug};
+use crate::cluster::network::{exchange, partition, unplug};
 use crate::cluster::plan::addresses::{Place, Site};
+use crate::cluster::plan::chosen::ChosenAddresses;
 use crate::cluster::plan::labels::Owner;
 use crate::cluster::plan::objects::{Agent, Wanted};
 use crate::cluster::plan::{Conflict, Listed, Step, addresses, labels, leftovers, names};
@@ -302,7 +303,14 @@ impl<'a> Run<'a> {
 
     /// Creates the parent of the nodes' network, if a bridge would not pass all their traffic.
     async fn parent_network(&self) -> anyhow::Result<Option<String>> {
-        if !(self.wanted.net_admin && self.wanted.internal && self.engine.filters_bridges()) {
+        let is_possible = self.wanted.internal && self.engine.filters_bridges();
+        let has_chosen_addresses = self.wanted.chosen().is_some();
+        // On any other network, a packet for a chosen address could reach this machine.
+        anyhow::ensure!(
+            is_possible || !has_chosen_addresses,
+            "only isolated nodes on Docker can have addresses of their own"
+        );
+        if !is_possible || !(self.wanted.net_admin || has_chosen_addresses) {
             return Ok(None);
         }
 
@@ -324,12 +332,14 @@ impl<'a> Run<'a> {
         let _turn = lock::turn().await?;
         let listed = find::all(self.engine).await?;
         let cluster = &self.wanted.cluster;
-        let cidrs: Vec<String> = listed.networks.iter().flat_map(|n| n.subnets.clone()).collect();
+        let chosen = self.wanted.chosen();
+        let mut cidrs = Vec::from_iter(listed.networks.iter().flat_map(|n| n.subnets.clone()));
+        cidrs.extend(chosen.iter().flat_map(ChosenAddresses::taken_subnets));
         let taken: Vec<u16> = (listed.networks.iter())
             .filter_map(|n| labels::get(&n.labels, labels::PORTS).parse().ok())
             .collect();
         let free = |base: &u16| {
-            let place = Place { subnet: [0; 3], ports: *base };
+            let place = Place::new([0; 3], *base);
             let clients = (1..=self.wanted.nodes).map(|number| place.port(number));
             let web = self.wanted.has_web_port().then(|| place.web_port());
             self.wanted.machines.is_some() || clients.chain(web).all(port_free)
@@ -348,7 +358,7 @@ impl<'a> Run<'a> {
         let mut unexplained = Vec::new();
         for subnet in subnets {
             self.check()?;
-            let place = Place { subnet, ports };
+            let place = Place { subnet, ports, chosen };
             let spec = self.wanted.network(&place, &self.owner, lock::now());
             let spec = NetworkSpec { parent: parent.clone(), ..spec };
             match self.engine.create_network(&spec).await {
@@ -383,6 +393,7 @@ impl<'a> Run<'a> {
                 let host = [names::node(*number)];
                 unplug::startable(self.engine, &self.wanted.cluster, &host).await?;
                 self.engine.power(&id(*number), Power::Start).await?;
+                exchange::addresses(self.engine, &self.wanted.cluster, &host).await?;
                 partition::again(self.engine, &self.wanted.cluster, &host).await
             }
             Step::Unpause(number) => Ok(self.engine.power(&id(*number), Power::Unpause).await?),
@@ -449,6 +460,9 @@ impl<'a> Run<'a> {
             let what = format!("{} does not start: {failure}", spec.host);
             Exit::error(Exit::FAILED, what)
         })?;
+        if place.chosen.is_some() {
+            exchange::addresses(self.engine, &self.wanted.cluster, &[names::node(number)]).await?;
+        }
         if hosts::needs_parking(&spec.labels) {
             hosts::restore(self.engine, &id).await?;
         }

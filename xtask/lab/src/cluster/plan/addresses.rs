@@ -7,6 +7,7 @@
 
 use std::net::Ipv4Addr;
 
+use super::chosen::ChosenAddresses;
 use super::{compose, names};
 
 /// The start of the port range in which the toolkit publishes the nodes' client ports by default.
@@ -24,9 +25,16 @@ pub struct Place {
     pub subnet: [u8; 3],
     /// The base port. The client port of node n is published on port `ports + n`.
     pub ports: u16,
+    /// The addresses that the nodes have in place of those in the subnet.
+    pub(crate) chosen: Option<ChosenAddresses>,
 }
 
 impl Place {
+    /// A place whose nodes have the addresses of the subnet.
+    pub(crate) const fn new(subnet: [u8; 3], ports: u16) -> Place {
+        Place { subnet, ports, chosen: None }
+    }
+
     /// The subnet.
     pub(crate) fn cidr(&self) -> String {
         let [a, b, c] = self.subnet;
@@ -40,6 +48,11 @@ impl Place {
 
     /// Like [`Place::address`], as a number.
     pub(crate) fn ip(&self, number: u8) -> Ipv4Addr {
+        self.chosen.and_then(|chosen| chosen.of(number)).unwrap_or(self.engine_ip(number))
+    }
+
+    /// The address that the engine gives the n-th node.
+    pub(crate) fn engine_ip(&self, number: u8) -> Ipv4Addr {
         let [a, b, c] = self.subnet;
         Ipv4Addr::new(a, b, c, number.saturating_add(10))
     }
@@ -135,7 +148,7 @@ mod tests {
         assert_eq!(second.len(), 252);
         let local = subnets("demo", &[], true);
         assert!(local.len() == 255 && !local.contains(&[127, 0, 0]), "{local:?}");
-        assert!(Place { subnet: local[0], ports: 1 }.local());
+        assert!(Place::new(local[0], 1).local());
 
         let base = blocks("demo", &[])[0];
         assert_eq!((base - FIRST_PORT) % PORTS_EACH, 0);
@@ -175,7 +188,7 @@ mod tests {
 
     #[test]
     fn nodes_have_fixed_addresses_and_ports() {
-        let place = Place { subnet: [10, 91, 12], ports: 24_032 };
+        let place = Place::new([10, 91, 12], 24_032);
         assert_eq!(place.cidr(), "10.91.12.0/24");
         assert_eq!((place.address(1), place.port(1)), ("10.91.12.11".to_owned(), 24_033));
         assert_eq!((place.address(30), place.port(30)), ("10.91.12.40".to_owned(), 24_062));

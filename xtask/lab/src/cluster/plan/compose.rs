@@ -47,21 +47,21 @@ const PRESETS: [Preset; 3] = [
         nodes: 3,
         voters: 3,
         faults: false,
-        place: Place { subnet: [10, 91, 250], ports: 23_700 },
+        place: Place::new([10, 91, 250], 23_700),
     },
     Preset {
         name: "5-node",
         nodes: 5,
         voters: 3,
         faults: false,
-        place: Place { subnet: [10, 91, 251], ports: 23_732 },
+        place: Place::new([10, 91, 251], 23_732),
     },
     Preset {
         name: "3-node-faults",
         nodes: 3,
         voters: 3,
         faults: true,
-        place: Place { subnet: [10, 91, 252], ports: 23_764 },
+        place: Place::new([10, 91, 252], 23_764),
     },
 ];
 

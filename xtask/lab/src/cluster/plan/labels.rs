@@ -44,6 +44,8 @@ pub(crate) const PORTS: &str = "dev.quorate.ports";
 /// the cluster as fully created.
 pub(crate) const NODES: &str = "dev.quorate.nodes";
 
+/// A label on the cluster's network. It holds the addresses that a tutorial has chosen.
+pub(crate) const ADDRESSES: &str = "dev.quorate.addresses";
 /// Label of a state volume: the cluster's subnet at the time when the volume was created.
 pub(crate) const SUBNET: &str = "dev.quorate.subnet";
 /// A label on the cluster's network. It is `yes` if a node's state directory is kept when the node

@@ -1,6 +1,7 @@
 //! Compares the requested cluster with the objects that exist, and plans the steps of `cluster up`.
 
 pub(crate) mod addresses;
+pub(crate) mod chosen;
 pub(crate) mod compose;
 pub(crate) mod cuts;
 pub(crate) mod example;
@@ -62,7 +63,7 @@ impl Listed {
         volumes.sort_by_key(|v| names::number(labels::get(&v.labels, labels::NODE)));
         let place = volumes.first().and_then(|v| {
             let subnet = addresses::subnet_of(labels::get(&v.labels, labels::SUBNET))?;
-            Some(Place { subnet, ports: labels::get(&v.labels, labels::PORTS).parse().ok()? })
+            Some(Place::new(subnet, labels::get(&v.labels, labels::PORTS).parse().ok()?))
         });
         let node = |v: &&Volume| labels::get(&v.labels, labels::NODE).to_owned();
         (volumes.iter().map(node).collect(), place)
@@ -100,7 +101,9 @@ impl Listed {
     pub fn place(&self) -> Option<Place> {
         let network = self.networks.first()?;
         let subnet = network.subnets.iter().find_map(|cidr| addresses::subnet_of(cidr))?;
-        Some(Place { subnet, ports: labels::get(&network.labels, labels::PORTS).parse().ok()? })
+        let ports = labels::get(&network.labels, labels::PORTS).parse().ok()?;
+        let label = labels::get(&network.labels, labels::ADDRESSES);
+        Some(Place { subnet, ports, chosen: chosen::ChosenAddresses::from_label(label) })
     }
 
     /// The number of voters that the cluster was created with. Call this only on the result of

@@ -4,6 +4,7 @@
 use sha2::{Digest, Sha256};
 
 use super::addresses::{Place, Site};
+use super::chosen::{self, ChosenAddresses};
 use super::labels::{Lease, Owner};
 use super::{labels, names};
 use crate::cluster::web_page::WEB_PORT;
@@ -14,6 +15,15 @@ use crate::project::{AGENT_PATH, GRAPH, NODE_INIT, START_SCRIPT, STATE, TOKEN};
 pub(crate) const CLIENT_PORT: u16 = 2379;
 /// Port on which each node's etcd talks to the other etcd members.
 pub(crate) const PEER_PORT: u16 = 2380;
+
+/// A script in Perl that runs a command, and notes the end of each process that detaches from it.
+/// It is the first process of [`Machines`] without systemd.
+pub const REAPER: &str = include_str!("../../../debian/node-reaper");
+/// The files in which [`REAPER`] has its notes, as a pattern of the shell.
+pub const REAPER_NOTES: &str = "/dev/shm/.quorate-ends-*";
+/// Starts the reaper in `$1`. In a foreign image without Perl, the shell is the first process.
+const START_REAPER: &str = "command -v perl >/dev/null && exec perl -e \"$1\" sleep 2147483647; \
+                            trap exit TERM; sleep 2147483647 & wait";
 
 /// Whether and how the nodes run an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +49,9 @@ pub struct Machines {
     pub names: Vec<String>,
     /// Further host names, each with the number of its node.
     pub aliases: Vec<(String, u8)>,
+    /// The addresses that they have in place of the engine's. This needs
+    /// [`crate::has_own_switches`], and excludes `internet`.
+    pub addresses: Option<ChosenAddresses>,
     /// The ID of their image.
     pub image: String,
     /// Whether systemd is their first process.
@@ -98,6 +111,11 @@ impl Wanted {
         self.agent == Agent::Switchable && !self.internal
     }
 
+    /// The addresses that the nodes have in place of the engine's.
+    pub(crate) fn chosen(&self) -> Option<ChosenAddresses> {
+        self.machines.as_ref()?.addresses
+    }
+
     /// The settings of the cluster's network. One label records the cluster's base port, so that a
     /// later `up` can read it.
     pub(crate) fn network(&self, place: &Place, owner: &Owner, now: u64) -> NetworkSpec {
@@ -120,6 +138,9 @@ impl Wanted {
         }
         if self.net_admin {
             labels.insert(labels::NET_ADMIN.to_owned(), "yes".to_owned());
+        }
+        if let Some(chosen) = &place.chosen {
+            labels.insert(labels::ADDRESSES.to_owned(), chosen.label());
         }
         spec.labels = labels;
         spec
@@ -160,7 +181,7 @@ impl Wanted {
             image: self.image.clone(),
             command: self.command(number, place, seeds),
             network: names::network(&self.cluster),
-            address: place.address(number),
+            address: place.engine_ip(number).to_string(),
             publish: (!self.internal).then(|| (CLIENT_PORT, place.port(number))),
             publish_web: (number == 1 && self.has_web_port()).then(|| (WEB_PORT, place.web_port())),
             state: self.persist.then(|| (names::state(&self.cluster, &host), STATE.to_owned())),
@@ -232,13 +253,17 @@ impl Wanted {
 
     fn command(&self, number: u8, place: &Place, seeds: &[String]) -> Vec<String> {
         match self.agent {
+            Agent::Manual if self.debian && place.chosen.is_some() => {
+                let wait = chosen::wait_for_exchange(place.engine_ip(number));
+                vec!["/bin/sh".to_owned(), "-c".to_owned(), format!("{wait}; exec {NODE_INIT}")]
+            }
             Agent::Manual if self.debian => vec![NODE_INIT.to_owned()],
             _ if self.debian => {
                 [vec![NODE_INIT.to_owned()], self.agent_command(number, place, seeds)].concat()
             }
             // A foreign image has a shell, but its `sleep` can be anywhere.
             Agent::Manual if self.machines.is_some() => {
-                ["/bin/sh", "-c", "exec sleep 2147483647"].map(str::to_owned).to_vec()
+                ["/bin/sh", "-c", START_REAPER, "sh", REAPER].map(str::to_owned).to_vec()
             }
             // `sleep` would ignore a stop signal if it ran as PID 1. Here it runs under the
             // container engine's init process, so the signal ends it immediately.
@@ -347,7 +372,7 @@ pub(crate) mod tests {
         Owner { place: "boot/ns".to_owned(), pid: 7, started: 70 }
     }
 
-    pub(crate) const PLACE: Place = Place { subnet: [10, 91, 12], ports: 24_000 };
+    pub(crate) const PLACE: Place = Place::new([10, 91, 12], 24_000);
 
     #[test]
     fn only_the_first_node_starts_without_seeds() {

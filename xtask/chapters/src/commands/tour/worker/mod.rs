@@ -75,7 +75,8 @@ pub fn run(project: &Project, allows_systemd: bool) -> anyhow::Result<ExitCode> 
         project,
         chapter,
         rules: Arc::new(records::rules(project, chapter.header.language)?),
-        cluster: Real::named(project, chapter, assignment.cluster)?,
+        cluster: Real::named(project, chapter, assignment.cluster)
+            .inspect(crate::commands::report::new_nodes)?,
         allows_systemd,
         texts_taken: AtomicUsize::new(0),
         versions: Mutex::default(),

@@ -22,7 +22,7 @@ const LOAD_HALF_WORD: u16 = 0x28;
 const JUMP_IF_EQUAL: u16 = 0x15;
 const RETURN: u16 = 0x06;
 
-/// The last four bytes of the sender's MAC address, which equal its own IPv4 address.
+/// The last four bytes of the sender's MAC address, which equal its address from the engine.
 const SOURCE_MAC_OFFSET: u32 = 8;
 const TYPE_OFFSET: u32 = 12;
 const IPV4_SOURCE_OFFSET: u32 = 26;
@@ -50,7 +50,7 @@ pub(crate) fn script(node: u8, peers: &[u8], cuts: &BTreeSet<Cut>, place: &Place
             continue;
         }
 
-        let program = program(place.ip(peer).to_bits());
+        let program = program(place.ip(peer).to_bits(), place.engine_ip(peer).to_bits());
         commands.push(format!(
             "{EACH_DEVICE} $tc qdisc add dev $d clsact 2>/dev/null; $tc filter replace dev $d \
              ingress pref {PRIORITY} handle {peer} bpf da bytecode '{program}' || exit; done"
@@ -69,7 +69,7 @@ pub(super) fn removal(sender: u8) -> String {
 
 /// The filter for the node with this address, in the notation of `tc`. A jump has the numbers of
 /// the instructions that it skips if the values are equal, and if they are not.
-fn program(sender: u32) -> String {
+fn program(sender: u32, end_of_mac: u32) -> String {
     let instructions = [
         (LOAD_HALF_WORD, 0, 0, TYPE_OFFSET),
         // ARP for the sender's own address passes, because the opposite direction may be open.
@@ -81,7 +81,7 @@ fn program(sender: u32) -> String {
         (LOAD_WORD, 0, 0, IPV4_SOURCE_OFFSET),
         (JUMP_IF_EQUAL, 2, 0, sender),
         (LOAD_WORD, 0, 0, SOURCE_MAC_OFFSET),
-        (JUMP_IF_EQUAL, 0, 1, sender),
+        (JUMP_IF_EQUAL, 0, 1, end_of_mac),
         (RETURN, 0, 0, DROP),
         (RETURN, 0, 0, NEXT_FILTER),
     ];

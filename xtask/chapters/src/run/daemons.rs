@@ -1,0 +1,101 @@
+//! Notices a server that has detached itself and then died. [`lab::REAPER`] adopts such a process,
+//! and notes its end.
+
+use std::time::Instant;
+
+use super::session::Ended;
+use super::survival::TRIAL;
+use super::{Cluster, Runner};
+use crate::document::{Action, Block, Step};
+use crate::judge::daemons::{CommandRun, DaemonHistory};
+use crate::record::{Observed, Orphan, Sign};
+use lab::engine::State;
+
+/// On a node with systemd, the shells of the blocks run below this copy of the reaper.
+const REAPER_PATH: &str = "/usr/lib/quorate-book-reaper";
+
+/// Shell text that prints the state of the node after a command, as a mark. It starts no process.
+pub(super) const REPORT: &str = "{ IFS=' ' read -r __time __rest </proc/uptime && \
+    IFS=' ' read -r __rest __rest __rest __rest __pid </proc/loadavg && \
+    IFS=' ' read -r __rest __rest __rest __rest __rest __session __rest </proc/$$/stat && \
+    __mark \"sign clock $__time $__pid $__session\"; } || :;";
+
+/// What is known about the commands so far, and about the processes that they have left behind.
+#[derive(Clone, Default)]
+pub(super) struct Daemons {
+    runs: Vec<CommandRun>,
+    orphans: Vec<Orphan>,
+    last_command: Option<Instant>,
+}
+
+/// Shell text that puts the reaper before the shell in `$s`, if the node needs that.
+pub(super) fn below_reaper() -> String {
+    format!("[ ! -x {REAPER_PATH} ] || s=\"{REAPER_PATH} $s\"")
+}
+
+/// Prepares nodes whose first process is systemd, which does not tell how an orphan has ended.
+pub(super) fn install_reaper(cluster: &dyn Cluster) {
+    let script =
+        format!("printf %s {} >{REAPER_PATH} && chmod 755 {REAPER_PATH}", lab::quoted(lab::REAPER));
+    for node in cluster.nodes() {
+        // A node that does not answer fails at its first block.
+        drop(cluster.exec(&node, &script, lab::STEP_LIMIT));
+    }
+}
+
+impl Runner<'_> {
+    /// Notes when a command has ended on each node.
+    pub(super) fn watch_daemons(&mut self, block: &Block, step: &Step, ended: &[Ended]) {
+        if self.chapter.header.machines.is_none() {
+            return;
+        }
+        for (node, Ended { signs, .. }) in self.nodes(block).into_iter().zip(ended) {
+            let mut jobs = Vec::new();
+            let mut clock = None;
+            for sign in signs {
+                match sign {
+                    Sign::Job(pid) => jobs.push(*pid),
+                    Sign::Clock(end) => clock = Some(*end),
+                    _ => {}
+                }
+            }
+
+            let Some(end) = clock else { continue };
+            let place = (self.index, step.line);
+            self.left.daemons.runs.push(CommandRun { node, place, end, jobs });
+            self.left.daemons.last_command = Some(Instant::now());
+        }
+    }
+
+    /// Reports the daemons that have died, at the end of the run. An event can erase the notes of a
+    /// node, so they are saved before it. `next` is the next block that runs.
+    pub(super) fn report_daemons(&mut self, next: Option<&Block>, observed: &mut Observed) {
+        let Some(last_command) = self.left.daemons.last_command else { return };
+        if next.is_some_and(|next| !matches!(next.action, Action::Event { .. })) {
+            return;
+        }
+        std::thread::sleep(TRIAL.saturating_sub(last_command.elapsed()));
+        self.collect_orphans();
+        if next.is_some() {
+            return;
+        }
+
+        let Daemons { runs, orphans, .. } = &self.left.daemons;
+        let history = DaemonHistory { blocks: &self.chapter.blocks[..=self.index], runs, orphans };
+        for (block, finding) in history.findings() {
+            self.report(block, finding, observed);
+        }
+    }
+
+    fn collect_orphans(&mut self) {
+        let take = format!("cat {0}; rm -f {0}", lab::REAPER_NOTES);
+        for node in self.cluster.states().unwrap_or_default() {
+            if node.state == State::Running
+                && let Ok(notes) = self.cluster.exec(&node.name, &take, lab::STEP_LIMIT)
+            {
+                let orphans = notes.lines.iter().filter_map(|note| Orphan::parse(&node.name, note));
+                self.left.daemons.orphans.extend(orphans);
+            }
+        }
+    }
+}
