@@ -6,7 +6,7 @@ use super::agents::Which;
 use super::flags::CONNECTION;
 use crate::fleet::CommandError;
 use crate::fleet::connection::portable::PortableLogin;
-use crate::fleet::connection::{Connected, Login, Target, block_on, parse_name};
+use crate::fleet::connection::{Connected, Login, Target, block_on, logins, parse_name};
 use crate::fleet::recipient::Recipient;
 
 /// The flags that choose a cluster.
@@ -77,6 +77,13 @@ impl Connection {
             key_file: self.key_file.clone(),
             trusted_ca_file: self.trusted_ca_file.clone(),
         }
+    }
+
+    /// Whether no flag, no login and no local agent leads to a cluster.
+    pub(super) fn lacks_login(&self) -> bool {
+        // A login in the environment that cannot be read has an error of its own.
+        let has_login = !logins().is_empty() || PortableLogin::of_environment().is_err();
+        self.seeds.is_empty() && !has_login && !self.which.means_an_agent()
     }
 
     /// Connects to the store of [`Connection::target`].

@@ -26,6 +26,10 @@ use crate::fleet::view::View;
 /// The version of the lines between the two programs.
 const VERSION: u32 = 1;
 
+const NO_LOGIN: &str = "this machine is logged in to no cluster; run `quorate cluster token \
+    --reader` on a voter, and pass --seeds URL --token-file FILE here. For test nodes, run `cargo \
+    xtask cluster view`";
+
 const HELP: &str = "\
 Examples:
   quorate view                        open the picture of your cluster
@@ -65,12 +69,14 @@ pub(super) struct Args {
 /// Runs the command until it is interrupted.
 pub(super) fn run(args: &Args) -> CommandResult {
     block_on(async {
+        if args.connection.lacks_login() {
+            return Err(CommandError::failed(NO_LOGIN));
+        }
         let connected = args.connection.open().await?;
         let mut interrupt =
             signal(SignalKind::interrupt()).map_err(CommandError::of("handle Ctrl-C"))?;
-        let (mut server, socket) = args.start_server(&connected.title()).map_err(|why| {
-            CommandError::refused(format!("cannot start quorate-book: {why}; install that package"))
-        })?;
+        let (mut server, socket) =
+            args.start_server(&connected.title()).map_err(|why| companion::not_started(&why))?;
 
         let is_interrupted = tokio::select! {
             _ = interrupt.recv() => true,

@@ -16,6 +16,8 @@ fn engine_example_starts_with_its_files() {
     demo.expect(0, &["exec", "h1", "--", "cd; quorate check site.yaml"]);
     let text = demo.expect(1, &["exec", "h1", "--", "quorate status"]);
     assert!(text.contains("no agent is running on this host"), "{text}");
+    let text = demo.expect(1, &["exec", "h1", "--", "quorate view"]);
+    assert!(text.contains("logged in to no cluster") && !text.contains("quorate run"), "{text}");
 
     assert!(demo.expect(0, &["status"]).contains("  no agent  "));
     assert!(demo.expect(0, &["status", "--nodes-only"]).contains("  running  "));
