@@ -23,6 +23,9 @@ use quorate_base::ident::HostName;
 use quorate_site::expand::Story;
 use quorate_template::matching::ThisHost;
 
+/// A container gets no longer host name, and a name server answers for no longer label.
+const NODE_NAME_MAX: usize = 63;
+
 // A doc comment would replace the help of the commands.
 #[derive(clap::Args)]
 pub(super) struct NodeFlags {
@@ -120,6 +123,13 @@ impl<'a> Bundle<'a> {
         if names.len() != nodes.len() || !(1..=30).contains(&nodes.len()) {
             return Err(CommandError::usage("a test needs 1 to 30 hosts with different names"));
         }
+        if let Some(name) = names.iter().find(|name| name.len() > NODE_NAME_MAX) {
+            return Err(CommandError::failed(format!(
+                "cannot start the host {name}: the name of a container has at most \
+                 {NODE_NAME_MAX} characters; shorten it, or choose other hosts with --host"
+            )));
+        }
+
         Ok(Bundle {
             flags,
             nodes,

@@ -3,12 +3,15 @@
 //!
 //! Nothing here connects to an agent or a store, so the operator's login is never used.
 
+mod typos;
+
 use std::collections::BTreeSet;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use serde_json::json;
 
+use self::typos::NamedHost;
 use super::flags::{self, Flag, Shared as _};
 use super::outcome::{CommandResult, Completed};
 use super::request::CommandError;
@@ -17,7 +20,7 @@ use super::{check, companion};
 use crate::fleet::deploy::source;
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::SITE_FILE;
-use quorate_site::expand;
+use quorate_site::expand::{self, Source};
 use quorate_template::matching::ThisHost;
 
 /// The hosts for a site that names none.
@@ -88,27 +91,42 @@ pub(super) fn run(args: &Args, words: &[OsString]) -> CommandResult {
 }
 
 fn pack(site: &Path, flags: &NodeFlags) -> Result<Vec<u8>, CommandError> {
-    let nodes = match flags.chosen(site)? {
-        Some(nodes) => nodes,
-        None => default_hosts(site)?.into_iter().map(as_node).collect(),
+    let (nodes, warnings) = match flags.chosen(site)? {
+        // The deploy warns about each name that matches none of these hosts.
+        Some(nodes) => (nodes, Vec::new()),
+        None => {
+            let DefaultHosts { hosts, warnings } = default_hosts(site)?;
+            (hosts.into_iter().map(as_node).collect(), warnings)
+        }
     };
     let mut bundle = Bundle::new(flags, &nodes)?;
     // The notes would mostly be about the files of the open editor.
     bundle.add("site", site, drop)?;
-    bundle.encode(json!({}))
+    bundle.encode(json!({"warnings": warnings}))
+}
+
+/// The hosts that start without `--host`.
+struct DefaultHosts {
+    hosts: Vec<ThisHost>,
+    /// One line for each name that is probably misspelt.
+    warnings: Vec<String>,
 }
 
 /// Derives hosts from the names of the graph files, and from the groups and selectors of the site.
-fn default_hosts(site: &Path) -> Result<Vec<ThisHost>, CommandError> {
+fn default_hosts(site: &Path) -> Result<DefaultHosts, CommandError> {
     let mut hosts = Vec::new();
+    let mut names = Vec::new();
     for file in check::graph_files(site) {
         if file != site && !file.ends_with(SITE_FILE) {
             let name = file.file_stem().unwrap_or_default().to_string_lossy();
-            hosts.extend(HostName::parse(&name).map(ThisHost::new));
+            let Ok(host) = HostName::parse(&name) else { continue };
+            hosts.push(ThisHost::new(host));
+            let place = file.display().to_string();
+            names.push(NamedHost { name: name.into_owned(), place, is_in_group: false });
             continue;
         }
 
-        let named = hosts_in(&file)?;
+        let named = hosts_in(&file, &mut names)?;
         if named.is_empty() {
             hosts.extend(PLAIN_HOSTS.into_iter().flat_map(HostName::parse).map(ThisHost::new));
         }
@@ -122,10 +140,11 @@ fn default_hosts(site: &Path) -> Result<Vec<ThisHost>, CommandError> {
         let sentence = format!("the site would need {count} nodes; choose some hosts with --host");
         return Err(CommandError::usage(sentence));
     }
-    Ok(hosts)
+    Ok(DefaultHosts { hosts, warnings: typos::warnings(names) })
 }
 
-fn hosts_in(file: &Path) -> Result<Vec<ThisHost>, CommandError> {
+/// The hosts to start for a site. Adds the names of all its hosts to `names`.
+fn hosts_in(file: &Path, names: &mut Vec<NamedHost>) -> Result<Vec<ThisHost>, CommandError> {
     let text = check::read_graph(file).map_err(CommandError::usage)?;
     if !expand::is_site(&text) {
         return Ok(Vec::new());
@@ -136,7 +155,31 @@ fn hosts_in(file: &Path) -> Result<Vec<ThisHost>, CommandError> {
         check::print_in(&file.display().to_string(), &reading.sources, &reading.findings);
         return Err(CommandError::already_printed());
     };
-    Ok(source.trial_hosts())
+    let hosts = source.trial_hosts();
+    names.extend(names_in(source, &hosts));
+    Ok(hosts)
+}
+
+/// The names of the hosts that stand for patterns and labels, and then those that the site writes.
+fn names_in(source: &Source, hosts: &[ThisHost]) -> Vec<NamedHost> {
+    let mut terms = Vec::from_iter(source.host_terms());
+    terms.retain(|(term, ..)| HostName::parse(term).is_ok());
+    terms.sort_by_key(|(.., span)| *span);
+    let members: BTreeSet<&str> =
+        source.groups().flat_map(|(_, patterns)| patterns).map(String::as_str).collect();
+
+    let mut names = Vec::new();
+    for ThisHost { host, .. } in hosts {
+        if terms.iter().all(|(term, ..)| *term != host.as_str()) {
+            let place = SITE_FILE.to_owned();
+            names.push(NamedHost { name: host.to_string(), place, is_in_group: true });
+        }
+    }
+    for (term, _, span) in terms {
+        let place = source.sources().place(span);
+        names.push(NamedHost { name: term.to_owned(), place, is_in_group: members.contains(term) });
+    }
+    names
 }
 
 #[cfg(test)]
@@ -160,9 +203,26 @@ mod tests {
             let text = format!("language: 3\ngraph: g\n{text}\n");
             std::fs::write(site.path().join(file), &text).unwrap();
 
-            let hosts = default_hosts(site.path()).map_err(|error| error.sentence).unwrap();
+            let hosts = default_hosts(site.path()).map_err(|error| error.sentence).unwrap().hosts;
             let names = Vec::from_iter(hosts.iter().map(|me| me.host.as_str()));
             assert_eq!(names.join(" "), wanted, "{text}");
+        }
+    }
+
+    #[test]
+    fn misspelt_host_is_named_with_its_line() {
+        for members in ["web1", "'web*'"] {
+            let site = tempfile::tempdir().unwrap();
+            let text = format!(
+                "language: 3\ngraph: g\nresources: {{noop: [{{name: a, hosts: [wbe1]}}]}}\n\
+                 groups: {{web: [{members}]}}\n"
+            );
+            std::fs::write(site.path().join(SITE_FILE), text).unwrap();
+
+            let found = default_hosts(site.path()).map_err(|error| error.sentence).unwrap();
+            let [warning] = &found.warnings[..] else { panic!("{:?}", found.warnings) };
+            assert!(warning.contains("site.yaml:3: `wbe1`"), "{warning}");
+            assert!(warning.ends_with("did you mean `web1`?"), "{warning}");
         }
     }
 }
