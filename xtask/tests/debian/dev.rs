@@ -1,7 +1,8 @@
 //! `quorate dev` and `cargo xtask dev`, with the files of the page "Your own site".
 
 use std::fs::{self, File};
-use std::net::TcpListener;
+use std::io::{Read as _, Write as _};
+use std::net::{TcpListener, TcpStream};
 use std::path::PathBuf;
 use std::process::{Child, Command};
 use std::time::Duration;
@@ -79,6 +80,23 @@ impl Dev {
             let newest = self.lines().into_iter().rfind(|line| line["state"].is_string());
             newest.is_some_and(|line| line["state"] == state && line.to_string().contains(part))
         });
+    }
+
+    /// Waits for the newest link to a port of a host.
+    #[track_caller]
+    fn link(&self, host: &str, port: u16) -> String {
+        let find = || {
+            let mut lines = self.lines().into_iter();
+            let line = lines.rfind(|line| line["host"] == host && line["port"] == port)?;
+            Some(line["url"].as_str()?.to_owned())
+        };
+        wait_for(&format!("a link to {host}:{port}"), || find().is_some());
+        find().unwrap()
+    }
+
+    fn newest_text(&self) -> String {
+        let newest = self.lines().into_iter().rfind(|line| line["state"].is_string());
+        newest.unwrap()["text"].as_str().unwrap().to_owned()
     }
 
     /// Waits until the link of a host leads to a page with this text.
@@ -245,7 +263,114 @@ fn add_a_secret_and_rename_the_site(dev: &Dev) {
     dev.save("secrets/word.age", "age-encryption.org/v1\n");
     dev.save("site.yaml", site);
     dev.reports("running", "quorate undo --apply");
+    dev.reports("running", "runs on web1\"");
     dev.passes("grep dummy-word /word && test ! -e /var/www/html/index.html");
+}
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_dev_forgets_the_history_of_a_site() {
+    let mut dev = Dev::new();
+    fs::remove_dir_all(dev.path("roles")).unwrap();
+    let save = |dev: &Dev, hosts: &str, file: &str| {
+        let site = format!(
+            "language: 3\ngraph: g\ngroups: {{web: [{hosts}]}}\nresources:\n  \
+             file: [{{name: {file}, content: a}}]\n  exec: [{{name: load, cmd: cat /app.conf, \
+             after: 'file[{file}]'}}]\n"
+        );
+        dev.save("site.yaml", &site);
+    };
+    save(&dev, "web_1", "/app.conf");
+    dev.start(&mut Command::new(XTASK));
+    dev.reports("running", "runs on web_1");
+
+    // The command works only because of the deleted resource. The only host holds the store.
+    save(&dev, "web_1", "/other");
+    dev.reports("running", "left behind on web_1: file[/app.conf]");
+    dev.click("rebuild", "web_1");
+    dev.reports("failed", "exec[load] failed");
+    assert!(!dev.newest_text().contains("left behind"));
+
+    save(&dev, "web_1, wbe2", "/app.conf");
+    dev.reports("running", "did you mean `web_1`?");
+    dev.passes("grep wbe2 /etc/hosts");
+
+    // This time, the store moves to the other host.
+    dev.click("rebuild", "web_1");
+    wait_for("the rebuild", || dev.lines().iter().any(|line| line["title"] == "Removing web_1"));
+    dev.reports("running", "runs on wbe2, web_1");
+    dev.passes("test -e /app.conf && test ! -e /other");
+
+    save(&dev, "web_1", "/app.conf");
+    dev.reports("running", "runs on web_1");
+    assert_eq!(dev.newest_text(), "");
+    dev.passes("! grep wbe2 /etc/hosts");
+    let filter = format!("name=quorate-{}-h", dev.cluster());
+    assert_eq!(run(Command::new("docker").args(["ps", "-aqf", &filter]), 0).lines().count(), 1);
+}
+
+/// Listens on `[::]`. It redirects as nginx does, and echoes a line after an upgrade.
+const SHOP: &str = r#"#!/usr/bin/perl
+use Socket qw(:all);
+socket($s, AF_INET6, SOCK_STREAM, 0) && bind($s, pack_sockaddr_in6(9100, IN6ADDR_ANY)) or die $!;
+listen($s, 9);
+while (accept($c, $s)) {
+    if (fork) { close $c; next }
+    select $c; $| = 1; $/ = "\r\n\r\n";
+    while (<$c>) {
+        if (/^Upgrade: echo/m) {
+            print "HTTP/1.1 101 Yes\r\nUpgrade: echo\r\nConnection: upgrade\r\n\r\n", "hello ";
+            $/ = "\n"; print scalar <$c>; exit;
+        }
+        ($name) = /^Host: ([^:\r]+)/m;
+        print "HTTP/1.1 301 Go\r\nLocation: http://$name:9100/docs/\r\nContent-Length: 0\r\n\r\n";
+    }
+    exit;
+}
+"#;
+
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_dev_link_follows_redirects_and_keeps_its_port() {
+    let mut dev = Dev::new();
+    fs::remove_dir_all(dev.path("roles")).unwrap();
+    dev.save("shop.pl", SHOP);
+    let site = r#"language: 3
+graph: g
+groups: {web: [web1]}
+resources:
+  file:
+  - {name: /usr/local/bin/shop, source: shop.pl, mode: "0755"}
+  - {name: /etc/systemd/system/shop.service, content: "[Service]\nExecStart=/usr/local/bin/shop\n"}
+  svc: [{name: shop, state: running, after: "file[/usr/local/bin/shop]"}]
+"#;
+    dev.save("site.yaml", site);
+    dev.start(&mut Command::new(XTASK));
+    let link = dev.link("web1", 9100);
+    let port = link.trim_end_matches('/').rsplit(':').next().unwrap();
+    let exchange = |requests: &str| {
+        let mut connection = TcpStream::connect(format!("127.0.0.1:{port}")).unwrap();
+        connection.set_read_timeout(Some(Duration::from_mins(2))).unwrap();
+        connection.write_all(requests.as_bytes()).unwrap();
+        let mut responses = String::new();
+        connection.read_to_string(&mut responses).unwrap();
+        responses
+    };
+    let get = |host: &str| format!("GET /docs HTTP/1.1\r\nHost: {host}:{port}\r\n\r\n");
+
+    let responses = exchange(&["127.0.0.1", "shop.localhost", "other.test"].map(get).concat());
+    let named = format!("Location: http://shop.localhost:{port}/docs/");
+    assert_has(&responses, &[&format!("Location: {link}docs/"), &named, "403 Forbidden"]);
+    assert!(!responses.contains("other.test"), "{responses}");
+
+    let upgrade = "GET / HTTP/1.1\r\nHost: localhost\r\nConnection: upgrade\r\nUpgrade: echo";
+    assert_has(&exchange(&format!("{upgrade}\r\n\r\nagain\n")), &["101 Yes", "hello again"]);
+
+    dev.stop(Signal::SIGINT);
+    dev.start(&mut Command::new(XTASK));
+    assert_eq!(dev.link("web1", 9100), link);
 }
 
 mod timing {

@@ -37,7 +37,7 @@ impl Address {
         // A tunnel may change the port and the scheme. A proxy may replace either header with the
         // local address; that of Codespaces does so.
         let local_host = match host.split(':').next() {
-            Some("127.0.0.1" | "localhost") => host.to_owned(),
+            Some(name) if is_loopback(name) => host.to_owned(),
             _ if self.forwarded.as_ref().is_some_and(is_forwarded) => {
                 format!("localhost:{}", self.port)
             }
@@ -49,6 +49,12 @@ impl Address {
         }
         ["http", "https"].iter().any(|scheme| origin == format!("{scheme}://{local_host}"))
     }
+}
+
+/// Whether a name can only mean this machine. No site can own a name below `localhost`.
+pub(crate) fn is_loopback(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    name == "127.0.0.1" || name == "localhost" || name.ends_with(".localhost")
 }
 
 fn of_codespace(port: u16) -> Option<String> {
@@ -79,6 +85,9 @@ mod tests {
         let local = Address { port: 80, forwarded: None };
         for (host, origin, wanted) in [
             ("localhost:9", Some("https://localhost:9"), [true, true]),
+            ("shop.localhost:9", Some("http://shop.localhost:9"), [true, true]),
+            ("localhost.other.test", None, [false, false]),
+            ("shoplocalhost", None, [false, false]),
             ("tour.test", None, [true, false]),
             ("tour.test", Some("https://tour.test"), [true, false]),
             ("tour.test", Some("http://localhost:80"), [true, false]),

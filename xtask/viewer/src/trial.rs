@@ -53,8 +53,11 @@ pub fn sh(lab: &Lab, host: &str, script: &str) -> anyhow::Result<String> {
 /// Starts the first agent.
 pub fn create_cluster(lab: &Lab, host: &str, voters: u8) -> anyhow::Result<()> {
     spare_the_machine(lab, host)?;
-    let init =
-        format!("quorate init --json --ideal-cluster-size {voters} --address $(hostname -i)");
+    let init = format!(
+        "quorate init --json --ideal-cluster-size {voters} --address {} {}",
+        lab.address(host)?,
+        name_flag(host)
+    );
     sh(lab, host, &init).map(drop)
 }
 
@@ -62,9 +65,15 @@ pub fn create_cluster(lab: &Lab, host: &str, voters: u8) -> anyhow::Result<()> {
 pub fn join(lab: &Lab, host: &str, seed: &str, flags: &str) -> anyhow::Result<()> {
     spare_the_machine(lab, host)?;
     let token = sh(lab, seed, "quorate cluster token --with-seeds")?;
+    let name = name_flag(host);
     // With the exit code 6, the host has joined, but an earlier deploy has failed on it.
-    let script = format!("quorate join {flags} --token-file - || [ $? = 6 ]");
+    let script = format!("quorate join {flags} {name} --token-file - || [ $? = 6 ]");
     must_succeed(lab.exec_with_input(host, &script, token.as_bytes(), COMMAND_LIMIT)?).map(drop)
+}
+
+/// The node's own host name will not do, because systemd drops characters such as `_` from it.
+fn name_flag(host: &str) -> String {
+    format!("--hostname {}", quoted(host))
 }
 
 fn spare_the_machine(lab: &Lab, host: &str) -> anyhow::Result<()> {

@@ -4,21 +4,21 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::ExitCode;
-use std::sync::PoisonError;
 
 use anyhow::Context as _;
 use futures_util::future::join_all;
 
 use super::{
     Agent, ENDING, Event, EventKind, Lab, LabSpec, Lease, Machines, Packages, Power, STEP_LIMIT,
-    progress, remember, runtime, undisturbed, up_options, wanted, watch_signals,
+    progress, quoted, remember, runtime, undisturbed, up_options, wanted, watch_signals,
 };
 use crate::cluster::inside::shell;
-use crate::cluster::lock;
-use crate::cluster::network::partition::Scene;
+use crate::cluster::network::partition::{self, Scene};
 use crate::cluster::nodes::down;
 use crate::cluster::nodes::up::{self, UpOptions};
-use crate::cluster::plan::{labels, leftovers};
+use crate::cluster::plan::addresses::Place;
+use crate::cluster::plan::{labels, leftovers, names};
+use crate::cluster::{find, lock};
 use crate::engine::{Engine, HelperSpec, State};
 use crate::image::debian::installed::{self, Builder};
 use crate::image::{self, Debian, Given};
@@ -179,18 +179,20 @@ impl Lab {
         Lab::of_machines(name, machines, logs)
     }
 
-    /// Starts one more machine like the others. Their `/etc/hosts` stays as it is.
+    /// Starts one more machine like the others. They need [`Lab::update_hosts_file`] afterwards.
     ///
     /// # Errors
     /// Fails if the lab is full, or if the node does not start.
     pub fn add_machine(&self, name: &str) -> anyhow::Result<()> {
-        let mut machines = self.machines.clone().context("the lab has no machines")?;
-        machines.names = self.nodes();
-        machines.names.push(name.to_owned());
-        let number = u8::try_from(machines.names.len())?;
-        anyhow::ensure!(number <= 30, "cannot add {name}: a cluster has at most 30 nodes");
+        let mut roster = self.roster().clone();
+        let number = roster.add(name);
+        let most = names::MOST_NODES;
+        anyhow::ensure!(number <= most, "cannot add {name}: a cluster has at most {most} nodes");
 
-        let spec = LabSpec { nodes: number, voters: number, ..self.spec.clone() };
+        let mut machines = self.machines.clone().context("the lab has no machines")?;
+        machines.names.clone_from(&roster.names);
+        let count = u8::try_from(machines.names.len())?;
+        let spec = LabSpec { nodes: count, voters: count, ..self.spec.clone() };
         let image = machines.image.clone();
         let wanted = wanted(&spec, Some(&machines), !machines.internet, image.clone(), image);
         // To wait for the whole cluster would fail if another node is off.
@@ -198,8 +200,64 @@ impl Lab {
         let _lock = lock::lock(self.name())?;
         undisturbed(up::add(&self.engine, &wanted, &options, &[number], (&ENDING.1, &progress())))?;
 
-        self.added.lock().unwrap_or_else(PoisonError::into_inner).push(name.to_owned());
-        self.wait_for_systemd(&[name.to_owned()])
+        *self.roster() = roster;
+        self.wait_for_systemd(&[name.to_owned()])?;
+        self.update_hosts_file(name)
+    }
+
+    /// Removes a machine with its disk. The others need [`Lab::update_hosts_file`] afterwards.
+    ///
+    /// # Errors
+    /// Fails if the lab has no such machine, or if the engine cannot remove it.
+    pub fn remove_machine(&self, name: &str) -> anyhow::Result<()> {
+        let number = self.number(name)?;
+        let container = self.container(name)?;
+        undisturbed(async {
+            // The next machine with this address would inherit its partitions.
+            let quiet = Ui::new(true, true);
+            partition::heal(&self.engine, self.name(), &[names::node(number)], &quiet).await?;
+            Ok(self.engine.remove_container(&container).await?)
+        })?;
+        self.roster().remove(name, number);
+        Ok(())
+    }
+
+    /// Makes the `/etc/hosts` of a running machine list today's machines. The engine's name server
+    /// knows them too, but a firewall that flushes the rules of a node cuts it off from that.
+    ///
+    /// # Errors
+    /// Fails if the node does not run, or cannot write the file.
+    pub fn update_hosts_file(&self, node: &str) -> anyhow::Result<()> {
+        let place = self.place()?;
+        let roster = self.roster().clone();
+        let line = |(name, number): &(String, u8)| format!("{}\t{name}", place.address(*number));
+
+        let mut script = "set -e; cd /etc".to_owned();
+        for old in roster.removed.iter().map(line) {
+            let pattern = old.replace('.', "[.]");
+            script += &format!("; sed -i {} hosts", quoted(&format!("/^{pattern}$/d")));
+        }
+        for new in roster.nodes().iter().map(line) {
+            script += &format!("; grep -qxF {0} hosts || echo {0} >>hosts", quoted(&new));
+        }
+
+        let output = self.exec(node, &script, STEP_LIMIT)?;
+        let why = output.lines.join("; ");
+        anyhow::ensure!(output.exit == 0, "cannot update /etc/hosts on {node}: {why}");
+        Ok(())
+    }
+
+    /// The IP address of a node.
+    ///
+    /// # Errors
+    /// Fails if the lab has no such node, or if the engine does not answer.
+    pub fn address(&self, node: &str) -> anyhow::Result<String> {
+        Ok(self.place()?.address(self.number(node)?))
+    }
+
+    fn place(&self) -> anyhow::Result<Place> {
+        let ours = runtime()?.block_on(find::all(&self.engine))?.of(self.name());
+        ours.place().ok_or_else(|| names::no_cluster(self.name()))
     }
 
     /// Makes an event happen. Returns when the nodes that it starts are ready.
@@ -238,7 +296,7 @@ impl Lab {
             let pairs = [(from, to), (from, from), (to, to)];
             from != to && cuts.iter().any(|cut| pairs.contains(&(cut.node, cut.peer)))
         };
-        let nodes = || self.nodes().into_iter().zip(1..);
+        let nodes = || self.roster().nodes().into_iter();
         let state = |(name, number): (String, u8)| NodeState {
             name,
             state: scene.node(number).map_or(State::Other, |node| node.state),

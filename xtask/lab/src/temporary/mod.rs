@@ -7,12 +7,13 @@
 mod machines;
 mod process;
 mod recorder;
+mod roster;
 mod ssh;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{LazyLock, Mutex, Once, OnceLock, PoisonError};
+use std::sync::{LazyLock, Mutex, MutexGuard, Once, OnceLock, PoisonError};
 use std::time::Duration;
 
 use futures_util::StreamExt;
@@ -27,6 +28,7 @@ pub use self::machines::{
 };
 pub use self::process::{Next, Process};
 pub use self::recorder::Recorder;
+use self::roster::Roster;
 pub use self::ssh::SSH_PACKAGES;
 pub use crate::cluster::event::{Event, EventKind};
 pub use crate::cluster::inside::command::MARK as COMMAND_MARK;
@@ -93,8 +95,7 @@ pub struct Lab {
     spec: LabSpec,
     /// The nodes, if they run other software than the agent.
     machines: Option<Machines>,
-    /// The host names of the machines that were added after the start.
-    added: Mutex<Vec<String>>,
+    roster: Mutex<Roster>,
     engine: Engine,
     gone: bool,
 }
@@ -116,12 +117,20 @@ impl Lab {
         Lab::start(spec, None, true)
     }
 
+    fn new(spec: LabSpec, machines: Option<Machines>, engine: Engine) -> Lab {
+        let names = match &machines {
+            Some(machines) => machines.names.clone(),
+            None => (1..=spec.nodes).map(names::node).collect(),
+        };
+        Lab { spec, machines, roster: Mutex::new(Roster::new(names)), engine, gone: false }
+    }
+
     fn start(spec: LabSpec, machines: Option<Machines>, internal: bool) -> anyhow::Result<Lab> {
         watch_signals();
         names::parse(&spec.name).map_err(|e| Exit::error(2, e))?;
         remember(&spec.name);
         match undisturbed(make(&spec, machines.as_ref(), internal)) {
-            Ok(engine) => Ok(Lab { spec, machines, added: Mutex::default(), engine, gone: false }),
+            Ok(engine) => Ok(Lab::new(spec, machines, engine)),
             Err(failure) => {
                 forget(&spec.name);
                 Err(failure)
@@ -156,9 +165,7 @@ impl Lab {
             anyhow::Ok(engine)
         };
         match runtime()?.block_on(prepare) {
-            Ok(engine) => {
-                Ok(Lab { spec, machines: None, added: Mutex::default(), engine, gone: false })
-            }
+            Ok(engine) => Ok(Lab::new(spec, None, engine)),
             Err(failure) => {
                 wait_if_ending();
                 forget(name);
@@ -175,13 +182,7 @@ impl Lab {
 
     /// The host names of the nodes, sorted by number.
     pub fn nodes(&self) -> Vec<String> {
-        match &self.machines {
-            Some(machines) => {
-                let added = self.added.lock().unwrap_or_else(PoisonError::into_inner);
-                machines.names.iter().chain(&*added).cloned().collect()
-            }
-            None => (1..=self.spec.nodes).map(names::node).collect(),
-        }
+        self.roster().nodes().into_iter().map(|(name, _)| name).collect()
     }
 
     /// Runs a shell command in a node with `COLUMNS=80`, and merges stdout and stderr. When
@@ -310,14 +311,23 @@ impl Lab {
         Ok(())
     }
 
-    /// The name that the toolkit has for a node, such as `h2` for the second one.
-    fn numbered(&self, node: &str) -> anyhow::Result<String> {
-        let found = self.nodes().into_iter().zip(1..).find(|(name, _)| name == node);
-        let missing = || names::no_node(&self.spec.name, node, &self.nodes());
-        found.map(|(_, number)| names::node(number)).ok_or_else(missing)
+    fn roster(&self) -> MutexGuard<'_, Roster> {
+        self.roster.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn container(&self, node: &str) -> anyhow::Result<String> {
+    fn number(&self, node: &str) -> anyhow::Result<u8> {
+        let found = self.roster().nodes().into_iter().find(|(name, _)| name == node);
+        let missing = || names::no_node(&self.spec.name, node, &self.nodes());
+        found.map(|(_, number)| number).ok_or_else(missing)
+    }
+
+    /// The name that the toolkit has for a node, such as `h2` for the second one.
+    fn numbered(&self, node: &str) -> anyhow::Result<String> {
+        self.number(node).map(names::node)
+    }
+
+    /// The name of a node's container.
+    pub fn container(&self, node: &str) -> anyhow::Result<String> {
         Ok(names::container(&self.spec.name, &self.numbered(node)?))
     }
 

@@ -93,6 +93,9 @@ pub struct Port {
     pub port: u16,
     /// The port on this machine.
     pub local: u16,
+    /// The scheme of its link, unless that is `http`. A browser cannot open `tcp`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scheme: Option<String>,
 }
 
 /// The settings of a cluster.

@@ -1,5 +1,6 @@
 //! The news for the main thread. Only the latest of each kind is kept, so nothing piles up.
 
+use std::collections::BTreeSet;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 
 use super::report::{Status, Statuses};
@@ -21,11 +22,21 @@ struct Content {
 pub(super) struct News {
     /// Whether a file has changed, and not only a status.
     pub(super) is_saved: bool,
+    /// The hosts that the user wants to start from nothing.
+    pub(super) rebuilds: BTreeSet<String>,
 }
 
 impl Inbox {
     pub(super) fn note_save(&self) {
-        self.update(|content| content.unread = Some(News { is_saved: true }));
+        self.update(|content| content.unread.get_or_insert_default().is_saved = true);
+    }
+
+    pub(super) fn note_rebuild(&self, host: String) {
+        self.update(|content| _ = content.unread.get_or_insert_default().rebuilds.insert(host));
+    }
+
+    pub(super) fn forget_host(&self, host: &str) {
+        self.update(|content| drop(content.statuses.remove(host)));
     }
 
     pub(super) fn note_status(&self, host: &str, status: Option<Status>) {

@@ -4,11 +4,13 @@
 //! their news in the `inbox`. The main thread takes it from there, so saves during slow work become
 //! one. It has the agent's program check and pack the `site`, and stores the deploy with one
 //! command in a node. It never waits for the hosts to apply a deploy, so the next save can fix one
-//! that hangs. `report` decides what the statuses mean, and `screen` shows that in the terminal and
-//! the picture. `ports` works on its own.
+//! that hangs. `report` decides what the statuses mean, `leftovers` finds what earlier saves have
+//! left on a host, and `screen` shows both in the terminal and the picture. `ports` works on its
+//! own.
 
 mod cluster;
 mod inbox;
+mod leftovers;
 mod node;
 mod ports;
 mod report;
@@ -25,6 +27,7 @@ use lab::paths::Exit;
 
 use self::cluster::{Cluster, DeployError};
 use self::inbox::Inbox;
+use self::ports::Forwarder;
 use self::report::{Deploy, Report, State};
 use self::screen::Screen;
 use self::site::{Mistake, Site};
@@ -40,8 +43,9 @@ const CLUSTER_PREFIX: &str = "dev-";
   cargo xtask dev ~/site --allow-systemd --host web1,role=web --host db1
 
 Each host becomes a container with Debian 13. By default, the hosts are those that the site names. \
-If a save has a mistake, the last good version keeps running. TCP ports of the nodes are forwarded \
-to 127.0.0.1. Ctrl-C removes the nodes.")]
+If a save has a mistake, the last good version keeps running. A host that leaves the site is \
+removed, and the picture's button Rebuild starts a host from nothing. TCP ports of the nodes are \
+forwarded to 127.0.0.1. Ctrl-C removes the nodes.")]
 pub struct OwnArgs {
     /// Allow containers with systemd. The site's commands could control this machine from there
     #[arg(long)]
@@ -115,7 +119,7 @@ pub fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow::Result
     let mut screen = lab::runtime()?.block_on(async {
         let engine = Engine::connect().await?;
         lab::remove_leftovers(&engine, CLUSTER_PREFIX).await?;
-        Screen::open(engine, &name, args).await
+        Screen::open(engine, &name, args, inbox.clone()).await
     })?;
     screen.line("watching", &format!("{}; Ctrl-C removes the nodes", directory.display()));
 
@@ -133,12 +137,17 @@ pub fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow::Result
         net_admin,
         ..lab::Machines::default()
     };
-    let cluster = Cluster::start(name, machines, &agent, inbox.clone(), &mut screen)?;
+    let forwarder = Forwarder::new(directory, screen.ports.clone());
+    let cluster = Cluster::start(name, machines, &agent, inbox.clone(), forwarder, &mut screen)?;
     let newest = Newest::Waiting { site, tried: None };
     let mut session = Session { screen, cluster, newest, deployed: None, stored: None };
     loop {
         session.advance(&inbox);
-        if inbox.wait()?.is_saved {
+        let news = inbox.wait()?;
+        for host in &news.rebuilds {
+            session.cluster.mark_for_rebuild(host);
+        }
+        if news.is_saved || !news.rebuilds.is_empty() {
             session.take_save(Site::read(&agent, args)?);
         }
     }
@@ -169,7 +178,9 @@ impl Session {
     fn take_save(&mut self, read: Result<Site, Mistake>) {
         match read {
             Err(mistake) => self.reject(&mistake.text),
-            Ok(site) if self.stored.as_ref() == Some(&site) => self.newest = Newest::Deployed,
+            Ok(site) if self.stored.as_ref() == Some(&site) && self.cluster.fits(&site.plan) => {
+                self.newest = Newest::Deployed;
+            }
             Ok(site) => self.newest = Newest::Waiting { site, tried: None },
         }
     }

@@ -1,9 +1,11 @@
 //! Decides what to tell the user about their last save.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use lab::view::error_text::{gist, unfolded};
+use lab::view::error_text::unfolded;
 use serde::{Deserialize, Serialize};
+
+use super::leftovers::{self, Traces};
 
 /// Starts the further lines of an error.
 const INDENT: &str = "  ";
@@ -26,6 +28,9 @@ pub(super) struct Status {
     /// How many of the messages are errors.
     held: usize,
     held_undos: usize,
+    /// The resources that have left the site, but not the host. The agent does not send this.
+    #[serde(skip)]
+    left_behind: BTreeSet<String>,
 }
 
 #[derive(Clone, Deserialize)]
@@ -59,6 +64,8 @@ struct Resource {
     state: String,
     error: Option<String>,
     note: Option<String>,
+    /// When it entered its state. This tells one failed run from the next.
+    since_ms: Option<u64>,
 }
 
 impl Status {
@@ -72,6 +79,14 @@ impl Status {
 
     pub(super) fn holds_undos_of(&self, id: u64) -> bool {
         self.runs(id) && self.held_undos > 0
+    }
+
+    /// Compares the host's resources with the changes that it has made so far.
+    pub(super) fn find_leftovers(&mut self, traces: &mut Traces) {
+        let present = self.resources.iter().map(|resource| resource.id.as_str()).collect();
+        // Deploys count from 1. An agent that has just started runs none.
+        let has_settled = self.runs(1) && self.converged && self.held_undos == 0;
+        self.left_behind = traces.left(&present, has_settled);
     }
 
     /// How far the host is with the deploy `id`, and the reasons.
@@ -120,8 +135,16 @@ pub(super) struct Deploy {
     pub(super) notes: Vec<String>,
     /// Whether a host had to be told to run its undos.
     pub(super) had_held_undos: bool,
-    /// The error that is shown for each failing resource, by resource and host.
-    errors: BTreeMap<String, BTreeMap<String, String>>,
+    /// The failing resources, by host and ID.
+    failures: BTreeMap<(String, String), ResourceFailure>,
+}
+
+/// A resource that has failed on a host, and has not succeeded since.
+struct ResourceFailure {
+    shown: String,
+    newest: String,
+    /// The time of the run with the newest error.
+    since_ms: Option<u64>,
 }
 
 impl Deploy {
@@ -129,25 +152,34 @@ impl Deploy {
         Deploy { id, notes, ..Deploy::default() }
     }
 
-    /// Makes retries invisible. An error stays while its resource runs again, and keeps its first
-    /// wording if only a time or a process ID differs. Hosts share that wording too.
+    /// Makes retries invisible. A resource keeps its first error until it succeeds, because each
+    /// run may print another time or process ID. Another error replaces that one only when two runs
+    /// in a row have failed with it.
     pub(super) fn steady_errors(&mut self, statuses: &mut Statuses) {
         for (host, status) in statuses {
             let Some(status) = status.as_mut().filter(|it| it.runs(self.id)) else { continue };
-            for Resource { id, state, error, .. } in &mut status.resources {
-                if let Some(error) = error {
-                    let known = self.errors.entry(id.clone()).or_default();
-                    if let Some(first) = known.values().find(|first| gist(first) == gist(error)) {
-                        error.clone_from(first);
-                    }
-                    known.insert(host.clone(), error.clone());
-                } else if let Some(known) = self.errors.get_mut(id) {
-                    if matches!(state.as_str(), "running" | "pending") {
-                        *error = known.get(host).cloned();
-                    } else {
-                        known.remove(host);
-                    }
+            for Resource { id, state, error, since_ms, .. } in &mut status.resources {
+                let key = (host.clone(), id.clone());
+                let is_retrying = matches!(state.as_str(), "running" | "pending");
+                if is_retrying && let Some(failure) = self.failures.get(&key) {
+                    *error = Some(failure.shown.clone());
+                    continue;
                 }
+                let Some(error) = error else {
+                    self.failures.remove(&key);
+                    continue;
+                };
+
+                let failure = self.failures.entry(key).or_insert_with(|| ResourceFailure {
+                    shown: error.clone(),
+                    newest: error.clone(),
+                    since_ms: *since_ms,
+                });
+                if failure.since_ms != *since_ms && failure.newest == *error {
+                    failure.shown.clone_from(error);
+                }
+                failure.since_ms = *since_ms;
+                failure.newest = std::mem::replace(error, failure.shown.clone());
             }
         }
     }
@@ -172,12 +204,42 @@ pub(super) struct Report {
     pub(super) deploy: Option<u64>,
     /// The hosts that are down or lack a quorum. `state` says nothing about them.
     pub(super) unreachable: Vec<String>,
+    /// The parts of the text.
+    #[serde(skip)]
+    entries: Vec<ReportEntry>,
+}
+
+/// A reason or a note in a report.
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct ReportEntry {
+    /// The hosts that have this reason. Empty for a note.
+    hosts: Vec<String>,
+    text: String,
+}
+
+fn text_of<'a>(entries: impl IntoIterator<Item = &'a ReportEntry>) -> String {
+    let mut lines = Vec::new();
+    for ReportEntry { hosts, text } in entries {
+        let hosts = hosts.join(", ");
+        lines.push(if hosts.is_empty() { text.clone() } else { format!("{hosts}: {text}") });
+    }
+    printable(&lines.join("\n"))
+}
+
+fn printable(text: &str) -> String {
+    text.replace(|letter: char| letter.is_control() && letter != '\n', " ")
 }
 
 impl Report {
     pub(super) fn new(state: State, title: &str, text: &str) -> Report {
-        let text = text.replace(|letter: char| letter.is_control() && letter != '\n', " ");
-        Report { state, title: title.to_owned(), text, deploy: None, unreachable: Vec::new() }
+        Report {
+            state,
+            title: title.to_owned(),
+            text: printable(text),
+            deploy: None,
+            unreachable: Vec::new(),
+            entries: Vec::new(),
+        }
     }
 
     pub(super) fn mistake(text: &str, running: Option<u64>) -> Report {
@@ -228,18 +290,27 @@ impl Report {
             return Report::new(State::Failed, "The cluster has no quorum", advice);
         };
 
-        let mut lines = Vec::new();
+        let mut entries = Vec::new();
         for (reason, hosts) in hosts_by_reason {
-            let reason = unfolded(&reason).replace('\n', &format!("\n{INDENT}"));
-            lines.push(format!("{}: {reason}", hosts.join(", ")));
+            let text = unfolded(&reason).replace('\n', &format!("\n{INDENT}"));
+            entries
+                .push(ReportEntry { hosts: hosts.into_iter().map(str::to_owned).collect(), text });
         }
-        lines.extend(deploy.notes.iter().cloned());
+
+        let mut notes = deploy.notes.clone();
         if deploy.had_held_undos {
-            lines.push("note: real hosts would hold undos until `quorate undo --apply`".into());
+            notes.push("note: real hosts would hold undos until `quorate undo --apply`".into());
         }
+        notes.extend(leftovers::notes(
+            statuses
+                .iter()
+                .filter_map(|(host, status)| Some((host.as_str(), &status.as_ref()?.left_behind))),
+        ));
+        entries.extend(notes.into_iter().map(|text| ReportEntry { hosts: Vec::new(), text }));
+
         let connected = connected(statuses);
         let unreachable = statuses.keys().filter(|it| !connected.contains(it)).cloned().collect();
-        Report { deploy: Some(id), unreachable, ..Report::new(state, &title, &lines.join("\n")) }
+        Report { state, title, text: text_of(&entries), deploy: Some(id), unreachable, entries }
     }
 
     /// Whether this report is worth showing after `shown`. A repair or a retry makes a host busy
@@ -258,27 +329,16 @@ impl Report {
             return self.text.clone();
         }
 
-        let old = shown.entries();
-        let mut entries = self.entries();
-        entries.retain(|entry| match entry.split_once(": ") {
-            Some((_, error)) if error.contains(" failed: ") => {
-                !old.iter().any(|old| old.ends_with(error))
-            }
-            _ => !old.contains(entry),
-        });
-        entries.join("\n")
+        // The title does not name the hosts that are unreachable.
+        let is_old = |entry: &ReportEntry| {
+            let mut same = shown.entries.iter().filter(|old| old.text == entry.text);
+            same.any(|old| old.hosts == entry.hosts || !self.is_unreachable(entry))
+        };
+        text_of(self.entries.iter().filter(|entry| !is_old(entry)))
     }
 
-    /// Each line of the text, joined with the indented lines below it.
-    fn entries(&self) -> Vec<String> {
-        let mut entries: Vec<String> = Vec::new();
-        for line in self.text.lines() {
-            match entries.last_mut() {
-                Some(last) if line.starts_with(INDENT) => last.extend(["\n", line]),
-                _ => entries.push(line.to_owned()),
-            }
-        }
-        entries
+    fn is_unreachable(&self, entry: &ReportEntry) -> bool {
+        entry.hosts.iter().any(|host| self.unreachable.contains(host))
     }
 }
 
@@ -309,23 +369,41 @@ mod tests {
         Report::of_deploy(deploy, &statuses)
     }
 
+    /// A host whose command has failed in the run with this number.
+    fn failed(run: u64, error: &str) -> Value {
+        json!({"resources": [{"id": "exec[e]", "error": error, "since_ms": run}]})
+    }
+
     #[test]
     fn error_is_printed_once_for_all_retries_and_hosts() {
-        let failed = |process: u32| {
-            let error = format!("its last output: ({process}) bad\\nfatal");
-            json!({"resources": [{"id": "exec[e]", "error": error}]})
-        };
         let in_state = |state| json!({"resources": [{"id": "exec[e]", "state": state}]});
+        let error = "its last output: /tmp/abc\\nfatal";
         let mut deploy = Deploy::new(2, Vec::new());
 
-        let first = next_report(&mut deploy, [failed(7), json!({})]);
-        assert_eq!(first.text, "a: exec[e] failed: its last output:\n  (7) bad\n  fatal");
-        let both = next_report(&mut deploy, [failed(8), failed(9)]);
+        let first = next_report(&mut deploy, [failed(1, error), json!({})]);
+        assert_eq!(first.text, "a: exec[e] failed: its last output:\n  /tmp/abc\n  fatal");
+        let both = next_report(&mut deploy, [failed(2, "/tmp/def"), failed(1, error)]);
         assert!(both.replaces(&first) && both.text_after(&first).is_empty());
-        assert_eq!(next_report(&mut deploy, [in_state("running"), failed(10)]), both);
+        assert_eq!(next_report(&mut deploy, [in_state("running"), failed(2, "/tmp/ghi")]), both);
 
         let fixed = next_report(&mut deploy, [in_state("ok"), in_state("ok")]);
         assert_eq!(fixed.state, State::Running);
+    }
+
+    #[test]
+    fn other_error_is_shown_once_it_has_repeated() {
+        let mut deploy = Deploy::new(2, Vec::new());
+        let mut text = |run, error| next_report(&mut deploy, [failed(run, error), json!({})]).text;
+        let first = text(1, "port 80 is closed");
+        assert_eq!(text(2, "port 81 is closed"), first);
+        assert_eq!(text(2, "port 81 is closed"), first);
+        assert_eq!(text(3, "port 81 is closed"), "a: exec[e] failed: port 81 is closed");
+    }
+
+    #[test]
+    fn host_never_gets_the_error_of_another() {
+        let report = report([failed(1, "10.0.0.1 is taken"), failed(1, "10.0.0.2 is taken")]);
+        assert!(report.text.ends_with("\nb: exec[e] failed: 10.0.0.2 is taken"), "{report:?}");
     }
 
     #[test]

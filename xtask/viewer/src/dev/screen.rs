@@ -5,16 +5,16 @@ use std::sync::{Arc, OnceLock};
 
 use lab::engine::Engine;
 use lab::ui::{Phase, Ui};
-use lab::view::{Banner, FILES, Port, Tone, What, plain};
+use lab::view::{Banner, Button, FILES, Port, Tone, What, plain};
 use lab::{Event, Lab};
 use serde_json::json;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 
 use super::Args;
-use super::ports::Forwarded;
+use super::inbox::Inbox;
+use super::ports::{Forwarded, Link, Protocol};
 use super::report::{Report, State};
-use crate::address::Address;
 use crate::picture::{Click, Narrator, Picture};
 use crate::server::{self, Server};
 
@@ -31,7 +31,12 @@ pub(super) struct Screen {
 
 impl Screen {
     /// Serves the picture of a cluster that need not exist yet.
-    pub(super) async fn open(engine: Engine, cluster: &str, args: &Args) -> anyhow::Result<Screen> {
+    pub(super) async fn open(
+        engine: Engine,
+        cluster: &str,
+        args: &Args,
+        inbox: Arc<Inbox>,
+    ) -> anyhow::Result<Screen> {
         let port = args.port.unwrap_or_default();
         let server = Server::listen(port, args.forwarded_url.as_deref(), "/").await?;
         server.print_link(cluster, args.json);
@@ -50,7 +55,13 @@ impl Screen {
             is_json: args.json,
             spinner: None,
         };
-        let page = Page { narrator: picture.follow().await, lab: screen.lab.clone(), action: None };
+        let page = Page {
+            narrator: picture.follow().await,
+            lab: screen.lab.clone(),
+            inbox,
+            is_mistaken: false,
+            action: None,
+        };
         tokio::spawn(page.follow(screen.shown.subscribe(), screen.ports.subscribe(), clicks));
         tokio::spawn(print_links(screen.ports.subscribe(), args.json));
         Ok(screen)
@@ -113,12 +124,12 @@ async fn print_links(mut ports: watch::Receiver<Forwarded>, is_json: bool) -> an
     loop {
         ports.changed().await?;
         let forwarded = ports.borrow_and_update().clone();
-        for ((host, port), local) in forwarded {
+        for ((host, port), Link { local, .. }) in forwarded {
             if printed.insert((host.clone(), port), local) == Some(local) {
                 continue;
             }
             // A codespace forwards a port when its local address appears in a terminal.
-            let url = Address::new(local, None)?.local() + "/";
+            let url = Protocol::on(port).url(local);
             if is_json {
                 println!("{}", json!({"schema": 1, "host": host, "port": port, "url": url}));
             } else {
@@ -131,6 +142,9 @@ async fn print_links(mut ports: watch::Receiver<Forwarded>, is_json: bool) -> an
 struct Page {
     narrator: Narrator,
     lab: Arc<OnceLock<Arc<Lab>>>,
+    inbox: Arc<Inbox>,
+    /// Whether the banner shows a mistake in the site.
+    is_mistaken: bool,
     /// The work of the last button.
     action: Option<JoinHandle<()>>,
 }
@@ -153,6 +167,7 @@ impl Page {
     }
 
     fn show(&mut self, Report { state, title, text, unreachable, .. }: Report) {
+        self.is_mistaken = state == State::Mistake;
         let tone = match state {
             State::Busy => Tone::Progress,
             State::Running if unreachable.is_empty() => Tone::Done,
@@ -163,8 +178,13 @@ impl Page {
     }
 
     fn link(&mut self, forwarded: Forwarded) {
-        let ports = forwarded.into_iter().map(|((host, port), local)| Port { host, port, local });
-        self.narrator.tell(What::Ports(ports.collect()));
+        let mut ports = Vec::new();
+        for ((host, port), Link { local, .. }) in forwarded {
+            let protocol = Protocol::on(port);
+            let scheme = (protocol != Protocol::Http).then(|| protocol.scheme().to_owned());
+            ports.push(Port { host, port, local, scheme });
+        }
+        self.narrator.tell(What::Ports(ports));
     }
 
     fn click(&mut self, click: Click) {
@@ -176,6 +196,14 @@ impl Page {
             Ok(button) => button,
             Err(refusal) => return drop(click.answer.send(Err(refusal))),
         };
+
+        if button.word == Button::REBUILD {
+            // The banner shows the progress.
+            self.inbox.note_rebuild(button.node);
+            let delay = "The host will be rebuilt when you have fixed the mistake in the site.";
+            let answer = if self.is_mistaken { delay } else { "" };
+            return drop(click.answer.send(Ok(answer.to_owned())));
+        }
 
         self.action = Some(tokio::task::spawn_blocking(move || {
             let event = Event::parse(&[button.word.to_owned(), button.node]);

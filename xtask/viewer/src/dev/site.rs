@@ -25,6 +25,9 @@ pub(super) struct Plan {
     pub(super) hosts: BTreeMap<String, BTreeMap<String, String>>,
     /// Each package, with the file and the line that name it.
     pub(super) package_places: BTreeMap<String, String>,
+    /// One line for each host name that is probably misspelt.
+    #[serde(default)]
+    pub(super) warnings: Vec<String>,
 }
 
 pub(super) struct Mistake {

@@ -27,7 +27,7 @@ const details = createDetails(part, headers, () => player.redraw());
 
 /** @type {(id: string, buttons?: Button[]) => void} */
 const drawButtons = (id, buttons = []) => update(part(id), buttons.map(({ word, node, label, command }, at) =>
-  html("button", { "data-key": at, "data-word": word, "data-node": node, "title": `cargo xtask ${command}` }, label)));
+  html("button", { "data-key": at, "data-word": word, "data-node": node, "title": command && `cargo xtask ${command}` }, label)));
 
 /** @type {(id: string, banner?: Banner) => void} */
 const drawBanner = (id, banner) => {

@@ -15,7 +15,7 @@
  * @typedef {{state: string, from?: string, error?: string}} Resource The keys `resource/H/ID`.
  * @typedef {{state: string, step: number, steps?: string[][], message?: string, error?: string}}
  *   Deploy The keys `deploy/N`.
- * @typedef {{host: string, port: number, local: number}} Port
+ * @typedef {{host: string, port: number, local: number, scheme?: string}} Port
  * @typedef {{roles?: string[], groups?: string[], sources?: string[], former?: string[], drained?: boolean,
  *   paused?: boolean, busy?: boolean, problem?: string, ports?: Port[]}} Site The keys `site/H`.
  * @typedef {{tone: string, title: string, lines?: string[]}} Banner The key `banner`.

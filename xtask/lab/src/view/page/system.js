@@ -117,20 +117,19 @@ const systemOrder = (lanes, flows) => {
 
 /**
  * A codespace serves each port under a name of its own, `https://NAME-PORT.DOMAIN`.
- * @type {(local: number) => string}
+ * @type {(local: number, scheme?: string) => string}
  */
-const systemAddress = (local) => {
+const systemAddress = (local, scheme = "http") => {
   const [, name, domain] = /^(https:\/\/[^.]+)-\d+(\..+)$/.exec(location.origin) || [];
-  return name ? `${name}-${local}${domain}/` : `http://127.0.0.1:${local}/`;
+  return name ? `${name}-${local}${domain}/` : `${scheme}://127.0.0.1:${local}/`;
 };
 
 /** @type {(port: Port) => HTMLElement} */
-const systemLink = ({ host, port, local }) => html("a", {
-  href: systemAddress(local),
-  target: "_blank",
-  rel: "noreferrer",
-  title: `Port ${port} of ${host} is forwarded to 127.0.0.1:${local}`,
-}, `:${port}\u00a0\u2197`);
+const systemLink = ({ host, port, local, scheme }) => {
+  const title = `Port ${port} of ${host} is forwarded to 127.0.0.1:${local}`;
+  if (scheme === "tcp") return html("small", { title }, `:${port}\u00a0at\u00a0${local}`);
+  return html("a", { href: systemAddress(local, scheme), target: "_blank", rel: "noreferrer", title }, `:${port}\u00a0\u2197`);
+};
 
 /** @type {(described: Described, size: string, otherJobs?: string) => HTMLElement} */
 const systemHost = ({ name, host, site, health, source, standsOut, attributes }, size, otherJobs) => {

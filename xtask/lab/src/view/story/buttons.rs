@@ -31,6 +31,11 @@ pub struct Button {
     pub exit: u8,
 }
 
+impl Button {
+    /// The word of the button that starts a host from nothing.
+    pub const REBUILD: &str = "rebuild";
+}
+
 fn button(
     world: &World,
     node: &str,
@@ -65,6 +70,10 @@ pub(super) fn of_host(world: &World, node: &str) -> Vec<Button> {
     let mut lost = world.hosts.keys().filter(|other| world.is_cut(node, other));
     if lost.any(|other| world.cut_count(other) <= cuts) {
         buttons.push(verb("heal", "Heal"));
+    }
+    // Only `dev` has a banner, and it rebuilds a host without a command.
+    if world.banner.is_some() {
+        buttons.push(Button { command: String::new(), ..verb(Button::REBUILD, "Rebuild") });
     }
     if example(world, node).is_some() && (node == "h1" || WEB_SERVERS.contains(&node)) {
         let command = format!("exec {node} -- rm /tmp/hello-{node}/index.html");

@@ -1,23 +1,23 @@
-//! The nodes of `dev`: starts them, gives them packages, follows their agents, and stores deploys.
+//! The nodes of `dev`: keeps one for each host, gives them packages, and stores deploys.
+
+mod hosts;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context as _, anyhow};
-use lab::{Debian, Lab, Machines};
+use lab::{Debian, Lab, Machines, quoted};
 use serde_json::Value;
 
+use self::hosts::Host;
 use super::inbox::Inbox;
-use super::node::Node;
-use super::ports;
+use super::ports::Forwarder;
 use super::report::{self, Deploy, Statuses};
 use super::screen::Screen;
 use super::site::{Plan, Site};
 use crate::trial::{self, COMMAND_LIMIT, DEPLOY};
 
-/// With three voters, any one host can be killed.
-const VOTERS: u8 = 3;
 /// Adds the packages on its input to the node's repository. If the agent holds the lock of apt, it
 /// updates the lists itself when it misses a package.
 const ADD_PACKAGES: &str = r#"set -e; new=$(mktemp -d); tar -xmf - -C "$new"
@@ -38,19 +38,15 @@ impl From<anyhow::Error> for DeployError {
 pub(super) struct Cluster {
     lab: Arc<Lab>,
     inbox: Arc<Inbox>,
-    /// The hosts that have joined. One that leaves the site keeps running, as a real host would.
+    forwarder: Forwarder,
+    /// The hosts that have joined.
     hosts: BTreeMap<String, Host>,
+    /// The names that the cluster has barred when their hosts were removed, with their labels.
+    barred: BTreeMap<String, BTreeMap<String, String>>,
     /// The packages of the image and of `archives`.
     packages: BTreeSet<String>,
     /// The downloads since the start.
     archives: Vec<PathBuf>,
-}
-
-#[derive(Default)]
-struct Host {
-    labels: BTreeMap<String, String>,
-    /// How many of the archives it has.
-    archive_count: usize,
 }
 
 impl Cluster {
@@ -61,52 +57,25 @@ impl Cluster {
         machines: Machines,
         agent: &Path,
         inbox: Arc<Inbox>,
+        forwarder: Forwarder,
         screen: &mut Screen,
     ) -> anyhow::Result<Cluster> {
         let names = machines.names.clone();
-        let (first, others) = names.split_first().context("there is no host")?;
         screen.begin(&format!("Starting {}", names.join(", ")));
         let debian = Debian::default();
         let mut cluster = Cluster {
             lab: Arc::new(Lab::of_servers(name, machines, agent.to_owned(), &debian, screen.ui)?),
             inbox,
+            forwarder,
             hosts: BTreeMap::new(),
+            barred: BTreeMap::new(),
             packages: debian.offered().into_iter().map(str::to_owned).collect(),
             archives: Vec::new(),
         };
 
-        screen.begin("Forming a cluster");
-        let progress = screen.ui.phase("hosts", names.len() as u64);
-        trial::create_cluster(&cluster.lab, first, VOTERS)?;
-        cluster.follow(first, screen)?;
-        for host in others {
-            progress.step();
-            trial::join(&cluster.lab, host, first, "")?;
-            cluster.follow(host, screen)?;
-        }
+        cluster.form(&names, screen)?;
         screen.lab.get_or_init(|| cluster.lab.clone());
         Ok(cluster)
-    }
-
-    /// Follows the status and the ports of a host that has just joined.
-    fn follow(&mut self, host: &str, screen: &Screen) -> anyhow::Result<()> {
-        // Without a first status, the host would count as down for a moment.
-        let status = self.lab.exec(host, "quorate status --json 2>/dev/null", COMMAND_LIMIT)?;
-        self.inbox.note_status(host, serde_json::from_str(&status.lines.concat()).ok());
-        self.hosts.insert(host.to_owned(), Host::default());
-
-        let number = self.lab.nodes().iter().take_while(|node| *node != host).count() + 1;
-        let shell = format!("{host}: docker exec -it quorate-{}-h{number} bash", self.lab.name());
-        screen.line("shell", &shell);
-
-        let node = Node { lab: self.lab.clone(), host: host.to_owned() };
-        let inbox = self.inbox.clone();
-        lab::runtime()?.spawn(ports::forward(node.clone(), screen.ports.clone()));
-        lab::runtime()?.spawn(async move {
-            let note = |line: &str| inbox.note_status(&node.host, serde_json::from_str(line).ok());
-            node.follow("exec quorate status --json --watch 2>/dev/null", note).await;
-        });
-        Ok(())
     }
 
     /// Provides what the site needs, and stores it. Does not wait until the hosts have applied it.
@@ -116,21 +85,37 @@ impl Cluster {
         screen: &mut Screen,
     ) -> Result<Deploy, DeployError> {
         self.download(&site.plan, screen)?;
+        self.provide_hosts(&site.plan, screen)?;
+        let stored = self.through_any(None, |cluster, seed| match cluster.store(seed, site) {
+            Err(DeployError::Cluster(why)) => Err(why),
+            result => Ok(result),
+        });
+        stored?
+    }
 
-        // A host may have been killed or cut off a moment ago. Another one then takes over.
-        let mut tried = Vec::new();
+    /// Does work that needs a connected host, other than `except`. A host may have been killed or
+    /// cut off a moment ago. Another one then takes over.
+    fn through_any<T>(
+        &mut self,
+        except: Option<&str>,
+        mut work: impl FnMut(&mut Cluster, &str) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut tried = Vec::from_iter(except.map(str::to_owned));
         let mut failure = anyhow!("the cluster has no quorum; start or heal hosts in the picture");
         loop {
-            let connected = report::connected(&self.inbox.statuses());
-            let Some(seed) = connected.into_iter().find(|host| !tried.contains(host)) else {
-                return Err(failure.into());
+            let Some(seed) = self.connected().into_iter().find(|host| !tried.contains(host)) else {
+                return Err(failure);
             };
-            match self.deploy_through(&seed, site, screen) {
-                Err(DeployError::Cluster(why)) => failure = why,
-                result => return result,
+            match work(self, &seed) {
+                Ok(result) => return Ok(result),
+                Err(why) => failure = why,
             }
             tried.push(seed);
         }
+    }
+
+    fn connected(&self) -> Vec<String> {
+        report::connected(&self.inbox.statuses())
     }
 
     fn download(&mut self, plan: &Plan, screen: &mut Screen) -> Result<(), DeployError> {
@@ -160,28 +145,18 @@ impl Cluster {
         Ok(())
     }
 
-    fn deploy_through(
-        &mut self,
-        seed: &str,
-        site: &Site,
-        screen: &mut Screen,
-    ) -> Result<Deploy, DeployError> {
-        for (name, labels) in &site.plan.hosts {
-            if !self.hosts.contains_key(name) {
-                self.add(name, seed, screen)?;
-            }
-            if let Some(host) = self.hosts.get_mut(name).filter(|host| host.labels != *labels) {
-                trial::label(&self.lab, name, seed, labels)?;
-                host.labels.clone_from(labels);
-            }
-        }
-        for host in report::connected(&self.inbox.statuses()) {
+    fn store(&mut self, seed: &str, site: &Site) -> Result<Deploy, DeployError> {
+        for host in self.connected() {
             self.send_packages(&host)?;
         }
 
-        // The nodes hold no data of value, so no change needs consent.
-        let script =
-            format!("{DEPLOY} --wait 0 --confirm all --again --return-after 0 --json site/");
+        // The nodes hold no data of value, so no change needs consent, nor does the new key of a
+        // rebuilt host.
+        let hosts = quoted(&Vec::from_iter(self.hosts.keys().map(String::as_str)).join(","));
+        let script = format!(
+            "{DEPLOY} --wait 0 --confirm all --again --return-after 0 --accept-new-key {hosts} \
+             --json site/"
+        );
         let output = trial::unpack_and_run(&self.lab, seed, &site.archive, &script)?;
         let mut result = Value::Null;
         let mut notes = Vec::new();
@@ -193,10 +168,7 @@ impl Cluster {
         }
 
         if let Some(id) = result["deploy"].as_u64() {
-            for host in self.hosts.keys().filter(|host| !site.plan.hosts.contains_key(*host)) {
-                notes.push(format!("note: {host} is no longer needed, but runs until you quit"));
-            }
-            return Ok(Deploy::new(id, notes));
+            return Ok(Deploy::new(id, [site.plan.warnings.clone(), notes].concat()));
         }
         if result["mistakes"].is_array() {
             // Some mistakes show only with real facts and exports. The JSON lacks their excerpts.
@@ -204,23 +176,6 @@ impl Cluster {
             return Err(DeployError::Mistake(plan.lines.join("\n")));
         }
         Err(anyhow!("cannot deploy from {seed}\n{}", notes.join("\n")).into())
-    }
-
-    fn add(&mut self, host: &str, seed: &str, screen: &mut Screen) -> anyhow::Result<()> {
-        screen.begin(&format!("Starting {host}"));
-        let _spinner = screen.ui.phase("joining", 0);
-        if !self.lab.nodes().iter().any(|node| node == host) {
-            self.lab.add_machine(host)?;
-        }
-        // The host applies the previous deploy as soon as it has joined.
-        for archive in &self.archives {
-            send_archive(&self.lab, host, archive)?;
-        }
-        trial::join(&self.lab, host, seed, "--wait 2m")?;
-
-        self.follow(host, screen)?;
-        self.hosts.entry(host.to_owned()).or_default().archive_count = self.archives.len();
-        Ok(())
     }
 
     /// Returns whether the host lacked any packages.
@@ -234,13 +189,15 @@ impl Cluster {
         Ok(!missing.is_empty())
     }
 
-    /// Sends packages to the hosts that were down during a download. Also releases held undos, such
-    /// as those of a renamed site. After a failure, the next status causes another attempt.
+    /// Sends names and packages to the hosts that were down when these were new. Also releases held
+    /// undos, such as those of a renamed site. After a failure, the next status causes another
+    /// attempt.
     pub(super) fn catch_up(&mut self, deploy: &mut Deploy, statuses: &Statuses, screen: &Screen) {
         for (host, status) in statuses {
             let Some(status) = status else { continue };
             let mut attempt = || {
-                if self.send_packages(host)? {
+                let lacked_names = self.send_names(host)?;
+                if self.send_packages(host)? || lacked_names {
                     trial::sh(&self.lab, host, "quorate retry")?;
                 }
                 if status.holds_undos_of(deploy.id) {

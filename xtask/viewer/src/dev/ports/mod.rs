@@ -4,25 +4,44 @@
 //! this machine, with any engine, and for ports that open after the start of the container. The
 //! scripts are in Perl, which every Debian has.
 
+mod http;
+mod protocol;
+
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
-use std::ops::RangeInclusive;
+use std::ops::{Range, RangeInclusive};
+use std::os::unix::ffi::OsStrExt as _;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use futures_util::StreamExt as _;
 use lab::engine::Terminal;
 use lab::quoted;
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use sha2::{Digest as _, Sha256};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
+use tokio::task::JoinSet;
 
+pub(super) use self::protocol::Protocol;
 use super::node::Node;
-use crate::address::Address;
 
-/// The local port for each host and port that listens now.
-pub(super) type Forwarded = BTreeMap<(String, u16), u16>;
+/// The link for each host and port that listens now.
+pub(super) type Forwarded = BTreeMap<(String, u16), Link>;
 
+#[derive(Clone, PartialEq, Eq)]
+pub(super) struct Link {
+    /// The port on this machine.
+    pub(super) local: u16,
+    /// The IP address of the node.
+    address: String,
+}
+
+/// Clusters publish their ports above these, and outgoing connections use still higher ones.
+const LOCAL_PORTS: Range<u16> = 15_000..24_000;
+/// How many ports of that range a link tries, before it takes any free one.
+const LOCAL_PORT_TRIES: usize = 8;
 /// The ports of etcd, and the one on which hosts join. Access to the store would give root.
 const CLUSTER_PORTS: RangeInclusive<u16> = 2379..=2381;
 /// Docker's name server listens on this address in each container.
@@ -31,10 +50,8 @@ const ENGINE_RESOLVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
 const CONNECTIONS_MAX: usize = 32;
 /// Each forwarded port keeps a file descriptor, also after its service has stopped.
 const PORTS_PER_NODE_MAX: usize = 64;
-/// Web servers accept no longer head of a request either.
-const HEAD_BYTES_MAX: usize = 64 << 10;
-const FORBIDDEN: &[u8] = b"HTTP/1.0 403 Forbidden\r\n\r\n\
-    quorate dev forwards no requests for other host names or from other sites.\n";
+/// How much of a connection may wait in each direction.
+const BUFFER_BYTES: usize = 64 << 10;
 
 /// Prints the listening addresses after each change. Linux sends no notification about them.
 const LIST: &str = r#"$| = 1;
@@ -45,9 +62,12 @@ while (1) {
     $before = $now;
     sleep 1;
 }"#;
-/// Connects its input and output to the address and the port in its arguments.
+/// Connects its input and output to a port, at the first of the following addresses that answers.
 const RELAY: &str = r"use IO::Socket::IP;
-$service = IO::Socket::IP->new(PeerHost => $ARGV[0], PeerPort => $ARGV[1]) or exit;
+$port = shift;
+$service ||= IO::Socket::IP->new(PeerHost => $_, PeerPort => $port, GetAddrInfoFlags => 0)
+    for @ARGV;
+$service or exit;
 $| = 1;
 if ($child = fork) {
     print while sysread $service, $_, 65536;
@@ -58,32 +78,105 @@ if ($child = fork) {
     shutdown $service, 1;
 }";
 
-/// Keeps the entries of one node in `forwarded` up to date.
-pub(super) async fn forward(node: Node, forwarded: watch::Sender<Forwarded>) {
-    let mut local_ports = BTreeMap::new();
-    let update = |line: &str| {
-        let mut all = Forwarded::new();
-        for service in services(line) {
-            if local_ports.len() < PORTS_PER_NODE_MAX
-                && let Entry::Vacant(entry) = local_ports.entry(service.port())
-            {
-                match listen(node.clone(), service) {
-                    Ok(port) => _ = entry.insert(port),
-                    Err(why) => eprintln!("warning: cannot forward a port of {}: {why}", node.host),
+/// Forwards the ports of the nodes of one site.
+#[derive(Clone)]
+pub(super) struct Forwarder {
+    site: PathBuf,
+    links: watch::Sender<Forwarded>,
+}
+
+impl Forwarder {
+    pub(super) fn new(site: &Path, links: watch::Sender<Forwarded>) -> Forwarder {
+        Forwarder { site: site.canonicalize().unwrap_or_else(|_| site.to_owned()), links }
+    }
+
+    /// Keeps the links of the node with this IP address up to date. Dropping it closes their ports.
+    pub(super) async fn forward(self, node: Node, address: String) {
+        let mut local_ports = BTreeMap::new();
+        let mut listeners = JoinSet::new();
+        let update = |line: &str| {
+            let mut links = Forwarded::new();
+            for service in services(line) {
+                if local_ports.len() < PORTS_PER_NODE_MAX
+                    && let Entry::Vacant(entry) = local_ports.entry(service.port())
+                {
+                    match self.listen(&node, service, &mut listeners) {
+                        Ok(port) => _ = entry.insert(port),
+                        Err(why) => {
+                            eprintln!("warning: cannot forward a port of {}: {why}", node.host);
+                        }
+                    }
+                }
+                if let Some(local) = local_ports.get(&service.port()) {
+                    local.service.send_replace(service);
+                    let link = Link { local: local.port, address: address.clone() };
+                    links.insert((node.host.clone(), service.port()), link);
                 }
             }
-            if let Some(local) = local_ports.get(&service.port()) {
-                local.service.send_replace(service);
-                all.insert((node.host.clone(), service.port()), local.port);
-            }
-        }
+            self.replace_links(&node.host, links);
+        };
+        node.follow(&format!("exec perl -e {}", quoted(LIST)), update).await;
+    }
 
-        forwarded.send_if_modified(|known| {
-            all.extend(known.clone().into_iter().filter(|((host, _), _)| *host != node.host));
-            std::mem::replace(known, all) != *known
+    /// Makes these the only links of `host`.
+    pub(super) fn replace_links(&self, host: &str, mut links: Forwarded) {
+        self.links.send_if_modified(|known| {
+            links.extend(known.clone().into_iter().filter(|((other, _), _)| other != host));
+            std::mem::replace(known, links) != *known
         });
-    };
-    node.follow(&format!("exec perl -e {}", quoted(LIST)), update).await;
+    }
+
+    /// Forwards a local port to `service`, with a task in `listeners`.
+    fn listen(
+        &self,
+        node: &Node,
+        service: SocketAddr,
+        listeners: &mut JoinSet<()>,
+    ) -> anyhow::Result<LocalPort> {
+        let listener = bind(&local_ports(&self.site, &node.host, service.port()))?;
+        listener.set_nonblocking(true)?;
+        let mut listener = TcpListener::from_std(listener)?;
+        let port = listener.local_addr()?.port();
+        let (service, newest) = watch::channel(service);
+
+        let node = node.clone();
+        let links = self.links.subscribe();
+        listeners.spawn(async move {
+            let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+            while let Ok(permit) = room.clone().acquire_owned().await {
+                // Unlike tokio's own function, this one tries again after an error.
+                let (client, _) = axum::serve::Listener::accept(&mut listener).await;
+                let route = Route {
+                    node: node.clone(),
+                    service: *newest.borrow(),
+                    links: links.clone(),
+                    permit: Arc::new(permit),
+                };
+                // The client learns of a failure from the closed connection.
+                tokio::spawn(relay(client, route));
+            }
+        });
+        Ok(LocalPort { port, service })
+    }
+}
+
+/// The local ports that the link for a port of a host tries. They are the same in each run.
+fn local_ports(site: &Path, host: &str, port: u16) -> Vec<u16> {
+    let digest = Sha256::new()
+        .chain_update(site.as_os_str().as_bytes())
+        .chain_update(format!("\0{host}:{port}"))
+        .finalize();
+
+    let numbers = digest.chunks(2).map(|pair| u16::from_be_bytes([pair[0], pair[1]]));
+    let count = LOCAL_PORTS.end - LOCAL_PORTS.start;
+    numbers.take(LOCAL_PORT_TRIES).map(|number| LOCAL_PORTS.start + number % count).collect()
+}
+
+/// Opens the first of these ports that is free, or else any.
+fn bind(ports: &[u16]) -> std::io::Result<std::net::TcpListener> {
+    let on_loopback = |port: &u16| SocketAddr::from((Ipv4Addr::LOCALHOST, *port));
+    let addresses = Vec::from_iter(ports.iter().chain(&[0]).map(on_loopback));
+    std::net::TcpListener::bind(addresses.as_slice())
 }
 
 /// Reads a line of [`LIST`], and returns one address for each port to forward. IPv4 comes first.
@@ -95,7 +188,7 @@ fn services(line: &str) -> Vec<SocketAddr> {
     all
 }
 
-/// The kernel prints an address as numbers of 32 bits. "Any address" becomes loopback.
+/// The kernel prints an address as numbers of 32 bits.
 fn parse_address(text: &str) -> Option<SocketAddr> {
     let (numbers, port) = text.split_once(':')?;
     let mut bytes = Vec::new();
@@ -107,11 +200,6 @@ fn parse_address(text: &str) -> Option<SocketAddr> {
         Ok(bytes) => IpAddr::from(bytes),
         Err(bytes) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
     };
-    let ip = match ip {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
-        ip => ip,
-    };
     Some(SocketAddr::new(ip, u16::from_str_radix(port, 16).ok()?))
 }
 
@@ -122,84 +210,94 @@ struct LocalPort {
     service: watch::Sender<SocketAddr>,
 }
 
-/// Forwards a free local port to `service`.
-fn listen(node: Node, service: SocketAddr) -> anyhow::Result<LocalPort> {
-    let listener = std::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
-    listener.set_nonblocking(true)?;
-    let mut listener = TcpListener::from_std(listener)?;
-    let port = listener.local_addr()?.port();
-    let (service, newest) = watch::channel(service);
-
-    tokio::spawn(async move {
-        let room = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-        while let Ok(permit) = room.clone().acquire_owned().await {
-            // Unlike tokio's own function, this one tries again after an error.
-            let (client, _) = axum::serve::Listener::accept(&mut listener).await;
-            let node = node.clone();
-            let service = *newest.borrow();
-            tokio::spawn(async move {
-                // The client learns of a failure from the closed connection.
-                drop(relay(client, &node, service).await);
-                drop(permit);
-            });
-        }
-    });
-    Ok(LocalPort { port, service })
+/// Where the connection of one client leads.
+struct Route {
+    node: Node,
+    service: SocketAddr,
+    links: watch::Receiver<Forwarded>,
+    /// Counts the connection for as long as it has a command in the node.
+    permit: Arc<OwnedSemaphorePermit>,
 }
 
-async fn relay(mut client: TcpStream, node: &Node, service: SocketAddr) -> anyhow::Result<()> {
-    client.set_nodelay(true)?;
-    let address = Address::new(client.local_addr()?.port(), None)?;
-    let script =
-        format!("exec perl -e {} {} {} 2>/dev/null", quoted(RELAY), service.ip(), service.port());
-    let Terminal { mut shown, mut typed, .. } = node.lab.attach(&node.host, &script).await?;
-    let (mut reader, mut writer) = client.split();
+impl Route {
+    /// Opens a connection to the service. It ends at once if the service does not accept it.
+    async fn connect(&self) -> anyhow::Result<DuplexStream> {
+        let addresses = addresses_to_try(self.service.ip());
+        let port = self.service.port();
+        let script = format!("exec perl -e {} {port} {addresses} 2>/dev/null", quoted(RELAY));
+        let Terminal { mut shown, mut typed, .. } =
+            self.node.lab.attach(&self.node.host, &script).await?;
 
-    let requests = async {
-        let mut start = Vec::with_capacity(HEAD_BYTES_MAX);
-        while reader.read_buf(&mut start).await? > 0 && is_allowed(&start, &address).is_none() {}
-        if is_allowed(&start, &address) != Some(true) {
-            return anyhow::Ok(FORBIDDEN);
+        let (ours, theirs) = tokio::io::duplex(BUFFER_BYTES);
+        let permit = self.permit.clone();
+        tokio::spawn(async move {
+            let (mut reader, mut writer) = tokio::io::split(theirs);
+            let requests = async {
+                // A service may answer although it has stopped reading.
+                drop(tokio::io::copy(&mut reader, &mut typed).await);
+                drop(typed.shutdown().await);
+                std::future::pending().await
+            };
+            let responses = async {
+                while let Some(Ok(bytes)) = shown.next().await {
+                    if writer.write_all(&bytes).await.is_err() {
+                        break;
+                    }
+                }
+            };
+            tokio::select! {
+                () = requests => {}
+                () = responses => {}
+            }
+            drop(permit);
+        });
+        Ok(ours)
+    }
+}
+
+/// The addresses at which the node itself reaches a service that listens on `ip`.
+fn addresses_to_try(ip: IpAddr) -> String {
+    match ip {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => "127.0.0.1".to_owned(),
+        // Such a socket usually accepts IPv4 too, and a container may lack the address ::1.
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => "::1 127.0.0.1".to_owned(),
+        ip => ip.to_string(),
+    }
+}
+
+async fn relay(mut client: TcpStream, route: Route) -> anyhow::Result<()> {
+    client.set_nodelay(true)?;
+    let mut service = route.connect().await?;
+
+    // The first bytes of the client show its protocol. In some protocols, the service speaks first.
+    let mut start = [0; http::START_BYTES];
+    let mut greeting = vec![0; BUFFER_BYTES];
+    let length = loop {
+        tokio::select! {
+            biased;
+            length = client.peek(&mut start) => break length?,
+            length = service.read(&mut greeting) => match length? {
+                0 => return Ok(()),
+                length => client.write_all(&greeting[..length]).await?,
+            },
         }
-        typed.write_all(&start).await?;
-        tokio::io::copy(&mut reader, &mut typed).await?;
-        typed.shutdown().await?;
+    };
+    if http::is_request(&start[..length]) {
+        return http::serve(client, service, route).await;
+    }
+
+    let (mut client_reader, mut client_writer) = client.split();
+    let (mut service_reader, mut service_writer) = tokio::io::split(service);
+    let requests = async {
+        drop(tokio::io::copy(&mut client_reader, &mut service_writer).await);
+        drop(service_writer.shutdown().await);
         std::future::pending().await
     };
-    let responses = async {
-        while let Some(bytes) = shown.next().await {
-            writer.write_all(&bytes?).await?;
-        }
-        anyhow::Ok(())
-    };
-
-    let refusal = tokio::select! {
-        done = responses => return done,
-        refusal = requests => refusal?,
-    };
-    Ok(writer.write_all(refusal).await?)
-}
-
-/// Judges the first bytes of a connection, or returns `None` if it needs more. A request in HTTP
-/// must have the `Host` and `Origin` that the picture demands. So a foreign page cannot read a
-/// service by pointing its own name at this machine. Other protocols pass.
-fn is_allowed(start: &[u8], address: &Address) -> Option<bool> {
-    let text = String::from_utf8_lossy(start);
-    let is_http = text
-        .split_once(" /")
-        .is_some_and(|(method, _)| method.bytes().all(|it| it.is_ascii_graphic()));
-    if !is_http {
-        return Some(true);
+    tokio::select! {
+        () = requests => {}
+        _ = tokio::io::copy(&mut service_reader, &mut client_writer) => {}
     }
-    let Some((head, _)) = text.split_once("\r\n\r\n").or_else(|| text.split_once("\n\n")) else {
-        return (start.len() >= HEAD_BYTES_MAX).then_some(false);
-    };
-
-    let header = |wanted: &str| {
-        let mut headers = head.lines().filter_map(|line| line.split_once(':'));
-        headers.find(|(name, _)| name.eq_ignore_ascii_case(wanted)).map(|(_, value)| value.trim())
-    };
-    Some(address.allows(header("host").unwrap_or("localhost"), header("origin")))
+    Ok(())
 }
 
 #[cfg(test)]
@@ -211,23 +309,29 @@ mod tests {
         let any = "0".repeat(32);
         let own = "00000000:094B 0B015B0A:094C 0B015B0A:094D 0B00007F:9C40";
         let line = format!("{any}:0050 00000000:0050 {own} 0B015B0A:1538 {any}:1F90 é:1 00:50\n");
-        let found = Vec::from_iter(services(&line).iter().map(ToString::to_string));
-        assert_eq!(found, ["127.0.0.1:80", "10.91.1.11:5432", "[::1]:8080"]);
+        let route = |service: &SocketAddr| {
+            format!("{} at {}", service.port(), addresses_to_try(service.ip()))
+        };
+        let found = Vec::from_iter(services(&line).iter().map(route));
+        assert_eq!(found, ["80 at 127.0.0.1", "5432 at 10.91.1.11", "8080 at ::1 127.0.0.1"]);
     }
 
     #[test]
-    fn requests_of_foreign_pages_are_not_forwarded() {
-        let address = Address::new(80, None).unwrap();
-        for (start, wanted) in [
-            ("GET / HTTP/1.1\r\nHost: 127.0.0.1:80\r\n\r\n", Some(true)),
-            ("GET / HTTP/1.1\r\nhost: other.test\r\n\r\n", Some(false)),
-            ("PUT / HTTP/1.1\r\nHost: localhost\r\nOrigin: http://a.test\r\n\r\n", Some(false)),
-            ("GET / HTTP/1.1\r\nHost: localhost\r\n", None),
-            (&format!("GET /{}", "a".repeat(HEAD_BYTES_MAX)), Some(false)),
-            ("SSH-2.0-client\r\n", Some(true)),
-            ("\u{16}\u{3}\u{1} /", Some(true)),
-        ] {
-            assert_eq!(is_allowed(start.as_bytes(), &address), wanted, "{start}");
+    fn local_port_depends_on_site_host_and_port() {
+        let ports = |site, host, port| local_ports(Path::new(site), host, port);
+        let usual = ports("/site", "web1", 80);
+        assert!(usual.iter().all(|port| LOCAL_PORTS.contains(port)));
+        for other in
+            [ports("/new", "web1", 80), ports("/site", "web2", 80), ports("/site", "web1", 81)]
+        {
+            assert_ne!(other[0], usual[0]);
         }
+    }
+
+    #[test]
+    fn link_gets_another_port_if_its_own_is_taken() {
+        let other_program = bind(&[]).unwrap();
+        let taken = other_program.local_addr().unwrap().port();
+        assert_ne!(bind(&[taken]).unwrap().local_addr().unwrap().port(), taken);
     }
 }
