@@ -1,7 +1,9 @@
 //! The package manager of Debian and its relatives.
 
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use super::command::{Finished, Session, query};
 use super::database::{Database, digest, entries, stamp};
@@ -15,6 +17,8 @@ pub(super) mod sources;
 mod status;
 
 const LISTS: &str = "/var/lib/apt/lists";
+/// Each update holds this lock, and closes the file at its end.
+pub(super) const LISTS_LOCK: &str = "/var/lib/apt/lists/lock";
 
 /// Without this option, apt takes an unknown name with a dot for a regular expression.
 const NAMES_ONLY: &str = "-oAPT::Cmd::Pattern-Only=true";
@@ -38,6 +42,25 @@ impl Apt {
     pub(super) fn is_used() -> bool {
         std::fs::metadata(status::STATUS).is_ok_and(|file| file.len() > 0)
             && Path::new("/usr/bin/apt-get").exists()
+    }
+
+    /// When updates have rejected the release file of a source, as after a change of its key. apt
+    /// then keeps the old lists, exits with 0, and leaves that file in `partial`.
+    pub(super) fn rejections() -> Vec<SystemTime> {
+        let mut left = entries(Path::new(LISTS).join("partial"));
+        left.retain(|path| path.to_string_lossy().ends_with("Release"));
+        // An update that still runs has all its files there.
+        if left.is_empty() || super::locks::holder(&[LISTS_LOCK.into()]).is_some() {
+            return Vec::new();
+        }
+
+        // The time of modification is that of the server's file.
+        let written = |path: &PathBuf| {
+            let file = path.metadata().ok()?;
+            let nanoseconds = file.ctime_nsec().try_into().ok()?;
+            UNIX_EPOCH.checked_add(Duration::new(file.ctime().try_into().ok()?, nanoseconds))
+        };
+        left.iter().filter_map(written).collect()
     }
 }
 
@@ -93,7 +116,7 @@ fn finish_files(database: &Database, session: &Session) -> Result<(), String> {
     Ok(())
 }
 
-fn modified(path: impl AsRef<Path>) -> Option<std::time::SystemTime> {
+fn modified(path: impl AsRef<Path>) -> Option<SystemTime> {
     std::fs::metadata(path).and_then(|file| file.modified()).ok()
 }
 
@@ -129,7 +152,7 @@ impl Manager for Apt {
         let locks = [
             "/var/lib/dpkg/lock-frontend",
             "/var/lib/dpkg/lock",
-            "/var/lib/apt/lists/lock",
+            LISTS_LOCK,
             "/var/cache/apt/archives/lock",
         ];
         locks.map(PathBuf::from).into()

@@ -23,7 +23,7 @@ pub(super) use self::record::awaited_by;
 use self::run::Run;
 use self::trial::SourceFile;
 pub(crate) use self::undo::is_in_the_way;
-use super::apt::Apt;
+use super::apt::{Apt, LISTS_LOCK};
 use super::dnf::Dnf;
 use super::keys;
 use crate::kind::fields::{Reader, with_state_absent};
@@ -188,6 +188,10 @@ impl Resource for Repository {
             // A package may add a source that conflicts with this one.
             watches.extend(self.format.watches_of_sources());
             watches.push(Watch::Source(ALARMS.clone()));
+            if self.format == Format::Apt {
+                // Another program's update may find that the vendor has changed the key.
+                watches.push(Watch::Path { path: Path::new(LISTS_LOCK).into(), children: false });
+            }
         }
         watches
     }

@@ -14,6 +14,7 @@ use super::trial::{self, SourceFile, TrialError};
 use super::{Repository, TURN};
 use crate::kind::{Context, Outcome};
 use crate::kinds::file;
+use crate::kinds::pkg::apt::Apt;
 use crate::kinds::pkg::lists;
 use crate::ledger::digest;
 use quorate_base::spec::{Fields, Value};
@@ -99,6 +100,7 @@ impl Run<'_> {
     fn needs_another_trial(&self, record: &Record, key: Option<&Key>) -> bool {
         let mut moments = key.map(Key::expiries_ms).unwrap_or_default();
         moments.extend(lists::failed_at(&self.cx.state_dir).map(unix_ms));
+        moments.extend(Apt::rejections().into_iter().map(unix_ms));
 
         let now = unix_ms(SystemTime::now());
         self.cx.refresh
