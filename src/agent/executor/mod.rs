@@ -19,6 +19,7 @@ mod run_queue;
 pub(crate) mod runs;
 mod safeguards;
 pub(crate) mod threads;
+mod unrefreshed;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -39,6 +40,7 @@ use self::received::{ReceivedValues, ResourceForRun};
 use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
 use self::safeguards::Safeguards;
+use self::unrefreshed::{ChangeReviews, ReviewedRun};
 use super::copies::Copies;
 use super::settings::Settings;
 use super::watch::vertices::{WatchNews, Watches};
@@ -78,6 +80,7 @@ pub(super) struct Executor {
     pub(super) notes: Notes,
     monitors: Monitors,
     failed_changes: FailedChanges,
+    reviews: ChangeReviews,
     prerequisites: Prerequisites,
     pub(super) causes: Causes,
     pub(super) copies: Copies,
@@ -215,6 +218,8 @@ pub(super) struct ExecutorNews {
 /// An event that the executor handles. It comes from this machine, or from a watch on the store.
 pub(super) enum ExecutorEvent {
     RunsEnded(Vec<RunEnd>),
+    /// Runs that have changed files, with the warnings about services that miss the change.
+    RunsReviewed(Vec<ReviewedRun>),
     Touched(Vec<WatchEvent>),
     WatcherEnded,
     /// The mounts have changed while one was missing.
@@ -259,6 +264,7 @@ impl Executor {
             monitors: Monitors::new(notes.health()),
             notes,
             failed_changes: FailedChanges::default(),
+            reviews: ChangeReviews::default(),
             prerequisites: Prerequisites::default(),
             sources,
             received: ReceivedValues::default(),
@@ -279,6 +285,7 @@ impl Executor {
             Ok(()) = self.monitors.changes.changed() => ExecutorEvent::Health,
             Some(()) = mounts => ExecutorEvent::Mounts,
             ended = self.runs.next() => ExecutorEvent::RunsEnded(ended),
+            Some(reviewed) = self.reviews.next() => ExecutorEvent::RunsReviewed(reviewed),
             touched = touched_paths(paths) => match touched {
                 Some(touched) => ExecutorEvent::Touched(touched),
                 None => ExecutorEvent::WatcherEnded,
@@ -294,12 +301,16 @@ impl Executor {
     pub(super) async fn take(&mut self, event: ExecutorEvent) {
         match event {
             ExecutorEvent::RunsEnded(all) => {
-                for ended in all {
+                for ended in self.review_changed_files(all) {
                     self.run_ended(ended).await;
                 }
-                self.start_more().await;
-                self.release_events().await;
-                self.review_health().await;
+                self.go_on_after_runs().await;
+            }
+            ExecutorEvent::RunsReviewed(all) => {
+                for reviewed in all {
+                    self.reviewed_run_ended(reviewed).await;
+                }
+                self.go_on_after_runs().await;
             }
             ExecutorEvent::Health => self.review_health().await,
             ExecutorEvent::Mounts => {
@@ -320,6 +331,12 @@ impl Executor {
             ExecutorEvent::Keys(follow) => self.keys_changed(&follow).await,
             ExecutorEvent::Synced(synced) => self.synced(synced),
         }
+    }
+
+    async fn go_on_after_runs(&mut self) {
+        self.start_more().await;
+        self.release_events().await;
+        self.review_health().await;
     }
 
     /// Returns the events recorded since the last call.

@@ -3,7 +3,7 @@
 set -eux
 
 soon() { timeout 90 sh -c "until $1; do sleep 0.2; done" || { quorate status; exit 1; }; }
-all_healthy() { soon 'quorate status --json | grep -o \"healthy\" | wc -l | grep -x 2'; }
+all_healthy() { soon 'quorate status --json | grep -o \"healthy\" | wc -l | grep -x 3'; }
 failures() { quorate events --failed | grep -cF "$1" || true; }
 
 # Like many programs, the service exits with an error when it is stopped.
@@ -20,14 +20,22 @@ StartLimitIntervalSec=0
 ExecStart=/bin/sh /root/app
 Restart=on-failure
 END
+# A pipe loses the exit code.
+cat >/etc/systemd/system/piped.service <<'END'
+[Unit]
+StartLimitIntervalSec=0
+[Service]
+ExecStart=/bin/sh -c 'sh /root/app | cat'
+Restart=always
+END
 cat >/etc/quorate/site.yaml <<'END'
 graph: site
 resources:
-  svc: [{name: app, state: running}]
+  svc: [{name: app, state: running}, {name: piped, state: running}]
   cron: [{name: dump, time: "2099-01-01", cmd: "echo disk full; test -e /run/room"}]
 END
 systemctl start quorate
-soon 'quorate status | grep "2 ok"'
+soon 'quorate status | grep "3 ok"'
 
 for count in 1 2; do
     # The second time, the journal lags behind the job's exit.
@@ -45,14 +53,15 @@ systemctl start dump
 all_healthy
 [ "$(failures 'cron[dump]')" = 2 ]
 
-for _ in 1 2 3; do systemctl restart app; sleep 0.2; done
+for _ in 1 2 3; do systemctl restart app piped; sleep 0.2; done
 all_healthy
 [ "$(failures 'crash loop')" = 0 ]
 
 touch /run/crash
 soon 'quorate status | grep "crash loop, and last exited with 7.*no database | giving up"'
+soon 'quorate status | grep "piped.service is in a crash loop, and last exited with 0"'
 quorate status && exit 1
 rm /run/crash
 all_healthy
 soon 'quorate status'
-[ "$(failures 'crash loop')" = 1 ]
+[ "$(failures 'crash loop')" = 2 ]

@@ -67,6 +67,7 @@ pub use crate::kinds::mount::table::{MOUNTINFO, unescape as unescape_mount_field
 pub(crate) use crate::kinds::noop::idle;
 pub(crate) use crate::kinds::probe::PROBE;
 pub use crate::kinds::setting::is_typed_setting;
+pub use crate::kinds::svc::unrefreshed::{ChangedFile, ServiceFiles};
 pub use crate::kinds::validate::Validation;
 pub use crate::kinds::{all, file, puppet, validate, value};
 pub use crate::ledger;

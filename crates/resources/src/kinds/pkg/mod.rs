@@ -174,6 +174,16 @@ pub(super) async fn digest_of(name: &str) -> Option<u64> {
     Some(blocking(|| manager.look()).await.ok()?.present(name).map_or(0, database::digest))
 }
 
+/// A digest of the installed packages. This blocks.
+pub(super) fn installed_digest() -> Option<u64> {
+    Some(manager::of_host().ok()?.look().ok()?.digest)
+}
+
+/// The chosen files and directories of the installed packages, each with its package. This blocks.
+pub(super) fn installed_files(is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, String)> {
+    manager::of_host().map(|manager| manager.files(is_wanted)).unwrap_or_default()
+}
+
 #[derive(Debug)]
 struct Pkg {
     goal: Goal,

@@ -18,7 +18,7 @@ fn latest(times: impl Iterator<Item = SystemTime>) -> Option<SystemTime> {
 }
 
 /// The time of the last change of an inode. Unlike the modification time, a copy cannot keep it.
-fn changed(found: &Metadata) -> Option<SystemTime> {
+pub(super) fn changed(found: &Metadata) -> Option<SystemTime> {
     let since_1970 =
         Duration::new(found.ctime().try_into().ok()?, found.ctime_nsec().try_into().ok()?);
     SystemTime::UNIX_EPOCH.checked_add(since_1970)

@@ -14,8 +14,8 @@ use crate::kind::permits::NO_PERMIT;
 use crate::kind::{Context, Outcome, needs_root};
 use crate::kinds::pkg;
 use crate::machine::systemd::{
-    Ending, Error, FileState, Job, Load, Phase, SHUTS_DOWN, Scope, Service, Status, Tracker, Unit,
-    ending, unit_with_alias,
+    Ending, Error, Exit, FileState, Job, Load, Phase, SHUTS_DOWN, Scope, Service, Status, Tracker,
+    Unit, ending, unit_with_alias,
 };
 
 /// How often a run starts, if systemd keeps closing the connection.
@@ -125,6 +125,9 @@ impl<'a> Control<'a> {
                 Err(problem) if may_come => {
                     self.missing = Some(problem);
                     return Ok(());
+                }
+                Err(problem) if found.status.load == Load::Invalid => {
+                    return Err(format!("{problem}; {}", unit.explain_refusal().await).into());
                 }
                 planned => planned?,
             };
@@ -318,9 +321,8 @@ async fn act(
             if status.init_script.is_some()
                 && init_script::is_dead(&unit.status().await?, cx).await?
             {
-                return Err(
-                    format!("the daemon of {name} has ended; see {}", name.journalctl()).into()
-                );
+                let why = unit.explain_start(Exit::Unknown).await;
+                return Err(format!("the daemon of {name} has ended; {why}").into());
             }
             Ok(())
         }

@@ -4,9 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
-use crate::machine::systemd::{
-    Error, Job, JobResult, PROBATION, Phase, Service, Status, Unit, UnitName,
-};
+use crate::machine::systemd::{Error, Job, JobResult, PROBATION, Phase, Service, Status, Unit};
 
 /// A run waits for a restart by systemd only if `RestartSec` is at most this long. Otherwise it
 /// fails, and the resource runs again after the restart.
@@ -42,12 +40,17 @@ pub(super) async fn run(unit: &Unit, job: Job, before: &Status) -> Result<(), Er
         (_, JobResult::Cancelled) => {
             format!("another request for {name} cancelled this one; see {log}")
         }
-        (_, JobResult::Dependency) => {
-            format!(
+        (_, JobResult::Dependency) => match failed_requirement(unit).await? {
+            Some(why) => format!("{name} requires another unit, but {why}"),
+            None => format!(
                 "a unit that {name} requires has failed; see {}",
                 name.systemctl("list-dependencies")
-            )
-        }
+            ),
+        },
+        (_, JobResult::Assertion) => format!(
+            "{name} did not start, because one of its assertions is false; see {}",
+            name.systemctl("status")
+        ),
         (Job::Stop, JobResult::Failed) => format!("{name} could not stop; see {log}"),
         (Job::Reload, JobResult::Failed) => {
             format!("{name} could not reload its configuration; see {log}")
@@ -57,12 +60,11 @@ pub(super) async fn run(unit: &Unit, job: Job, before: &Status) -> Result<(), Er
             let has_tried =
                 before.started.is_none() || unit.status().await?.started != before.started;
             if has_tried {
-                ended(name, &service).await
+                ended(unit, &service).await
             } else {
                 format!(
-                    "{name} has started too often, so systemd rejects another start; see {log}, \
-                     and later run {}",
-                    name.systemctl("start")
+                    "{name} has started too often, so systemd rejects another start for now; {}",
+                    unit.explain_start(service.exit).await
                 )
             }
         }
@@ -99,13 +101,13 @@ pub(super) async fn stays_up(unit: &Unit) -> Result<(), Error> {
             Phase::Down | Phase::AwaitsRestart if service.main_pid != 0 => signal.await?,
             Phase::AwaitsRestart if may_restart => signal.await?,
             Phase::Down if unit.was_skipped() => {
-                let status = name.systemctl("status");
+                let why = unit.explain_refusal().await;
                 return Err(format!(
-                    "{name} did not start, because one of its conditions is false; see {status}"
+                    "{name} did not start, because one of its conditions is false; {why}"
                 )
                 .into());
             }
-            Phase::Down | Phase::AwaitsRestart => return Err(ended(name, &service).await.into()),
+            Phase::Down | Phase::AwaitsRestart => return Err(ended(unit, &service).await.into()),
         }
     }
     unit.end_probation();
@@ -118,7 +120,25 @@ pub(super) async fn part_stays_up(part: &Unit) -> Result<(), Error> {
 }
 
 /// The error for a unit that should run, but has ended.
-async fn ended(name: &UnitName, service: &Service) -> String {
+async fn ended(unit: &Unit, service: &Service) -> String {
     let how = service.exit.describe(service.lifetime);
-    format!("{name} {how}; {}", name.log_advice(None).await)
+    format!("{} {how}; {}", unit.name, unit.explain_start(service.exit).await)
+}
+
+/// Describes the failed unit that has kept this one from starting, even through others.
+async fn failed_requirement(unit: &Unit) -> Result<Option<String>, Error> {
+    let mut seen = unit.status().await?.requires;
+    let mut open = Vec::from_iter(seen.clone());
+    while let Some(id) = open.pop() {
+        let Some(name) = unit.name.other(&id) else { continue };
+        let other = Unit::load(&name).await?;
+        let status = other.status().await?;
+        if status.has_failed || status.phase == Phase::AwaitsRestart {
+            return Ok(Some(ended(&other, &other.service().await?).await));
+        }
+        if status.phase != Phase::Up {
+            open.extend(status.requires.into_iter().filter(|id| seen.insert(id.clone())));
+        }
+    }
+    Ok(None)
 }

@@ -11,6 +11,7 @@ mod plan;
 mod related;
 mod retry;
 mod undo;
+pub(crate) mod unrefreshed;
 
 use std::path::PathBuf;
 use std::sync::Arc;

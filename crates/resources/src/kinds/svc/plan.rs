@@ -102,7 +102,7 @@ fn check_load(name: &UnitName, load: Load) -> Result<(), String> {
         Load::Masked => {
             format!("{name} is masked; run {} if it should run", name.systemctl("unmask"))
         }
-        Load::Invalid => format!("{name} has an invalid unit file; see {}", name.journalctl()),
+        Load::Invalid => format!("{name} has an invalid unit file"),
     })
 }
 

@@ -47,6 +47,13 @@ fn shared(scope: Scope) -> &'static Shared {
     }
 }
 
+/// A value that changes whenever systemd may have read its unit files again.
+pub(crate) async fn definitions_version(scope: Scope) -> Result<(u64, u64), Error> {
+    let manager = Manager::get(scope).await?;
+    let reloads = *manager.signals.reloads.borrow();
+    Ok((manager.number, reloads))
+}
+
 /// One connection to systemd.
 #[derive(Debug)]
 pub(super) struct Manager {

@@ -5,6 +5,7 @@
 
 mod ending;
 mod install;
+mod journal;
 mod manager;
 mod monitors;
 mod name;
@@ -20,9 +21,10 @@ use std::path::{Path, PathBuf};
 pub use self::ending::end_waits_for_the_agent;
 pub(crate) use self::ending::{Ending, SHUTS_DOWN, ending, is_shutting_down};
 pub(crate) use self::install::unit_with_alias;
+pub(crate) use self::manager::definitions_version;
 pub(crate) use self::monitors::UnitMonitor;
 pub(crate) use self::name::UnitName;
-pub(crate) use self::status::{Exit, FileState, Load, Phase, Service, Status};
+pub(crate) use self::status::{Exit, FileState, Load, Phase, Service, Status, UnitInputs};
 pub(crate) use self::tracker::{PROBATION, Tracker};
 pub(crate) use self::unit::{Job, JobResult, Unit};
 

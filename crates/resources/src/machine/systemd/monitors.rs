@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use super::manager::Manager;
 use super::vitals::Vitals;
-use super::{Error, Load, PROBATION, Service, Status, Unit, UnitName, unit_with_alias};
+use super::{Error, Load, PROBATION, Service, Status, Unit, UnitName, journal, unit_with_alias};
 use crate::kind::health::{Alarm, CrashHistory, Health, Monitor, MonitorLink, Verdict};
 use quorate_base::deadline::until;
 
@@ -151,7 +151,7 @@ impl Memory {
                 link.report(self.verdict.clone(), false);
                 let crash = vitals.last_crash;
                 let how = crash.exit.describe(crash.lifetime);
-                let log = unit.name.log_advice(Some(crash.invocation)).await;
+                let log = journal::explain_start(&unit.name, crash.invocation, crash.exit).await;
                 self.verdict.alarm = Some(Alarm::CrashLoop);
                 self.verdict.reason =
                     Some(format!("{} is in a crash loop, and last {how}; {log}", unit.name));
@@ -191,11 +191,12 @@ impl Memory {
         let alarm = Some(Alarm::FailedJob { run: vitals.invocation });
         if vitals.has_failed && self.verdict.alarm != alarm {
             // The job may have ended between the two reads.
-            let how = match status.has_failed {
-                true => service.exit.describe(service.lifetime),
-                false => vitals.last_crash.exit.describe(vitals.last_crash.lifetime),
+            let (exit, lifetime) = match status.has_failed {
+                true => (service.exit, service.lifetime),
+                false => (vitals.last_crash.exit, vitals.last_crash.lifetime),
             };
-            let log = unit.name.log_advice(Some(vitals.invocation)).await;
+            let how = exit.describe(lifetime);
+            let log = journal::explain_start(&unit.name, vitals.invocation, exit).await;
             let reason = Some(format!("{} {how}; {log}", unit.name));
             self.verdict = Verdict { health: Health::Unhealthy, alarm, reason };
         } else if vitals.is_inactive || status.has_exited {

@@ -7,14 +7,6 @@ use super::Scope;
 
 /// The longest name that systemd accepts, in bytes.
 const BYTES_MAX: usize = 255;
-/// How many lines of a unit's log an error quotes, and how many characters of each. All must fit
-/// into an event.
-const LINES_MAX: usize = 5;
-const LINE_MAX: usize = 150;
-/// An error does not wait longer for the journal.
-const JOURNAL_PATIENCE: std::time::Duration = std::time::Duration::from_secs(2);
-/// A monitor can wait longer, because it holds up no run.
-const MONITOR_JOURNAL_LIMIT: std::time::Duration = std::time::Duration::from_secs(10);
 
 const SUFFIXES: [&str; 11] = [
     "service",
@@ -128,42 +120,6 @@ impl UnitName {
     /// The command that shows the log of this unit, quoted for a message.
     pub(crate) fn journalctl(&self) -> String {
         format!("`journalctl{} -u {self}`", self.scope.option())
-    }
-
-    /// The end of an error: where the log is, and the last lines that the unit's programs have
-    /// written to it since a start. `invocation` is the ID of that start, or `None` for the last.
-    pub(crate) async fn log_advice(&self, invocation: Option<u128>) -> String {
-        let log = self.journalctl();
-        let mut text = self.read_log(invocation).await.unwrap_or_default();
-        quorate_base::secrets::hide_in(&mut text);
-        let lines = text.lines().map(str::trim).filter(|line| !line.is_empty());
-        let lines = Vec::from_iter(lines.map(|it| quorate_base::ident::shown_up_to(it, LINE_MAX)));
-        match &lines[lines.len().saturating_sub(LINES_MAX)..] {
-            [] => format!("see {log}"),
-            [line] => format!("see {log}, where its last line is: {line}"),
-            lines => format!("see {log}, where its last lines are: {}", lines.join(" | ")),
-        }
-    }
-
-    /// Reads more lines than an error shows, so that a secret with several lines is recognised.
-    ///
-    /// A busy journal may read a line only after the unit has stopped, and then knows the unit but
-    /// not the invocation. Such lines are found by the time of the start.
-    async fn read_log(&self, invocation: Option<u128>) -> Option<String> {
-        const SCRIPT: &str = r#"
-            id=${2:-$(systemctl $3 show --value -p InvocationID -- "$1")}
-            journalctl --sync
-            journalctl -q -ocat -n100 "_SYSTEMD_INVOCATION_ID=$id" | grep -a . && exit
-            journalctl --sync
-            start=$(journalctl -q -oshort-unix "INVOCATION_ID=$id" | head -n1 | cut -d. -f1)
-            [ -z "$start" ] || journalctl -q -ocat -n100 --since "@$start" "_SYSTEMD_UNIT=$1""#;
-        let id = invocation.map(|id| format!("{id:032x}")).unwrap_or_default();
-        let mut command = tokio::process::Command::new("/bin/sh");
-        command.args(["-c", SCRIPT, "sh", &self.to_string(), &id, self.scope.option()]);
-        let output = command.kill_on_drop(true).output();
-        let limit = if invocation.is_some() { MONITOR_JOURNAL_LIMIT } else { JOURNAL_PATIENCE };
-        let output = tokio::time::timeout(limit, output).await.ok()?.ok()?;
-        Some(String::from_utf8_lossy(&output.stdout).into_owned())
     }
 
     /// Names the unit in a message about two resources that manage it.

@@ -31,6 +31,21 @@ impl Properties<'_> {
         items.filter_map(name).collect()
     }
 
+    /// All texts in a property, however deep its lists and structures are.
+    fn texts(&self, name: &str) -> Vec<&str> {
+        let mut texts = Vec::new();
+        let mut open = Vec::from_iter(self.0.get(name));
+        while let Some(value) = open.pop() {
+            match value {
+                Variant::Str(text) => texts.push(text.as_str()),
+                Variant::Array(items) => open.extend(items.iter().rev()),
+                Variant::Structure(parts) => open.extend(parts.fields().iter().rev()),
+                _ => {}
+            }
+        }
+        texts
+    }
+
     /// Whether the unit counts as active without a process. `None` if the properties do not say.
     pub(super) fn has_exited(&self) -> Option<bool> {
         self.0.contains_key("SubState").then(|| self.text("SubState") == "exited")
@@ -133,6 +148,8 @@ pub(crate) struct Status {
     pub(crate) parts: BTreeSet<String>,
     /// The units that start with this one.
     pub(crate) wants: BTreeSet<String>,
+    /// The units without which this one does not start.
+    pub(crate) requires: BTreeSet<String>,
     /// The sockets, timers and paths that start this unit.
     pub(crate) triggers: BTreeSet<String>,
 }
@@ -167,6 +184,7 @@ impl Status {
                 .map(PathBuf::from),
             parts: properties.names(&["ConsistsOf", "BoundBy"]),
             wants: properties.names(&["Wants", "Requires"]),
+            requires: properties.names(&["Requires", "Requisite", "BindsTo"]),
             triggers: properties.names(&["TriggeredBy"]),
         }
     }
@@ -247,6 +265,35 @@ impl Service {
             exit,
             lifetime: lifetime.map(Duration::from_micros),
         }
+    }
+}
+
+/// The paths that the definition of a service names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UnitInputs {
+    /// Its program and the files with its variables. A reload does not read these again.
+    pub(crate) read_at_start: Vec<PathBuf>,
+    /// The paths in its arguments and variables, and its `ConfigurationDirectory`.
+    pub(crate) mentioned: Vec<PathBuf>,
+}
+
+impl UnitInputs {
+    pub(super) fn of(properties: &Properties<'_>) -> Self {
+        let command = properties.texts("ExecStart");
+        let mut read_at_start = Vec::from_iter(command.first().map(PathBuf::from));
+        read_at_start.extend(properties.texts("EnvironmentFiles").into_iter().map(PathBuf::from));
+
+        let mut mentioned = Vec::new();
+        for text in command.into_iter().chain(properties.texts("Environment")) {
+            // An argument may be a path with spaces, `--config=PATH`, or the script of a shell.
+            let words = text.split(|sign: char| sign.is_whitespace() || "=,:;'\"".contains(sign));
+            let paths = words.chain([text]).filter(|word| word.starts_with('/'));
+            mentioned.extend(paths.map(PathBuf::from));
+        }
+        for directory in properties.texts("ConfigurationDirectory") {
+            mentioned.push(PathBuf::from("/etc").join(directory));
+        }
+        UnitInputs { read_at_start, mentioned }
     }
 }
 

@@ -9,7 +9,7 @@ use zbus::{OwnedObjectPath, Variant};
 use super::manager::{INTERFACE, Manager, PATH};
 use super::signals::Activity;
 use super::status::{Properties, time};
-use super::{Error, FileState, Service, Status, UnitName, install};
+use super::{Error, Exit, FileState, Service, Status, UnitInputs, UnitName, install, journal};
 
 const UNIT: &str = "org.freedesktop.systemd1.Unit";
 const PROPERTIES: &str = "org.freedesktop.DBus.Properties";
@@ -31,6 +31,8 @@ pub(crate) enum JobResult {
     Cancelled,
     /// A unit that this one requires has failed.
     Dependency,
+    /// An `Assert…=` of the unit is false.
+    Assertion,
     Failed,
 }
 
@@ -66,6 +68,24 @@ impl Unit {
             return Ok(Service::default());
         }
         self.read("org.freedesktop.systemd1.Service", Service::of).await
+    }
+
+    pub(crate) async fn inputs(&self) -> Result<UnitInputs, Error> {
+        if self.name.suffix() != "service" {
+            return Ok(UnitInputs::default());
+        }
+        self.read("org.freedesktop.systemd1.Service", UnitInputs::of).await
+    }
+
+    /// The end of an error about the last start: systemd's reasons, and the unit's last words.
+    pub(crate) async fn explain_start(&self, exit: Exit) -> String {
+        let invocation = self.activity.borrow().vitals.invocation;
+        journal::explain_start(&self.name, invocation, exit).await
+    }
+
+    /// The end of an error about a unit that systemd has refused to load or to start.
+    pub(crate) async fn explain_refusal(&self) -> String {
+        journal::explain_refusal(&self.name).await
     }
 
     async fn read<T>(&self, interface: &str, parse: fn(&Properties<'_>) -> T) -> Result<T, Error> {
@@ -122,6 +142,7 @@ impl Unit {
                     "done" | "skipped" => JobResult::Done,
                     "canceled" => JobResult::Cancelled,
                     "dependency" => JobResult::Dependency,
+                    "assert" => JobResult::Assertion,
                     _ => JobResult::Failed,
                 });
             }

@@ -1,5 +1,8 @@
 //! Finds the starts and crashes of a unit in its signals. A later read would be too late, because
 //! systemd forgets a crash at the next start.
+//!
+//! A crash is an end that nobody has asked for, and that systemd calls a failure or answers with a
+//! restart. The exit code alone says too little, because start scripts often lose it.
 
 use std::time::Duration;
 
@@ -19,6 +22,11 @@ pub(super) struct Vitals {
     /// Many programs exit with an error when they are asked to stop. That is no crash.
     is_asked_to_stop: bool,
     has_bad_result: Option<bool>,
+    awaits_restart: bool,
+    /// Whether `crashes` has the end that the next restart will answer.
+    is_end_counted: bool,
+    /// How the main process has ended, and how long it ran.
+    last_end: (Exit, Option<Duration>),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -40,15 +48,68 @@ impl Vitals {
         }
 
         let result = properties.text("Result");
-        if result.is_empty() {
-            return;
-        }
-        let is_bad = !matches!(result, "success" | "exec-condition");
-        let was_good = self.has_bad_result.replace(is_bad) == Some(false);
-        if is_bad && was_good && !self.is_asked_to_stop {
+        if !result.is_empty() {
             let Service { exit, lifetime, .. } = Service::of(properties);
-            self.crashes += 1;
-            self.last_crash = Crash { exit, lifetime, invocation: self.invocation };
+            self.last_end = (exit, lifetime);
+            let is_bad = !matches!(result, "success" | "exec-condition");
+            let was_good = self.has_bad_result.replace(is_bad) == Some(false);
+            if !is_bad {
+                self.is_end_counted = false;
+            } else if was_good && !self.is_asked_to_stop {
+                self.count_crash();
+                self.is_end_counted = true;
+            }
         }
+
+        // The result stays the same after an exit with 0, and if each start fails at once.
+        let step = properties.text("SubState");
+        if !step.is_empty() {
+            let was_waiting = std::mem::replace(&mut self.awaits_restart, step == "auto-restart");
+            if self.awaits_restart && !was_waiting {
+                if !self.is_end_counted && self.has_bad_result.is_some() {
+                    self.count_crash();
+                }
+                self.is_end_counted = false;
+            }
+        }
+    }
+
+    fn count_crash(&mut self) {
+        let (exit, lifetime) = self.last_end;
+        self.crashes += 1;
+        self.last_crash = Crash { exit, lifetime, invocation: self.invocation };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each signal is a `Result` and a `SubState`, which systemd sends in this order.
+    fn crashes_after(signals: &[(&'static str, &'static str)]) -> u64 {
+        let mut vitals = Vitals::default();
+        for (result, step) in [("success", "running")].iter().chain(signals) {
+            vitals.update(&Properties([("Result", (*result).into())].into()));
+            vitals.update(&Properties([("SubState", (*step).into())].into()));
+        }
+        vitals.crashes
+    }
+
+    #[test]
+    fn each_restart_by_systemd_counts_as_one_crash() {
+        let run = ("success", "running");
+        for round in [
+            [("success", "dead"), ("success", "auto-restart"), ("success", "auto-restart"), run],
+            [("exit-code", "failed"), ("exit-code", "auto-restart"), ("exit-code", "dead"), run],
+            ["failed", "auto-restart", "auto-restart-queued", "dead"]
+                .map(|step| ("resources", step)),
+        ] {
+            assert_eq!(crashes_after(&round.repeat(3)), 3, "{round:?}");
+        }
+    }
+
+    #[test]
+    fn clean_end_without_a_restart_is_no_crash() {
+        assert_eq!(crashes_after(&[("success", "dead"), ("success", "running")].repeat(3)), 0);
     }
 }
