@@ -76,7 +76,8 @@ fn step_that_becomes_unhealthy_is_rolled_back() {
 fn health_keys_are_not_stored_for_an_older_agent() {
     let mut cluster = pair();
     cluster.stop("h2");
-    let abilities = Ability::OWN.into_iter().filter(|it| *it != Ability::Health).collect();
+    let is_old = |ability: &Ability| ![Ability::Health, Ability::Headers].contains(ability);
+    let abilities = Ability::OWN.into_iter().filter(is_old).collect();
     store_facts(&cluster, "h2", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
 
     let refusal = "the agent on h2 does not know `every`";
@@ -89,6 +90,13 @@ fn health_keys_are_not_stored_for_an_older_agent() {
     }
     cluster.write("site.yaml", "graph: g\nresources: {probe: [{name: p, path: /, every: 1s}]}\n");
     cluster.deploy(&[]).exits(1).says(refusal);
+
+    let refusal = "the agent on h2 does not know `headers` of a probe";
+    let probe = "probe: [{name: p, url: 'http://127.0.0.1:1', headers: {Host: shop}}]";
+    deploy(&cluster, "", &probe.replace("p,", "p, hosts: [h1],"), &[]).exits(1).says(refusal);
+    cluster.write("site.yaml", &format!("graph: g\nresources: {{{probe}}}\n"));
+    cluster.deploy(&[]).exits(1).says(refusal);
+
     assert!(cluster.stored()[0].is_empty());
     deploy(&cluster, "", "probe: [{name: p, path: /}]", &[]).exits(0);
 }

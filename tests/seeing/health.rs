@@ -1,6 +1,7 @@
 //! Tests the health of probes on one agent, and the rules behind it.
 
 use std::fs;
+use std::path::Path;
 use std::time::Duration;
 
 use quorate::kind::health::{CrashHistory, Health, Tally};
@@ -170,20 +171,24 @@ fn probe_trusts_only_its_certificate() {
     let misnamed = authority.issue("misnamed", &["shop.example"], 2100);
     let expired = authority.issue("expired", &["127.0.0.1"], 2021);
 
-    for ((certificate, key), trusted, error) in [
-        (&self_signed, &own, None),
-        (&issued, &authority.file, None),
-        (&misnamed, &misnamed.0, None),
-        (&misnamed, &authority.file, Some("not valid for name")),
-        (&issued, &own, Some("invalid peer certificate")),
-        (&self_signed, &authority.file, Some("invalid peer certificate")),
-        (&expired, &expired.0, Some("expired")),
-        (&issued, &issued.1, Some("has no certificate")),
-        (&issued, &site.path("missing"), Some("cannot read the certificate")),
+    let trusts = |path: &Path| format!("certificate: {}", path.display());
+    let with_host = format!("{}, headers: {{Host: shop.example}}", trusts(&authority.file));
+    for ((certificate, key), trust, error) in [
+        (&self_signed, trusts(&own), None),
+        (&issued, trusts(&authority.file), None),
+        (&misnamed, trusts(&misnamed.0), None),
+        (&misnamed, with_host.clone(), None),
+        (&issued, with_host, None),
+        (&misnamed, trusts(&authority.file), Some("for 127.0.0.1, but only for shop.example")),
+        (&issued, trusts(&own), Some("own.crt nor issued by one there")),
+        (&self_signed, trusts(&authority.file), Some("nor issued by one there")),
+        (&self_signed, "timeout: 60".to_owned(), Some("to trust it, set `certificate`")),
+        (&expired, trusts(&expired.0), Some("expired on 2021-")),
+        (&issued, trusts(&issued.1), Some("has no certificate")),
+        (&issued, trusts(&site.path("missing")), Some("cannot read the certificate")),
     ] {
         let server = WebServer::with_tls(certificate, key);
-        let fields =
-            format!("url: 'https://{}', certificate: {}", server.address, trusted.display());
+        let fields = format!("url: 'https://{}', {trust}", server.address);
         write(&site, &format!("probe: [{{name: p, {fields}, meta: {{noop: true}}}}]"));
         let status = site.agent(&["yaml", "DIR/site.yaml"]).until(|status| status.converged);
         let probe = status.resource(PROBE).unwrap();

@@ -8,8 +8,14 @@ use quorate_base::spec::Value;
 use quorate_exchange::exchange::{Content, Export, sealing};
 
 fn keep(owner: &impl std::fmt::Debug, field: &str, value: Option<&Value>) {
-    if let Some(Value::Str(text)) = value {
-        secrets::keep(&format!("{owner:?} {field}"), text);
+    match value {
+        Some(Value::Str(text)) => secrets::keep(&format!("{owner:?} {field}"), text),
+        Some(Value::Map(entries)) => {
+            for (key, value) in entries {
+                keep(owner, &format!("{field} {key}"), Some(value));
+            }
+        }
+        _ => {}
     }
 }
 

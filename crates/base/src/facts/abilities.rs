@@ -40,11 +40,13 @@ pub enum Ability {
     Units,
     /// The key `confirm` of a site.
     Confirm,
+    /// The field `headers` of a probe.
+    Headers,
 }
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 14] = [
+    pub const OWN: [Ability; 15] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -59,6 +61,7 @@ impl Ability {
         Ability::Force,
         Ability::Units,
         Ability::Confirm,
+        Ability::Headers,
     ];
 
     fn features(self) -> &'static str {
@@ -68,6 +71,7 @@ impl Ability {
             Ability::Consent => "the key `undocmd` of a site, so it cannot hold such an undo",
             Ability::Defaults => "the way in which this site uses defaults, lists of files or `*`",
             Ability::Force => "`exec --force`",
+            Ability::Headers => "`headers` of a probe",
             Ability::Health => {
                 "`every` and `certificate` of a probe, `export.while`, `lock`, a `lifetime` below \
                  10s, or `once`, `sha512`, bzip2 or zstd for an archive"

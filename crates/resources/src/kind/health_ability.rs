@@ -1,9 +1,9 @@
-//! Recognises the resources that only an agent with the ability `health` can run.
+//! Recognises the resources that only an agent with the ability `health` or `headers` can run.
 
 use super::{ARCHIVE, str_field};
 use crate::graph::ResourceSpec;
 
-/// The fields of this kind that older agents lack.
+/// The fields of this kind that need the ability `health`.
 pub fn fields(kind: &str) -> &'static [&'static str] {
     match kind {
         ARCHIVE => &["once", "sha512"],
@@ -13,7 +13,12 @@ pub fn fields(kind: &str) -> &'static [&'static str] {
     }
 }
 
-/// Whether older agents reject this resource.
+/// Whether this field needs the ability `headers`.
+pub fn is_headers(kind: &str, field: &str) -> bool {
+    kind == "probe" && field == "headers"
+}
+
+/// Whether this resource needs the ability `health`.
 pub fn covers(resource: &ResourceSpec) -> bool {
     let terms = resource.export.as_ref().map(|export| &export.terms);
     terms.is_some_and(|terms| terms.health().is_some() || terms.lifetime.is_short())

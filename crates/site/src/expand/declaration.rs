@@ -251,6 +251,8 @@ impl Reader<'_> {
         let is_new = |entry: &Entry| tasks_ability::covers_field(kind.name(), &entry.key.text);
         self.needs_tasks |= tasks_ability::covers_kind(kind.name()) || entries.iter().any(is_new);
         self.needs_health |= has_health_key(kind, entries);
+        self.needs_headers |=
+            entries.iter().any(|entry| health_ability::is_headers(kind.name(), &entry.key.text));
 
         let is_input =
             |entry: &&Entry| INPUTS.contains(&&*entry.key.text) && &*entry.key.text != "template";

@@ -139,6 +139,8 @@ pub struct Source {
     needs_tasks: bool,
     /// The same for [`Ability::Health`].
     needs_health: bool,
+    /// The same for [`Ability::Headers`].
+    needs_headers: bool,
     /// The same for [`Ability::Units`]. A template can add that need: see [`Memo::needs_units`].
     needs_units: bool,
     undo: undo_keys::SiteUndo,
@@ -282,6 +284,7 @@ impl Source {
                 .chain(self.needs_tasks.then_some(Ability::Tasks))
                 .chain(self.has_blocking_rule().then_some(Ability::Block))
                 .chain(self.needs_health.then_some(Ability::Health))
+                .chain(self.needs_headers.then_some(Ability::Headers))
                 .chain(self.needs_units.then_some(Ability::Units))
                 .collect(),
         }

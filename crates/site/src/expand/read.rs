@@ -93,6 +93,7 @@ pub(super) struct Reader<'a> {
     /// The same for the ability `tasks`.
     pub(super) needs_tasks: bool,
     pub(super) needs_health: bool,
+    pub(super) needs_headers: bool,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
     pub(super) roles: Vec<Role>,
@@ -135,6 +136,7 @@ impl<'a> Reader<'a> {
             needs_defaults: false,
             needs_tasks: false,
             needs_health: false,
+            needs_headers: false,
             undo: SiteUndo::default(),
             puppet: Default::default(),
             roles: vec![Role::default()],
@@ -152,7 +154,13 @@ impl<'a> Reader<'a> {
         files: Arc<dyn Files>,
     ) -> Reading {
         let Reader {
-            host_terms, needs_defaults, needs_tasks, needs_health, export_mistakes, ..
+            host_terms,
+            needs_defaults,
+            needs_tasks,
+            needs_health,
+            needs_headers,
+            export_mistakes,
+            ..
         } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
@@ -175,6 +183,7 @@ impl<'a> Reader<'a> {
                 needs_defaults,
                 needs_tasks,
                 needs_health,
+                needs_headers,
                 undo,
                 puppet,
                 roles,

@@ -156,8 +156,12 @@ fn needs_of(program: &Program) -> Needs {
     let has_block = program.full_rules().any(|rule| rule.set.contains_key(FullRule::BLOCK));
     let block = has_block.then_some(Ability::Block);
     let health = needs_health(program).then_some(Ability::Health);
+    let headers = has("headers").then_some(Ability::Headers);
     Needs {
-        abilities: [undo, secret_values, tasks, block, health].into_iter().flatten().collect(),
+        abilities: [undo, secret_values, tasks, block, health, headers]
+            .into_iter()
+            .flatten()
+            .collect(),
         ..Needs::default()
     }
 }

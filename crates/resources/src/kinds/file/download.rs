@@ -5,20 +5,16 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Write};
-use std::sync::Arc;
-use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
-use ureq::http::{Response, Uri};
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
-use ureq::{Agent, Body, Error};
+use ureq::http::Uri;
 
-use super::job::os_reason;
+use super::request;
 use super::root::go_on;
-use super::route;
+use super::tls_failure::Trust;
 use crate::kind::FieldError;
 use crate::kind::fields::{mistake, text};
 use quorate_base::spec::Fields;
@@ -28,12 +24,6 @@ const CHUNK: usize = 64 << 10;
 
 /// The number of chunks that may wait for the disk.
 const QUEUE: usize = 4;
-
-/// The limit of curl.
-const REDIRECTS_MAX: usize = 50;
-
-/// How long a server may stay silent.
-const PATIENCE: Option<Duration> = Some(Duration::from_secs(60));
 
 /// The values of `url` and `sha256`.
 #[derive(Clone, PartialEq, Eq)]
@@ -185,130 +175,16 @@ pub(super) fn parse_digest_of(algorithm: &str, length: usize, text: &str) -> Opt
 
 /// Passes the body to `take` in chunks, until `take` returns false.
 fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
-    let response = request(&client(), url, None, |status| status < 300);
-    let mut body = response.map_err(|error| error.text)?.into_body().into_reader();
+    let (response, hop) = request::download(url)?;
+    let mut body = response.into_body().into_reader();
+    let broken = |error: io::Error| hop.locate(&request::explain(&error.into(), Trust::Download));
     loop {
         let mut chunk = vec![0; CHUNK];
-        let length = body.read(&mut chunk).map_err(|error| explain(&error.into()))?;
+        let length = body.read(&mut chunk).map_err(broken)?;
         chunk.truncate(length);
         if length == 0 || !take(chunk) {
             return Ok(());
         }
-    }
-}
-
-/// Why a request has failed.
-#[derive(Debug, thiserror::Error)]
-#[error("{text}")]
-pub(crate) struct RequestError {
-    text: String,
-    /// A server has answered, but TLS has failed.
-    pub(crate) is_tls: bool,
-}
-
-fn is_tls(error: &Error) -> bool {
-    match error {
-        Error::Rustls(_) => true,
-        Error::Io(error) => {
-            error.get_ref().is_some_and(|inner| inner.is::<tokio_rustls::rustls::Error>())
-        }
-        _ => false,
-    }
-}
-
-/// Follows the redirects until a status `is_wanted`. Each URL has its own choice of a proxy, and
-/// may take as long as `limit`.
-pub(crate) fn request(
-    client: &Agent,
-    first: &Uri,
-    limit: Option<Duration>,
-    is_wanted: impl Fn(u16) -> bool,
-) -> Result<Response<Body>, RequestError> {
-    let mut url = first.clone();
-    for _ in 0..=REDIRECTS_MAX {
-        let (variable, proxy) = route::proxy(&url, |name| std::env::var(name).ok()).unzip();
-        let response = client.get(&url).config().proxy(proxy).timeout_global(limit).build().call();
-        let response = response.and_then(|response| {
-            let status = response.status();
-            let is_usable = is_wanted(status.as_u16()) || status.is_redirection();
-            if is_usable { Ok(response) } else { Err(Error::StatusCode(status.as_u16())) }
-        });
-        let response = response.map_err(|error| {
-            let mut text = explain(&error);
-            if let Some(name) = variable {
-                text = format!("through the proxy in `{name}`, {text}, or `no_proxy`");
-            }
-            RequestError { text, is_tls: is_tls(&error) }
-        })?;
-        if is_wanted(response.status().as_u16()) {
-            return Ok(response);
-        }
-        let location = response.headers().get("location");
-        match location.and_then(|it| route::redirected(first, &url, it.as_bytes())) {
-            Some(next) => url = next,
-            None => break,
-        }
-    }
-    Err(RequestError { text: explain(&Error::RedirectFailed), is_tls: false })
-}
-
-/// A client that trusts the machine's certificate authorities.
-pub(crate) fn client() -> Agent {
-    let roots = rustls_native_certs::load_native_certs().certs;
-    let roots: Vec<_> = roots.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
-    client_config(&roots).new_agent()
-}
-
-#[expect(deprecated, reason = "the other provider, AWS-LC, is much larger and slower to build")]
-pub(crate) fn crypto_provider() -> Arc<tokio_rustls::rustls::crypto::CryptoProvider> {
-    Arc::new(tokio_rustls::rustls::crypto::ring::default_provider())
-}
-
-/// The variable that names the proxy for this URL, if there is one.
-pub(crate) fn proxy_variable(url: &Uri) -> Option<String> {
-    route::proxy(url, |name| std::env::var(name).ok()).map(|(variable, _)| variable)
-}
-
-pub(crate) fn client_config(roots: &[Certificate<'static>]) -> ureq::config::Config {
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(roots))
-        .unversioned_rustls_crypto_provider(crypto_provider());
-    Agent::config_builder()
-        .tls_config(tls.build())
-        .max_redirects(0)
-        // Over an old connection, a probe would not notice that the port has closed.
-        .max_idle_connections(0)
-        .http_status_as_error(false)
-        .user_agent(concat!("quorate/", env!("CARGO_PKG_VERSION")))
-        .timeout_connect(PATIENCE)
-        .timeout_per_read(PATIENCE)
-        .timeout_per_write(PATIENCE)
-        .build()
-}
-
-/// The cause and the next step. The library's own texts may quote the URL.
-fn explain(error: &Error) -> String {
-    let certificate = |error: &dyn fmt::Display| {
-        format!("{error}; check the server's certificate and the package ca-certificates")
-    };
-    match error {
-        Error::StatusCode(code @ 500..) => {
-            format!("the server answered with status {code}; see its log, or try again")
-        }
-        Error::StatusCode(code) => format!("the server answered with status {code}; check `url`"),
-        Error::HostNotFound => "the name of the server is unknown; check `url`".to_owned(),
-        Error::Timeout(_) => "the server does not answer; try again".to_owned(),
-        Error::Rustls(error) => certificate(error),
-        Error::Io(cause) if is_tls(error) => certificate(cause),
-        Error::Io(error) => format!("{}; check `url` and the network", os_reason(error)),
-        Error::ConnectionFailed => "cannot connect; check `url` and the network".to_owned(),
-        Error::TooManyRedirects | Error::RedirectFailed | Error::BadUri(_) => {
-            "the server's redirects lead nowhere; check `url`".to_owned()
-        }
-        Error::InvalidProxyUrl | Error::ConnectProxyFailed(_) => {
-            "the connection is refused; check the proxy".to_owned()
-        }
-        _ => "the answer is not valid HTTP; check `url`".to_owned(),
     }
 }
 
@@ -318,6 +194,7 @@ mod tests {
     use std::io::{BufRead, BufReader};
     use std::net::{TcpListener, TcpStream};
     use std::path::Path;
+    use std::sync::Arc;
 
     use super::*;
     use crate::kind::test_run::{build, changed, context, would_change};
@@ -384,6 +261,18 @@ mod tests {
             assert_eq!(fs::read_to_string(&path).unwrap(), "old");
             assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         }
+    }
+
+    #[tokio::test]
+    async fn failed_download_names_the_server_after_a_redirect() {
+        let (mirror, _requests) = server(&["404 Not Found\r\nContent-Length: 0\r\n\r\n"]);
+        let moved = format!("302 Found\r\nLocation: http://{mirror}/secret\r\n\r\n");
+        let (address, _requests) = server(vec![&*moved.leak()].leak());
+        let dir = tempfile::tempdir().unwrap();
+
+        let error = file(&dir.path().join("f"), &address).run(&context()).await.unwrap_err();
+        let cause = format!("after a redirect to {mirror}: the server answered with status 404");
+        assert!(error.contains(&cause) && !error.contains("secret"), "{error}");
     }
 
     #[tokio::test]

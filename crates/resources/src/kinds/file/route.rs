@@ -1,4 +1,4 @@
-//! Decides where the requests of a download go: through which proxy, and to which next URL.
+//! Decides where an HTTP request goes: through which proxy, and to which next URL.
 
 use std::net::IpAddr;
 
@@ -11,7 +11,7 @@ const UNSAFE: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'<').add(b'>').add(
 
 /// The proxy for a URL, with the name of its variable. As in curl, the variable of the URL's scheme
 /// comes first, and then `all_proxy`. The variable of the other scheme is the last choice.
-pub(super) fn proxy(
+pub(crate) fn proxy(
     url: &Uri,
     variable: impl Fn(&str) -> Option<String>,
 ) -> Option<(String, Proxy)> {
@@ -77,7 +77,8 @@ pub(super) fn redirected(first: &Uri, base: &Uri, location: &[u8]) -> Option<Uri
     format!("{}://{authority}/{}{query}", next.scheme_str()?, segments.join("/")).parse().ok()
 }
 
-fn origin(url: &Uri) -> Option<(&str, String, u16)> {
+/// The scheme, the host and the port.
+pub(crate) fn origin(url: &Uri) -> Option<(&str, String, u16)> {
     let (scheme, usual) =
         [("http", 80), ("https", 443)].into_iter().find(|it| url.scheme_str() == Some(it.0))?;
     Some((scheme, url.host()?.to_ascii_lowercase(), url.port_u16().unwrap_or(usual)))

@@ -5,7 +5,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::target::HttpClient;
+use super::page::HttpClient;
 use super::{ATTEMPT_LIMIT, Probe, RETRY_INTERVAL};
 use crate::kind::fields::Reader;
 use crate::kind::health::{Alarm, Health, Monitor, MonitorLink, Requests, Tally, Verdict};

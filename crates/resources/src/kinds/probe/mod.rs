@@ -3,7 +3,11 @@
 //! No event says that a server has become ready, so a probe tries again until it succeeds. With
 //! `every`, it goes on checking afterwards.
 
+mod certificate;
 mod checks;
+mod headers;
+mod page;
+mod proxy;
 mod target;
 mod trust;
 
@@ -15,7 +19,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
 use self::checks::{Checks, Schedule};
-use self::target::{HttpClient, Target, Unready};
+use self::page::HttpClient;
+use self::target::{Target, Unready};
 use crate::kind::fields::Reader;
 use crate::kind::health::Monitor;
 use crate::kind::{
@@ -39,6 +44,7 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::int("port", "a TCP port that must accept a connection"),
     FieldDef::text("host", "with `port`: the address to connect to; default: `127.0.0.1`"),
     FieldDef::text("url", "a URL that must answer a GET"),
+    FieldDef::map("headers", "HTTP headers for the server in `url`, such as `Host`"),
     FieldDef::text("status", "the accepted HTTP status codes; default: 200 to 299"),
     FieldDef::text("contains", "a string that the first MiB of the response must contain"),
     FieldDef::text("path", "a file or socket that must exist"),
@@ -62,7 +68,7 @@ const FIELDS: &[FieldDef] = &[
 
 /// The kind `probe`.
 pub(super) static KIND: Kind = Kind {
-    sealable: &["url"],
+    sealable: &["url", "headers"],
     // A failed probe recovers by itself, and one more run would wait for its whole timeout.
     checks_first: false,
     // Another host could make this one send requests to services that only it can reach.
@@ -250,7 +256,7 @@ mod tests {
     #[tokio::test]
     async fn server_with_a_tls_error_is_not_absent() {
         let answer = "HTTP/1.0 400 X\r\n\r\n";
-        assert!(objection("https", ("state", "absent"), answer).await.contains("certificate"));
+        assert!(objection("https", ("state", "absent"), answer).await.contains("speak TLS"));
     }
 
     #[test]

@@ -1,56 +1,97 @@
-//! TLS for a probe with `certificate`.
+//! TLS for a probe.
 //!
 //! A list of roots is not enough. `openssl req -x509` marks a self-signed certificate as an
-//! authority, and rustls rejects that from a server. Such a certificate also seldom names the
-//! loopback address. ureq takes no other verifier, so this module connects it to rustls.
+//! authority, and rustls rejects that from a server. A certificate also seldom names the address
+//! that a probe asks. ureq takes no other verifier, so this module connects it to rustls.
 
 use std::io::{self, Read, Write};
 use std::path::Path;
 use std::sync::Arc;
 
-use tokio_rustls::rustls::client::WebPkiServerVerifier;
 use tokio_rustls::rustls::client::danger::{
     HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier,
 };
+use tokio_rustls::rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use tokio_rustls::rustls::crypto::{
+    WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
+};
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use tokio_rustls::rustls::server::ParsedCertificate;
 use tokio_rustls::rustls::{
     CertificateError, ClientConfig, ClientConnection, DigitallySignedStruct, Error, RootCertStore,
     SignatureScheme, StreamOwned,
 };
 use ureq::Agent;
+use ureq::http::Uri;
 use ureq::unversioned::resolver::DefaultResolver;
 use ureq::unversioned::transport::{
     Buffers, ConnectProxyConnector, ConnectionDetails, Connector, Either, LazyBuffers, NextTimeout,
     TcpConnector, Transport, TransportAdapter,
 };
 
-use crate::kinds::file::download::{client_config, crypto_provider};
+use super::certificate::CertificateFacts;
+use crate::kinds::file::request::{client_config, crypto_provider};
+use crate::kinds::file::route::origin;
+use crate::kinds::file::tls_failure::USABLE_KEYS;
 use crate::machine::atomic_write::{open, reason};
 
 /// A bundle of all public authorities has a quarter of this size.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
-/// A client that trusts only the certificates in this file.
-pub(super) fn client(path: &Path) -> Result<Agent, String> {
-    let certificates = read(path)?;
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(certificates.iter().cloned());
-    let authorities = WebPkiServerVerifier::builder_with_provider(roots.into(), crypto_provider())
-        .build()
-        .map_err(|_| format!("{} has no certificate in PEM format", path.display()))?;
-    let config = ClientConfig::builder_with_provider(crypto_provider())
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(Verifier { certificates, authorities }))
-        .with_no_client_auth();
+/// The certificates that a probe trusts.
+#[derive(Debug)]
+pub(super) struct TrustedCertificates {
+    /// A server may present one of these under any name.
+    pinned: Vec<CertificateDer<'static>>,
+    authorities: RootCertStore,
+}
 
+impl TrustedCertificates {
+    pub(super) fn of_host() -> Arc<Self> {
+        let mut authorities = RootCertStore::empty();
+        authorities.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
+        Arc::new(TrustedCertificates { pinned: Vec::new(), authorities })
+    }
+
+    /// The certificates in this file, and those that they have issued.
+    pub(super) fn of_file(path: &Path) -> Result<Arc<Self>, String> {
+        let pinned = read(path)?;
+        let mut authorities = RootCertStore::empty();
+        authorities.add_parsable_certificates(pinned.iter().cloned());
+        if authorities.is_empty() {
+            return Err(format!("{} has no certificate in PEM format", path.display()));
+        }
+
+        // A server with such a key would end the handshake without a reason.
+        let unusable_keys: Option<Vec<&str>> =
+            pinned.iter().map(|der| CertificateFacts::read(der).ok()?.unusable_key()).collect();
+        if let Some([key, ..]) = unusable_keys.as_deref() {
+            return Err(format!(
+                "the certificate {} has {key}, which quorate cannot verify; {USABLE_KEYS}",
+                path.display()
+            ));
+        }
+        Ok(Arc::new(TrustedCertificates { pinned, authorities }))
+    }
+}
+
+/// A client for requests to `url`. With a `site_name`, it asks that server for the certificate of
+/// this name.
+pub(super) fn client(
+    trusted: Arc<TrustedCertificates>,
+    url: &Uri,
+    site_name: Option<&str>,
+) -> Agent {
+    let tls =
+        TlsConnector { trusted, url: url.clone(), site_name: site_name.and_then(server_name) };
     let connector =
-        ().chain(ConnectProxyConnector::default())
-            .chain(TcpConnector::default())
-            .chain(TlsConnector(Arc::new(config)));
-    Ok(Agent::with_parts(client_config(&[]), connector, DefaultResolver::default()))
+        ().chain(ConnectProxyConnector::default()).chain(TcpConnector::default()).chain(tls);
+    Agent::with_parts(client_config(&[]), connector, DefaultResolver::default())
+}
+
+fn server_name(host: &str) -> Option<ServerName<'static>> {
+    ServerName::try_from(host.trim_matches(['[', ']']).to_owned()).ok()
 }
 
 fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
@@ -66,11 +107,12 @@ fn read(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     Ok(CertificateDer::pem_slice_iter(text).map_while(Result::ok).collect())
 }
 
-/// Accepts one of the certificates itself under any name, and those that they have issued.
 #[derive(Debug)]
 struct Verifier {
-    certificates: Vec<CertificateDer<'static>>,
-    authorities: Arc<WebPkiServerVerifier>,
+    trusted: Arc<TrustedCertificates>,
+    /// The name in the URL. It is right too, if the handshake has asked for another.
+    url_name: ServerName<'static>,
+    algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl ServerCertVerifier for Verifier {
@@ -79,49 +121,99 @@ impl ServerCertVerifier for Verifier {
         presented: &CertificateDer<'_>,
         intermediates: &[CertificateDer<'_>],
         name: &ServerName<'_>,
-        ocsp: &[u8],
+        _ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext};
-
-        let usual = self.authorities.verify_server_cert(presented, intermediates, name, ocsp, now);
-        match usual {
-            // The usual verifier looks at the dates first.
-            Err(Error::InvalidCertificate(
-                Expired | ExpiredContext { .. } | NotValidYet | NotValidYetContext { .. },
-            )) => usual,
-            _ if self.certificates.iter().any(|known| known[..] == presented[..]) => {
-                Ok(ServerCertVerified::assertion())
-            }
-            _ => usual,
+        let TrustedCertificates { pinned, authorities } = &*self.trusted;
+        if pinned.iter().any(|known| known[..] == presented[..]) {
+            CertificateFacts::read(presented)?.check_dates(now)?;
+            return Ok(ServerCertVerified::assertion());
         }
+
+        let parsed = ParsedCertificate::try_from(presented)?;
+        let algorithms = self.algorithms.all;
+        verify_server_cert_signed_by_trust_anchor(
+            &parsed,
+            authorities,
+            intermediates,
+            now,
+            algorithms,
+        )?;
+        if verify_server_name(&parsed, &self.url_name).is_err() {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
     }
 
+    /// The library's own function would reject a certificate of version 1.
     fn verify_tls12_signature(
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls12_signature(message, certificate, signature)
+        let facts = CertificateFacts::read(certificate)?;
+        let key = webpki::RawPublicKeyEntity::try_from(&facts.key)
+            .or(Err(CertificateError::BadEncoding))?;
+
+        // In TLS 1.2, a scheme does not name the curve, so it has several algorithms.
+        let offered = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == signed.scheme);
+        for algorithm in offered.flat_map(|(_, algorithms)| *algorithms) {
+            if key.verify_signature(*algorithm, message, signed.signature()).is_ok() {
+                return Ok(HandshakeSignatureValid::assertion());
+            }
+        }
+        Err(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
         &self,
         message: &[u8],
         certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
+        signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        self.authorities.verify_tls13_signature(message, certificate, signature)
+        let key = CertificateFacts::read(certificate)?.key;
+        verify_tls13_signature_with_raw_key(message, &key, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.authorities.supported_verify_schemes()
+        self.algorithms.supported_schemes()
     }
 }
 
-#[derive(Debug)]
-struct TlsConnector(Arc<ClientConfig>);
+struct TlsConnector {
+    trusted: Arc<TrustedCertificates>,
+    url: Uri,
+    site_name: Option<ServerName<'static>>,
+}
+
+/// Leaves out the URL, which may be secret.
+impl std::fmt::Debug for TlsConnector {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("TlsConnector")
+    }
+}
+
+impl TlsConnector {
+    /// `target` may also be a proxy, or the target of a redirect.
+    fn session(&self, target: &Uri) -> Result<ClientConnection, ureq::Error> {
+        let url_name = target.host().and_then(server_name).ok_or(ureq::Error::HostNotFound)?;
+        let name = match &self.site_name {
+            Some(name) if origin(target) == origin(&self.url) => name.clone(),
+            Some(_) | None => url_name.clone(),
+        };
+
+        let provider = crypto_provider();
+        let algorithms = provider.signature_verification_algorithms;
+        let verifier = Verifier { trusted: self.trusted.clone(), url_name, algorithms };
+        let config = ClientConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()?
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        Ok(ClientConnection::new(Arc::new(config), name)?)
+    }
+}
 
 impl<In: Transport> Connector<In> for TlsConnector {
     type Out = Either<In, TlsTransport>;
@@ -136,9 +228,7 @@ impl<In: Transport> Connector<In> for TlsConnector {
             return Ok(Some(Either::A(plain)));
         }
 
-        let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).or(Err(ureq::Error::HostNotFound))?;
-        let mut session = ClientConnection::new(self.0.clone(), name)?;
+        let mut session = self.session(details.uri)?;
         let mut socket = TransportAdapter::new(plain.boxed(), details.current_time.clone());
         socket.set_timeout(details.timeout);
         session.complete_io(&mut socket)?;
