@@ -37,10 +37,11 @@ fn engine_accept_waits_out_a_block_that_shows_no_goal() {
 #[test]
 #[ignore = "needs a container engine"]
 fn engine_accept_writes_only_what_a_further_run_confirms() {
-    // Two runs agree on some of these coins. The further runs then contradict most of those.
+    // Two runs agree on some of these coins. The further runs then contradict those.
     let coins = "```sh\nshuf -n 1 -e heads tails\n```\n".repeat(60);
     let project = Book::empty("confirmed");
-    project.write("p.md", format!("<!-- quorate: -->\n```sh\ntar --version\n```\n{coins}"));
+    let header = "<!-- quorate: timeout = '10m' -->";
+    project.write("p.md", format!("{header}\n```sh\ntar --version\n```\n{coins}"));
     let said = project.run("accept --hidden --yes p.md", 0);
     assert_has(&said, &["not written  p.md:", "a further run did not print"]);
 

@@ -23,8 +23,10 @@ const SECOND_RUN_DELAY: Duration = Duration::from_secs(1);
 /// Uses up process IDs, so that those of the second run have other digits than those of the first.
 const SKIP_PROCESSES: &str = "n=0; while [ $n -lt 137 ]; do (:); n=$((n + 1)); done";
 
-/// So many further runs must confirm a hidden output, because no author has chosen its lines.
+/// So many runs in a row must confirm hidden output, because no author has chosen its lines.
 const HIDDEN_CONFIRMATIONS: usize = 2;
+/// A block that has passed so many further runs is written, even if others still fail.
+const FURTHER_RUNS_MAX: usize = 10;
 
 /// The options of `accept`.
 #[derive(Clone, Copy, Debug, clap::Args)]
@@ -142,8 +144,17 @@ fn observe(
         }
     }
 
-    for _ in 0..if manner.hidden { HIDDEN_CONFIRMATIONS } else { 1 } {
+    // After a contradiction, other blocks may have passed by luck too, so the count starts again.
+    let needed = if manner.hidden { HIDDEN_CONFIRMATIONS } else { 1 };
+    let mut confirmations = 0;
+    for _ in 0..FURTHER_RUNS_MAX {
+        let before = accept::edited_blocks(chapter, &first.observed);
         confirm(project, page, options, stop, &mut first.observed)?;
+        let is_confirmed = accept::edited_blocks(chapter, &first.observed) == before;
+        confirmations = if is_confirmed { confirmations + 1 } else { 0 };
+        if confirmations == needed {
+            break;
+        }
     }
     Ok(first)
 }

@@ -6,6 +6,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::block::Skipped;
+use super::syntax::Command;
 use super::{Frame, Problem, Source};
 
 /// The start and the end of a comment, in HTML, MDX and Liquid.
@@ -14,6 +15,9 @@ const COMMENTS: [(&str, &str); 4] =
 const SHELLS: [&str; 6] = ["sh", "bash", "shell", "console", "shell-session", "sh-session"];
 /// Readers would run blocks of these languages too.
 const OTHER_SHELLS: [&str; 6] = ["zsh", "ksh", "fish", "terminal", "shellsession", "shellscript"];
+
+/// The directives of MyST whose argument is the language of their code.
+const CODE_DIRECTIVES: [&str; 4] = ["code", "code-block", "code-cell", "sourcecode"];
 
 /// Readers would type blocks of these languages into a client.
 pub(crate) const FOR_CLIENTS: [&str; 5] = ["sql", "mysql", "psql", "pgsql", "redis"];
@@ -32,6 +36,8 @@ pub(crate) struct Part {
     pub(crate) info: String,
     pub(crate) frame: Frame,
     pub(crate) is_closed: bool,
+    /// The options of a MyST directive, such as `:caption: A`. Their lines in the body are empty.
+    pub(crate) options: Vec<(String, String)>,
 }
 
 /// Splits a line after its indentation, and after the signs of quotations and lists.
@@ -54,7 +60,13 @@ fn inside<'l>(prefix: &str, line: &'l str) -> Option<&'l str> {
 impl Part {
     fn new(open: usize, prefix: &str, mark: &str, info: &str) -> Part {
         let frame = Frame { prefix: prefix.to_owned(), mark: mark.to_owned(), body: Vec::new() };
-        Part { span: (open, open), info: info.to_owned(), frame, is_closed: false }
+        Part {
+            span: (open, open),
+            info: info.to_owned(),
+            frame,
+            is_closed: false,
+            options: Vec::new(),
+        }
     }
 
     /// The fenced block that starts at this line. It is not closed if another one starts in it.
@@ -73,7 +85,99 @@ impl Part {
             part.frame.body.push(line.to_owned());
         }
         part.span.1 += part.frame.body.len() + usize::from(part.is_closed);
+        if part.directive().is_some() {
+            part.read_options();
+        }
+        if part.directive() == Some("terminal") && part.option("output-only").is_none() {
+            part.add_prompts();
+        }
         Some(part)
+    }
+
+    /// The name of a MyST directive, as in a fence with `{code-block} bash`.
+    fn directive(&self) -> Option<&str> {
+        let (name, _) = self.info.strip_prefix('{')?.split_once('}')?;
+        name.chars().all(|c| c.is_ascii_lowercase() || c == '-').then_some(name)
+    }
+
+    /// Takes the options out of the body. They start with a colon, or stand between two `---`.
+    fn read_options(&mut self) {
+        static OPTION: LazyLock<Regex> =
+            LazyLock::new(|| Regex::new(r"^\s*(:?)([\w-]+):(?:\s+(.*))?$").expect("a constant"));
+        let body = &mut self.frame.body;
+        let is_dashes = |line: &String| line.trim() == "---";
+        let has_colon =
+            |line: &&String| OPTION.captures(line).is_some_and(|found| &found[1] == ":");
+        let count = match body.split_first() {
+            Some((first, rest)) if is_dashes(first) => {
+                rest.iter().position(is_dashes).map_or(0, |last| last + 2)
+            }
+            _ => body.iter().take_while(has_colon).count(),
+        };
+
+        for line in &mut body[..count] {
+            if let Some(found) = OPTION.captures(line) {
+                let value = found.get(3).map_or("", |value| value.as_str().trim());
+                self.options.push((found[2].to_owned(), value.to_owned()));
+            }
+            // That option is the command of a terminal.
+            if !line.starts_with(":input: ") {
+                line.clear();
+            }
+        }
+    }
+
+    /// Turns the directive `terminal` into a transcript. Its commands follow `:input:`, or else are
+    /// its first paragraph. The rest is output.
+    fn add_prompts(&mut self) {
+        let user = self.option("user").filter(|user| !user.is_empty()).unwrap_or("root");
+        let named = format!("{user}@{}:~$ ", self.option("host").unwrap_or_default());
+        let prompt = if NamedPrompt::of(&named).is_some() { named.as_str() } else { "$ " };
+        let body = &mut self.frame.body;
+        if body.iter().any(|line| line.starts_with(":input: ")) {
+            for line in body {
+                if let Some(command) = line.strip_prefix(":input: ") {
+                    *line = format!("{prompt}{command}");
+                }
+            }
+            return;
+        }
+
+        let mut open: Option<Command> = None;
+        let mut commands = 0;
+        let mut lines = body.iter_mut().skip_while(|line| line.trim().is_empty());
+        for line in lines.by_ref() {
+            if let Some(command) = open.as_mut().filter(|command| command.is_open()) {
+                command.read(line.strip_prefix("> ").unwrap_or(line));
+            } else if line.trim().is_empty() {
+                break;
+            } else if !is_remark(line) {
+                let command = line.strip_prefix("$ ").unwrap_or(line);
+                open = Some(Command::of(command));
+                *line = format!("{prompt}{command}");
+                commands += 1;
+            }
+        }
+        // The page does not say which of several commands prints which line.
+        if commands > 1 {
+            lines.for_each(String::clear);
+        }
+    }
+
+    /// The value of an option of a directive.
+    pub(crate) fn option(&self, name: &str) -> Option<&str> {
+        self.options.iter().find(|(own, _)| own == name).map(|(_, value)| value.as_str())
+    }
+
+    /// The block without the empty lines that its options have left.
+    pub(crate) fn without_options(&self) -> Part {
+        let mut part = self.clone();
+        if !self.options.is_empty() {
+            let count = self.frame.body.iter().take_while(|line| line.is_empty()).count();
+            part.frame.body.drain(..count);
+            part.span.0 += count;
+        }
+        part
     }
 
     /// The code that starts at this line, if it is indented further than `outer`.
@@ -158,9 +262,37 @@ impl Part {
         SHELLS.contains(&self.language().as_str())
     }
 
+    /// The language of the code, even in a directive.
+    pub(crate) fn stated_language(&self) -> String {
+        match self.directive() {
+            Some(name) if CODE_DIRECTIVES.contains(&name) => {
+                self.words().nth(1).unwrap_or_default()
+            }
+            _ => self.language(),
+        }
+    }
+
+    /// Whether the fence names any shell. Only those of [`Part::is_shell`] run without a mark.
+    pub(crate) fn names_shell(&self) -> bool {
+        let language = self.stated_language();
+        SHELLS.iter().chain(&OTHER_SHELLS).any(|shell| *shell == language)
+    }
+
+    /// Whether the fence holds a note, a tab or a diagram instead of code.
+    pub(crate) fn is_container(&self) -> bool {
+        let is_other = |name| !CODE_DIRECTIVES.contains(&name) && !self.names_shell();
+        self.directive().is_some_and(is_other)
+            || ["mdx-code-block", "mermaid"].contains(&self.language().as_str())
+    }
+
+    /// Whether the block has commands, but its fence names no shell, so that a mark must decide.
+    pub(crate) fn needs_mark(&self) -> bool {
+        !self.is_shell() && self.is_transcript() && self.directive().is_none()
+    }
+
     /// Whether the fence names no real language.
     pub(crate) fn is_bare(&self) -> bool {
-        ["", "text", "txt", "plain", "plaintext", "none"].contains(&self.language().as_str())
+        ["", "text", "txt", "plain", "plaintext", "none"].contains(&self.stated_language().as_str())
     }
 
     /// Whether the first line, comments apart, starts with a prompt.

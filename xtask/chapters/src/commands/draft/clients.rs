@@ -1,4 +1,4 @@
-//! Recognises the prompts of clients, and guesses the command that starts each.
+//! Recognises the prompts of clients.
 
 use std::sync::LazyLock;
 
@@ -28,7 +28,8 @@ pub(super) struct Session {
     /// Whether the block starts at that prompt, and not with a command of the shell.
     pub(super) is_implied: bool,
     programs: String,
-    usual_command: String,
+    /// Only a well-known client has one.
+    usual_command: Option<&'static str>,
 }
 
 impl Session {
@@ -44,12 +45,13 @@ impl Session {
         let name = shown.trim_start_matches('(').split(['>', ')', '(', '[', ':', ' ']).next()?;
         let own = format!("{} ", regex::escape(shown).replace(r"\-", "-"));
         let known = PROMPTS.iter().position(|prompt| prompt.is_match(&format!("{shown} ")));
-        let [prompt, programs, command] = known.map_or([own.as_str(), name, name], |at| KNOWN[at]);
+        let known = known.map(|at| KNOWN[at]);
+        let [prompt, programs, _] = known.unwrap_or([own.as_str(), name, name]);
         Some(Session {
             prompt: prompt.to_owned(),
             is_implied: !has_commands,
             programs: programs.to_owned(),
-            usual_command: command.to_owned(),
+            usual_command: known.map(|[.., command]| command),
         })
     }
 
@@ -69,7 +71,7 @@ impl Session {
             && (program != "nix" || command.contains("repl"))
     }
 
-    pub(super) fn usual_command(&self) -> &str {
-        &self.usual_command
+    pub(super) fn usual_command(&self) -> Option<String> {
+        self.usual_command.map(str::to_owned)
     }
 }

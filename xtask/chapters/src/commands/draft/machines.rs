@@ -1,4 +1,5 @@
-//! Guesses the machines of a tutorial, and which of them a sentence means.
+//! Finds the machines that a page names in its prompts, comments and instructions. Logs, outputs
+//! and configuration name no machine.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
@@ -7,26 +8,32 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::network;
-use super::scan::Page;
+use super::programs::has;
+use super::prose::{self, has_word, regex};
+use super::scan::{Code, Page};
+use crate::document::marks::places::nodes_in_comment;
 use crate::document::markup::NamedPrompt;
 
 /// Words for any machine. With a number, they all mean the same one.
-const KINDS: &str = "node|host|machine|server|vm|instance|peer|member";
+const KINDS: &str = "node host machine server vm instance peer member";
 /// Words for the task of a machine.
-const ROLES: &str = "primary|secondary|standby|replica|master|slave|leader|follower|manager|worker|\
-    controller|client|backup|lighthouse";
+const ROLES: &str = "primary secondary standby replica master slave leader follower manager worker \
+    controller client server";
+/// With a number, these words name something else.
+const NO_MACHINES: &str = "arm br centos debian el eno enp ens eth fedora http ipv md port python \
+    rhel sda sdb step tap tty tun ubuntu utf v vlan wg win windows wlan x";
+/// Before one of these words, a name is not that of a machine.
+const OTHER_THINGS: &str = "branch bridge database device directory disk file interface key \
+    partition pool port process table volume";
+/// After `# on`, these words name a system or an occasion.
+const NO_HOSTS: &str = "alpine arch boot bsd centos debian demand error errors exit failure fedora \
+    freebsd linux mac macos reboot restart rhel shutdown start startup success suse ubuntu unix \
+    windows";
 const ORDINALS: [&str; 5] = ["first", "second", "third", "fourth", "fifth"];
 /// A draft has at most so many nodes.
 const NODES_MAX: usize = 9;
 
-fn regex(text: &str) -> Regex {
-    Regex::new(text).expect("a constant")
-}
-
 static ADDRESS: LazyLock<Regex> = LazyLock::new(|| regex(r"\b\d+(?:\.\d+){3}\b"));
-static NUMBERED: LazyLock<Regex> = LazyLock::new(|| {
-    regex(&format!(r"(?i)\b({KINDS}|{ROLES}|db|web|pg)([-_ ]?)(0?[1-9])(?:\b|_)"))
-});
 
 /// The nodes of a page.
 #[derive(Debug, Default)]
@@ -36,68 +43,219 @@ pub(super) struct Machines {
     pub(super) hosts: BTreeMap<String, String>,
 }
 
-/// The nodes of the header. Without one, those that the prompts name, or else the text.
+/// What follows the `on` of an instruction.
+enum Target {
+    Named(Vec<String>),
+    /// Each machine. The text may say how many there are.
+    All(Option<usize>),
+    /// "The other nodes" and the like.
+    Unclear,
+}
+
+/// The nodes of the header. Without one, those that the page names.
 pub(super) fn of(page: &Page<'_>) -> Machines {
     let shared = Some(&page.defaults).filter(|header| header.names != ["h1"]);
     if let Some(header) = page.header.as_ref().or(shared) {
-        let hosts = header.machines.as_ref().map(|it| it.hosts.clone()).unwrap_or_default();
+        let hosts = header.machines.as_ref().map(|nodes| nodes.hosts.clone()).unwrap_or_default();
         return Machines { names: header.names.clone(), hosts };
     }
+
     let mut machines = Machines::default();
-    let code = Vec::from_iter(page.codes.iter().flat_map(|code| &code.part.frame.body));
-    for prompt in code.iter().filter_map(|line| NamedPrompt::of(line)) {
-        if prompt.user.is_some() || NUMBERED.is_match(prompt.host) {
-            machines.add(prompt.host);
+    for host in page.codes.iter().flat_map(prompted_hosts) {
+        machines.add(host);
+    }
+    for host in commented_hosts(page) {
+        machines.add_unless_known(&host);
+    }
+    for code in page.codes.iter().filter(|code| shows_hosts_file(code)) {
+        code.part.frame.body.iter().for_each(|line| machines.read_hosts_line(line));
+    }
+
+    let mut named = Vec::new();
+    let mut count = None;
+    for text in page.codes.iter().flat_map(|code| code.heading.iter().chain([&code.prose])) {
+        for target in targets(text, &|word| machines.called(word).is_some()) {
+            match target {
+                Target::Named(names) => named.extend(names),
+                Target::All(said) => count = count.or(said),
+                Target::Unclear => {}
+            }
         }
     }
-    let text = page.lines.join("\n");
-    let floating = network::floating_addresses(&text);
-    for line in &code {
-        if !ADDRESS.find(line).is_some_and(|address| floating.contains(&address.as_str())) {
-            machines.read_hosts_line(line);
-        }
+
+    // Beside real names, "the first host" and "the primary" mean one of those.
+    let had_names = !machines.names.is_empty();
+    let (numbered, roles): (Vec<_>, Vec<_>) = named.iter().partition(|name| stem(name).is_some());
+    let (general, own): (Vec<_>, Vec<_>) = numbered.into_iter().partition(|name| is_kind(name));
+    own.iter().chain(&general).for_each(|name| machines.add_unless_known(name));
+    let is_real = |name: &&String| stem(name).is_some_and(|stem| !has(ROLES, stem));
+    let has_real_names = had_names || machines.names.iter().filter(is_real).count() > 1;
+    if !has_real_names {
+        roles.iter().for_each(|name| machines.add_unless_known(name));
     }
+    // "The server" beside a primary and a secondary is one of those.
+    if machines.names.len() > 2 && !machines.names.iter().any(|name| name.starts_with("client")) {
+        machines.names.retain(|name| name != "server" || has_real_names);
+    }
+
     if machines.names.is_empty() {
-        machines.add_numbered(&text);
-        // `client1` and `client2` need their server, but `node1` may be the primary.
-        if !machines.names.iter().any(|name| is_kind(name)) {
-            machines.add_roles(&page.lines.join(" "));
-        }
+        machines.names = (1..=count.unwrap_or(1)).map(|number| format!("node{number}")).collect();
+    } else {
+        machines.add_siblings(page);
     }
-    machines.add_addresses(page, &code, &floating);
-    if machines.names.is_empty() {
-        // "On all my servers" is an anecdote, and no instruction.
-        let instructs = |text: &str| {
-            EVERY
-                .find_iter(text)
-                .any(|it| !it.as_str().contains(" my ") && !it.as_str().contains(" our "))
-        };
-        let mut commands = page.codes.iter().filter(|code| code.commands.is_some());
-        let count =
-            if commands.any(|code| instructs(&code.prose.replace('\n', " "))) { 3 } else { 1 };
-        machines.names = (1..=count).map(|number| format!("node{number}")).collect();
-    }
-    machines.join_network_of(&floating);
+    machines.add_addresses(page);
     machines
 }
 
-static EVERY: LazyLock<Regex> = LazyLock::new(|| {
-    let all = "each|every|all|both|two|three";
-    regex(&format!(r"(?i)\bon (?:{all})(?: \w+){{0,3}}? (?:{KINDS})s?\b"))
-});
+/// The machines in the prompts of a block.
+fn prompted_hosts(code: &Code) -> Vec<&str> {
+    let lines = code.steps().into_iter().filter_map(|step| code.line(step.line));
+    let prompts = lines.filter_map(NamedPrompt::of);
+    let is_machine =
+        |prompt: &NamedPrompt<'_>| prompt.user.is_some() || stem(prompt.host).is_some();
+    prompts.filter(is_machine).map(|prompt| prompt.host).collect()
+}
 
-impl Machines {
-    /// Keeps only the first node, which also gets the names of the others.
-    pub(super) fn merge(&mut self) {
-        let first = &self.names[0];
-        self.hosts.retain(|host, node| node == first || host.parse::<Ipv4Addr>().is_err());
-        self.hosts.values_mut().for_each(|node| node.clone_from(first));
-        self.names.truncate(1);
+/// The machines in comments such as `# on db2`.
+fn commented_hosts(page: &Page<'_>) -> Vec<String> {
+    static ONLY_PLACE: LazyLock<Regex> =
+        LazyLock::new(|| regex(r"^\s*(?i:run )?[oO]n ([a-z][a-z-]+):?\s*$"));
+    let mut hosts = Vec::new();
+    let mut unnumbered = Vec::new();
+    for comment in page.codes.iter().flat_map(Code::comments) {
+        let words =
+            Vec::from_iter(joined(&comment.to_lowercase()).split(is_sign).map(str::to_owned));
+        let has_on = has_word(comment, "on");
+        let mut names = words.clone();
+        names.retain(|word| is_machine(word) && (has_on || is_kind(word) && stem(word).is_some()));
+        let called = |word: &str| names.iter().find(|name| *name == word).cloned();
+        hosts.extend(nodes_in_comment(comment, &names, &called).unwrap_or_default());
+
+        let name = ONLY_PLACE.captures(comment).map(|found| found[1].to_owned());
+        unnumbered.extend(name.filter(|name| !has(NO_HOSTS, name) && !has("all each both", name)));
+    }
+    // One `# on call` may be anything. `# on web` and `# on db` are machines.
+    if !hosts.is_empty() || unnumbered.iter().any(|name| *name != unnumbered[0]) {
+        hosts.extend(unnumbered);
+    }
+    hosts
+}
+
+fn shows_hosts_file(code: &Code) -> bool {
+    let mut lines = code.part.frame.body.iter();
+    prose::last_paragraph(&code.prose).contains("/etc/hosts")
+        || lines.any(|line| line.contains("/etc/hosts"))
+}
+
+fn is_sign(c: char) -> bool {
+    !c.is_alphanumeric() && c != '-'
+}
+
+/// A text in which `node 1` is `node1`.
+fn joined(text: &str) -> String {
+    static APART: LazyLock<Regex> = LazyLock::new(|| {
+        let words = format!("{KINDS} {ROLES}").replace(' ', "|");
+        regex(&format!(r"(?i)\b({words}) (0?[1-9])($|[^\w.]|\.\D|\.$)"))
+    });
+    APART.replace_all(text, "$1$2$3").into_owned()
+}
+
+/// The `db` of `db2` and `db-02`. `None` unless the word has the shape of a numbered machine.
+fn stem(word: &str) -> Option<&str> {
+    let name = word.trim_end_matches(|c: char| c.is_ascii_digit());
+    let stem = name.trim_end_matches('-');
+    let is_name = stem.len() > 1 && stem.chars().all(|c| c.is_ascii_alphabetic() || c == '-');
+    let is_numbered = (1..=2).contains(&(word.len() - name.len()));
+    (is_name && is_numbered && !has(NO_MACHINES, &stem.to_lowercase())).then_some(stem)
+}
+
+fn is_machine(word: &str) -> bool {
+    has(ROLES, word) || stem(word).is_some()
+}
+
+/// The targets of the instructions in a text, like "On the primary, …" and "Run this on db2".
+/// `is_known` says whether another word is the name of a machine.
+fn targets(text: &str, is_known: &dyn Fn(&str) -> bool) -> Vec<Target> {
+    static INSTRUCTION: LazyLock<Regex> = LazyLock::new(|| {
+        let lead = "(?:(?:and|back|finally|first|next|now|then|so|still|let.s|\
+                    (?:you|we) (?:must|need to|can|should|will)),? )*";
+        let verb = "add|check|configure|create|do|edit|enable|enter|execute|generate|install|\
+                    perform|repeat|restart|run|set|start|stop|type|verify";
+        let login = "(?:log ?in|log on|ssh|switch)(?: back)? (?:to|into)|log into";
+        let purpose = "(?:to [^,]*, )?";
+        let words = r"(?:[^\s,;]+(?:, | |,?$)){0,6}[^\s,;]*";
+        regex(&format!(r"(?i)^{purpose}{lead}(?:on|from|{login}|(?:{verb})\b[^,]*? on) ({words})"))
+    });
+    let mut found = Vec::new();
+    for sentence in prose::sentences(text) {
+        let sentence = joined(&sentence.replace(['`', '"'], "")).to_lowercase();
+        let sentence = sentence.trim_start_matches(|c: char| !c.is_alphabetic());
+        found.extend(INSTRUCTION.captures(sentence).and_then(|words| target(&words[1], is_known)));
+    }
+    found
+}
+
+/// Reads the words after `on`.
+fn target(text: &str, is_known: &dyn Fn(&str) -> bool) -> Option<Target> {
+    let words = text.split([' ', ',']).map(|word| word.trim_matches(['(', ')', '_', '.']));
+    let mut words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    words.retain(|word| !has("the your our of only", word));
+    let is_plural = |word: &&str| word.strip_suffix('s').is_some_and(is_any_machine);
+    let first = *words.first()?;
+    let speaks_of_machines =
+        words.iter().take(4).any(|word| is_any_machine(word) || is_plural(word));
+
+    let mut names = Vec::new();
+    for word in words.iter().skip_while(|word| **word == "both") {
+        let is_new_role = has(ROLES, word) && (names.is_empty() || *word != "server");
+        if is_known(word) && *word != "server" || stem(word).is_some() || is_new_role {
+            names.push((*word).to_owned());
+        } else if has(OTHER_THINGS, word) && names.len() == 1 {
+            return None;
+        } else if *word != "and" && !has(KINDS, word) {
+            break;
+        }
+    }
+    // In "the master node1", the role only describes the machine.
+    if names.len() == 2 && has(ROLES, &names[0]) && stem(&names[1]).is_some() && words[1] != "and" {
+        names.remove(0);
+    }
+    if !names.is_empty() {
+        return Some(Target::Named(names));
+    }
+    if !speaks_of_machines {
+        return None;
     }
 
+    let is_subset = words.iter().take(3).any(|word| {
+        has("other remaining", word)
+            || (has(ROLES, word.trim_end_matches('s')) && !word.starts_with("server"))
+    });
+    if has("each every all both", first) && !is_subset && words.get(1) != Some(&"my") {
+        let count = if first == "both" || words.get(1) == Some(&"two") { Some(2) } else { None };
+        return Some(Target::All(count.or((words.get(1) == Some(&"three")).then_some(3))));
+    }
+    let position = ORDINALS.iter().position(|ordinal| *ordinal == first);
+    Some(position.map_or(Target::Unclear, |at| Target::Named(vec![format!("node{}", at + 1)])))
+}
+
+fn is_any_machine(word: &str) -> bool {
+    has(KINDS, word) || has(ROLES, word)
+}
+
+/// What a text says about the place of the next blocks.
+pub(super) enum Place {
+    /// It gives an instruction for these nodes.
+    Stated(Vec<String>),
+    /// It speaks of these nodes, but gives no instruction.
+    Mentioned(Vec<String>),
+    Unclear,
+}
+
+impl Machines {
     /// Adds a node for a host name, unless there is one. Returns the node.
     fn add(&mut self, host: &str) -> Option<String> {
-        let short = host.split('.').next()?.to_lowercase().replace(['_', ' '], "-");
+        let short = host.split('.').next()?.to_lowercase().replace('_', "-");
         let is_valid = short.len() <= 20 && short != "localhost" && short != "all";
         if !self.names.contains(&short) {
             if !is_valid || self.names.len() == NODES_MAX {
@@ -105,10 +263,41 @@ impl Machines {
             }
             self.names.push(short.clone());
         }
-        if host != short && !host.contains(' ') {
+        if host != short {
             self.hosts.insert(host.to_owned(), short.clone());
         }
         Some(short)
+    }
+
+    fn add_unless_known(&mut self, host: &str) {
+        let is_twin = |node: &String| node.starts_with(host) && has(ROLES, host);
+        if self.called(host).is_none() && !self.names.iter().any(is_twin) {
+            self.add(host);
+        }
+    }
+
+    /// Adds `db1`, if the text or a command has that name and `db2` is a node.
+    fn add_siblings(&mut self, page: &Page<'_>) {
+        let stems =
+            Vec::from_iter(self.names.iter().filter_map(|name| stem(name)).map(str::to_owned));
+        for code in &page.codes {
+            let commands = code.steps().into_iter().map(|step| step.command.as_str());
+            for text in commands.chain([code.prose.as_str()]) {
+                let words = text.split_whitespace().filter(|word| !word.contains("/dev/"));
+                for word in joined(&Vec::from_iter(words).join(" ")).split(is_sign) {
+                    // A placeholder such as `<node1-ip>` names its machine too.
+                    let word = word.strip_suffix("-ip").unwrap_or(word);
+                    if stem(word).is_some_and(|own| stems.iter().any(|stem| stem == own)) {
+                        self.add_unless_known(word);
+                    }
+                }
+            }
+        }
+        if let [first, ..] = &stems[..]
+            && self.names.iter().all(|name| stem(name) == Some(first))
+        {
+            self.names.sort_by_key(|name| number(name));
+        }
     }
 
     fn has_address(&self, node: &str) -> bool {
@@ -132,81 +321,27 @@ impl Machines {
         self.hosts.extend(others.map(|name| ((*name).to_owned(), node.clone())));
     }
 
-    /// Adds names like `node1`, `machine 2` and `worker-1`.
-    fn add_numbered(&mut self, text: &str) {
-        // Prose writes `node 1`, and commands have the name that must resolve.
-        let mut all = Vec::from_iter(NUMBERED.captures_iter(text));
-        all.sort_by_key(|found| &found[2] == " ");
-        for found in all {
-            let name = format!("{}{}{}", &found[1], found[2].trim(), &found[3]).to_lowercase();
-            let is_version = text[found.get_match().end()..].starts_with('.') && &found[2] == " ";
-            match self.called(&name) {
-                Some(node) if &found[2] != " " && node != name && !name.contains('_') => {
-                    self.hosts.insert(name, node);
-                }
-                None if !is_version => drop(self.add(&name.replace('_', ""))),
-                _ => {}
-            }
-        }
-        self.names.sort_by_key(|name| number(name));
-    }
-
-    /// Adds the machines of phrases like `on the primary` and `Master (10.0.0.1)`, before the
-    /// others.
-    fn add_roles(&mut self, text: &str) {
-        static ROLE: LazyLock<Regex> = LazyLock::new(|| {
-            regex(&format!(r"(?i)\bon (?:the |your )?[*_`]*({ROLES}|server)\b|\b({ROLES}) \(\d"))
-        });
-        let numbered = self.names.len();
-        for found in ROLE.captures_iter(text).filter_map(|found| found.get(1).or(found.get(2))) {
-            let role = found.as_str().to_lowercase();
-            if !self.names.iter().any(|name| name.starts_with(&role)) {
-                self.add(&role);
-            }
-        }
-        self.names.rotate_left(numbered);
-    }
-
-    /// Gives each address in the code to the node that its line names, or to the next free one.
-    fn add_addresses(&mut self, page: &Page<'_>, code: &[&String], floating: &[&str]) {
-        let is_of_node = |address: &str| is_of_machine(address) && !floating.contains(&address);
-        for line in page.lines {
-            let found = Vec::from_iter(ADDRESS.find_iter(line).map(|it| it.as_str()));
+    /// Gives an address to a node if a line of the text has only these two.
+    fn add_addresses(&mut self, page: &Page<'_>) {
+        let text = page.lines.join("\n");
+        let floating = network::floating_addresses(&text);
+        for line in page.codes.iter().flat_map(|code| code.prose.lines()) {
+            let found = Vec::from_iter(ADDRESS.find_iter(line).map(|address| address.as_str()));
             if let ([address], [node]) = (&found[..], &self.named_in(line)[..])
-                && is_of_node(address)
+                && is_of_machine(address)
+                && !floating.contains(address)
                 && !self.hosts.contains_key(*address)
                 && !self.has_address(node)
             {
                 self.hosts.insert((*address).to_owned(), node.clone());
             }
         }
-        let may_add = self.names.is_empty();
-        for found in code.iter().flat_map(|line| ADDRESS.find_iter(line)) {
-            if is_of_node(found.as_str()) && !self.hosts.contains_key(found.as_str()) {
-                let free = self.names.iter().find(|node| !self.has_address(node)).cloned();
-                let next = format!("node{}", self.names.len() + 1);
-                let node = if may_add { self.add(&next) } else { free };
-                self.hosts.extend(node.map(|node| (found.as_str().to_owned(), node)));
-            }
-        }
     }
 
-    /// If no node has an address, gives the first one an address beside a floating one. The other
-    /// nodes could not reach that otherwise.
-    fn join_network_of(&mut self, floating: &[&str]) {
-        let Some((network, _)) = floating.first().and_then(|it| it.rsplit_once('.')) else {
-            return;
-        };
-        if self.names.iter().any(|node| self.has_address(node)) {
-            return;
-        }
-
-        let mut candidates = (11..255).map(|last| format!("{network}.{last}"));
-        if let Some(address) =
-            candidates.find(|it| is_of_machine(it) && !floating.contains(&it.as_str()))
-        {
-            self.hosts.insert(address, self.names[0].clone());
-        }
+    /// The addresses of machines in a command that belong to no node.
+    pub(super) fn unknown_addresses<'c>(&self, command: &'c str) -> Vec<&'c str> {
+        let addresses = ADDRESS.find_iter(command).map(|address| address.as_str());
+        addresses.filter(|text| is_of_machine(text) && !self.hosts.contains_key(*text)).collect()
     }
 
     /// The node with this name. `host2` also means `node2`.
@@ -221,49 +356,55 @@ impl Machines {
 
     /// The nodes that a text names, in the order of the header.
     pub(super) fn named_in(&self, text: &str) -> Vec<String> {
-        let is_sign = |c: char| !c.is_alphanumeric() && !"-.".contains(c);
-        let words = text.split(is_sign).map(|word| word.trim_matches('.'));
-        let numbered = NUMBERED.find_iter(text).map(|it| it.as_str().trim_end_matches('_'));
-        let mut named = Vec::from_iter(words.chain(numbered).filter_map(|it| self.called(it)));
-        for (ordinal, node) in ORDINALS.iter().zip(&self.names) {
-            let has = |kind| text.to_lowercase().contains(&format!("{ordinal} {kind}"));
-            named.extend(KINDS.split('|').any(has).then(|| node.clone()));
-        }
+        let text = joined(text);
+        let named = Vec::from_iter(text.split(is_sign).filter_map(|word| self.called(word)));
         self.names.iter().filter(|node| named.contains(node)).cloned().collect()
     }
 
-    /// The nodes of the last phrase like `on web` or `on each node` in a text.
-    pub(super) fn place_in(&self, text: &str) -> Option<Vec<String>> {
-        static PHRASE: LazyLock<Regex> =
-            LazyLock::new(|| regex(r"(?i)\b(?:on|from|into) ((?:[^\s,:;.]+(?:\.\w+)* ?){1,4})"));
-        let text = text.replace('\n', " ");
-        let place = |found: regex::Captures<'_>| {
-            let is_rest = ["other", "remaining"].iter().any(|word| found[1].contains(word));
-            match self.named_in(found[1].split(" to ").next()?) {
-                _ if is_rest && self.names.len() > 1 => Some(self.names[1..].to_vec()),
-                _ if EVERY.is_match(&found[0]) => Some(self.names.clone()),
-                named => Some(named).filter(|named| !named.is_empty()),
-            }
-        };
-
-        // In "run this on web to log into db", the command runs on web.
-        let mut last = None;
-        for sentence in text.split(". ") {
-            let (on, others): (Vec<_>, Vec<_>) =
-                PHRASE.captures_iter(sentence).partition(|found| found[0].starts_with(['o', 'O']));
-            last = others.into_iter().chain(on).rev().find_map(place).or(last);
+    /// The place that a heading gives to its section, as "On the client" and "Primary server" do.
+    pub(super) fn place_of_section(&self, heading: &str) -> Option<Vec<String>> {
+        const FILLERS: &str = "configuration configure configuring install installation \
+            installing machine node host on server set setting setup side the up";
+        if let Place::Stated(nodes) = self.place_in(heading) {
+            return Some(nodes);
         }
-        last
+        let text = joined(heading);
+        let words = text.split(is_sign).filter(|word| word.contains(char::is_alphabetic));
+        let mut others = words.filter(|word| self.called(word).is_none());
+        let is_only_name = others.all(|word| has_word(word, FILLERS));
+        Some(self.named_in(heading)).filter(|nodes| is_only_name && nodes.len() == 1)
     }
 
-    /// The node whose address comes first in a command.
-    pub(super) fn with_address_in(&self, command: &str) -> Option<String> {
-        ADDRESS.find_iter(command).find_map(|address| self.hosts.get(address.as_str())).cloned()
+    /// What the last instruction in a text says.
+    pub(super) fn place_in(&self, text: &str) -> Place {
+        match targets(text, &|word| self.called(word).is_some()).pop() {
+            Some(Target::All(count)) if count.is_none_or(|count| count == self.names.len()) => {
+                Place::Stated(self.names.clone())
+            }
+            Some(Target::Named(names)) if names.iter().all(|name| self.called(name).is_some()) => {
+                Place::Stated(self.named_in(&names.join(" ")))
+            }
+            Some(_) => Place::Unclear,
+            None => Place::Mentioned(self.named_in(text)),
+        }
+    }
+
+    /// Whether a text gives an instruction for several machines.
+    pub(super) fn are_several_in(text: &str) -> bool {
+        targets(text, &|_| false).iter().any(|target| matches!(target, Target::All(_)))
+    }
+
+    /// The nodes that a comment such as `on db2` names.
+    pub(super) fn place_in_comment(&self, comment: &str) -> Option<Vec<String>> {
+        let called = |word: &str| {
+            self.names.iter().find(|name| *name == word).or(self.hosts.get(word)).cloned()
+        };
+        nodes_in_comment(comment, &self.names, &called)
     }
 }
 
 fn is_kind(name: &str) -> bool {
-    KINDS.split('|').any(|kind| name.starts_with(kind))
+    KINDS.split(' ').any(|kind| name.starts_with(kind))
 }
 
 fn number(name: &str) -> Option<u8> {
@@ -272,6 +413,6 @@ fn number(name: &str) -> Option<u8> {
 
 /// Whether this is an address that a tutorial would give to a machine, and not to a network.
 fn is_of_machine(text: &str) -> bool {
-    let is_own = |it: Ipv4Addr| it.is_private() || it.is_documentation();
+    let is_own = |address: Ipv4Addr| address.is_private() || address.is_documentation();
     text.parse().is_ok_and(is_own) && !text.ends_with(".0") && !text.ends_with(".255")
 }

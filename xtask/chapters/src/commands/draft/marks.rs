@@ -1,115 +1,154 @@
-//! Chooses the mark of each block, and the keys of the header.
+//! Chooses the mark of each block. Where the page does not state it, asks a question instead.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
 use regex::Regex;
 
 use super::clients::Session;
-use super::machines::{self, Machines};
-use super::network;
+use super::files::{self, Destination};
+use super::header;
+use super::machines::{Machines, Place};
 use super::programs::{self, Kind};
-use super::scan::{self, Code, Page};
+use super::prose::{self, has_word, regex};
+use super::scan::{Code, Page};
 use super::site::Site;
 use crate::document::databases::{Database, ends_statement};
-use crate::document::marks::editors::{self, Opened, Section};
-use crate::document::marks::places::nodes_in_comment;
 use crate::document::marks::sessions;
 use crate::document::markup::{self, FOR_CLIENTS, NamedPrompt};
 use crate::document::syntax::{self, Command};
 use crate::document::values::placeholders;
 use crate::document::{Role, Step, attributes};
 
-/// The nodes of a page, and the marks for them. A page that only speaks of several machines, but
-/// uses one, gets one.
-pub(super) fn with_machines(page: &Page<'_>, site: &Site) -> (Machines, Vec<Option<String>>) {
-    let mut machines = machines::of(page);
-    let marks = of(page, &machines, site);
+const SKIP: &str = "skip reason=\"...\"";
+const POSTGRES: &str = "user=postgres into='psql -v ON_ERROR_STOP=1'";
+const MYSQL: &str = "into=mysql";
 
-    let is_placed = |mark: &String| mark.contains(" node=") || mark.contains(" split");
-    let mut code = page.codes.iter().flat_map(|code| &code.part.frame.body);
-    let named = machines.named_in(&commands(page, &marks).join("\n").replace('.', " "));
-    let uses_others = marks.iter().flatten().any(is_placed)
-        || code.any(|line| NamedPrompt::of(line).is_some())
-        || named.iter().any(|node| *node != machines.names[0]);
-    if !uses_others && machines.names != page.defaults.names {
-        machines.merge();
+/// What a draft says about a block.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Proposal {
+    pub(super) mark: Option<String>,
+    pub(super) question: Option<OpenQuestion>,
+}
+
+/// Something that only the author knows.
+#[derive(Clone, Debug)]
+pub(super) struct OpenQuestion {
+    pub(super) text: String,
+    /// The marks, or keys of the header, that would answer it.
+    pub(super) choices: Vec<String>,
+}
+
+impl Proposal {
+    fn of(mark: String) -> Proposal {
+        Proposal { mark: Some(mark), question: None }
     }
-    (machines, marks)
+
+    fn skip(reason: &str) -> Proposal {
+        Proposal::of(format!("skip reason=\"{reason}\""))
+    }
+
+    fn ask(text: &str, choices: Vec<String>) -> Proposal {
+        Proposal::default().asking(text, choices)
+    }
+
+    /// Adds a question, unless there is one.
+    fn asking(mut self, text: &str, choices: Vec<String>) -> Proposal {
+        self.question.get_or_insert(OpenQuestion { text: text.to_owned(), choices });
+        self
+    }
+
+    /// Keeps a block from running, although a check would run it without a mark.
+    fn stopping(mut self, code: &Code, reason: &str) -> Proposal {
+        if self.mark.is_none() && code.runs_unmarked() {
+            self.mark = Proposal::skip(reason).mark;
+        }
+        self
+    }
+
+    /// Takes the place of a proposal that a check rejects for the reason `why`.
+    pub(super) fn after_rejection(code: &Code, why: &str) -> Proposal {
+        let choices = vec!["run node=NAME".to_owned(), SKIP.to_owned()];
+        Proposal::ask(why, choices).stopping(code, "a check cannot read it yet")
+    }
+
+    /// Whether a check runs the commands of the block.
+    pub(super) fn runs(&self, code: &Code) -> bool {
+        self.mark.as_ref().map_or(code.part.is_shell(), |mark| mark.starts_with("run"))
+    }
 }
 
 /// Whether a page has anything that a reader would run.
-pub(super) fn has_commands(page: &Page<'_>, marks: &[Option<String>]) -> bool {
-    page.codes.iter().any(|code| code.commands.is_some() || code.has_mark)
-        || marks.iter().flatten().any(|mark| mark.starts_with("run"))
+pub(super) fn has_commands(page: &Page<'_>, marks: &[Proposal]) -> bool {
+    let mut blocks = page.codes.iter().zip(marks);
+    blocks.any(|(code, mark)| {
+        code.commands.is_some()
+            || code.has_mark
+            || mark.mark.as_ref().is_some_and(|mark| mark.starts_with("run"))
+    })
 }
 
 /// The commands that run with these marks, including those that start a client.
-pub(super) fn commands(page: &Page<'_>, marks: &[Option<String>]) -> Vec<String> {
+pub(super) fn commands(page: &Page<'_>, marks: &[Proposal]) -> Vec<String> {
     let mut commands = Vec::new();
-    for (code, mark) in page.codes.iter().zip(marks) {
-        let mark = mark.as_deref().unwrap_or("run");
-        if mark.starts_with("run") {
-            commands.extend(code.steps().iter().map(|step| step.command.clone()));
-            commands.extend(client_in(mark));
-        }
+    for (code, proposal) in page.codes.iter().zip(marks).filter(|(code, mark)| mark.runs(code)) {
+        commands.extend(code.steps().iter().map(|step| step.command.clone()));
+        commands.extend(proposal.mark.as_deref().and_then(client_in));
     }
     commands
 }
 
-fn client_in(mark: &str) -> Option<String> {
+pub(super) fn client_in(mark: &str) -> Option<String> {
     attributes::split(mark)?.iter().find_map(|word| word.strip_prefix("into=")).map(str::to_owned)
 }
 
-/// The mark for each block that needs one.
-fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Option<String>> {
-    let text = page.lines.join(" ").to_lowercase();
-    let sql_client = if text.contains("postgres") {
-        "user=postgres into='psql -v ON_ERROR_STOP=1'"
-    } else {
-        "into=mysql"
-    };
+/// The proposal for each block.
+pub(super) fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Proposal> {
     let mut author = Author {
+        page,
         machines,
         site,
-        sql_client,
         place: None,
-        edited: None,
+        section: None,
+        is_at_home: true,
         servers: 0,
         has_new_server: false,
         clients: BTreeMap::new(),
     };
 
-    let mut marks = Vec::new();
+    let mut proposals = Vec::new();
     let mut lacks_output = false;
     for (index, code) in page.codes.iter().enumerate() {
-        let mut mark = author.mark(code);
-        if author.note_client_for(code, page.codes.get(index + 1)) {
-            mark = Some(skip("the next block starts this client"));
-        } else if lacks_output && mark.is_none() && is_output(code) {
-            mark = Some("output".to_owned());
-        }
+        author.follow_text(code);
+        let proposal = if author.note_client_for(code, page.codes.get(index + 1)) {
+            Proposal::skip("the next block starts this client")
+        } else if lacks_output && is_output(code) {
+            Proposal::of("output".to_owned())
+        } else {
+            author.propose(code, page.codes[..index].last(), lacks_output)
+        };
 
-        let runs = !code.has_mark && mark.as_ref().is_none_or(|it| it.starts_with("run"));
-        lacks_output = runs
+        lacks_output = !code.has_mark
+            && proposal.runs(code)
             && !code.has_expectation
             && code.all_steps().first().is_some_and(|step| !step.is_checked);
-        marks.push(mark.filter(|_| !code.has_mark));
+        proposals.push(if code.has_mark { Proposal::default() } else { proposal });
     }
-    share_sessions(page, &mut marks);
-    marks
+    share_sessions(page, &mut proposals);
+    proposals
 }
 
-/// Whether the text presents a block as the output of the one before it.
+/// Whether the page presents a block as the output of the one before it.
 fn is_output(code: &Code) -> bool {
-    static INTRODUCTION: LazyLock<Regex> = LazyLock::new(|| {
-        let words = "outputs?|prints?|results?|returns?|shows|lists|produces?|(?:should|will) see";
-        Regex::new(&format!(r"(?i)\b(?:{words})\b")).expect("a constant")
-    });
-    let is_near = code.heading.is_none() && !code.prose.trim().contains("\n\n");
-    let is_data =
-        code.part.is_bare() || ["json", "output"].contains(&code.part.language().as_str());
-    is_near && is_data && code.commands.is_none() && INTRODUCTION.is_match(&code.prose)
+    let part = &code.part;
+    let is_labelled = part.stated_language() == "output" || part.option("output-only").is_some();
+    let is_data = part.is_bare() || part.is_shell() || part.stated_language() == "json";
+    let is_announced = prose::announces_output(&code.prose);
+    code.heading.is_none()
+        && code.commands.is_none()
+        && code.session.is_none()
+        && ((is_labelled && code.prose.trim().is_empty())
+            || ((is_labelled || is_data) && is_announced))
 }
 
 /// Whether a transcript shows that a command fails.
@@ -123,75 +162,165 @@ fn shows_error(step: &Step) -> bool {
 
 /// Goes through the blocks in their order.
 struct Author<'m> {
+    page: &'m Page<'m>,
     machines: &'m Machines,
     site: &'m Site,
     /// The command for each prompt. `None` if a block has started that client, and left it open.
     clients: BTreeMap<String, Option<String>>,
-    /// The nodes that the text has named last. They hold until the next heading.
+    /// The nodes of the last instruction. They hold until the text turns to another machine.
     place: Option<Vec<String>>,
-    /// The words for a block of SQL.
-    sql_client: &'static str,
-    /// The file that the last block has opened in an editor.
-    edited: Option<String>,
+    /// The nodes that the last heading names.
+    section: Option<Vec<String>>,
+    /// Whether no command has changed the directory.
+    is_at_home: bool,
     servers: usize,
-    /// Whether no block has waited for the last server yet.
+    /// Whether the last block has started a server.
     has_new_server: bool,
 }
 
 impl Author<'_> {
-    fn mark(&mut self, code: &Code) -> Option<String> {
+    /// Notes where the text before a block, or its first comment, sends the reader.
+    fn follow_text(&mut self, code: &Code) {
         if let Some(heading) = &code.heading {
-            self.place = Some(self.machines.named_in(heading)).filter(|nodes| !nodes.is_empty());
+            self.section = self.machines.place_of_section(heading);
+            self.place.clone_from(&self.section);
         }
-        let last_paragraph = code.prose.trim_end().rsplit("\n\n").next().unwrap_or_default();
-        let named = self.machines.place_in(last_paragraph);
-        self.place = named.clone().or(self.machines.place_in(&code.prose)).or(self.place.take());
-        let commands = Vec::from_iter(code.steps().iter().map(|step| Command::of(&step.command)));
-        let opened = commands.iter().flat_map(Command::calls).find_map(programs::edited_file);
-        let edited = std::mem::replace(&mut self.edited, opened.cloned());
-        let node = self.node_word(self.place.clone()).map(|word| format!(" {word}"));
-        let (node, language) = (node.unwrap_or_default(), code.part.language());
-        if let Some(mark) = file_below_editor(code, last_paragraph, &node) {
-            self.edited = None;
-            return Some(mark);
+        match self.machines.place_in(&code.prose) {
+            Place::Stated(nodes) => self.place = Some(nodes),
+            // An instruction for several machines is about one step.
+            Place::Mentioned(_)
+                if self.place.as_ref().is_some_and(|nodes| nodes.len() > 1)
+                    && !code.prose.trim().is_empty() =>
+            {
+                self.place.clone_from(&self.section);
+            }
+            Place::Mentioned(nodes) => {
+                let is_other =
+                    |node: &String| self.place.as_ref().is_some_and(|own| !own.contains(node));
+                if nodes.iter().any(is_other) && self.place != self.section {
+                    self.place = None;
+                }
+            }
+            Place::Unclear => self.place = None,
+        }
+
+        let first = code.part.frame.body.iter().find(|line| !line.trim().is_empty());
+        let comment = first.and_then(|line| line.strip_prefix('#').or(line.strip_prefix("--")));
+        if let Some(nodes) = comment.and_then(|comment| self.machines.place_in_comment(comment)) {
+            self.place = Some(nodes);
+        }
+    }
+
+    /// `may_be_output` says that the block before this one shows no output.
+    fn propose(&mut self, code: &Code, previous: Option<&Code>, may_be_output: bool) -> Proposal {
+        if let Some(destination) = files::below_editor(code) {
+            let others = code.steps().into_iter().filter(|step| !programs::opens_editor(step));
+            let proposal = match reason_to_skip(&Vec::from_iter(others.cloned())) {
+                Some(reason) if code.has_prompts => Proposal::skip(reason),
+                _ => self.file(&destination, false),
+            };
+            return proposal.stopping(code, "it is interactive");
         }
         if let Some(session) = code.session.as_ref().filter(|session| session.is_implied) {
-            return Some(format!("run{node} {}", self.session_words(code, session)));
+            return self.dialogue(code, session).stopping(code, "it is a dialogue");
         }
-        let steps = match &code.commands {
-            None if FOR_CLIENTS.contains(&language.as_str()) && has_client_prompt(code) => {
-                return Some(skip("it is a dialogue"));
+
+        match &code.commands {
+            Some(Ok(steps)) => self.commands(code, steps),
+            Some(Err(why)) => {
+                let reason = why.split(';').next().unwrap_or(why);
+                Proposal::ask(why, vec![SKIP.to_owned()]).stopping(code, reason)
             }
-            None if language == "redis" => return Some(format!("run{node} into='redis-cli -e'")),
-            None if FOR_CLIENTS.contains(&language.as_str()) => {
-                return Some(format!("run{node} {}", self.sql_client));
-            }
+            None if FOR_CLIENTS.contains(&code.part.stated_language().as_str()) => self.query(code),
+            None if code.part.is_container() => Proposal::default(),
             None => {
-                // A pattern names no single file.
-                let mark = file(code, last_paragraph, edited)
-                    .filter(|it| !it.contains(['*', '?', '[', '{', '$', '~', '<']));
-                let instead = || code.part.is_shell().then(|| skip("it shows a file"));
-                return mark.map(|mark| mark + &node).or_else(instead);
+                let destination = files::of(self.page, code, previous, self.is_at_home);
+                self.file(&destination, may_be_output)
+                    .stopping(code, "it has lines that are no commands")
             }
-            Some(Err(why)) => return Some(skip(why.split(';').next().unwrap_or(why))),
-            Some(Ok(steps)) => steps,
+        }
+    }
+
+    /// Adds the node to a mark. On a page with several nodes, the text must have named it.
+    fn placed(&self, mark: &str, words: &[String]) -> Proposal {
+        let names = &self.machines.names;
+        let with_node = |node: Option<String>| {
+            let node = node.map(|node| format!("node={node}"));
+            let all = [mark.to_owned()].into_iter().chain(node).chain(words.iter().cloned());
+            Vec::from_iter(all).join(" ")
         };
+        match &self.place {
+            _ if names.len() == 1 => Proposal::of(with_node(None)),
+            Some(nodes) if nodes == names => Proposal::of(with_node(Some("all".to_owned()))),
+            Some(nodes) => Proposal::of(with_node(Some(nodes.join(",")))),
+            None => {
+                let choice = with_node(Some(format!("{}|all", names.join("|"))));
+                Proposal::ask("which node is this block for?", vec![choice, SKIP.to_owned()])
+            }
+        }
+    }
+
+    fn file(&self, destination: &Destination, may_be_output: bool) -> Proposal {
+        match destination.mark() {
+            Some(mark) if destination.has_host => return Proposal::of(mark),
+            Some(mark) => return self.placed(&mark, &[]),
+            None => {}
+        }
+
+        let saved = |path: &str| format!("file to={path} [append|replace]");
+        let mut choices = Vec::from_iter(destination.paths.iter().map(|path| saved(path)));
+        if choices.is_empty() {
+            choices.extend([saved("/PATH"), "run".to_owned()]);
+        }
+        choices.extend(may_be_output.then(|| "output".to_owned()));
+        choices.push(SKIP.to_owned());
+        Proposal::ask("what should a check do with this block?", choices)
+    }
+
+    /// For a block of SQL or for Redis.
+    fn query(&self, code: &Code) -> Proposal {
+        let text = self.page.lines.join(" ").to_lowercase();
+        let is_postgres = text.contains("postgres") || text.contains("psql");
+        let is_mysql = text.contains("mysql") || text.contains("mariadb");
+        let client = match code.part.stated_language().as_str() {
+            _ if has_client_prompt(code) => None,
+            "redis" => Some("into='redis-cli -e'"),
+            "psql" | "pgsql" => Some(POSTGRES),
+            "mysql" => Some(MYSQL),
+            _ if is_postgres == is_mysql => None,
+            _ => Some(if is_postgres { POSTGRES } else { MYSQL }),
+        };
+        let Some(client) = client else {
+            let choices = [POSTGRES, MYSQL, "into=COMMAND"].map(|client| format!("run {client}"));
+            return Proposal::ask("which client gets this block?", choices.to_vec());
+        };
+        self.placed("run", &[client.to_owned()])
+    }
+
+    /// For a block that starts at the prompt of a client.
+    fn dialogue(&mut self, code: &Code, session: &Session) -> Proposal {
+        let prompt = format!("prompt='{}'", session.prompt);
+        if !self.clients.contains_key(&session.prompt) {
+            // A project with a language of its own names its fences after its program.
+            let own = self.site.names.get(&code.part.language()).cloned();
+            let Some(command) = session.command_in(code).or(own).or(session.usual_command()) else {
+                let choices = vec![format!("run into=COMMAND {prompt}"), SKIP.to_owned()];
+                return Proposal::ask("which command starts this client?", choices);
+            };
+            self.clients.insert(session.prompt.clone(), Some(command));
+        }
+        let client =
+            self.clients[&session.prompt].as_ref().map(|command| format!("into='{command}'"));
+        self.placed("run", &Vec::from_iter(client.into_iter().chain([prompt])))
+    }
+
+    fn commands(&mut self, code: &Code, steps: &[Step]) -> Proposal {
         if let Some(reason) = reason_to_skip(steps) {
-            return Some(skip(reason));
+            return Proposal::skip(reason);
         }
-        let mut words = Vec::new();
-        let server = steps.last().filter(|_| code.session.is_none()).and_then(server_of);
-        let own = steps.last().filter(|_| server.is_some() && named.is_none());
-        let own = own.and_then(|step| self.machines.with_address_in(&step.command));
-        let has_prompts = code.part.frame.body.iter().any(|it| NamedPrompt::of(it).is_some());
-        if self.has_places_in_comments(code) {
-            words.push("split".to_owned());
-        } else if !has_prompts {
-            words.extend(self.node_word(own.map(|node| vec![node]).or(self.place.clone())));
-        }
-        if code.has_root_prompt {
-            words.push("prompt='# '".to_owned());
-        }
+        self.is_at_home &= !steps.iter().any(|step| Command::of(&step.command).runs_any(&["cd"]));
+
+        let mut words = Vec::from_iter(code.prompt.map(|prompt| format!("prompt='{prompt}'")));
         if let Some(session) = &code.session {
             words.push(format!("prompt='{}'", session.prompt));
             if sessions::is_left_open(steps) {
@@ -200,174 +329,108 @@ impl Author<'_> {
                 self.clients.remove(&session.prompt);
             }
         }
-        let may_fail = server.is_none() && steps.iter().any(shows_error);
-        if may_fail {
-            words.push("exit=any".to_owned());
-        }
-        let starts_job = steps.iter().any(|step| Command::of(&step.command).has_job());
+        let server = steps.last().filter(|_| code.session.is_none()).and_then(server_of);
         if let Some(name) = &server {
             self.servers += 1;
             words.push(format!("bg={name}-{}", self.servers));
-        } else if self.has_new_server && !starts_job && !may_fail {
-            words.push("eventually=20s".to_owned());
+        } else if steps.iter().any(shows_error) {
+            words.push("exit=any".to_owned());
         }
-        if server.is_none() && !may_fail && code.session.is_none() && asks_after_change(steps) {
-            words.push("wait=20s".to_owned());
+
+        let mut proposal = self.placed_commands(code, steps, &words);
+        if proposal.mark.as_deref() == Some("run") && code.part.is_shell() {
+            proposal.mark = None;
+        } else if proposal.mark.is_none() && (!words.is_empty() || !code.part.is_shell()) {
+            proposal = proposal.stopping(code, "the page does not say where it runs");
         }
-        self.has_new_server = server.is_some() || starts_job;
-        let needs_mark = !words.is_empty() || !code.part.is_shell();
-        needs_mark.then(|| format!("run {}", words.join(" ")).trim_end().to_owned())
+
+        let starts_job = steps.iter().any(|step| Command::of(&step.command).has_job());
+        let follows_server =
+            std::mem::replace(&mut self.has_new_server, server.is_some() || starts_job);
+        if follows_server && !self.has_new_server {
+            let choices = vec!["run eventually=20s".to_owned(), "run wait=20s".to_owned()];
+            proposal = proposal.asking("must this block wait for the server?", choices);
+        }
+        self.with_doubts(code, steps, proposal)
     }
 
-    /// The words for a block that starts at the prompt of a client.
-    fn session_words(&mut self, code: &Code, session: &Session) -> String {
-        let guess = || {
-            // A project with a language of its own names its fences after its program.
-            let own = self.site.names.get(&code.part.language()).cloned();
-            session.command_in(code).or(own).or(Some(session.usual_command().to_owned()))
+    /// Prompts and comments in a block go before the text around it.
+    fn placed_commands(&mut self, code: &Code, steps: &[Step], words: &[String]) -> Proposal {
+        let unplaced = |first: &str| {
+            let all = [first].into_iter().chain(words.iter().map(String::as_str));
+            Proposal::of(Vec::from_iter(all).join(" "))
         };
-        match self.clients.entry(session.prompt.clone()).or_insert_with(guess) {
-            Some(command) => format!("into='{command}' prompt='{}'", session.prompt),
-            None => format!("prompt='{}'", session.prompt),
+        if self.machines.names.len() == 1 {
+            return self.placed("run", words);
         }
+
+        let is_place = |comment: &&str| self.machines.place_in_comment(comment).is_some();
+        if let Some(last) = code.comments().into_iter().rfind(is_place) {
+            self.place = self.machines.place_in_comment(last);
+            return unplaced("run split");
+        }
+        let prompts = steps.iter().filter_map(|step| NamedPrompt::of(code.line(step.line)?));
+        let nodes = Vec::from_iter(prompts.map(|prompt| self.machines.called(prompt.host)));
+        if nodes.is_empty() || nodes.iter().all(Option::is_none) {
+            return self.placed("run", words);
+        }
+        self.place = None;
+        unplaced("run")
+    }
+
+    /// Asks for what the commands of a block lack.
+    fn with_doubts(&self, code: &Code, steps: &[Step], mut proposal: Proposal) -> Proposal {
+        let header = self.page.header.as_ref().unwrap_or(&self.page.defaults);
+        for command in steps.iter().map(|step| step.command.as_str()) {
+            let has_value = |name: &&str| {
+                header.values.has(name)
+                    || (self.page.header.is_none() && header::value(name, self.machines).is_some())
+            };
+            if let Some(name) = placeholders(command).find(|name| !has_value(name)) {
+                let key = format!("in the header: values = {{ \"{name}\" = \"...\" }}");
+                proposal = proposal.asking(&format!("what is {name}?"), vec![key, SKIP.to_owned()]);
+            }
+            if let Some(address) = self.machines.unknown_addresses(command).first() {
+                let key = format!("in the header: hosts = {{ \"{address}\" = \"NODE\" }}");
+                proposal = proposal.asking(&format!("does a node have {address}?"), vec![key]);
+            }
+        }
+        if self.machines.names.len() == 1 && Machines::are_several_in(&code.prose) {
+            let choices = vec!["in the header: nodes = 3, and here: run node=all".to_owned()];
+            proposal = proposal.asking("how many machines does the page mean?", choices);
+        }
+        let has_output = code.has_expectation || steps.iter().any(|step| step.is_checked);
+        if !has_output && code.part.frame.body.iter().any(|line| markup::shows_output(line)) {
+            let choices = vec!["expect, below the block; `accept --hidden` writes it".to_owned()];
+            proposal =
+                proposal.asking("`# =>` is not compared; should a check compare it?", choices);
+        }
+        proposal
     }
 
     /// Notes the command of a block that only starts the client of the next one. Else false.
     fn note_client_for(&mut self, code: &Code, next: Option<&Code>) -> bool {
         let session = next.and_then(|next| next.session.as_ref()).filter(|it| it.is_implied);
         let (Some(session), [step]) = (session, code.all_steps()) else { return false };
-        let starts =
-            session.is_started_by(&step.command) && !step.command.contains(['\'', '"', '<', '\n']);
+        let starts = session.is_started_by(&step.command)
+            && !step.command.contains(['\'', '"', '<', '\n'])
+            && !step.command.ends_with(" -p");
         if starts {
             self.clients.insert(session.prompt.clone(), Some(step.command.clone()));
         }
         starts
     }
-
-    fn has_places_in_comments(&self, code: &Code) -> bool {
-        let names = &self.machines.names;
-        let called = |word: &str| names.iter().find(|name| *name == word).cloned();
-        let mut comments = code.part.frame.body.iter().filter_map(|it| it.trim().strip_prefix('#'));
-        !code.has_root_prompt
-            && comments.any(|text| nodes_in_comment(text, names, &called).is_some())
-    }
-
-    /// `None` for the first node, which is the default.
-    fn node_word(&self, nodes: Option<Vec<String>>) -> Option<String> {
-        let names = &self.machines.names;
-        let nodes = nodes.filter(|nodes| *nodes != names[..1])?;
-        Some(format!("node={}", if nodes == *names { "all".to_owned() } else { nodes.join(",") }))
-    }
-}
-
-/// The mark for a block without commands, if its first line, an editor or the text before it says
-/// where to save it.
-fn file(code: &Code, text: &str, edited: Option<String>) -> Option<String> {
-    static TITLE: LazyLock<Regex> =
-        LazyLock::new(|| Regex::new(r#"title="([\w./-]*\.[a-z]+)""#).expect("a constant"));
-    static SAVED: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"(?i)\b(?:save|create)\b[^.`]*`(\w[\w/-]*\.[a-z]+)`").expect("a constant")
-    });
-    static PATH: LazyLock<Regex> = LazyLock::new(|| {
-        let path = r"/etc/[\w./-]*\w(?:[/.-][*<{$])?|/(?:opt|srv|usr/local|root)/[\w/-]*\.\w+";
-        Regex::new(&format!("[`*_ ]({path})")).expect("a constant")
-    });
-    if let Some(name) = scan::file_in_comment(&code.part).filter(|_| edited.is_none()) {
-        let directory = if name.starts_with('/') { "" } else { "/root/" };
-        return Some(format!("file to={directory}{name}"));
-    }
-    if let Some(name) = TITLE.captures(&code.part.info).or_else(|| SAVED.captures(text)) {
-        let directory = if name[1].starts_with('/') { "" } else { "/root/" };
-        return Some(format!("file to={directory}{}", &name[1]));
-    }
-    let named = || PATH.captures_iter(text).last().map(|found| found[1].to_owned());
-    let (is_edited, lower) = (edited.is_some(), text.to_lowercase());
-    let path = edited.or_else(named)?;
-    let has = |words: &[&str]| words.iter().any(|word| lower.contains(word));
-    let how = if has(&["create", "save", "following content"]) {
-        ""
-    } else if has(&["change", "edit", "uncomment", "set "]) && path != "/etc/hosts" {
-        " replace"
-    } else if is_edited || has(&["add", "append", "edit"]) {
-        " append"
-    } else {
-        return None;
-    };
-    Some(format!("file to={path}{how}"))
-}
-
-/// The mark for a block that shows an editor's command, and below it the text of the file.
-fn file_below_editor(code: &Code, text: &str, node: &str) -> Option<String> {
-    let sections = editors::divide(&code.part);
-    let is_command = |line: &String| markup::looks_like_command(line.trim_start_matches("# "));
-    let first = code.part.frame.body.iter().find(|line| !line.trim().is_empty())?;
-    let has_prompts = code.part.is_transcript() || NamedPrompt::of(first).is_some();
-    for Section { part, file } in &sections {
-        let body = &part.frame.body;
-        let is_unclear = if file.is_some() {
-            let is_script = code.part.is_shell() && !first.starts_with("# ");
-            body.is_empty() || (!has_prompts && (is_script || body.iter().any(is_command)))
-        } else {
-            let mut steps = code.all_steps().to_vec();
-            steps.retain(|step| (part.span.0 + 1..=part.span.1).contains(&step.line));
-            reason_to_skip(&steps).is_some()
-        };
-        if is_unclear {
-            return None;
-        }
-    }
-
-    let Opened { path, host } = sections.iter().find_map(|section| section.file.as_ref())?;
-    let has = |words: &[&str]| has_word(text, words);
-    let how = if path == "/etc/hosts" || (has(&["add", "append"]) && !has(&["create"])) {
-        " append"
-    } else if has(&["change", "uncomment"]) {
-        " replace"
-    } else {
-        ""
-    };
-    let node = if host.is_some() { "" } else { node };
-    let is_plain = !path.contains(['*', '?', '[', '{', '$', '~', '<', ' ', '\'', '"']);
-    is_plain.then(|| format!("file to={path}{how}{node}"))
-}
-
-fn has_word(text: &str, words: &[&str]) -> bool {
-    let mut own = text.split(|c: char| !c.is_alphanumeric());
-    own.any(|own| words.iter().any(|word| word.eq_ignore_ascii_case(own)))
-}
-
-/// Whether a block changes a cluster, and then asks for a result that may take a while.
-fn asks_after_change(steps: &[Step]) -> bool {
-    const CHANGES: [&str; 10] = [
-        "join",
-        "meet",
-        "probe",
-        "add",
-        "start",
-        "restart",
-        "promote",
-        "failover",
-        "replicaof",
-        "slaveof",
-    ];
-    const QUESTIONS: [&str; 11] = [
-        "status", "list", "ls", "members", "nodes", "peers", "info", "health", "show", "role",
-        "active",
-    ];
-    let [earlier @ .., last] = steps else { return false };
-    let changes = |step: &Step| has_word(&step.command, &CHANGES);
-    earlier.iter().any(changes) && !changes(last) && has_word(&last.command, &QUESTIONS)
 }
 
 /// Lets the blocks for one client on one node share a session. A restart of a server ends it.
-fn share_sessions(page: &Page<'_>, marks: &mut [Option<String>]) {
+fn share_sessions(page: &Page<'_>, marks: &mut [Proposal]) {
     let mut sessions: BTreeMap<(usize, String), Vec<usize>> = BTreeMap::new();
     let mut number = 1;
     for (index, (code, mark)) in page.codes.iter().zip(&*marks).enumerate() {
-        let restarts = code.steps().iter().any(|it| has_word(&it.command, &["restart", "stop"]));
+        let restarts = code.steps().iter().any(|it| has_word(&it.command, "restart stop"));
         number += usize::from(restarts && sessions.keys().any(|(used, _)| *used == number));
 
-        let Some(mark) = mark.as_ref().filter(|_| code.session.is_none()) else { continue };
+        let Some(mark) = mark.mark.as_ref().filter(|_| code.session.is_none()) else { continue };
         let Some(database) = client_in(mark).and_then(|it| Database::of(&it)) else { continue };
         let last = sessions::statements(&code.part).last();
         let is_whole = last.is_some_and(|it| !database.needs_semicolon || ends_statement(it));
@@ -379,7 +442,7 @@ fn share_sessions(page: &Page<'_>, marks: &mut [Option<String>]) {
     for ((number, mark), blocks) in sessions.into_iter().filter(|(_, blocks)| blocks.len() > 1) {
         let name = if number == 1 { String::new() } else { format!("={number}") };
         for index in blocks {
-            marks[index] = Some(format!("{mark} session{name}"));
+            marks[index].mark = Some(format!("{mark} session{name}"));
         }
     }
 }
@@ -390,13 +453,12 @@ fn has_client_prompt(code: &Code) -> bool {
     firsts.any(|word| word.len() > 1 && (word.ends_with('>') || word.ends_with("=#")))
 }
 
-fn skip(reason: &str) -> String {
-    format!("skip reason=\"{reason}\"")
-}
-
 fn reason_to_skip(steps: &[Step]) -> Option<&'static str> {
-    static SYNOPSIS: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r#"^[^'"\#]* \[(?:--?\w|[A-Z]{3}|options|flags)"#).expect("a constant")
+    static SYNOPSIS: LazyLock<Regex> =
+        LazyLock::new(|| regex(r#"^[^'"\#]* \[(?:--?\w|[A-Z]{3}|options?|flags)"#));
+    static QUESTION: LazyLock<Regex> = LazyLock::new(|| {
+        let sentence = r"(?:enter|new|retype)\b.*pass(?:word| ?phrase).*:";
+        regex(&format!(r"(?i)^(?:{sentence}|(?:\S+ )?password(?: for \S+)?:[\s*]*$)"))
     });
     if steps.iter().any(|step| step.role == Role::Command && SYNOPSIS.is_match(&step.command)) {
         return Some("it only shows the syntax");
@@ -405,12 +467,26 @@ fn reason_to_skip(steps: &[Step]) -> Option<&'static str> {
     let alone = steps.iter().filter(|step| step.role == Role::Command);
     let commands = Vec::from_iter(alone.map(|step| Command::of(&step.command)));
     let kinds = Vec::from_iter(commands.iter().flat_map(Command::calls).map(programs::kind));
-    if kinds.contains(&Kind::Download) {
+    let mut printed = steps.iter().flat_map(|step| &step.expected);
+    let is_interactive = kinds.contains(&Kind::Interactive)
+        || commands.iter().any(|command| command.login().is_some())
+        || printed.any(|line| QUESTION.is_match(line));
+    let only_apt = kinds.iter().all(|kind| matches!(kind, Kind::Install | Kind::Update));
+
+    if kinds.contains(&Kind::Foreign) {
+        Some("it is not for Debian")
+    } else if kinds.contains(&Kind::Containers) {
+        Some("it needs containers or virtual machines")
+    } else if kinds.contains(&Kind::Download) {
         Some("it needs the internet")
-    } else if !kinds.is_empty() && kinds.iter().all(|kind| *kind == Kind::Install) {
+    } else if only_apt && kinds.contains(&Kind::Install) {
         Some("the header installs the packages")
-    } else if kinds.contains(&Kind::Interactive) || commands.iter().any(|it| it.login().is_some()) {
+    } else if only_apt && kinds.contains(&Kind::Update) {
+        Some("it needs the internet")
+    } else if is_interactive {
         Some("it is interactive")
+    } else if kinds.contains(&Kind::Power) {
+        Some("it stops the machine")
     } else {
         None
     }
@@ -422,84 +498,4 @@ fn server_of(step: &Step) -> Option<String> {
     let server = command.calls().find(|words| programs::kind(words) == Kind::Server)?;
     let name = syntax::program(server).0.replace(|c: char| !c.is_alphanumeric() && c != '-', "");
     (!command.has_job()).then_some(name)
-}
-
-/// The keys of the header, for the blocks with these marks.
-pub(super) fn header(
-    page: &Page<'_>,
-    machines: &Machines,
-    marks: &[Option<String>],
-) -> toml::Table {
-    let (mut packages, mut values) = (BTreeSet::new(), BTreeSet::new());
-    let mut has_systemd = false;
-    let mut has_ssh = false;
-    let mut has_net_admin = false;
-    for (code, mark) in page.codes.iter().zip(marks) {
-        let mark = mark.as_deref().unwrap_or_default();
-        let runs = !mark.starts_with("skip");
-        for step in code.steps() {
-            let command = Command::of(&step.command);
-            let calls = command.calls().filter(|it| runs || programs::kind(it) == Kind::Install);
-            packages.extend(calls.flat_map(programs::packages).map(str::to_owned));
-            has_systemd |= runs && command.runs_any(&["systemctl", "journalctl"]);
-            has_systemd |= runs && command.calls().any(network::needs_mounts);
-            has_ssh |= runs && command.calls().any(network::needs_ssh);
-            has_net_admin |= runs && command.calls().any(network::needs_net_admin);
-            values.extend(placeholders(&step.command).filter(|_| runs).map(str::to_owned));
-        }
-        if let Some(client) = client_in(mark).filter(|_| code.session.is_some()) {
-            packages.extend(
-                Command::of(&client).calls().flat_map(programs::packages).map(str::to_owned),
-            );
-        } else if mark.starts_with("file") || mark.contains("into=") {
-            values.extend(placeholders(&code.part.frame.body.join("\n")).map(str::to_owned));
-        }
-    }
-
-    let mut keys = toml::Table::new();
-    let mut set = |key: &str, value: toml::Value| keys.insert(key.to_owned(), value);
-    set("nodes", machines.names.clone().into());
-    set("strict", true.into());
-    if has_ssh {
-        set("ssh", true.into());
-        packages.retain(|package| !lab::SSH_PACKAGES.contains(&package.as_str()));
-    }
-    if has_net_admin {
-        set("net_admin", true.into());
-    }
-    if !packages.is_empty() {
-        set("packages", Vec::from_iter(packages).into());
-    }
-    if has_systemd {
-        set("systemd", true.into());
-        set("command_timeout", "60s".into());
-    }
-    if has_systemd || marks.len() > 10 {
-        set("timeout", "10m".into());
-    }
-    if !machines.hosts.is_empty() {
-        set("hosts", machines.hosts.clone().into());
-    }
-    values.retain(|placeholder| !page.defaults.values.has(placeholder));
-    if !values.is_empty() {
-        let pairs = values.iter().map(|it| (it.clone(), value(it, machines)));
-        set("values", BTreeMap::from_iter(pairs).into());
-    }
-    keys
-}
-
-/// An address or a name if the placeholder asks for one, and else its own words.
-fn value(placeholder: &str, machines: &Machines) -> String {
-    let text = placeholder.trim_matches(['<', '>']).to_lowercase();
-    let words = Vec::from_iter(text.split([' ', '-', '_', '.']));
-    let has = |known: &[&str]| words.iter().any(|word| known.contains(word));
-    let node = machines.named_in(&words.join(" ")).into_iter().next();
-    match node {
-        Some(node) if has(&["ip", "addr", "address"]) => format!("${{{node}.address}}"),
-        None if has(&["ip", "addr", "address"]) => "${address}".to_owned(),
-        Some(node) if !has(&["token", "id", "key", "password"]) => node,
-        None if has(&["host", "hostname", "node"]) => "${node}".to_owned(),
-        _ if has(&["port"]) => "8080".to_owned(),
-        _ => words.join("-"),
-    }
 }

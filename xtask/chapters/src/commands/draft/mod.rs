@@ -1,27 +1,33 @@
-//! Implements `draft`: proposes the comments that make a page run. It runs nothing.
+//! Implements `draft`: writes the comments that a page states, and lists the open questions.
+//! It runs nothing.
 
 mod clients;
+mod files;
+mod header;
 mod machines;
 mod marks;
 mod network;
 mod programs;
+mod prose;
 mod scan;
+mod shape;
 mod site;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::Context as _;
 use similar::TextDiff;
 
+use self::marks::Proposal;
 use self::site::Site;
 use crate::document::marks::comments;
 use crate::document::marks::shared::Shared;
 use crate::document::source::Read;
-use crate::document::{Edit, Problem, Source, edit, printable, problem};
+use crate::document::{self, Edit, Problem, Source, edit, markup, printable, problem};
 use crate::project::Project;
 
 /// The arguments of `draft`.
@@ -50,12 +56,8 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     }
 
     let site = Site::find(project, &args.paths);
-    let new = drafted(&old, site, &|path| project.read(path)).map_err(problem::error)?;
-    if new.is_empty() {
-        eprintln!("there is no comment to add");
-        return Ok(ExitCode::SUCCESS);
-    }
-
+    let Drafted { new, questions } =
+        drafted(&old, site, &|path| project.read(path), args.write).map_err(problem::error)?;
     for (path, text) in &new {
         let diff = TextDiff::from_lines(old.get(path).map_or("", String::as_str), text.as_str());
         for line in diff.unified_diff().header(path, path).to_string().lines() {
@@ -65,27 +67,50 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
             project.write(path, text)?;
         }
     }
-    if args.write {
-        eprintln!("these comments are guesses; read them, and then run `write` or `check`");
-    } else {
-        eprintln!("these comments are guesses; --write adds them");
+
+    for question in &questions {
+        eprintln!("{}", printable(question));
+    }
+    let result = match (new.is_empty(), args.write) {
+        (true, _) => "there is no comment to add",
+        (false, true) => "the comments are written",
+        (false, false) => "--write adds these comments",
+    };
+    match questions.len() {
+        0 => eprintln!("{result}"),
+        count => eprintln!(
+            "{result}; open questions: {count}. Answer one with a comment above its block"
+        ),
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The result of a draft.
+struct Drafted {
+    /// The new text of each page that lacks comments, and of the file with their shared settings.
+    new: Texts,
+    /// Each with its place, and with the marks to choose from.
+    questions: Vec<String>,
 }
 
 /// What one page gets.
 struct Draft<'s> {
     path: &'s str,
     source: &'s Source,
-    marks: Vec<Edit>,
+    page: scan::Page<'s>,
+    /// One for each block of the page.
+    proposals: Vec<Proposal>,
     /// The keys of a new header.
     keys: Option<toml::Table>,
-    /// The index of the line before which that header goes.
-    header_line: usize,
 }
 
-/// The new text of each page that lacks comments, and of the file with their shared settings.
-fn drafted(texts: &Texts, mut site: Site, read: Read<'_>) -> Result<Texts, Vec<Problem>> {
+/// `is_written` says whether the new texts will replace the old ones.
+fn drafted(
+    texts: &Texts,
+    mut site: Site,
+    read: Read<'_>,
+    is_written: bool,
+) -> Result<Drafted, Vec<Problem>> {
     let mut pages = Vec::new();
     for (path, text) in texts {
         let source = Source::of(path, text);
@@ -95,61 +120,129 @@ fn drafted(texts: &Texts, mut site: Site, read: Read<'_>) -> Result<Texts, Vec<P
     }
 
     let mut drafts = Vec::new();
+    let mut questions = Vec::new();
     for (path, source, shared) in &pages {
         let page = scan::page(source, &site.programs, &shared.keys);
-        let (machines, marks) = marks::with_machines(&page, &site);
-        let needs_header = page.header.is_none() && marks::has_commands(&page, &marks);
+        let machines = machines::of(&page);
+        let proposals = marks::of(&page, &machines, &site);
+        let needs_header = page.header.is_none() && marks::has_commands(&page, &proposals);
         if page.header.is_none() && !needs_header {
             continue;
         }
 
-        let mut keys = marks::header(&page, &machines, &marks);
-        site.add_own_programs(&page, &marks, path, &mut keys);
+        let mut keys = header::keys(&page, &machines, &proposals);
+        site.add_own_programs(&page, &proposals, path, &mut keys);
         site::remove_shared(&mut keys, &shared.keys);
-        let edit = |(code, mark): (&scan::Code, &Option<String>)| {
-            Some(comments::before(source, code.first_line, mark.as_ref()?, site.has_inline_fences))
-        };
-        let marks = page.codes.iter().zip(&marks).filter_map(edit).collect();
-        drafts.push(Draft {
-            path,
-            source,
-            marks,
-            keys: needs_header.then_some(keys),
-            header_line: page.header_line(),
-        });
+        let mut draft = Draft { path, source, page, proposals, keys: needs_header.then_some(keys) };
+        match draft.make_valid(&texts[*path], &site, read) {
+            Ok(()) => drafts.push(draft),
+            Err(why) => questions
+                .push(format!("{path} gets no comments, because a check would reject it: {why}")),
+        }
     }
 
     let mut new = Texts::from_iter(site.share(&mut drafts));
     for draft in drafts {
-        let path = draft.path;
-        let text = draft.applied(&texts[path], &site);
-        if text != texts[path] {
-            new.insert(path.to_owned(), text);
+        let text = draft.applied(&texts[draft.path], &site);
+        if text != texts[draft.path] {
+            new.insert(draft.path.to_owned(), text);
         }
+        questions.extend(draft.questions(&site, is_written));
     }
-    Ok(new)
+    Ok(Drafted { new, questions })
 }
 
 impl Draft<'_> {
-    fn applied(self, text: &str, site: &Site) -> String {
-        let mut edits = self.marks;
+    /// Withdraws each proposal that the checker rejects. Fails if the page stays invalid.
+    fn make_valid(&mut self, text: &str, site: &Site, read: Read<'_>) -> Result<(), String> {
+        let mut withdrawn = BTreeSet::new();
+        loop {
+            let new = self.applied(text, site);
+            let Err(problems) = document::marks::read(self.path, &new, read) else { return Ok(()) };
+
+            let ends = self.new_spans(site);
+            let known = withdrawn.len();
+            for problem in problems.iter().filter(|problem| *problem.at.file == *self.path) {
+                let line = problem.at.line - 1;
+                let index = ends.iter().position(|(_, last)| line <= *last);
+                if let Some(index) = index.filter(|index| !self.page.codes[*index].has_mark)
+                    && withdrawn.insert(index)
+                {
+                    let code = &self.page.codes[index];
+                    self.proposals[index] = Proposal::after_rejection(code, &problem.message);
+                }
+            }
+            if withdrawn.len() == known {
+                return Err(problems
+                    .first()
+                    .map(|problem| problem.message.clone())
+                    .unwrap_or_default());
+            }
+        }
+    }
+
+    /// The indices of the first and the last line of each block, once the comments are written.
+    fn new_spans(&self, site: &Site) -> Vec<(usize, usize)> {
+        let edits = self.edits(site);
+        let span = |code: &scan::Code| {
+            let above = edits.iter().filter(|edit| edit.at.line - 1 <= code.first_line);
+            let added: usize = above.map(|edit| edit.lines.len() - edit.remove).sum();
+            (code.first_line + added, code.part.span.1 + added)
+        };
+        self.page.codes.iter().map(span).collect()
+    }
+
+    /// The open questions. They have the line numbers of the new text if that `is_written`.
+    fn questions(&self, site: &Site, is_written: bool) -> Vec<String> {
+        let mut questions = Vec::new();
+        let blocks = self.page.codes.iter().zip(&self.proposals);
+        for ((code, proposal), (first, _)) in blocks.zip(self.new_spans(site)) {
+            let Some(question) = &proposal.question else { continue };
+            let line = if is_written { first } else { code.first_line } + 1;
+            let start: String =
+                markup::first_command(&code.part.frame.body).chars().take(60).collect();
+            let choices = question.choices.join("\n    ");
+            questions
+                .push(format!("{}:{line}: `{start}`: {}\n    {choices}", self.path, question.text));
+        }
+        questions
+    }
+
+    fn applied(&self, text: &str, site: &Site) -> String {
+        let (mark, text) = text.split_at(text.len() - text.trim_start_matches('\u{feff}').len());
+        format!("{mark}{}", edit::apply(text, &Vec::from_iter(&self.edits(site))))
+    }
+
+    fn edits(&self, site: &Site) -> Vec<Edit> {
+        let mut edits = Vec::new();
+        for (code, proposal) in self.page.codes.iter().zip(&self.proposals) {
+            if let Some(mark) = &proposal.mark {
+                edits.push(comments::before(
+                    self.source,
+                    code.first_line,
+                    mark,
+                    site.has_inline_fences,
+                ));
+            }
+        }
+
+        let header_line = self.page.header_line();
         if let Some(keys) = &self.keys {
             let [open, close] = comments::signs(self.path);
             let keys = key_lines(keys);
             let mut lines = vec![format!("{open} {} {close}", keys.join(", "))];
             // In an mdBook, a header of one line at the top would make the page a chapter.
-            if lines[0].len() > 100 || (site.is_mdbook && self.header_line == 0) {
+            if lines[0].len() > 100 || (site.is_mdbook && header_line == 0) {
                 lines = [vec![open.to_owned()], keys, vec![close.to_owned()]].concat();
             }
 
-            let at = self.source.at(self.header_line);
+            let at = self.source.at(header_line);
             match edits.first_mut().filter(|first| first.at == at) {
                 Some(first) => drop(first.lines.splice(..0, lines)),
                 None => edits.push(Edit { at, remove: 0, lines }),
             }
         }
-        let (mark, text) = text.split_at(text.len() - text.trim_start_matches('\u{feff}').len());
-        format!("{mark}{}", edit::apply(text, &Vec::from_iter(&edits)))
+        edits
     }
 }
 

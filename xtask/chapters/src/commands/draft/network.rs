@@ -1,4 +1,4 @@
-//! Guesses what a tutorial needs from its network: ssh, network rights and floating addresses.
+//! Finds what a tutorial needs from its network: ssh, network rights and floating addresses.
 
 use std::sync::LazyLock;
 

@@ -1,7 +1,8 @@
 //! What a draft knows about the programs that tutorials use.
 
+use crate::document::Step;
 use crate::document::marks::editors;
-use crate::document::syntax::program;
+use crate::document::syntax::{Command, program};
 
 /// Packages of Debian, each with the programs that tutorials start.
 const PACKAGES: [(&str, &str); 43] = [
@@ -55,11 +56,18 @@ const SERVERS: &str = "etcd haproxy mariadbd memcached mosquitto mosquitto_sub m
     postgres prometheus redis-sentinel rqlited valkey-sentinel";
 /// With one of these arguments, a server returns.
 const RETURNING: &str = "-h --help -V --version -d --daemon --daemonize -detached --signal";
-const INSTALLERS: &str =
-    "apt apt-get aptitude add-apt-repository apt-key dnf yum zypper apk pacman";
-const DOWNLOADERS: &str = "docker docker-compose podman brew snap helm kubectl vagrant multipass \
-    pip pip3 pipx npm gem";
-const EDITORS: &str = "vi vim nano emacs editor less more top watch";
+/// The package managers of other systems.
+const FOREIGN: &str = "apk brew choco dnf pacman rpm snap winget yum zypper";
+const CONTAINERS: &str = "docker docker-compose helm incus kubectl lxc multipass podman vagrant";
+/// These programs wait for keys.
+const EDITORS: &str = "cfdisk editor emacs htop less more mysql_secure_installation nano nmtui \
+    nvim top vi vim visudo watch";
+/// A line that starts with one of these programs is a command, unless its shape says otherwise.
+const COMMON: &str = "addgroup adduser apt apt-cache apt-get awk bash blkid cargo cat cd chgrp \
+    chmod chown cp crontab curl dd df diff dmesg dpkg du echo export find firewall-cmd getent gpg \
+    grep groupadd gzip head hostnamectl ip journalctl kill ln ls lsblk lsmod lsof make mkdir \
+    modprobe mount mv nmcli npm ping pip pip3 printf ps rm rmdir sed sh ss su sysctl systemctl \
+    tail tar tee touch umount uname unzip useradd userdel usermod whoami";
 
 /// Whether a list with spaces has this word.
 pub(super) fn has(list: &str, word: &str) -> bool {
@@ -70,7 +78,14 @@ pub(super) fn has(list: &str, word: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     Install,
+    /// It fetches the lists or the updates of packages.
+    Update,
+    /// It needs another system than Debian.
+    Foreign,
+    Containers,
     Download,
+    /// It shuts the machine down.
+    Power,
     Interactive,
     Server,
     Other,
@@ -79,25 +94,44 @@ pub(super) enum Kind {
 pub(super) fn kind(words: &[String]) -> Kind {
     let (name, arguments) = program(words);
     let first = arguments.first().map_or("", String::as_str);
+    let has_argument = |list: &str| arguments.iter().any(|argument| has(list, argument));
     let serves = has(SERVERS, name)
-        || name.ends_with("-server")
-        || has("server serve agent daemon", first)
-        || arguments.iter().any(|it| it == "http.server")
-        || (has("tail journalctl", name) && arguments.iter().any(|it| it == "-f"));
+        || (name.ends_with("-server") && !has("start stop status", first))
+        || (has("server serve agent", first)
+            && !is_common(name)
+            && arguments.get(1).is_none_or(|next| next.starts_with('-')))
+        || has_argument("http.server")
+        || (has("tail journalctl", name) && has_argument("-f"));
     // Only alone does `-v` ask for the version.
-    let returns = arguments.iter().any(|it| has(RETURNING, it)) || arguments == ["-v"];
-    if has(INSTALLERS, name) {
+    let returns =
+        has_argument(RETURNING) || arguments == ["-v"] || (name == "haproxy" && has_argument("-c"));
+    let is_apt = has("apt apt-get aptitude", name);
+
+    if is_apt && has_argument("install") {
         Kind::Install
-    } else if has(DOWNLOADERS, name)
-        || (has("go cargo", name) && has("install get", first))
-        || (has("curl wget git", name) && arguments.iter().any(|it| is_public_address(it)))
+    } else if is_apt && has_argument("update upgrade dist-upgrade full-upgrade") {
+        Kind::Update
+    } else if has(FOREIGN, name) {
+        Kind::Foreign
+    } else if has(CONTAINERS, name) {
+        Kind::Containers
+    } else if name == "add-apt-repository"
+        || (has("go cargo pip pip3 pipx npm gem", name) && has("install get", first))
+        || (has("curl wget git", name) && arguments.iter().any(|word| is_public_address(word)))
     {
         Kind::Download
     } else if editors::edited_file(words).is_some()
-        || has(EDITORS, name)
+        || (has(EDITORS, name) && !has_argument("-b -c --version"))
         || (has("mysql mariadb psql redis-cli python3 sqlite3", name) && arguments.is_empty())
+        || (has("mysql mariadb", name) && has_argument("-p"))
+        || (name == "passwd" && !first.starts_with('-'))
+        || (name == "dpkg-reconfigure" && !has_argument("-f -fnoninteractive"))
+        || (name == "crontab" && has_argument("-e"))
+        || (name == "systemctl" && first == "edit")
     {
         Kind::Interactive
+    } else if has("reboot poweroff shutdown", name) || (name == "systemctl" && first == "reboot") {
+        Kind::Power
     } else if serves && !returns {
         Kind::Server
     } else {
@@ -126,9 +160,14 @@ pub(super) fn packages(words: &[String]) -> Vec<&str> {
     Vec::from_iter(found.map(|(package, _)| *package))
 }
 
-/// The file that a call opens in an editor.
-pub(super) fn edited_file(words: &[String]) -> Option<&String> {
-    editors::edited_file(words).filter(|path| path.starts_with('/'))
+/// Whether a command opens a file in an editor.
+pub(super) fn opens_editor(step: &Step) -> bool {
+    Command::of(&step.command).calls().any(|words| editors::edited_file(words).is_some())
+}
+
+/// Whether most tutorials may use this program.
+pub(super) fn is_common(name: &str) -> bool {
+    [COMMON, FOREIGN, CONTAINERS, EDITORS].iter().any(|list| has(list, name))
 }
 
 /// Whether these words start a program that this module knows.

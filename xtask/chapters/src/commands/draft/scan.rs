@@ -5,6 +5,7 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::clients::Session;
+use super::{files, prose, shape};
 use crate::document::marks::steps::{self, Prompt};
 use crate::document::marks::{after_front_matter, comments, is_mark, own_text};
 use crate::document::markup::{self, Part, margin};
@@ -79,12 +80,36 @@ pub(super) struct Code {
     /// The text since the last block or heading.
     pub(super) prose: String,
     /// The commands, or why they cannot be read. `None` for other code.
-    pub(super) commands: Option<Result<Vec<Step>, &'static str>>,
-    /// Whether `# ` is the prompt.
-    pub(super) has_root_prompt: bool,
+    pub(super) commands: Option<Steps>,
+    /// Whether its commands follow prompts.
+    pub(super) has_prompts: bool,
+    /// The prompt, if a mark must name it.
+    pub(super) prompt: Option<&'static str>,
 }
 
 impl Code {
+    /// Whether a check would run the block, or reject it, if it had no mark.
+    pub(super) fn runs_unmarked(&self) -> bool {
+        self.part.is_shell() || self.part.needs_mark()
+    }
+
+    /// The line of the block that has this index in the page.
+    pub(super) fn line(&self, index: usize) -> Option<&str> {
+        Some(self.part.frame.body.get(index.checked_sub(self.part.span.0 + 1)?)?.trim_start())
+    }
+
+    /// The text of the comments between the commands.
+    pub(super) fn comments(&self) -> Vec<&str> {
+        let mut comments = Vec::new();
+        let mut free = self.part.span.0 + 1;
+        for step in self.all_steps() {
+            comments
+                .extend((free..step.line).filter_map(|index| self.line(index)?.strip_prefix('#')));
+            free = step.first + step.expected.len();
+        }
+        comments
+    }
+
     /// The commands for the shell.
     pub(super) fn steps(&self) -> Vec<&Step> {
         self.all_steps().iter().filter(|step| step.role != Role::Typed).collect()
@@ -110,15 +135,20 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
     let mut line = page.start;
     while line < lines.len() {
         if let Some(part) = Part::fence(lines, line).or_else(|| indented(lines, line, own)) {
-            let (first_line, has_root_prompt) = (line, has_root_prompt(&part));
+            let first_line = line;
             line = part.span.1;
+            let prompt = own_prompt(&part);
             let first = part.frame.body.iter().find(|line| !markup::is_remark(line));
             let has_login = first
-                .and_then(|it| markup::NamedPrompt::of(it))
-                .is_some_and(|it| it.user.is_some());
-            let session = Session::of(&part.frame.body, part.is_transcript() || has_login);
+                .and_then(|line| markup::NamedPrompt::of(line))
+                .is_some_and(|prompt| prompt.user.is_some());
+            let is_transcript = part.unindented().is_transcript() || has_login;
+            let session = Session::of(&part.frame.body, is_transcript).filter(|_| prompt.is_none());
+            let has_prompts = is_transcript || prompt.is_some();
+            let introduction = prose::last_paragraph(&prose);
             page.codes.push(Code {
-                commands: commands(&part, has_root_prompt, own, session.as_ref()),
+                commands: commands(&part, prompt, session.as_ref())
+                    .filter(|steps| has_prompts || is_script(&part, steps, &introduction, own)),
                 part,
                 first_line,
                 session,
@@ -126,7 +156,8 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
                 has_mark: std::mem::take(&mut has_mark),
                 heading: heading.take(),
                 prose: std::mem::take(&mut prose),
-                has_root_prompt,
+                has_prompts,
+                prompt,
             });
         } else if let Some((comment, true)) = Part::comment(lines, line) {
             match own_text(&comment) {
@@ -144,6 +175,11 @@ pub(super) fn page<'s>(source: &'s Source, own: &OwnPrograms, shared: &toml::Tab
         } else if lines[line].starts_with('#') {
             (heading, prose) =
                 (Some(lines[line].trim_matches(['#', ' ']).to_owned()), String::new());
+        } else if let Some(other) = comments::indented_code(lines, line)
+            && !other.frame.body.iter().any(|text| crate::document::plain::is_fence(text))
+        {
+            // A log or a listing is no sentence.
+            line = other.span.1;
         } else {
             prose.extend([margin(&lines[line]).1, "\n"]);
         }
@@ -176,45 +212,47 @@ fn indented(lines: &[String], line: usize, own: &OwnPrograms) -> Option<Part> {
     has_commands.then_some(code)
 }
 
-/// The file whose name is the first line of a block, as in `# redis.conf`.
-pub(super) fn file_in_comment(part: &Part) -> Option<&str> {
-    let name = part.frame.body.first()?.strip_prefix("# ")?.split_whitespace().next()?;
-    let is_file = [".conf", ".cnf", ".cfg", ".ini", ".toml", ".yml", ".yaml"]
-        .iter()
-        .any(|it| name.ends_with(it));
-    let has_command = part.frame.body.iter().any(|line| markup::looks_like_command(line));
-    (is_file && !has_command).then_some(name)
-}
-
-fn has_root_prompt(part: &Part) -> bool {
+/// The prompt of a block, if the checker does not know it.
+fn own_prompt(part: &Part) -> Option<&'static str> {
     let mut lines = part.frame.body.iter().filter(|line| !line.trim().is_empty());
-    let first = lines.next().and_then(|line| line.strip_prefix("# "));
+    let first = lines.next()?;
+    let named =
+        ["Shell > ", "shell> ", "bash> "].into_iter().find(|prompt| first.starts_with(prompt));
+
+    // Below a comment, there would be commands without that sign.
     let has_other = |line: &String| line.starts_with("$ ") || markup::looks_like_command(line);
-    first.is_some_and(markup::looks_like_command) && !lines.any(has_other)
+    let is_typed =
+        |prompt: &&str| first.strip_prefix(prompt).is_some_and(markup::looks_like_command);
+    let sign = ["# ", "% "].into_iter().find(is_typed).filter(|_| !lines.any(has_other));
+    named.or(sign).filter(|_| part.is_bare() || part.names_shell())
 }
 
-fn commands(
-    part: &Part,
-    has_root_prompt: bool,
-    own: &OwnPrograms,
-    session: Option<&Session>,
-) -> Option<Result<Vec<Step>, &'static str>> {
+type Steps = Result<Vec<Step>, &'static str>;
+
+/// The block, read as commands for a shell. `None` if it is for another program.
+fn commands(part: &Part, prompt: Option<&str>, session: Option<&Session>) -> Option<Steps> {
     let is_for_client =
-        markup::FOR_CLIENTS.contains(&part.language().as_str()) && !part.is_transcript();
-    if is_for_client || session.is_some_and(|it| it.is_implied) || file_in_comment(part).is_some() {
+        markup::FOR_CLIENTS.contains(&part.stated_language().as_str()) && !part.is_transcript();
+    if is_for_client || session.is_some_and(|session| session.is_implied) {
         return None;
     }
     let part = &part.unindented();
-    let is_bare = part.is_bare() || part.language() == "cli";
-    let first = markup::first_command(&part.frame.body);
-    let words = crate::document::attributes::split(&first);
-    let is_known =
-        words.is_some_and(|words| super::programs::is_known(&words)) || own.are_called_by(&first);
-    if !(part.is_shell() || part.looks_runnable() || has_root_prompt || (is_bare && is_known)) {
-        return None;
-    }
-    let root = Regex::new("^# ").ok().filter(|_| has_root_prompt);
-    let prompt = Prompt::of(part, root.as_ref(), &|_| true);
-    let dialogue = session.and_then(|it| Regex::new(&format!("^(?:{})", it.prompt)).ok());
+    let own = prompt.and_then(|prompt| Regex::new(&format!("^{prompt}")).ok());
+    let prompt = Prompt::of(part, own.as_ref(), &|_| true);
+    let dialogue = session.and_then(|client| Regex::new(&format!("^(?:{})", client.prompt)).ok());
     Some(steps::of(part, &prompt, dialogue.as_ref()).map_err(|(_, why)| why))
+}
+
+/// Whether a block without prompts consists of commands for the reader to type.
+fn is_script(part: &Part, steps: &Steps, introduction: &str, own: &OwnPrograms) -> bool {
+    let Ok(steps) = steps else { return false };
+    let is_file = part.frame.body.first().is_some_and(|line| line.starts_with("#!"))
+        || files::label(part).is_some_and(|_| !markup::looks_like_command(&steps[0].command));
+    // A prompt such as `web# ` has only a name.
+    let has_prompts = matches!(Prompt::of(part, None, &|_| true), Prompt::Named(_));
+    let may_be_script = part.names_shell() || part.is_bare() || part.language() == "cli";
+    !is_file
+        && may_be_script
+        && part.option("output-only").is_none()
+        && (has_prompts || shape::are_commands(steps, part.names_shell(), introduction, own))
 }

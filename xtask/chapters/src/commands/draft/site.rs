@@ -8,12 +8,12 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::{Draft, key_lines, programs, scan};
-use crate::document::Source;
 use crate::document::marks::relative;
 use crate::document::marks::shared::{self, Shared};
 use crate::document::own_programs::{OwnPrograms, belongs_to};
 use crate::document::source::beside;
 use crate::document::syntax::{self, Command};
+use crate::document::{Source, markup};
 use crate::project::Project;
 
 /// These files name a project.
@@ -95,8 +95,15 @@ impl Site {
         }
         self.programs.add_header(page.header.as_ref().unwrap_or(&page.defaults));
 
-        for step in page.codes.iter().flat_map(scan::Code::steps) {
-            self.programs.add_command(&step.command);
+        for (code, step) in page
+            .codes
+            .iter()
+            .flat_map(|code| code.steps().into_iter().map(move |step| (code, step)))
+        {
+            // Without these signs, the first word of a setting could pass for a program.
+            if code.has_prompts || markup::looks_like_command(&step.command) {
+                self.programs.add_command(&step.command);
+            }
             for package in Command::of(&step.command).calls().flat_map(programs::packages) {
                 self.programs.add_package(package);
                 self.packages.insert(package.to_owned());
@@ -109,7 +116,7 @@ impl Site {
     pub(super) fn add_own_programs(
         &self,
         page: &scan::Page<'_>,
-        marks: &[Option<String>],
+        marks: &[super::marks::Proposal],
         path: &str,
         keys: &mut toml::Table,
     ) {

@@ -14,8 +14,9 @@ fn no_file(_: &str) -> std::io::Result<String> {
 
 fn drafted(path: &str, text: &str) -> String {
     let texts = Texts::from([(path.to_owned(), text.to_owned())]);
-    super::drafted(&texts, Site::default(), &no_file)
+    super::drafted(&texts, Site::default(), &no_file, false)
         .unwrap()
+        .new
         .remove(path)
         .unwrap_or(text.to_owned())
 }
@@ -30,8 +31,22 @@ fn comments(text: &str) -> String {
     Vec::from_iter(added).join(" ").replace("<!-- quorate: ", "").replace(" -->", ";")
 }
 
+/// The open questions for such a page.
+fn questions(text: &str) -> String {
+    let texts = Texts::from([("p.md".to_owned(), text.replace('|', "\n"))]);
+    super::drafted(&texts, Site::default(), &no_file, false).unwrap().questions.join("\n")
+}
+
+/// The marks for a page that has one node.
+fn marks_for_one_node(text: &str) -> String {
+    let found = comments(&format!("```sh|true|```|# Next|{text}"));
+    let (header, marks) = found.split_once(';').unwrap();
+    assert!(header.starts_with("nodes = [\"node1\"]"), "{header}");
+    marks.trim().to_owned()
+}
+
 #[test]
-fn draft_finds_nodes_packages_placeholders_and_servers() {
+fn draft_follows_prompts_comments_and_instructions() {
     for (text, expected) in [
         (
             "```console|root@web:~# apt install -y nginx|```|```|root@db.test:~# psql -l|```",
@@ -41,26 +56,24 @@ fn draft_finds_nodes_packages_placeholders_and_servers() {
         (
             "On each node, run:|```sh|etcd --peer <node2-ip>|```|Then, on node 1:|```sh|a|```",
             r#"nodes = ["node1", "node2"] strict = true packages = ["etcd-server"] values = {
-            "<node2-ip>" = "${node2.address}" }; run node=all bg=etcd-1; run eventually=20s;"#,
+            "<node2-ip>" = "${node2.address}" }; run node=all bg=etcd-1; run node=node1;"#,
         ),
         (
-            "```sh|# For machine 1|a 10.0.0.5|# For machine 2|a 10.0.0.6|```",
-            r#"nodes = ["machine1", "machine2"] strict = true hosts = { "10.0.0.5" = "machine1",
-            "10.0.0.6" = "machine2" }; run split;"#,
+            "```|up: [mq@node2,mq@node1] 2001:db8::1|```|```sh|# on mq2|a|```|```sh|# on mq1|b|```",
+            r#"nodes = ["mq1", "mq2"], strict = true; run split; run split;"#,
         ),
         (
-            "On the primary:||    # systemctl start a||On the standby, add to `/etc/a`:|```|b|```",
-            r#"nodes = ["primary", "standby"] strict = true systemd = true command_timeout =
-            "60s" timeout = "10m"; run prompt='# '; file to=/etc/a append node=standby;"#,
+            "```sh|# on web|a|# on db|b|# on error|c|```",
+            r#"nodes = ["web", "db"], strict = true; run split;"#,
         ),
         (
-            "```sh|nano /etc/a|```|```ini|b|```|```sh|# c.conf|d 1|```|```sql|e|```",
-            r#"nodes = ["node1"], strict = true; skip reason="it is interactive"; file to=/etc/a
-            append; file to=/root/c.conf; run into=mysql;"#,
+            "On the primary (10.0.0.5):||    # ls a||On the standby, add to `/etc/a`:|```|b|```",
+            r#"nodes = ["primary", "standby"], strict = true, hosts = { "10.0.0.5" = "primary" };
+            run node=primary prompt='# '; file to=/etc/a append node=standby;"#,
         ),
         (
-            "---|a: b|---|```sh|curl -O https://get.shop.io/a|```",
-            r#"nodes = ["node1"], strict = true; skip reason="it needs the internet";"#,
+            "On db1:|```sh|a|```|The shop now runs on db2.|```|ls|```",
+            r#"nodes = ["db1", "db2"], strict = true; run node=db1;"#,
         ),
     ] {
         assert_eq!(comments(text), Vec::from_iter(expected.split_whitespace()).join(" "));
@@ -73,23 +86,102 @@ fn draft_finds_sessions_errors_and_outputs() {
         ("Start `calc -q`.|```|calc> 1|1|```", "run into='calc -q' prompt='calc> ';"),
         ("```sh|$ calc|calc> 1|```|```|calc> 2|```", "run prompt='calc> '; run prompt='calc> ';"),
         ("```sh|$ cat a|cat: a: Permission denied|$ ls|```", "run exit=any;"),
-        ("```sh|shop list|```|It prints:|```|tea|```|```|shop add tea|```", "output; run;"),
+        ("```sh|shop list|```|It prints:|```|tea|```|```|ls tea|```", "output; run;"),
         ("```sh|shop [OPTIONS]|```", "skip reason=\"it only shows the syntax\";"),
-        ("```sh|shop join a|shop members|```", "run wait=20s;"),
-        ("```sh|shop join a|shop add list|```", ""),
-        ("```sql|use a|```|```sql|b;|```", "run into=mysql session; run into=mysql session;"),
-        ("```sql|a;|```|```sh|db restart|```|```sql|b;|```", "run into=mysql; run into=mysql;"),
-        ("```|$ sudo vim /etc/a||b = 1|$ ls|```", "file to=/etc/a;"),
-        ("```|# vi /etc/hosts|::1 a|```|```sh|a|```", "file to=/etc/hosts append;"),
+        ("```sh|curl -O https://get.shop.io/a|```", "skip reason=\"it needs the internet\";"),
+        ("```sh|sudo dnf install shop|```", "skip reason=\"it is not for Debian\";"),
+        ("```sh|shop join a|shop members|```", ""),
+        ("```mysql|use a|```|```mysql|b;|```", "run into=mysql session; run into=mysql session;"),
         ("```sh|vim /etc/a|shop reload|```", "skip reason=\"it is interactive\";"),
+        ("Check the files on the data2 volume:|```sh|a|```", ""),
         ("On all my servers, like host2:|```sh|a|```", ""),
-        ("```sh|a|```|```yaml|# /etc/a/*.yml|b|```|Add to `/etc/c/*`:|```ini|d|```", ""),
     ] {
-        let found = comments(text);
-        let (header, marks) = found.split_once(';').unwrap();
-        assert_eq!(marks.trim(), expected, "{text}");
-        assert_eq!(header.matches(',').count(), 1, "one node: {header}");
+        assert_eq!(marks_for_one_node(text), expected, "{text}");
     }
+}
+
+#[test]
+fn block_is_saved_only_where_and_how_the_page_says() {
+    for (text, expected) in [
+        ("Create `/etc/a.conf`, and change the port:|```|port 1|```", "file to=/etc/a.conf;"),
+        ("Save this as `a.yml`:|```yaml|b: 1|```", "file to=/root/a.yml;"),
+        ("Add this line to `/etc/a`:|```|b|```", "file to=/etc/a append;"),
+        ("In `/etc/a`, change the port:|```|port = 1|```", "file to=/etc/a replace;"),
+        ("```|# vi /etc/a|#!/bin/sh|b|```", "file to=/etc/a;"),
+        ("Add a host:|```|# vi /etc/hosts|::1 a|```", "file to=/etc/hosts append;"),
+        ("Edit `/etc/a`. Create a record for `shop.test`:|```|@ IN A 10.0.0.1|```", ""),
+        ("Create `/etc/a`, with the options of `/etc/b`:|```|c|```", ""),
+        ("Create a group, and name it in `/etc/a`:|```|AllowGroups b|```", ""),
+        ("Add this to the top of `/etc/a`:|```|b|```", ""),
+        ("Add this to `/etc/a`:|```|b|...|c|```", ""),
+        ("It reads `/etc/a`. Add these records to your zone:|```|b|```", ""),
+        ("Add to `a.conf`:|```|b|```", ""),
+        ("Add to `/etc/c/*`:|```ini|d|```", ""),
+    ] {
+        assert_eq!(marks_for_one_node(text), expected, "{text}");
+    }
+}
+
+#[test]
+fn configuration_never_runs_as_a_command() {
+    for body in [
+        "zone \"shop.test\" {|    type master;|};",
+        "[main]|gpgcheck=1",
+        "port = 80",
+        "net.ipv4.ip_forward=1",
+        "PermitRootLogin no",
+        "server:|  port: 80",
+        "listen 80;",
+        "ls -a|Total: 4",
+    ] {
+        assert_eq!(marks_for_one_node(&format!("```|{body}|```")), "", "{body}");
+        let marks = marks_for_one_node(&format!("```bash|{body}|```"));
+        assert_eq!(marks, "skip reason=\"it has lines that are no commands\";", "{body}");
+    }
+    let marks = marks_for_one_node("It needs these lines:|```bash|bind 0.0.0.0|```");
+    assert!(marks.starts_with("skip"), "{marks}");
+}
+
+#[test]
+fn options_of_a_directive_are_no_commands() {
+    let text = "```{terminal}|:copy:|:user:|echo a \\|  b||a b|```|\
+                ```{code-block} bash|:caption: List it||ls|```|\
+                ```{terminal}|:input: pwd|/root|```|\
+                Create `/etc/a`:|```{code-block} ini|:linenos:||b|```";
+    let page = marks::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
+    let steps = page.blocks.iter().filter_map(|block| block.console()).flat_map(|run| &run.steps);
+    let steps = Vec::from_iter(steps.map(|step| (step.command.as_str(), step.expected.join("|"))));
+    let expected = [("echo a \\\n  b", "a b"), ("ls", ""), ("pwd", "/root")];
+    assert_eq!(steps, expected.map(|(command, output)| (command, output.to_owned())));
+    assert_eq!(page.blocks[3].frame.body, ["b"]);
+}
+
+#[test]
+fn other_blocks_are_listed_with_the_marks_to_choose_from() {
+    for (text, expected) in [
+        ("```sh|a|```|See `/etc/a`:|```|b c|```", "p.md:5: `b c`: what|file to=/etc/a [append"),
+        ("On db1:|```sh|a|```|# Later|Ask db2:|```|ls|```", "which node|run node=db1|db2|all"),
+        ("```sh|a|```|```sql|b;|```", "which client|run into=mysql"),
+        ("```sh|etcd|```|```sh|etcdctl get a|```", "wait|run eventually=20s"),
+        ("```sh|a <token>|```", "what is <token>|values ="),
+        ("```sh|a|# => 1|```", "not compared"),
+        ("```sh|a@web:~$ a|a@db:~$ a|```|```sh|a@localhost:~$ b|```", "`b`: which node"),
+        ("On each node:|```sh|a|```", "how many machines"),
+    ] {
+        let found = questions(text);
+        assert!(expected.split('|').all(|part| found.contains(part)), "{text}\n{found}");
+    }
+}
+
+#[test]
+fn mark_that_the_checker_rejects_is_withdrawn() {
+    let prompts = "```console|a@web:~$ ls|```|```console|a@db:~$ ls|a@all:~$ ls|```";
+    assert!(comments(prompts).ends_with("skip reason=\"a check cannot read it yet\";"));
+    assert!(questions(prompts).contains("the prompt names `all`"));
+
+    let unclosed = "```sh|a|```|```sh|b";
+    assert_eq!(comments(unclosed), "");
+    assert!(questions(unclosed).contains("p.md gets no comments"));
 }
 
 #[test]
@@ -124,8 +216,9 @@ fn keys_that_all_pages_have_go_into_one_file() {
     let mut site = Site::default();
     site.settings = Some("d/.quorate-book.toml".to_owned());
     site.names.insert("shop".to_owned());
+    site.programs.add_package("shop");
 
-    let new = super::drafted(&texts, site, &no_file).unwrap();
+    let new = super::drafted(&texts, site, &no_file, false).unwrap().new;
     assert!(new["d/.quorate-book.toml"].ends_with("\nstrict = true\npackages = [\"shop\"]\n"));
     assert!(new["d/e/b.md"].starts_with("<!-- quorate: nodes = [\"node1\"] -->\n"));
 
@@ -142,12 +235,15 @@ proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..Default::default() })]
 
     #[test]
-    fn draft_loses_no_word_of_a_page(
+    fn draft_loses_no_word_and_writes_only_valid_pages(
         pieces in prop::collection::vec(select(Vec::from_iter(PIECES.split('~'))), 0..40),
     ) {
         let (old, new) = (pieces.concat(), drafted("p.md", &pieces.concat()));
         let mut written = new.chars();
         prop_assert!(old.chars().filter(|c| !c.is_whitespace()).all(|c| written.any(|it| it == c)));
+        if new != old {
+            prop_assert!(marks::read("p.md", &new, &no_file).is_ok(), "{}", new);
+        }
     }
 }
 

@@ -317,7 +317,7 @@ impl Page<'_> {
             self.check_closed(code)?;
         }
         if !code.is_shell() {
-            if self.has_header() && code.is_transcript() {
+            if self.has_header() && code.needs_mark() {
                 return Err(one(
                     at,
                     format!("the block has commands, but is no shell block; {CHOICE}"),
@@ -392,7 +392,7 @@ impl Page<'_> {
         match name {
             "run" => self.run(words, &code),
             "output" => self.output(words, &code, Layout::Visible),
-            "file" if has("to") => self.add_file(&words, &code),
+            "file" if has("to") => self.add_file(&words, &code.without_options()),
             "file" => Err(one(&at, "`file` needs `to=/PATH`")),
             _ if has("reason") => self.add(words.with("norun", None), &code, None),
             _ => Err(one(&at, "`skip` needs `reason=\"...\"`")),

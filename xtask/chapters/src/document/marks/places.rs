@@ -43,7 +43,9 @@ pub(super) fn divide(
         let prompt = NamedPrompt::of(&code.frame.body[step.line - code.span.0 - 1]);
         let is_command = matches!(step.role, Role::Command | Role::Dialogue);
         if let Some(prompt) = prompt.filter(|_| divider == Divider::Prompts && is_command) {
-            let only = header.names.first().filter(|_| header.names.len() == 1);
+            // `localhost` names no machine, so it is like a prompt without a name.
+            let is_unnamed = header.names.len() == 1 || prompt.host == "localhost";
+            let only = header.names.first().filter(|_| is_unnamed);
             let Some(node) = header.node_called(prompt.host).or(only) else {
                 let text = format!(
                     "the prompt names `{}`; add that name to `nodes` or `hosts`, or mark the \

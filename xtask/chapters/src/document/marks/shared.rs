@@ -103,6 +103,6 @@ impl Shared {
 
         let span = (open, open + body.len());
         let frame = Frame { prefix: String::new(), mark: String::new(), body };
-        Some(Part { span, info: String::new(), frame, is_closed: true })
+        Some(Part { span, info: String::new(), frame, is_closed: true, options: Vec::new() })
     }
 }
