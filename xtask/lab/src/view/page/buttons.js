@@ -68,11 +68,12 @@ const explainRealHost = ({ host, health, resources }) => {
 /** @type {(described: Described | undefined, hosts: Described[], isReal: boolean) => void} */
 const drawHost = (described, hosts, isReal) => {
   part("selected").hidden = !described;
-  if (!described) return ["who", "host-buttons", "facts", "resources"].forEach((id) => update(part(id), []));
+  if (!described) return ["who", "host-buttons", "facts", "waits", "resources"].forEach((id) => update(part(id), []));
   const { name, host, runs, health } = described;
   const { errors } = isReal && details.answer() || { errors: undefined };
   const isUnknown = host.down || health.kind === "unknown";
   update(part("facts"), drawFacts(described, hosts));
+  update(part("waits"), (!isUnknown && described.site.waits || []).map((reason) => html("li", {}, reason)));
 
   const resources = [...described.resources];
   // The answer of a real host can have failures that the store does not name.

@@ -17,7 +17,7 @@
  *   Deploy The keys `deploy/N`.
  * @typedef {{host: string, port: number, local: number, scheme?: string}} Port
  * @typedef {{roles?: string[], groups?: string[], sources?: string[], former?: string[], drained?: boolean,
- *   paused?: boolean, busy?: boolean, problem?: string, ports?: Port[]}} Site The keys `site/H`.
+ *   paused?: boolean, busy?: boolean, problem?: string, waits?: string[], ports?: Port[]}} Site The keys `site/H`.
  * @typedef {{tone: string, title: string, lines?: string[]}} Banner The key `banner`.
  * @typedef {{filter: string, isStale: boolean}} Viewpoint
  *   What the reader looks for, and whether the picture may be out of date.
@@ -112,7 +112,7 @@ const healthOf = (host, site, runs, resources) => {
   if (site.paused) return site.drained ? { kind: "drained", text: "drained, paused" } : { kind: "paused", text: "paused" };
   if (host.role === "starting") return { kind: "busy", text: host.role };
   if (["no agent", "running", "removed"].includes(host.role)) return { kind: "unknown", text: host.role };
-  if (site.busy || has("running") || has("pending")) return { kind: "busy", text: "applying" };
+  if (site.busy || has("running") || has("pending")) return { kind: "busy", text: site.waits && !has("running") ? "waiting" : "applying" };
   if (site.drained) return { kind: "drained", text: "drained" };
   if (has("blocked")) return { kind: "busy", text: "waiting" };
   return { kind: "healthy", text: has("would-change") ? "healthy, with drift" : "healthy" };
