@@ -23,7 +23,8 @@ Examples:
   quorate lock list --json
 
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
-`locks` has the keys `lock`, `holder` and `waiting`, and `why` with the holder's reason. The next host comes first in `waiting`.";
+`locks` has the keys `lock`, `holder` and `waiting`, and `why` with the holder's reason. The \
+next host comes first in `waiting`.";
 
 const RELEASE_HELP: &str = "\
 Examples:

@@ -23,7 +23,8 @@ fn provocations() -> Vec<Provocation> {
     let of = |kind, site: &str| Provocation { kind, earlier: None, site: format!("{HEAD}{site}") };
     let gathering = |rule: &str, content: &str| {
         format!(
-            "resources: {{{OUTPUT}, value: [{{name: v, any: '{{{{ outputs.word }}}}', export: true}}]}}\n\
+            "resources: {{{OUTPUT}, \
+             value: [{{name: v, any: '{{{{ outputs.word }}}}', export: true}}]}}\n\
              collect: [{{rule: r, kind: value, {rule} gather: {{kind: file, name: list, \
              path: OUT/list, content: '{content}'}}}}]"
         )
@@ -43,8 +44,10 @@ fn provocations() -> Vec<Provocation> {
         of(
             ProblemKind::ExportRejected,
             &format!(
-                "resources: {{{OUTPUT}, file: [{{name: '@@f', content: '{{{{ outputs.word }}}}'}}]}}\n\
-                 collect: [{{rule: r, kind: file, into: OUT/, set: {{mode: '{{{{ fields.content }}}}'}}}}]"
+                "resources: {{{OUTPUT}, \
+                 file: [{{name: '@@f', content: '{{{{ outputs.word }}}}'}}]}}\n\
+                 collect: [{{rule: r, kind: file, into: OUT/, \
+                 set: {{mode: '{{{{ fields.content }}}}'}}}}]"
             ),
         ),
         of(

@@ -102,9 +102,9 @@ fn each_wait_of_a_resource_has_its_reason() {
 fn rules(value: &str, hosts: &str) -> String {
     let rule = |name: &str, terms: &str| {
         format!(
-            "- {{rule: {name}, hosts: [h1], kind: value, final: false, {terms} gather: {{kind: file, \
-             name: {name}, path: OUT/h2/{name}, content: '{{{{ exports | map(attribute=\"fields.any\") \
-             | join }}}}'}}}}\n"
+            "- {{rule: {name}, hosts: [h1], kind: value, final: false, {terms} \
+             gather: {{kind: file, name: {name}, path: OUT/h2/{name}, \
+             content: '{{{{ exports | map(attribute=\"fields.any\") | join }}}}'}}}}\n"
         )
     };
     format!(

@@ -9,7 +9,6 @@ use crate::agent::exchange::ComingChange;
 use crate::agent::exchange::site::depends_on_labels;
 use crate::protocol::status::StoreState;
 use quorate_base::ident::HostName;
-use quorate_base::spec::CollectRule;
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 
 /// How long more exports may arrive after a start, a new graph file or an outage. A host must read
@@ -190,11 +189,11 @@ impl Desired {
 
         // A plan that fails cannot advance the rules.
         if self.failure.is_none() {
-            let gathers = |rule: &CollectRule| matches!(rule, CollectRule::Full(full) if full.gather.is_some());
+            let mut rules = self.program().full_rules();
             if self.planner().is_waiting() {
                 return Some(ExchangeWait::Rules);
             }
-            if self.planner().is_unread() && self.program().collect.iter().any(gathers) {
+            if self.planner().is_unread() && rules.any(|rule| rule.gather.is_some()) {
                 return Some(ExchangeWait::Unread);
             }
         }

@@ -10,8 +10,8 @@ use crate::Lenient;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum State {
-    /// The resource is waiting for its watch, its predecessors, a lock, its rate limit or the end of
-    /// a pause.
+    /// The resource is waiting for its watch, its predecessors, a lock, its rate limit or the end
+    /// of a pause.
     Pending,
     /// A run is under way.
     Running,
