@@ -13,7 +13,6 @@ mod show;
 mod submit;
 mod undone;
 mod wait;
-mod writer;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

@@ -8,7 +8,6 @@ use serde_json::{Value as Json, json};
 
 use super::collectors::{Collected, Collectors, FinishedStep};
 use super::wait::wait;
-use super::writer::{self, Upload, Writer};
 use super::{
     EXIT_HOSTS, Output, Submit, accept, chosen, consent, healthy, read_source, rollback, show,
     some_host_follows, with_new,
@@ -21,6 +20,7 @@ use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Checked, Depth, check, returning_changes};
 use crate::fleet::deploy::secrets::Secrets;
 use crate::fleet::deploy::source::{self, Source};
+use crate::fleet::deploy::writer::{self, Upload, Writer};
 use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, names};
 use crate::fleet::known::{Known, read_deploys};
 use crate::protocol::status::Status;

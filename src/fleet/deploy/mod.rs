@@ -7,6 +7,7 @@ use quorate_base::ident::HostName;
 pub(crate) mod check;
 pub(crate) mod secrets;
 pub(crate) mod source;
+pub(crate) mod writer;
 
 /// The text that is appended to the error message when the files to deploy contain mistakes.
 pub(crate) const NOTHING_DEPLOYED: &str = "; nothing was deployed";

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::cli::request::CommandError;
+use crate::fleet::CommandError;
 use crate::fleet::known::{Known, read_deploys, silent};
 use crate::fleet::lock::Lock;
 use quorate_base::ident::HostName;
@@ -25,20 +25,20 @@ const PIECES: usize = 2;
 const OPERATIONS: usize = 100;
 
 /// Writes deploys while holding the deploy lock.
-pub(super) struct Writer {
+pub(crate) struct Writer {
     store: Arc<dyn Store>,
     lock: Lock,
 }
 
 impl Writer {
     /// Takes the deploy lock. Waits if another command holds it.
-    pub(super) async fn lock(store: &Arc<dyn Store>, by: &str) -> Result<Self, CommandError> {
+    pub(crate) async fn lock(store: &Arc<dyn Store>, by: &str) -> Result<Self, CommandError> {
         let lock = Lock::take(store, &deploy::deployer_key(), by, "deploying").await?;
         Ok(Writer { store: store.clone(), lock })
     }
 
     /// Releases the deploy lock.
-    pub(super) async fn unlock(self) {
+    pub(crate) async fn unlock(self) {
         self.lock.unlock().await;
     }
 
@@ -56,7 +56,7 @@ impl Writer {
 
     /// Writes the data of a deploy, and then its record. `progress` is called with the number of
     /// bytes written so far.
-    pub(super) async fn store(
+    pub(crate) async fn store(
         &self,
         upload: &Upload<'_>,
         progress: impl Fn(usize),
@@ -72,7 +72,7 @@ impl Writer {
     }
 
     /// Writes several records at once.
-    pub(super) async fn records(&self, all: &[(u64, DeployRecord)]) -> Result<(), CommandError> {
+    pub(crate) async fn records(&self, all: &[(u64, DeployRecord)]) -> Result<(), CommandError> {
         self.write(all.iter().map(|(id, record)| put_record(*id, record)).collect()).await
     }
 
@@ -85,12 +85,12 @@ impl Writer {
 }
 
 /// A deploy to write.
-pub(super) struct Upload<'a> {
-    pub(super) id: u64,
-    pub(super) record: DeployRecord,
+pub(crate) struct Upload<'a> {
+    pub(crate) id: u64,
+    pub(crate) record: DeployRecord,
     /// The deploy's packed files. Empty if the files are already in the store. In that case, only
     /// `record` is written.
-    pub(super) data: &'a [u8],
+    pub(crate) data: &'a [u8],
 }
 
 impl Upload<'_> {
@@ -105,7 +105,7 @@ impl Upload<'_> {
     /// Writes the deploy in one transaction. Returns `false` if the deploy is too large for one
     /// transaction, or if another command holds the lock. Also returns `false` if the stored
     /// deploys have changed since `known` was read.
-    pub(super) async fn store_without_lock(
+    pub(crate) async fn store_without_lock(
         &self,
         store: &dyn Store,
         known: &Known,
@@ -146,7 +146,7 @@ fn put_record(id: u64, record: &DeployRecord) -> Op {
 
 /// Notes in the record of each deploy on which hosts it has failed or recovered, for `quorate
 /// deploy list`. That is only for display, so an error or a concurrent change ends the attempt.
-pub(super) async fn note_outcomes(
+pub(crate) async fn note_outcomes(
     store: &dyn Store,
     deploys: &Deploys,
     states: &BTreeMap<HostName, HostState>,
@@ -168,7 +168,7 @@ pub(super) async fn note_outcomes(
 
 /// Removes old deploys and the data of interrupted uploads. If another command holds the deploy
 /// lock, removes nothing. A later deploy will then clean up.
-pub(super) async fn clean(
+pub(crate) async fn clean(
     store: &Arc<dyn Store>,
     by: &str,
     known: &Known,
