@@ -1,6 +1,6 @@
 //! Simulates a few hosts, their disks and one store. Each host runs the agent's own decisions:
-//! `Desired`, `Tracker`, `Selection`, `Publisher` and the engine. `faults` lists what happens to
-//! them, and `promise` what must hold after each step.
+//! `Desired`, `Tracker`, `Selection`, `Publisher` and the engine. The operator runs the real
+//! rollout. `faults` lists what happens to them, and `promise` what must hold after each step.
 //!
 //! One number, the seed, determines a whole simulation. `QUORATE_SEED=N` repeats one and prints its
 //! steps. `QUORATE_SEEDS=N` tries N seeds, from `QUORATE_SEED` on.
@@ -11,6 +11,7 @@ mod gate;
 mod host;
 mod locks;
 mod promise;
+mod reports;
 mod runs;
 mod services;
 mod sites;

@@ -1,6 +1,5 @@
 //! The flag `--on`: chooses the hosts for a question, and formats their answers.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
@@ -13,18 +12,16 @@ use super::request::CommandError;
 use crate::cli::connection::Connection;
 use crate::colour::Palette;
 use crate::fleet::EXIT_INTERRUPTED;
-pub(super) use crate::fleet::ask::{Answers, plain};
-use crate::fleet::ask::{Asking, NoAnswer, obstacle};
-use crate::fleet::connection::{Connected, Target, block_on};
+use crate::fleet::ask::NoAnswer;
+pub(super) use crate::fleet::ask::{Answers, ask, plain};
+use crate::fleet::connection::{Target, block_on};
 use crate::fleet::known::Known;
 use crate::fleet::progress::interruptible;
 use crate::fleet::select::select;
 use crate::fleet::subscription::{Subscription, Update};
 use crate::protocol::socket;
-use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
-use quorate_exchange::deploy::Directory;
-use quorate_exchange::deploy::progress::{KnownHost, grouped};
+use quorate_exchange::deploy::progress::grouped;
 use quorate_exchange::questions::{Feed, Query};
 
 /// The flags that choose the hosts of a command.
@@ -193,23 +190,4 @@ pub(super) fn only<T>(mut answers: Answers<T>) -> Result<T, CommandError> {
         }
         _ => Err(CommandError::failed("--on selects several hosts; name one")),
     }
-}
-
-/// Asks the hosts, and waits at most `limit` for them. A dry run needs its `directory`.
-pub(super) async fn ask<T: DeserializeOwned>(
-    connected: &Connected,
-    hosts: &BTreeMap<HostName, KnownHost>,
-    query: &Query,
-    directory: Option<&Directory>,
-    limit: Duration,
-) -> Result<Answers<T>, CommandError> {
-    let obstacles =
-        hosts.iter().filter_map(|(name, host)| Some((name.clone(), Err(obstacle(host)?))));
-    let mut answers: Answers<T> = obstacles.collect_map();
-    let asked: Vec<HostName> =
-        hosts.keys().filter(|host| !answers.contains_key(host)).cloned().collect();
-    let data = directory.map_or(&[][..], Directory::data);
-    let asking = Asking { data, shows_progress: true, ..Asking::new(&*connected.store, limit) };
-    answers.extend(asking.ask(&asked, query).await?);
-    Ok(answers)
 }

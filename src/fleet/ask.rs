@@ -10,6 +10,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::CommandError;
+use super::connection::Connected;
 use super::known::silent;
 use super::lock::Lock;
 use crate::stderr::tell;
@@ -21,8 +22,8 @@ use quorate_base::store::{Change, LeaseId, Op, Rejection, Store, StoreError, Txn
 use quorate_cluster::runtime::sign;
 use quorate_cluster::time;
 use quorate_cluster::tls::Secret;
-use quorate_exchange::deploy::PIECE_BYTES;
 use quorate_exchange::deploy::progress::KnownHost;
+use quorate_exchange::deploy::{Directory, PIECE_BYTES};
 use quorate_exchange::questions::{self, QUESTION_BYTES_MAX, Query, Question, Willingness};
 
 /// The lease of a question lasts this much longer than the wait, for the upload of a directory.
@@ -86,6 +87,25 @@ pub(crate) fn obstacle(host: &KnownHost) -> Option<NoAnswer> {
         // An agent that has just started, or runs with --dry-run, has not said whether it answers.
         _ => None,
     }
+}
+
+/// Asks the hosts, and waits at most `limit` for them. A dry run needs its `directory`.
+pub(crate) async fn ask<T: DeserializeOwned>(
+    connected: &Connected,
+    hosts: &BTreeMap<HostName, KnownHost>,
+    query: &Query,
+    directory: Option<&Directory>,
+    limit: Duration,
+) -> Result<Answers<T>, CommandError> {
+    let obstacles =
+        hosts.iter().filter_map(|(name, host)| Some((name.clone(), Err(obstacle(host)?))));
+    let mut answers: Answers<T> = obstacles.collect_map();
+    let asked: Vec<HostName> =
+        hosts.keys().filter(|host| !answers.contains_key(host)).cloned().collect();
+    let data = directory.map_or(&[][..], Directory::data);
+    let asking = Asking { data, shows_progress: true, ..Asking::new(&*connected.store, limit) };
+    answers.extend(asking.ask(&asked, query).await?);
+    Ok(answers)
 }
 
 /// How a question is asked.

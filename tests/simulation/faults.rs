@@ -143,6 +143,10 @@ impl Simulation {
     }
 
     pub(crate) fn correct(&mut self, index: usize) -> Step {
+        // A command from the time of the faults must not change the deploys after the correction.
+        if index == 0 {
+            self.world.stop_command();
+        }
         if self.machines[index].can_run_newest(&self.world) {
             return Ok(());
         }

@@ -14,6 +14,8 @@ use quorate::agent::exchange::{
 use quorate::agent::graph_file::read::{FileChange, FileRefused, ParsedFile, change_to};
 use quorate::deploy::{self, Deploys, RunningDeploy};
 use quorate::engine::{Event, RunId};
+use quorate::exchange::acks::deployer_prefix;
+use quorate::exchange::convergence::RejectedDeploy;
 use quorate::exchange::publish::plan::WantedExport;
 use quorate::exchange::publish::presence::AgentInstance;
 use quorate::exchange::site::hosts::SiteRecords;
@@ -24,6 +26,7 @@ use quorate::store::follow::FollowEvent;
 use quorate::store::{Batch, StoreError, host_settings};
 use tokio::sync::watch;
 
+use super::reports::Reports;
 use super::runs::Runs;
 use super::sites::Flaw;
 use super::store::{Link, key_of};
@@ -55,6 +58,7 @@ pub(crate) enum Reader {
     Labels,
     Policy,
     Deploys,
+    Requests,
 }
 
 /// Setting a timer again never postpones it.
@@ -96,6 +100,7 @@ pub(crate) struct Process {
     pub(crate) start: Duration,
     pub(crate) desired: Desired,
     pub(crate) runs: Runs,
+    pub(crate) reports: Reports,
     tracker: Tracker,
     view: ExportsView,
     saved_header: Option<Header>,
@@ -149,6 +154,7 @@ impl Process {
 
         let wanted = watch::Sender::default();
         let own_records = watch::Sender::default();
+        let reports = Reports::default();
         let publisher = Publisher {
             store: Arc::new(world.store.clone()),
             host: machine.name.clone(),
@@ -161,7 +167,7 @@ impl Process {
             noop: false,
             wanted: wanted.subscribe(),
             own: own_records.subscribe(),
-            own_convergence: constant(),
+            own_convergence: reports.record.subscribe(),
             granted: constant(),
             view: watch::Sender::default(),
         };
@@ -169,6 +175,7 @@ impl Process {
             start: world.now,
             desired: Desired::new(source, Inputs::new(options, me, Arc::default()), memory),
             runs: Runs::new(state),
+            reports,
             tracker,
             view,
             saved_header,
@@ -230,6 +237,7 @@ impl Host<'_> {
     pub(crate) fn start(&mut self) -> Step {
         self.watch(Reader::Labels, host_settings::prefix());
         self.watch(Reader::Policy, policy::key());
+        self.watch(Reader::Requests, deployer_prefix());
         if self.machine.file.is_none() {
             self.watch(Reader::Deploys, deploy::prefix());
             self.set(Timer::Fallback, self.world.now + FALLBACK_DELAY);
@@ -296,6 +304,7 @@ impl Host<'_> {
         if let Some(due) = self.process.desired.next_due() {
             self.set(Timer::Desired, self.process.start + due);
         }
+        self.report();
         Ok(())
     }
 
@@ -305,6 +314,8 @@ impl Host<'_> {
         {
             match effect {
                 Effect::Subscribe(interest) => {
+                    let topics = interest.slots().into_iter().map(|topic| topic.to_string());
+                    self.process.reports.topics = topics.collect();
                     self.process.tracker.set_interest(interest);
                     self.soon(Timer::NewEvents);
                 }
@@ -319,6 +330,9 @@ impl Host<'_> {
                 Effect::Accepted if self.machine.file.is_none() => self.start_trial(),
                 Effect::Rejected(why) => {
                     self.world.note(self.machine.index, format_args!("rejects: {why}"));
+                    if let Some(id) = self.process.reports.offered {
+                        self.process.reports.rejected = Some(RejectedDeploy::new(id, &why));
+                    }
                     if self.process.timers.contains_key(&Timer::Fallback) {
                         self.soon(Timer::Fallback);
                     }
@@ -372,19 +386,10 @@ impl Host<'_> {
                     self.send(reader, FollowEvent::Lost(StoreError::Unavailable(String::new())));
                 }
             }
-            Timer::NewDeploys => match process.selection.choose(&self.machine.name, false) {
-                Choice::Keep | Choice::Sent => {}
-                Choice::Load(deploy) => {
-                    process.selection.sent = Some(deploy.clone());
-                    self.load(deploy);
-                }
-                Choice::Abandoned(deploy) => {
-                    process.selection.sent = Some(Some(deploy));
-                    self.offer(Err(FileRefused::new("it has failed its trial".to_owned())));
-                }
-            },
+            Timer::NewDeploys => self.choose_deploy(),
             Timer::Fallback => {
                 if let Choice::Load(deploy) = process.selection.substitute() {
+                    process.reports.offered = None;
                     self.load(deploy);
                 }
             }
@@ -397,11 +402,31 @@ impl Host<'_> {
                 process.selection.abandoned.extend(process.selection.running.clone());
                 self.machine.state.abandoned.clone_from(&process.selection.abandoned);
                 process.selection.sent = Some(self.machine.state.deploy.clone());
+                process.reports.offered = None;
                 self.load(self.machine.state.deploy.clone());
                 self.soon(Timer::NewDeploys);
             }
         }
         Ok(())
+    }
+
+    fn choose_deploy(&mut self) {
+        let Process { selection, reports, .. } = &mut *self.process;
+        let name = &self.machine.name;
+        reports.rolled_back = selection.known.as_ref().and_then(|all| all.newest_rolled_back(name));
+        match selection.choose(name, false) {
+            Choice::Keep | Choice::Sent => {}
+            Choice::Load(deploy) => {
+                selection.sent = Some(deploy.clone());
+                reports.offered = deploy.as_ref().map(|deploy| deploy.id);
+                self.load(deploy);
+            }
+            Choice::Abandoned(deploy) => {
+                reports.offered = Some(deploy.id);
+                selection.sent = Some(Some(deploy));
+                self.offer(Err(FileRefused::new("it has failed its trial".to_owned())));
+            }
+        }
     }
 
     fn offer(&mut self, loaded: Result<FileChange, FileRefused>) {
@@ -414,12 +439,15 @@ impl Host<'_> {
     fn load(&mut self, deploy: Option<RunningDeploy>) {
         let id = deploy.expect("the first deploy is for all hosts").id;
         self.world.note(self.machine.index, format_args!("loads deploy {id}"));
-        let loaded = self.world.deploys[id as usize - 1].edition.load();
+        let loaded = self.world.deployer.editions[&id].load();
         self.offer(loaded.map(|source| FileChange::Whole(source, String::new())));
     }
 
     fn start_trial(&mut self) {
-        let Process { selection, timers, desired, .. } = &mut *self.process;
+        let Process { selection, timers, desired, reports, .. } = &mut *self.process;
+        if reports.offered.is_some() {
+            reports.rejected = None;
+        }
         selection.set_running(desired.source().deploy.clone());
         for timer in [Timer::Fallback, Timer::TrialAnswer, Timer::TrialLimit] {
             timers.remove(&timer);
@@ -592,7 +620,7 @@ impl Host<'_> {
 
     fn take(&mut self, reader: Reader, event: FollowEvent) {
         self.process.events_under_way -= 1;
-        let Process { tracker, labels, selection, watches, .. } = &mut *self.process;
+        let Process { tracker, labels, selection, watches, reports, .. } = &mut *self.process;
         match (reader, event) {
             (Reader::Tracker(number), event) => tracker.take(number, event, None),
             (_, FollowEvent::Lost(_)) => return,
@@ -604,11 +632,19 @@ impl Host<'_> {
                     selection.known.get_or_insert_default().change(change);
                 }
             }
+            (Reader::Requests, FollowEvent::Reset(all)) => {
+                reports.requests.replace(&self.machine.name, &deployer_prefix(), &all.entries);
+            }
+            (Reader::Requests, FollowEvent::Changes(batch)) => {
+                for change in &batch.changes {
+                    reports.requests.change(&self.machine.name, change);
+                }
+            }
             (_, FollowEvent::Reset(all)) => labels.replace(&watches[&reader].prefix, all),
             (_, FollowEvent::Changes(batch)) => labels.apply(batch.changes),
         }
         self.soon(match reader {
-            Reader::Tracker(_) => Timer::NewEvents,
+            Reader::Tracker(_) | Reader::Requests => Timer::NewEvents,
             Reader::Deploys => Timer::NewDeploys,
             Reader::Labels | Reader::Policy => Timer::NewLabels,
         });

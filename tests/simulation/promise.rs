@@ -70,7 +70,7 @@ fn host_of(export: &str) -> &str {
 
 impl Machine {
     fn newest(&self, world: &World) -> Edition {
-        self.file.unwrap_or_else(|| world.deploy_for(self.index, self.history.last_edition))
+        self.file.unwrap_or_else(|| world.deploy_for(&self.name, self.history.last_edition))
     }
 
     pub(crate) fn can_run_newest(&self, world: &World) -> bool {
@@ -225,7 +225,7 @@ impl Host<'_> {
         Ok(())
     }
 
-    fn reports_convergence(&self) -> bool {
+    pub(crate) fn reports_convergence(&self) -> bool {
         let engine = &self.process.runs.engine;
         engine.is_quiescent()
             && engine.awaiting_rules() == 0

@@ -10,7 +10,7 @@ use quorate::deploy::RunningDeploy;
 use quorate::ident::{HostName, ResourceId};
 use tokio::runtime::{Builder, Runtime};
 
-use super::deploys::Deploy;
+use super::deploys::Deployer;
 use super::host::{Host, HostEvent, Process};
 use super::promise::{History, Ledger};
 use super::services::Loaded;
@@ -32,8 +32,8 @@ pub(crate) enum Happening {
     Correction,
     /// A cut or a stall may have ended.
     Reconnect,
-    /// The deploy with this index, or its rollback, reaches one more host.
-    RolloutStep(usize),
+    /// The operator's command may have something to do.
+    Deployer,
 }
 
 /// Why a step has ended early.
@@ -82,7 +82,7 @@ pub(crate) struct World {
     pub(crate) now: Duration,
     pub(crate) store: SharedStore,
     pub(crate) stalled_until: Duration,
-    pub(crate) deploys: Vec<Deploy>,
+    pub(crate) deployer: Deployer,
     pub(crate) ledger: Ledger,
     /// Gives the publishers a paused clock. It runs no task.
     pub(crate) runtime: Runtime,
@@ -142,7 +142,7 @@ impl Simulation {
             now: Duration::ZERO,
             store: SharedStore::default(),
             stalled_until: Duration::ZERO,
-            deploys: Vec::new(),
+            deployer: Deployer::default(),
             ledger: Ledger::default(),
             epoch: runtime.block_on(async { tokio::time::Instant::now() }),
             runtime,
@@ -150,7 +150,7 @@ impl Simulation {
             planned: 0,
             trace,
         };
-        world.deploy(Edition::FIRST.flaw);
+        world.store_first_deploy();
 
         let mut machines = Vec::new();
         for index in 0..HOSTS_MAX - 1 + usize::from(world.dice.one_in(4)) {
@@ -174,6 +174,7 @@ impl Simulation {
                 history: History::default(),
             };
             world.store_label(&machine);
+            world.deployer.hosts.push(machine.name.clone());
             let start = world.within(5_000);
             world.plan(start, index, Happening::Start);
             for _ in 0..4 {
@@ -227,10 +228,7 @@ impl Simulation {
             Happening::Reconnect => self.on_host(index, |host| host.handle(HostEvent::Connect)),
             Happening::Fault => self.fault(index),
             Happening::Correction => self.correct(index),
-            Happening::RolloutStep(deploy) => {
-                self.world.take_step(deploy);
-                Ok(())
-            }
+            Happening::Deployer => self.world.run_deployer(),
             Happening::Start => {
                 self.world.note(index, format_args!("starts"));
                 self.processes[index] = Some(Process::new(&self.world, &mut self.machines[index]));
@@ -243,6 +241,7 @@ impl Simulation {
         let news = std::mem::take(&mut self.world.store.lock().news);
         for batch in news {
             self.record(&batch)?;
+            self.world.tell_deployer(&batch);
             for index in 0..self.machines.len() {
                 self.on_host(index, |host| {
                     host.send_changes(&batch);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use super::wait::{update_hosts, wait};
 use crate::cli::request::CommandError;
+use crate::fleet::deploy::watch::update_hosts;
 use crate::fleet::known::Known;
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;
@@ -17,15 +17,13 @@ use quorate_exchange::deploy::progress::{HostState, states_since};
 use quorate_exchange::deploy::rollout::Expectation;
 use quorate_exchange::exchange::records::keys;
 
-/// Returns the states of these hosts at their first failure, or else after `time`. A host that is
-/// busy at the end gets `limit` to finish, because it may be repairing a service.
+/// Returns the states of these hosts at their first failure, or `None` after `time`.
 pub(super) async fn observe(
     store: &Arc<dyn Store>,
     observed: &BTreeSet<HostName>,
-    expected: &mut Expectation,
+    expected: &Expectation,
     time: Duration,
-    limit: Duration,
-) -> Result<BTreeMap<HostName, HostState>, CommandError> {
+) -> Result<Option<BTreeMap<HostName, HostState>>, CommandError> {
     let before = Known::read(&**store).await?;
     let mut reports = follow(store.clone(), &keys::convergence_prefix());
     let mut claims = follow(store.clone(), &PerHost::Host.all());
@@ -35,16 +33,12 @@ pub(super) async fn observe(
         hosts.retain(|host, _| observed.contains(host));
         let states = states_since(&before.hosts, &hosts, &before.deploys, None);
         if states.iter().any(|(host, state)| state.has_failed() && !expected.excuses(host, state)) {
-            return Ok(states);
+            return Ok(Some(states));
         }
         tokio::select! {
             Some(event) = reports.recv() => update_hosts(&mut hosts, event, |it| it.record = None),
             Some(event) = claims.recv() => update_hosts(&mut hosts, event, |it| it.online = false),
-            () = sleep_until(end) => break,
+            () = sleep_until(end) => return Ok(None),
         }
     }
-
-    // Silence is good news only if the store still answers.
-    let now = Known::read(&**store).await?;
-    Ok(wait(store, (&now, now.deploys.clone()), observed, expected, limit).await)
 }

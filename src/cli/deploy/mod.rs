@@ -2,19 +2,20 @@
 //! host applies the deploy only if it is configured to follow deploys. The subcommands show,
 //! preview and roll back deploys.
 
-mod collectors;
 mod consent;
+mod console;
 mod get;
 mod healthy;
 mod live;
+mod outcome;
 mod plan;
+mod progress;
 mod rollback;
 mod show;
 mod submit;
 mod undone;
-mod wait;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -26,19 +27,20 @@ use super::flags::{self, Flag, Shared as _};
 use super::request::CommandError;
 use crate::cli::connection::Connection;
 use crate::cli::outcome::{CommandResult, Completed};
+use crate::fleet::EXIT_HOSTS;
 use crate::fleet::connection::Connected;
 use crate::fleet::connection::block_on;
 use crate::fleet::deploy::check::{Checked, host_named};
 use crate::fleet::deploy::source::{self, Source};
-use crate::fleet::deploy::{NOTHING_DEPLOYED, failed};
+use crate::fleet::deploy::{NOTHING_DEPLOYED, failed, until_interrupted};
 use crate::fleet::known::{Known, read_deploys};
 use crate::fleet::select::patterns;
-use crate::fleet::{EXIT_HOSTS, EXIT_INTERRUPTED, lock};
 use crate::stderr::tell;
 use quorate_base::diag::nearest;
 use quorate_base::ident::{HostName, counted};
 use quorate_exchange::deploy::progress::{HostState, KnownHost};
-use quorate_exchange::deploy::{DeployRecord, Deploys, Directory, Step};
+use quorate_exchange::deploy::rollout::{self, RolloutSettings};
+use quorate_exchange::deploy::{Deploys, Directory, Step};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -212,15 +214,16 @@ struct Output {
 
 impl Output {
     fn must_wait_if(&self, has_steps: bool) -> Result<(), CommandError> {
-        if self.wait.is_zero() && has_steps {
-            let sentence =
-                "--steps cannot be used with --wait 0, because each step must wait for its hosts";
-            return Err(CommandError {
-                code: crate::cli::EXIT_USAGE,
-                sentence: sentence.to_owned(),
-            });
+        if self.wait.is_zero() && has_steps { Err(outcome::steps_need_wait()) } else { Ok(()) }
+    }
+
+    fn settings(&self, steps: &[Step], connected: &Connected) -> RolloutSettings {
+        RolloutSettings {
+            by: connected.by.clone(),
+            steps: steps.to_vec(),
+            wait: self.wait,
+            quiet_time: progress::quiet_time(),
         }
-        Ok(())
     }
 
     /// Prints a line of progress, unless the output is JSON.
@@ -286,27 +289,12 @@ enum Verb {
 
 /// Runs `quorate deploy`.
 pub(super) fn run(args: Args) -> CommandResult {
-    until_interrupted(answer(args))
+    block_on(until_interrupted(answer(args)))
 }
 
 /// Runs `quorate plan`.
 pub(super) fn run_plan(plan: Plan) -> CommandResult {
-    until_interrupted(async move { plan.run().await })
-}
-
-/// Runs a command. Ctrl-C ends it at once. The interrupted command releases the deploy lock, but
-/// does not undo a deploy that is already stored.
-fn until_interrupted(command: impl Future<Output = CommandResult>) -> CommandResult {
-    block_on(async {
-        tokio::select! {
-            done = command => done,
-            _ = tokio::signal::ctrl_c() => {
-                lock::release().await;
-                let next = "interrupted; `quorate deploy status` shows which deploy the hosts run";
-                Err(CommandError { code: EXIT_INTERRUPTED, sentence: next.to_owned() })
-            }
-        }
-    })
+    block_on(until_interrupted(async move { plan.run().await }))
 }
 
 /// The numbers of all deploys, for shell completion. The set is empty if the store does not answer.
@@ -420,32 +408,16 @@ fn read_source(
     source
 }
 
-/// Prepares a new deploy. Returns its number, its record, and the list of all deploys with the new
-/// deploy added.
+/// Prepares a new deploy. Returns its number, and the list of all deploys with it added.
 fn with_new(
     known: &Known,
     directory: &Directory,
     on: Option<Vec<String>>,
     by: &str,
-) -> (u64, DeployRecord, Deploys) {
-    let id = known.next_id();
-    let (size, files) = (directory.data().len() as u64, directory.paths().count() as u64);
-    let record = DeployRecord::new(directory.sha256(), size, files, by, now_seconds());
-    let follows = known.hosts.iter().filter(|(_, host)| host.follows());
-    // No host returns to a deploy whose rollback had not reached it yet.
-    let deploys = known.deploys.with_finished_rollbacks();
-    let has = follows.map(|(name, host)| (name.clone(), host.has(name, &deploys)));
-    let troubled_collectors = quorate_exchange::deploy::collectors::troubled(&known.hosts);
-    let files_sha256 = Some(quorate_exchange::deploy::sealed::Sealed::files_sha256(directory));
-    let record = DeployRecord {
-        on,
-        files_sha256,
-        before: Some(deploys.before(has)),
-        troubled_collectors,
-        ..record
-    };
-    let after = known.deploys.with([(id, record.clone())]);
-    (id, record, after)
+) -> (u64, Deploys) {
+    let record = rollout::record_of(directory, on, by);
+    let (id, record) = rollout::next_deploy(record, &known.deploys, &known.hosts);
+    (id, known.deploys.with([(id, record)]))
 }
 
 fn now_seconds() -> u64 {
@@ -488,9 +460,4 @@ fn accept(checked: &Checked, directory: &Directory, json: bool) -> Result<(), Co
         ));
     }
     Ok(())
-}
-
-/// Returns the command's exit code: [`EXIT_HOSTS`] if any host had a problem, and 0 otherwise.
-fn exit_code(states: &BTreeMap<HostName, HostState>) -> u8 {
-    if states.values().any(|state| state.is_bad() || state.holds_undos()) { EXIT_HOSTS } else { 0 }
 }

@@ -103,7 +103,7 @@ impl Plan {
         some_host_follows(&known, &connected)?;
         let on = chosen(&self.on, &source, &known)?;
 
-        let (id, _, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
+        let (id, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
         let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Changes };
         let checked = check(store, &known, change).await?;
         accept(&checked, &source.directory, self.json)?;

@@ -11,10 +11,8 @@ use std::time::Duration;
 use crate::fleet::CommandError;
 use crate::fleet::known::{Known, read_deploys, silent};
 use crate::fleet::lock::Lock;
-use quorate_base::ident::HostName;
 use quorate_base::store::{Compare, Op, Store, StoreError, Txn};
-use quorate_exchange::deploy::progress::{self, HostState};
-use quorate_exchange::deploy::{self, DeployRecord, Deploys, PIECE_BYTES};
+use quorate_exchange::deploy::{self, DeployRecord, PIECE_BYTES};
 
 /// How long a command tries to note the failures of a deploy.
 const NOTE: Duration = Duration::from_secs(2);
@@ -25,20 +23,20 @@ const PIECES: usize = 2;
 const OPERATIONS: usize = 100;
 
 /// Writes deploys while holding the deploy lock.
-pub(crate) struct Writer {
+pub(super) struct Writer {
     store: Arc<dyn Store>,
     lock: Lock,
 }
 
 impl Writer {
     /// Takes the deploy lock. Waits if another command holds it.
-    pub(crate) async fn lock(store: &Arc<dyn Store>, by: &str) -> Result<Self, CommandError> {
+    pub(super) async fn lock(store: &Arc<dyn Store>, by: &str) -> Result<Self, CommandError> {
         let lock = Lock::take(store, &deploy::deployer_key(), by, "deploying").await?;
         Ok(Writer { store: store.clone(), lock })
     }
 
     /// Releases the deploy lock.
-    pub(crate) async fn unlock(self) {
+    pub(super) async fn unlock(self) {
         self.lock.unlock().await;
     }
 
@@ -56,7 +54,7 @@ impl Writer {
 
     /// Writes the data of a deploy, and then its record. `progress` is called with the number of
     /// bytes written so far.
-    pub(crate) async fn store(
+    pub(super) async fn store(
         &self,
         upload: &Upload<'_>,
         progress: impl Fn(usize),
@@ -72,7 +70,7 @@ impl Writer {
     }
 
     /// Writes several records at once.
-    pub(crate) async fn records(&self, all: &[(u64, DeployRecord)]) -> Result<(), CommandError> {
+    pub(super) async fn records(&self, all: &[(u64, DeployRecord)]) -> Result<(), CommandError> {
         self.write(all.iter().map(|(id, record)| put_record(*id, record)).collect()).await
     }
 
@@ -85,12 +83,12 @@ impl Writer {
 }
 
 /// A deploy to write.
-pub(crate) struct Upload<'a> {
-    pub(crate) id: u64,
-    pub(crate) record: DeployRecord,
+pub(super) struct Upload<'a> {
+    pub(super) id: u64,
+    pub(super) record: DeployRecord,
     /// The deploy's packed files. Empty if the files are already in the store. In that case, only
     /// `record` is written.
-    pub(crate) data: &'a [u8],
+    pub(super) data: &'a [u8],
 }
 
 impl Upload<'_> {
@@ -105,7 +103,7 @@ impl Upload<'_> {
     /// Writes the deploy in one transaction. Returns `false` if the deploy is too large for one
     /// transaction, or if another command holds the lock. Also returns `false` if the stored
     /// deploys have changed since `known` was read.
-    pub(crate) async fn store_without_lock(
+    pub(super) async fn store_without_lock(
         &self,
         store: &dyn Store,
         known: &Known,
@@ -146,12 +144,8 @@ fn put_record(id: u64, record: &DeployRecord) -> Op {
 
 /// Notes in the record of each deploy on which hosts it has failed or recovered, for `quorate
 /// deploy list`. That is only for display, so an error or a concurrent change ends the attempt.
-pub(crate) async fn note_outcomes(
-    store: &dyn Store,
-    deploys: &Deploys,
-    states: &BTreeMap<HostName, HostState>,
-) {
-    for (id, noted) in progress::outcomes(states, deploys) {
+pub(super) async fn note_outcomes(store: &dyn Store, records: BTreeMap<u64, DeployRecord>) {
+    for (id, noted) in records {
         let key = deploy::key(id);
         let note = async {
             let entry = store.range(&key).await.ok()?.entries.pop()?;
@@ -168,7 +162,7 @@ pub(crate) async fn note_outcomes(
 
 /// Removes old deploys and the data of interrupted uploads. If another command holds the deploy
 /// lock, removes nothing. A later deploy will then clean up.
-pub(crate) async fn clean(
+pub(super) async fn clean(
     store: &Arc<dyn Store>,
     by: &str,
     known: &Known,

@@ -1,33 +1,54 @@
-//! Decides how `quorate deploy` goes on: what it stores, whom it waits for, and when it undoes a
-//! step.
+//! The single decisions of a rollout: what it stores, whom it waits for, and when it undoes a step.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::progress::{HostState, KnownHost};
-use super::{Changes, DeployRecord, Deploys, Refused, Submission};
+use super::{HostStates, KnownHosts};
+use crate::deploy::progress::{HostState, KnownHost};
+use crate::deploy::sealed::Sealed;
+use crate::deploy::{Changes, DeployRecord, Deploys, Directory, Refused, Submission, collectors};
 use crate::exchange::convergence::FAILED_MAX;
 use quorate_base::ident::HostName;
 
-type Hosts = BTreeMap<HostName, KnownHost>;
-type States = BTreeMap<HostName, HostState>;
-
 /// The number for a new deploy. A host does not try a number again that it has rejected, and it
 /// remembers the numbers that a restored store has forgotten.
-pub fn next_id(deploys: &Deploys, hosts: &Hosts) -> u64 {
+pub fn next_id(deploys: &Deploys, hosts: &KnownHosts) -> u64 {
     let used = |it: &KnownHost| [it.runs(), it.rejects(), it.status().and_then(|it| it.highest)];
     deploys.next_id(hosts.values().flat_map(used).flatten())
+}
+
+/// The part of a deploy's record that does not depend on the cluster.
+pub fn record_of(directory: &Directory, on: Option<Vec<String>>, by: &str) -> DeployRecord {
+    let size = directory.data().len() as u64;
+    let files = directory.paths().count() as u64;
+    let files_sha256 = Some(Sealed::files_sha256(directory));
+    DeployRecord { on, files_sha256, ..DeployRecord::new(directory.sha256(), size, files, by, 0) }
+}
+
+/// Gives a new deploy its number, and notes in its record what the hosts have before it.
+pub fn next_deploy(
+    mut record: DeployRecord,
+    deploys: &Deploys,
+    hosts: &KnownHosts,
+) -> (u64, DeployRecord) {
+    // No host returns to a deploy whose rollback had not reached it yet.
+    let finished = deploys.with_finished_rollbacks();
+    let followers = hosts.iter().filter(|(_, host)| host.follows());
+    let current = followers.map(|(name, host)| (name.clone(), host.has(name, &finished)));
+    record.before = Some(finished.before(current));
+    record.troubled_collectors = collectors::troubled(hosts);
+    (next_id(deploys, hosts), record)
 }
 
 /// Decides what to store for the record `new`. `again` and `after` are the flags with these names.
 ///
 /// # Errors
 /// See [`Refused`].
-pub fn submission(
+pub(super) fn submission(
     new: &DeployRecord,
     (again, after): (bool, Option<u64>),
     deploys: &Deploys,
-    hosts: &Hosts,
+    hosts: &KnownHosts,
 ) -> Result<Submission, Refused> {
     // A host tries rejected files again only under a new number.
     let is_retried = |id| again && hosts.values().any(|host| host.rejects() == Some(id));
@@ -66,13 +87,13 @@ fn rolled_back(new: &DeployRecord, deploys: &Deploys) -> Option<Refused> {
 
 /// A host that got the unfinished deploy `begun` in a step, and is now offline. The deploy may have
 /// cut it off, so the steps must not continue.
-pub fn lost_host<'h>(begun: &DeployRecord, hosts: &'h Hosts) -> Option<&'h HostName> {
+pub(super) fn lost_host<'h>(begun: &DeployRecord, hosts: &'h KnownHosts) -> Option<&'h HostName> {
     let offline = hosts.iter().filter(|(_, host)| host.follows() && !host.online);
     offline.map(|(name, _)| name).find(|name| begun.on.is_some() && begun.is_for(name))
 }
 
 /// The offline hosts with a change that no online host can try.
-pub fn untried(
+pub(super) fn untried(
     online: &BTreeMap<HostName, Changes>,
     offline: &BTreeMap<HostName, Changes>,
 ) -> Vec<HostName> {
@@ -105,7 +126,7 @@ pub struct Expectation {
 
 impl Expectation {
     /// Stops waiting for the hosts that have got as far as their `block` lets them.
-    pub fn excuse_blocked(&mut self, hosts: &Hosts, deploys: &Deploys) {
+    pub fn excuse_blocked(&mut self, hosts: &KnownHosts, deploys: &Deploys) {
         for (name, host) in self.may_block.iter().filter_map(|name| hosts.get_key_value(name)) {
             let has_deploy = host.runs() == deploys.of_host(name).map(|(id, _)| id);
             if has_deploy && host.record.as_ref().is_some_and(|record| record.blocked) {
@@ -153,13 +174,18 @@ impl TimeLimit {
         }
         self.elapsed = elapsed;
         self.rule_wait = rule_wait;
-        self.limit.saturating_add(self.extension).checked_sub(elapsed)
+        let left = self.limit.saturating_add(self.extension).saturating_sub(elapsed);
+        (!left.is_zero()).then_some(left)
     }
 }
 
 /// The hosts that are worth a further wait. `is_early` says that a new agent has not had the time
 /// for its first report.
-pub fn awaited<'s>(states: &'s States, expected: &Expectation, is_early: bool) -> Vec<&'s str> {
+pub(super) fn awaited<'s>(
+    states: &'s HostStates,
+    expected: &Expectation,
+    is_early: bool,
+) -> Vec<&'s str> {
     use HostState::{Busy, Failed, Offline, Rejected, Silent, WentOffline};
     let judged = || states.iter().filter(|(host, state)| !expected.excuses(host, state));
     // An absent agent may only restart. Its return cannot save a deploy that has failed elsewhere.
@@ -176,7 +202,7 @@ pub fn awaited<'s>(states: &'s States, expected: &Expectation, is_early: bool) -
 
 /// Whether the deploy `id` has failed. Each of the testers must have converged. A host that has
 /// converged on an older deploy shows that somebody has rolled this one back.
-pub fn has_failed(id: u64, states: &States, expected: &Expectation) -> bool {
+pub(super) fn has_failed(id: u64, states: &HostStates, expected: &Expectation) -> bool {
     states.iter().any(|(host, state)| match state {
         HostState::Converged(runs, _) => *runs < Some(id),
         state if expected.excuses(host, state) => false,
@@ -185,7 +211,7 @@ pub fn has_failed(id: u64, states: &States, expected: &Expectation) -> bool {
 }
 
 /// Whether a failed step may roll the deploy `id` back, without undoing the work of somebody else.
-pub fn may_undo(id: u64, deploys: &Deploys) -> bool {
+pub(super) fn may_undo(id: u64, deploys: &Deploys) -> bool {
     deploys.newest().is_some_and(|(newest, _)| newest == id)
 }
 
@@ -230,7 +256,8 @@ mod tests {
             ("a1 b1@ b2-", "b2", false, refused(3)),
             ("a1 b1-", "a1", false, Ok(Submission::Nothing(1))),
         ] {
-            let found = submission(&record(new), (again, None), &deploys(history), &Hosts::new());
+            let found =
+                submission(&record(new), (again, None), &deploys(history), &KnownHosts::new());
             assert_eq!(found, expected, "{new} after {history}");
         }
     }
@@ -248,7 +275,7 @@ mod tests {
             (WentOffline, Failed { count: 1, names: Vec::new() }, "", true),
             (done(), Converged(Some(1), None), "", true),
         ] {
-            let states = States::from([(name(1), tester), (name(2), other)]);
+            let states = HostStates::from([(name(1), tester), (name(2), other)]);
             let expected = Expectation { testers: vec!["h1".to_owned()], ..Expectation::default() };
             assert_eq!(awaited(&states, &expected, false).join(" "), waits_for, "{states:?}");
             assert_eq!(has_failed(2, &states, &expected), fails, "{states:?}");
@@ -286,7 +313,7 @@ mod tests {
 
     #[test]
     fn steps_respect_lost_hosts_and_the_work_of_others() {
-        let offline = |number| Hosts::from([(name(number), KnownHost::default())]);
+        let offline = |number| KnownHosts::from([(name(number), KnownHost::default())]);
         for (begun, host, is_lost) in [("a1@", 1, true), ("a1@", 2, false), ("a1", 1, false)] {
             assert_eq!(lost_host(&record(begun), &offline(host)).is_some(), is_lost, "{begun}");
         }

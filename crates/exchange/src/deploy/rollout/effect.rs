@@ -1,0 +1,213 @@
+//! What a rollout has its driver do, and what the driver tells it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::{
+    DeployResult, Expectation, HostStates, KnownHosts, OldFailures, RolloutError, RolloutOutcome,
+    StepResult,
+};
+use crate::deploy::collectors::Forecasts;
+use crate::deploy::consent::ShownCommands;
+use crate::deploy::harm::Harms;
+use crate::deploy::{Changes, DeployRecord, Deploys};
+use crate::exchange::Exports;
+use crate::exchange::acks::Request;
+use crate::exchange::convergence::Pause;
+use quorate_base::ident::HostName;
+
+/// The driver carries out the effects in their order. An effect with an answer is the last one of
+/// its list, and the next event must be that answer or [`RolloutEvent::Failed`].
+#[derive(Clone, Debug)]
+pub enum RolloutEffect {
+    /// Answer: [`RolloutEvent::Cluster`].
+    ReadCluster,
+    /// Answer: [`RolloutEvent::Deploys`], within this time.
+    ReadDeploys(Duration),
+    /// Answer: [`RolloutEvent::Digest`].
+    ReadDigest,
+    /// Compile a change for the cluster that was read last. Answer: [`RolloutEvent::Checked`].
+    Check(CheckRequest),
+    /// Show what the check has found, and obtain the consent for its harms. The operator has seen
+    /// these commands before. Answer: [`RolloutEvent::Confirmed`].
+    Confirm(ShownCommands),
+
+    /// Write without the deploy lock, if the deploys are still those that were read last. Answer:
+    /// [`RolloutEvent::Stored`] or [`RolloutEvent::NeedsLock`].
+    TryStore(Box<DeployUpload>),
+    /// Take the deploy lock, and then read the cluster. Answer: [`RolloutEvent::Cluster`].
+    Lock,
+    /// Write under the lock. Answer: [`RolloutEvent::Stored`].
+    Store(Box<DeployUpload>),
+    /// Write these records in one transaction, under the lock. Answer: [`RolloutEvent::Stored`].
+    StoreRecords(Vec<(u64, DeployRecord)>),
+    /// Release the lock, if it is held.
+    Unlock,
+    /// Copy the failed and recovered hosts of these records to the store, only for display.
+    NoteOutcomes(BTreeMap<u64, DeployRecord>),
+    /// Remove the deploys that nobody needs any more.
+    Clean,
+
+    /// Begin to send [`RolloutEvent::Hosts`] and [`RolloutEvent::Deploys`]. The rollout has this
+    /// state of the hosts so far. Answer: [`RolloutEvent::Watching`].
+    Watch(KnownHosts),
+    /// Keep this request in the store, and begin to send [`RolloutEvent::Hosts`]. Answer:
+    /// [`RolloutEvent::Asked`].
+    AskCollectors(Request, KnownHosts),
+    /// End what `Watch` or `AskCollectors` has begun.
+    Unwatch,
+    /// Send [`RolloutEvent::Due`] at this time, unless another event comes first.
+    WakeAt(Duration),
+    /// Answer: [`RolloutEvent::Unhealthy`] at the first failure that `expected` does not excuse, or
+    /// else [`RolloutEvent::Cluster`] after `time`.
+    WatchHealth {
+        hosts: BTreeSet<HostName>,
+        expected: Box<Expectation>,
+        time: Duration,
+    },
+    /// Ask these hosts why their resources have failed. Answer: [`RolloutEvent::Errors`].
+    AskErrors(Vec<HostName>),
+
+    Report(RolloutProgress),
+    /// The last effect.
+    Finish(Box<Result<RolloutOutcome, RolloutError>>),
+}
+
+#[derive(Clone, Debug)]
+pub enum RolloutEvent {
+    /// Also the first event.
+    Cluster(RolloutCluster),
+    Deploys(Deploys),
+    /// The digest of the exports in the store.
+    Digest(String),
+    Checked(Box<RolloutPrediction>),
+    /// All commands that the operator has seen now.
+    Confirmed(ShownCommands),
+    Stored,
+    NeedsLock,
+    Watching,
+    /// The revision that identifies the request. It comes again if the driver has had to repeat the
+    /// request.
+    Asked(i64),
+    /// The hosts that have changed.
+    Hosts(KnownHosts),
+    Due,
+    Unhealthy(HostStates),
+    Errors(Vec<(HostName, String)>),
+    /// An effect has failed. The text is for the operator.
+    Failed(String),
+}
+
+/// What the store had at one moment.
+#[derive(Clone, Debug, Default)]
+pub struct RolloutCluster {
+    pub deploys: Deploys,
+    pub hosts: KnownHosts,
+    pub exports: Exports,
+    /// Hosts that have received all of `exports` report this digest.
+    pub digest: String,
+    /// The revision of the newest publisher record.
+    pub published: i64,
+}
+
+#[derive(Clone, Debug)]
+pub struct CheckRequest {
+    pub purpose: CheckPurpose,
+    /// The deploys after the change.
+    pub after: Deploys,
+    /// The number of the new deploy among them. `None` for a rollback.
+    pub new: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckPurpose {
+    Deploy,
+    /// `begun` is an unfinished rollout of the same files.
+    DeployInSteps {
+        begun: Option<u64>,
+    },
+    OneStep,
+    Rollback,
+    RollbackInSteps,
+}
+
+/// The results of a check that a rollout depends on.
+#[derive(Clone, Debug, Default)]
+pub struct RolloutPrediction {
+    /// The hosts that the change is meant for.
+    pub hosts: Vec<HostName>,
+    /// What each host tries by taking the change.
+    pub tries: BTreeMap<HostName, Changes>,
+    pub old_failures: BTreeMap<HostName, OldFailures>,
+    pub collectors: Forecasts,
+    /// The deploys whose files are damaged.
+    pub damaged: BTreeSet<u64>,
+    /// Whether a host gets a site with the keys for undoing, or with `confirm`.
+    pub may_undo: bool,
+    pub harms: Harms,
+}
+
+#[derive(Clone, Debug)]
+pub struct DeployUpload {
+    pub id: u64,
+    pub record: DeployRecord,
+    /// False if the store has the files already.
+    pub has_files: bool,
+}
+
+/// What the operator is told while a rollout runs.
+#[derive(Clone, Debug)]
+pub enum RolloutProgress {
+    /// What will cause no rollback, by host.
+    Excused(Vec<(HostName, RolloutExcuse)>),
+    /// These absent hosts have changes that no step can try.
+    Untried(Vec<HostName>),
+    /// The deploy goes to these hosts or patterns. `None` means all hosts.
+    StepForward {
+        number: u32,
+        count: u32,
+        on: Option<Vec<String>>,
+    },
+    Stored {
+        id: u64,
+        is_new: bool,
+    },
+    WatchingHealth(Duration),
+    /// Another step follows this one, in either direction.
+    StepEnded(Box<DeployResult>),
+
+    NoDeployLeft,
+    /// These hosts cannot wait for their step of a rollback.
+    TooOldToWait(Vec<HostName>),
+    /// The rollback of a failed step begins, and asks for no consent to these changes.
+    TurningBack(Harms),
+    MarkedRolledBack(Vec<u64>),
+    /// The step with the index `at` has begun.
+    StepBack {
+        steps: Vec<Vec<String>>,
+        at: usize,
+    },
+    WentBack(HostStates),
+    CollectorsWentBack(Box<StepResult>),
+    CollectorsNotAsked(String),
+
+    /// The reason is that of the first host that gives one.
+    WaitingForHosts {
+        hosts: Vec<String>,
+        reason: Option<String>,
+    },
+    WaitingForPausedHost(HostName, Pause),
+    WaitingForCollectors {
+        hosts: Vec<String>,
+        is_delayed_by_rule: bool,
+    },
+    /// A long wait has reached this limit, and some hosts are still busy.
+    WaitEnded(Duration),
+}
+
+#[derive(Clone, Debug)]
+pub enum RolloutExcuse {
+    Paused(Pause),
+    /// This resource fails without the deploy too.
+    OldFailure(String),
+}

@@ -1,0 +1,256 @@
+//! Waits until the hosts of a step have applied it.
+//!
+//! A store that stops answering is no error here. The step is stored already, and an error would
+//! make the operator think that it is not.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::machine::RolloutContext;
+use super::{
+    Expectation, HostStates, KnownHosts, RolloutEffect, RolloutEvent, RolloutProgress, TimeLimit,
+    rules,
+};
+use crate::deploy::Deploys;
+use crate::deploy::progress::{self, HostState, KnownHost};
+use quorate_base::ident::HostName;
+
+/// How often a wait looks at its clock, and reports the hosts that have not finished.
+const TICK_INTERVAL: Duration = Duration::from_secs(1);
+/// After this time, these reports give a reason.
+const LONG_WAIT: Duration = Duration::from_secs(15);
+/// How long to wait for the first report of an agent. An agent with `--noop` never reports.
+const SILENCE_LIMIT: Duration = Duration::from_secs(5);
+
+/// The clock of one wait.
+pub(super) struct WaitClock {
+    start: Duration,
+    next_tick: Duration,
+    limit: TimeLimit,
+}
+
+impl WaitClock {
+    pub(super) fn new(now: Duration, limit: Duration) -> Self {
+        WaitClock { start: now, next_tick: now + TICK_INTERVAL, limit: TimeLimit::new(limit) }
+    }
+
+    pub(super) fn elapsed(&self, now: Duration) -> Duration {
+        now.saturating_sub(self.start)
+    }
+
+    /// See [`TimeLimit::left`].
+    pub(super) fn left(&mut self, now: Duration, rule_wait: Option<Duration>) -> Option<Duration> {
+        self.limit.left(self.elapsed(now), rule_wait)
+    }
+
+    pub(super) fn tick(&mut self) {
+        self.next_tick += TICK_INTERVAL;
+    }
+
+    pub(super) fn wake_up(&self) -> RolloutEffect {
+        RolloutEffect::WakeAt(self.next_tick)
+    }
+}
+
+/// What a wait has asked the store.
+#[derive(Clone, Copy)]
+enum Doubt {
+    /// All hosts seem done, but only the store knows what a host without a digest has published.
+    UnseenExports,
+    /// The time is over. The digest shows which hosts lag behind, so that no others are blamed.
+    LaggingHosts,
+    /// A host runs an unknown deploy, which may be so new that the watch has not reported it yet.
+    UnknownDeploy,
+}
+
+pub(super) struct HostWait {
+    awaited: BTreeSet<HostName>,
+    /// The hosts before the step.
+    before: KnownHosts,
+    hosts: KnownHosts,
+    deploys: Deploys,
+    clock: WaitClock,
+    doubt: Option<Doubt>,
+    /// The hosts that have not finished.
+    pending: Vec<String>,
+    last_report: Option<(Vec<String>, Option<String>)>,
+    named_as_paused: BTreeSet<HostName>,
+    pub(super) expected: Expectation,
+    pub(super) states: HostStates,
+}
+
+impl HostWait {
+    /// `before` is the state of the hosts before the step. `deploys` includes the step.
+    pub(super) fn begin(
+        context: &mut RolloutContext,
+        awaited: BTreeSet<HostName>,
+        mut before: KnownHosts,
+        deploys: Deploys,
+        expected: Expectation,
+    ) -> Self {
+        before.retain(|name, _| awaited.contains(name));
+        context.effects.push(RolloutEffect::Watch(before.clone()));
+        HostWait {
+            awaited,
+            hosts: before.clone(),
+            before,
+            deploys,
+            clock: WaitClock::new(context.now, context.settings.wait),
+            doubt: None,
+            pending: Vec::new(),
+            last_report: None,
+            named_as_paused: BTreeSet::new(),
+            expected,
+            states: HostStates::new(),
+        }
+    }
+
+    /// Returns whether the wait is over.
+    pub(super) fn handle(&mut self, context: &mut RolloutContext, event: RolloutEvent) -> bool {
+        if let Some(doubt) = self.doubt.take() {
+            return self.resolve(context, doubt, event);
+        }
+        match event {
+            // The effects before the watch take none of the hosts' time.
+            RolloutEvent::Watching => {
+                self.clock = WaitClock::new(context.now, context.settings.wait);
+            }
+            RolloutEvent::Hosts(mut changed) => {
+                changed.retain(|name, _| self.awaited.contains(name));
+                self.hosts.extend(changed);
+            }
+            RolloutEvent::Deploys(deploys) => self.deploys = deploys,
+            RolloutEvent::Due => {
+                self.clock.tick();
+                self.report_pending(context);
+            }
+            _ => {}
+        }
+        self.review(context)
+    }
+
+    fn resolve(
+        &mut self,
+        context: &mut RolloutContext,
+        doubt: Doubt,
+        answer: RolloutEvent,
+    ) -> bool {
+        if let RolloutEvent::Digest(digest) = &answer {
+            self.update_states(Some(digest));
+        }
+        match (doubt, answer) {
+            (Doubt::UnseenExports, _) => self.decide(context),
+            (Doubt::UnknownDeploy, RolloutEvent::Deploys(newer)) if newer != self.deploys => {
+                self.deploys = newer;
+                self.review(context)
+            }
+            (Doubt::UnknownDeploy | Doubt::LaggingHosts, _) => true,
+        }
+    }
+
+    fn update_states(&mut self, digest: Option<&str>) {
+        self.states = progress::states_since(&self.before, &self.hosts, &self.deploys, digest);
+    }
+
+    fn pending_at(&self, now: Duration) -> Vec<String> {
+        let is_early = self.clock.elapsed(now) < SILENCE_LIMIT;
+        let hosts = rules::awaited(&self.states, &self.expected, is_early);
+        hosts.into_iter().map(str::to_owned).collect()
+    }
+
+    fn review(&mut self, context: &mut RolloutContext) -> bool {
+        self.expected.excuse_blocked(&self.hosts, &self.deploys);
+        self.update_states(None);
+        if self.hosts.values().any(KnownHost::lacks_digest)
+            && self.pending_at(context.now).is_empty()
+        {
+            self.doubt = Some(Doubt::UnseenExports);
+            context.effects.push(RolloutEffect::ReadDigest);
+            return false;
+        }
+        self.decide(context)
+    }
+
+    fn decide(&mut self, context: &mut RolloutContext) -> bool {
+        let rule_wait = self.rule_wait();
+        let Some(left) = self.clock.left(context.now, rule_wait) else {
+            return self.give_up(context);
+        };
+
+        self.pending = self.pending_at(context.now);
+        if !self.pending.is_empty() {
+            context.effects.push(self.clock.wake_up());
+            return false;
+        }
+        if self.states.values().any(|state| matches!(state, HostState::Kept(_))) {
+            self.doubt = Some(Doubt::UnknownDeploy);
+            context.effects.push(RolloutEffect::ReadDeploys(left));
+            return false;
+        }
+        true
+    }
+
+    fn give_up(&mut self, context: &mut RolloutContext) -> bool {
+        let limit = context.settings.wait;
+        let is_busy = self.states.values().any(|state| matches!(state, HostState::Busy(_)));
+        if is_busy && limit >= LONG_WAIT {
+            context.report(RolloutProgress::WaitEnded(limit));
+        }
+
+        let is_vague = self.states.values().any(|state| *state == HostState::Busy(None));
+        if is_vague && !limit.is_zero() {
+            self.doubt = Some(Doubt::LaggingHosts);
+            context.effects.push(RolloutEffect::ReadDigest);
+            return false;
+        }
+        true
+    }
+
+    /// The longest `wait` of a rule that delays a busy host. `None` once the step has failed.
+    fn rule_wait(&self) -> Option<Duration> {
+        let mut longest = None;
+        for (name, state) in &self.states {
+            if self.expected.excuses(name, state) {
+                continue;
+            }
+            if state.has_failed() {
+                return None;
+            }
+            if matches!(state, HostState::Busy(_)) {
+                let predicted = self.expected.rule_waits.get(name).copied();
+                longest = longest.max(self.hosts[name].rule_wait().or(predicted));
+            }
+        }
+        longest
+    }
+
+    fn report_pending(&mut self, context: &mut RolloutContext) {
+        for (name, host) in &self.hosts {
+            if let Some(pause) = host.status().and_then(|status| status.paused.as_ref())
+                && self.pending.contains(&name.to_string())
+                && self.named_as_paused.insert(name.clone())
+            {
+                context.report(RolloutProgress::WaitingForPausedHost(name.clone(), pause.clone()));
+            }
+        }
+
+        let elapsed = self.clock.elapsed(context.now);
+        if elapsed < context.settings.quiet_time {
+            return;
+        }
+        let reason = if elapsed >= LONG_WAIT { first_reason(&self.states) } else { None };
+        let report = Some((self.pending.clone(), reason.clone()));
+        if self.last_report != report {
+            self.last_report = report;
+            context
+                .report(RolloutProgress::WaitingForHosts { hosts: self.pending.clone(), reason });
+        }
+    }
+}
+
+fn first_reason(states: &HostStates) -> Option<String> {
+    states.values().find_map(|state| match state {
+        HostState::Busy(reason) => reason.clone(),
+        _ => None,
+    })
+}

@@ -1,0 +1,117 @@
+//! How a step and a whole rollout end.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use super::{CollectorOutcomes, Expectation, HostStates, rules};
+use crate::deploy::collectors::Outcome;
+use crate::deploy::{Refused, RollbackRefused, StepError};
+use quorate_base::ident::HostName;
+
+#[derive(Clone, Debug)]
+pub enum RolloutOutcome {
+    /// The deploy stays active. Without steps, it may have failed.
+    Deployed(DeployResult),
+    /// A step has failed, and the deploy was rolled back.
+    TurnedBack(DeployResult, RollbackResult),
+    RolledBack(RollbackResult),
+    /// An earlier command has rolled this deploy back, and no step is left.
+    AlreadyRolledBack(u64),
+    /// What a rollback would do, after a dry run.
+    Planned {
+        ids: Vec<u64>,
+        steps: Vec<Vec<String>>,
+    },
+}
+
+/// What one step has found.
+#[derive(Clone, Debug, Default)]
+pub struct StepResult {
+    pub states: HostStates,
+    pub expected: Expectation,
+    pub collectors: CollectorOutcomes,
+    /// The hosts whose exports the step has changed.
+    pub exporters: BTreeSet<HostName>,
+    /// The errors of the failed resources, each with its host.
+    pub errors: Vec<(HostName, String)>,
+}
+
+impl StepResult {
+    pub(super) fn fails_deploy(&self, id: u64) -> bool {
+        rules::has_failed(id, &self.states, &self.expected)
+            || self.collectors.values().any(Outcome::fails_step)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct DeployResult {
+    pub id: u64,
+    /// Whether the last step has written the deploy's record.
+    pub is_new: bool,
+    pub last_step: StepResult,
+    /// The last outcome on each collecting host, in any step.
+    pub collectors: CollectorOutcomes,
+}
+
+impl DeployResult {
+    pub fn has_failed(&self) -> bool {
+        self.last_step.fails_deploy(self.id)
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct RollbackResult {
+    pub ids: Vec<u64>,
+    /// The newest remaining deploy.
+    pub newest: Option<u64>,
+    pub states: HostStates,
+    /// The last outcome on each collecting host, in any step.
+    pub collectors: CollectorOutcomes,
+    /// The hosts that may have undone something by now.
+    pub undoing: BTreeSet<HostName>,
+    pub duration: Duration,
+}
+
+/// A rollout that has stopped early, and what it has left in the store.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RolloutError {
+    pub cause: StopCause,
+    /// The deploy that some hosts have got already.
+    pub unfinished_deploy: Option<u64>,
+    /// The deploy whose rollback has steps left.
+    pub unfinished_rollback: Option<u64>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StopCause {
+    /// An effect has failed, with this text.
+    Failed(String),
+    Refused(Refused),
+    RollbackRefused(RollbackRefused),
+    NoSteps(StepError),
+    /// There are steps, but no time to wait for them.
+    StepsNeedWait,
+    /// The operator has demanded that these hosts are online.
+    Offline(Vec<HostName>),
+    /// This host got the deploy from an earlier command, and is offline now.
+    LostHost(HostName),
+    /// The cluster has changed, and the host would run an `undocmd` that the operator has not seen.
+    UnseenCommand {
+        host: HostName,
+        resource: String,
+    },
+    /// The same for another change that needs consent.
+    UnseenHarm {
+        host: HostName,
+        subject: String,
+    },
+    /// A rollback would give the host a deploy whose files are damaged.
+    DamagedTarget {
+        host: HostName,
+        id: u64,
+    },
+    /// The deploy of a failed step is no longer the newest one.
+    DeployOvertaken,
+    /// The deploys have changed since the check of a rollback. With the newest one and its author.
+    RollbackOvertaken(Option<(u64, String)>),
+}

@@ -1,0 +1,115 @@
+//! Prints the progress of a deploy or a rollback.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use super::{Output, consent, outcome, show};
+use crate::colour::Palette;
+use crate::fleet::ask::plain;
+use crate::fleet::deploy::check::Checked;
+use crate::fleet::deploy::names;
+use crate::stderr::tell;
+use quorate_base::ident::{HostName, shown};
+use quorate_exchange::deploy::progress::grouped;
+use quorate_exchange::deploy::rollout::{RolloutExcuse, RolloutProgress};
+
+/// A log names the awaited hosts only after this time. A usual deploy then prints the same on a
+/// slow machine.
+const QUIET_TIME_IN_LOGS: Duration = Duration::from_mins(3);
+
+pub(super) fn quiet_time() -> Duration {
+    if std::io::stderr().is_terminal() { Duration::ZERO } else { QUIET_TIME_IN_LOGS }
+}
+
+/// Warnings and waits are printed with `--json` too.
+pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Output) {
+    let palette = Palette::stderr();
+    match progress {
+        RolloutProgress::Excused(excuses) => tell(excuse_lines(excuses)),
+        RolloutProgress::Untried(hosts) => tell(format_args!(
+            "warning: no step can try the changes for {}: an offline or paused host applies them \
+             when it returns\n",
+            names(&hosts)
+        )),
+        RolloutProgress::StepForward { number, count, on } => {
+            let hosts = on.map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
+            output.progress(format_args!("step {number}/{count}  {hosts}\n"));
+        }
+        RolloutProgress::Stored { id, is_new: true } => {
+            output.progress(format_args!("deploy {id}  stored\n"));
+        }
+        RolloutProgress::Stored { id, is_new: false } => {
+            output.progress(format_args!("nothing to deploy: deploy {id} has the same content\n"));
+        }
+        RolloutProgress::WatchingHealth(time) => {
+            output.progress(format_args!("watching  the hosts' health for {} s\n", time.as_secs()));
+        }
+        RolloutProgress::StepEnded(result) => {
+            output.progress(outcome::deploy_text(&result, palette))
+        }
+
+        RolloutProgress::NoDeployLeft => {
+            tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
+        }
+        RolloutProgress::TooOldToWait(hosts) => tell(format_args!(
+            "warning: the agent on {} is too old to wait for its step, and goes back at once; see \
+             `quorate host upgrade`\n",
+            names(&hosts)
+        )),
+        RolloutProgress::TurningBack(harms) => tell(consent::change_lines(&harms, palette)),
+        RolloutProgress::MarkedRolledBack(ids) => {
+            output.progress(format_args!("deploy {}  rolled back\n", show::numbers(&ids)));
+            output.progress(show::dropped(checked));
+        }
+        RolloutProgress::StepBack { steps, at } => output.progress(show::rollback_step(&steps, at)),
+        RolloutProgress::WentBack(states) => output.progress(show::states(&states, None, palette)),
+        RolloutProgress::CollectorsWentBack(step) => {
+            output.progress(outcome::collector_lines(&step))
+        }
+        RolloutProgress::CollectorsNotAsked(why) => {
+            tell(format_args!("warning: cannot ask the collecting hosts: {why}\n"));
+        }
+
+        RolloutProgress::WaitingForHosts { hosts, reason } => {
+            tell(waiting_line(&hosts, reason.as_deref()));
+        }
+        RolloutProgress::WaitingForPausedHost(host, pause) => {
+            tell(format_args!("waiting   for {host}, which is {pause}\n"));
+        }
+        RolloutProgress::WaitingForCollectors { hosts, is_delayed_by_rule } => {
+            let why = if is_delayed_by_rule { ", after the `wait` of a rule" } else { "" };
+            tell(format_args!("waiting   for {} to apply the exports{why}\n", hosts.join(", ")));
+        }
+        RolloutProgress::WaitEnded(limit) => tell(format_args!(
+            "waited    {} s, and the hosts go on; see `quorate deploy status`, or pass a longer \
+             --wait\n",
+            limit.as_secs()
+        )),
+    }
+}
+
+/// Names the hosts that have not finished, with the reason that one of them gives.
+fn waiting_line(hosts: &[String], reason: Option<&str>) -> String {
+    match reason {
+        Some(reason) => format!("waiting   for {}: {}\n", hosts.join(", "), plain(reason)),
+        None => format!("waiting   for {}\n", hosts.join(", ")),
+    }
+}
+
+fn excuse_lines(excuses: Vec<(HostName, RolloutExcuse)>) -> String {
+    let mut rows = Vec::new();
+    for (host, excuse) in excuses {
+        let text = match excuse {
+            RolloutExcuse::Paused(pause) => format!("{pause}; the steps do not wait for that"),
+            RolloutExcuse::OldFailure(name) => {
+                format!(
+                    "{} already fails without this deploy, and causes no rollback",
+                    shown(&name)
+                )
+            }
+        };
+        rows.push((host.to_string(), text));
+    }
+    let line = |(hosts, text)| format!("warning: on {hosts}: {text}\n");
+    grouped(rows).into_iter().map(line).collect()
+}
