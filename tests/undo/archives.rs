@@ -146,3 +146,37 @@ fn directory_that_was_there_before_keeps_its_owner() {
     let owner = |path| metadata(&site, path).uid();
     assert_eq!(["o", "o/bin", "o/bin/tool", "o/lib"].map(owner), [0, 0, 1234, 1234]);
 }
+
+#[test]
+#[ignore = "needs root"]
+fn later_owner_reaches_once_and_unshared_directories() {
+    if !nix::unistd::Uid::effective().is_root() {
+        return support::skip("some tests need root");
+    }
+    let files = ["lib/code", "bin/tool", "data/page", "data/db"];
+    let site = with(&files.map(|name| (name, "a")));
+    put(&site, "o/bin/other", "");
+    std::os::unix::fs::chown(site.path("o/data/db"), Some(77), None).unwrap();
+    pack(&site, "a", &files);
+    apply(&site, "archive: [{name: DIR/o, source: DIR/a.tar, once: [data]}]");
+
+    apply(&site, "archive: [{name: DIR/o, source: DIR/a.tar, once: [data], owner: '1234'}]");
+    let owner = |path| metadata(&site, path).uid();
+    assert_eq!(["o/lib", "o/data", "o/data/page"].map(owner), [1234; 3]);
+    assert_eq!(["o", "o/bin", "o/data/db"].map(owner), [0, 0, 77]);
+}
+
+#[test]
+fn large_file_of_others_is_named_and_comes_back() {
+    let site = with(&[("db", "orders")]);
+    let open = || fs::File::options().write(true).open(site.path("o/db")).unwrap();
+    open().set_len(17 << 20).unwrap();
+    let before = fs::read(site.path("o/db")).unwrap();
+    pack(&site, "a", &["code", "db"]);
+
+    let log = apply(&site, "archive: [{name: DIR/o, source: DIR/a.tar}]");
+    has(&log, "db replaced, code added");
+    has(&log, "the old db is kept as ");
+    apply(&site, "");
+    assert!(fs::read(site.path("o/db")).unwrap() == before);
+}

@@ -22,6 +22,7 @@ use quorate_base::store::Store;
 mod braces;
 pub mod default_retry;
 pub(crate) mod fields;
+pub(crate) mod free_space;
 pub mod health;
 pub mod health_ability;
 pub(crate) mod managed_object;

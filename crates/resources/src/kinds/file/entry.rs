@@ -442,7 +442,12 @@ pub(super) fn stuck(what: &str, same: bool) -> io::Result<()> {
 /// Copies the rest of the file `from` into the file `to`. The copy starts at the current read
 /// position. The remaining data must be exactly `bytes` long, or the function fails. Holes in a
 /// sparse file are preserved.
-fn pour(from: &mut File, to: &mut File, bytes: u64, cancel: &CancellationToken) -> io::Result<()> {
+pub(super) fn pour(
+    from: &mut File,
+    to: &mut File,
+    bytes: u64,
+    cancel: &CancellationToken,
+) -> io::Result<()> {
     let about = from.metadata()?;
     let has_holes = about.is_file() && about.blocks() * BLOCK < about.len();
     let mut left = bytes;

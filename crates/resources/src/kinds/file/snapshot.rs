@@ -1,12 +1,14 @@
 //! The state of a path at one moment, and the way back to it.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{self, Read};
 use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
+use tokio_util::sync::CancellationToken;
 
 use super::CONTENT_MAX;
 use super::entry::{DirEntry, EntryKind, Filling};
@@ -86,6 +88,27 @@ impl Snapshot {
             Snapshot::Directory { .. } => DIRECTORY.to_owned(),
             Snapshot::Special => "special".to_owned(),
         }
+    }
+
+    /// Like [`Snapshot::restore`] for a file of any size, whose content is in `copy`.
+    pub(super) fn restore_from(
+        &self,
+        place: DirEntry<'_>,
+        copy: &mut File,
+        cancel: &CancellationToken,
+    ) -> io::Result<()> {
+        let Snapshot::File { attributes, .. } = self else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        let is_new = place.look()?.is_none_or(|seen| seen.sort != EntryKind::File);
+        let bytes = copy.metadata()?.len();
+        place.replace(
+            Filling::File { file: copy, bytes, cancel },
+            kept(*attributes, Rights::default()),
+            (is_new, Survives::PowerFailure),
+            |_| Ok(()),
+            &MoveAnnouncer::default(),
+        )
     }
 
     /// Brings the path into this state. It never removes a directory that has entries.

@@ -3,6 +3,7 @@
 //! A file that the agent has created with its content has only an entry for its existence. So the
 //! content stays for as long as any resource needs the file.
 
+use std::fs::File;
 use std::io;
 use std::path::Path;
 
@@ -11,7 +12,7 @@ use async_trait::async_trait;
 use super::archive::ALL_PATHS;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
-use super::snapshot::{DIRECTORY, MISSING, Snapshot};
+use super::snapshot::{DIRECTORY, MISSING, Snapshot, digest_of};
 use super::tree_rights::undo::{self as tree, Attribute};
 use crate::kind::fields::{flag, text};
 use crate::kind::{ARCHIVE, Recorder, VALIDATE};
@@ -75,6 +76,16 @@ fn attribute(part: &Part, of: Attributes) -> u32 {
 impl Intent<'_> {
     /// Writes the entries that the path lacks.
     pub(super) fn record(&self, recorder: &Recorder, state_dir: &Path) -> Result<(), String> {
+        self.record_with_copy(recorder, state_dir, None)
+    }
+
+    /// A `kept` copy of the present file, which may have any size, becomes the original.
+    pub(super) fn record_with_copy(
+        &self,
+        recorder: &Recorder,
+        state_dir: &Path,
+        kept: Option<&Path>,
+    ) -> Result<(), String> {
         let Some(object) = self.path.to_str() else { return Ok(()) };
         let seen =
             self.place.map_or(Ok(None), |it| it.look()).map_err(|it| self.unreadable(&it))?;
@@ -113,13 +124,19 @@ impl Intent<'_> {
         let Some(new) = &self.new else { return notes.save() };
         notes.writes(&part, Some(&now.token()), new);
         notes.save()?;
-        if let (false, Snapshot::File { sha256, .. }, Some(content)) = (is_ours, &now, content)
+        if let (false, Snapshot::File { sha256, .. }) = (is_ours, &now)
             && let Some(entry) = notes.get(&part)
             && entry.before::<Snapshot>()?.token() == *sha256
         {
             let copy = Ledger::original(state_dir, entry.n);
-            state_file::write(&copy, &content, Survives::Restart)
-                .map_err(|it| explain(&copy, &it))?;
+            let saved = match (content, kept) {
+                (Some(content), None) => state_file::write(&copy, &content, Survives::Restart),
+                (_, Some(kept)) => {
+                    state_file::remove(&copy).and_then(|()| link_or_copy(kept, &copy))
+                }
+                (None, None) => return Ok(()),
+            };
+            saved.map_err(|error| explain(&copy, &error))?;
             RECORDS.places().add_entry(&copy);
         }
         Ok(())
@@ -143,15 +160,28 @@ impl Intent<'_> {
     }
 }
 
+/// Some file systems have no hard links.
+fn link_or_copy(from: &Path, to: &Path) -> io::Result<()> {
+    std::fs::hard_link(from, to).or_else(|_| std::fs::copy(from, to).map(drop))
+}
+
 /// Whether entry `n` has its whole original. A power loss may have come before its sync, or the
 /// agent that has written it may have been killed.
 fn has_original(state_dir: &Path, n: u64, sha256: &str) -> bool {
     let copy = Ledger::original(state_dir, n);
-    let is_whole = std::fs::read(&copy).is_ok_and(|content| digest(content) == sha256);
+    let is_whole = File::open(&copy).and_then(digest_of).is_ok_and(|found| found == sha256);
     if is_whole {
         RECORDS.places().add_entry(&copy);
     }
     is_whole
+}
+
+/// The original of entry `n`, if it fits into memory. Only an archive has larger ones, and it keeps
+/// these in another place too.
+fn small_original(state_dir: &Path, n: u64) -> Option<Vec<u8>> {
+    let copy = Ledger::original(state_dir, n);
+    copy.metadata().ok().filter(|found| found.len() <= super::CONTENT_MAX as u64)?;
+    std::fs::read(copy).ok()
 }
 
 /// The original content of an entry, unless it has come back to its path.
@@ -160,7 +190,7 @@ pub fn unrestored_original(entry: &Entry, state_dir: &Path) -> Option<Vec<u8>> {
     if entry.fate == (Fate::Done { changed: true }) {
         return None;
     }
-    let content = std::fs::read(Ledger::original(state_dir, entry.n)).ok()?;
+    let content = small_original(state_dir, entry.n)?;
     let is_there = Snapshot::of(path.into()).is_ok_and(|(now, _)| now.token() == digest(&content));
     (!is_there && !content.is_empty()).then_some(content)
 }
@@ -324,13 +354,15 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
     if !job.entry.written.contains(&now.token()) {
         return Ok(Effect::changed_by_others());
     }
-    let content =
-        std::fs::read(Ledger::original(&job.cx.state_dir, job.entry.n)).unwrap_or_default();
+    let state_dir = &job.cx.state_dir;
+    let small_content = small_original(state_dir, job.entry.n);
+    let is_large = small_content.is_none() && has_original(state_dir, job.entry.n, &before.token());
+    let content = small_content.unwrap_or_default();
     match (&mut before, &now) {
         (Snapshot::Special | Snapshot::Directory { empty: false, .. }, _) => {
             return Ok(Effect::kept("only a file, a link or an empty directory can come back"));
         }
-        (Snapshot::File { sha256, .. }, _) if *sha256 != digest(&content) => {
+        (Snapshot::File { sha256, .. }, _) if !is_large && *sha256 != digest(&content) => {
             return Ok(Effect::kept(
                 "the original had more than 16 MiB, or others had replaced it",
             ));
@@ -348,7 +380,13 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
     }
     if job.cx.apply {
         stage(path, Some(&before.token()), job)?;
-        before.restore(path.into(), &content, job.cx.validation.as_deref())?;
+        if is_large {
+            let mut copy = File::open(Ledger::original(state_dir, job.entry.n))?;
+            let directory = OpenDirectory::to(path)?;
+            before.restore_from(DirEntry::of(&directory), &mut copy, &job.cx.cancel)?;
+        } else {
+            before.restore(path.into(), &content, job.cx.validation.as_deref())?;
+        }
     }
     Ok(Effect::Undone(if before == Snapshot::Missing { DELETE } else { PUT_BACK }))
 }

@@ -14,6 +14,7 @@ use super::error::{ArchiveError, Flaw};
 use super::formats::{ArchiveReader, ENTRIES_MAX, RawEntry, RawForm};
 use super::item::{Item, Token};
 use super::patterns::Patterns;
+use super::sparse::is_zeros;
 use super::spool::Spool;
 use quorate_base::disk::TEMPORARY;
 
@@ -103,9 +104,15 @@ impl<'a> Lister<'a> {
             |flaw| ArchiveError::Entry { name: String::from_utf8_lossy(&entry.name).into(), flaw };
         let path = inner_path(&entry.name, self.selection.strip).map_err(flawed)?;
         if !self.selects(&path) {
-            if let RawForm::File = entry.form {
-                let name = inner_path(&entry.name, 0).map_err(flawed)?;
-                self.unselected.insert(name, file_item(entry, content, &mut None)?);
+            let item = match &entry.form {
+                RawForm::File => Some(file_item(entry, content, &mut None)?),
+                RawForm::Link(target) => {
+                    as_path(target).ok().map(|target| Item::Link { target: target.to_owned() })
+                }
+                _ => None,
+            };
+            if let Some(item) = item {
+                self.unselected.insert(inner_path(&entry.name, 0).map_err(flawed)?, item);
             }
             return Ok(());
         }
@@ -114,15 +121,16 @@ impl<'a> Lister<'a> {
             RawForm::File => file_item(entry, content, &mut self.spool)?,
             RawForm::HardLink(name) => self.linked_item(name).map_err(flawed)?,
             RawForm::Directory => Item::Directory { mode: (entry.mode & 0o1777) | 0o700 },
-            RawForm::Link(target) => {
-                let target = as_path(target).map_err(flawed)?;
-                if self.confines_links && !stays_inside(&path, target) {
-                    return Err(flawed(Flaw::LinkOutside));
-                }
-                Item::Link { target: target.to_owned() }
-            }
+            RawForm::Link(target) => Item::Link { target: as_path(target).map_err(flawed)?.into() },
             RawForm::Special => return Err(flawed(Flaw::Special)),
+            RawForm::Unknown => return Err(flawed(Flaw::Unknown)),
         };
+        if let Item::Link { target } = &item
+            && self.confines_links
+            && !stays_inside(&path, target)
+        {
+            return Err(flawed(Flaw::LinkOutside));
+        }
         self.listing.insert(path, Listed { item, modified: entry.modified });
         Ok(())
     }
@@ -135,11 +143,11 @@ impl<'a> Lister<'a> {
         !self.exclude.cover(path) && is_included
     }
 
-    /// The earlier file that a hard link names.
+    /// The earlier file or symbolic link that a hard link names.
     fn linked_item(&self, name: &[u8]) -> Result<Item, Flaw> {
         let selected = self.listing.get(&inner_path(name, self.selection.strip)?);
         let item = self.unselected.get(&inner_path(name, 0)?).or(selected.map(|it| &it.item));
-        item.filter(|item| matches!(item, Item::File { .. })).cloned().ok_or(Flaw::LoneHardLink)
+        item.filter(|item| !item.is_directory()).cloned().ok_or(Flaw::LoneHardLink)
     }
 }
 
@@ -150,12 +158,16 @@ fn file_item(
     spool: &mut Option<Spool>,
 ) -> Result<Item, ArchiveError> {
     let mut bytes = 0;
+    let mut holes = 0;
     let token = Token::of_content(content, &mut |chunk| {
         bytes += chunk.len() as u64;
+        if entry.is_sparse && is_zeros(chunk) {
+            holes += chunk.len() as u64;
+        }
         spool.take_if(|spool| spool.append(entry.number, chunk).is_err());
     });
-    let token = token.map_err(ArchiveError::damaged)?;
-    Ok(Item::File { token, bytes, mode: entry.mode & 0o777, entry: entry.number })
+    let token = token.map_err(ArchiveError::unreadable)?;
+    Ok(Item::File { token, bytes, mode: entry.mode & 0o777, entry: entry.number, holes })
 }
 
 fn as_path(bytes: &[u8]) -> Result<&Path, Flaw> {

@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use super::formats::ENTRIES_MAX;
 use super::origin::field_of;
+use crate::kind::free_space::DiskNeed;
 use crate::machine::atomic_write::reason;
 use quorate_base::ident::{shown, shown_up_to};
 
@@ -25,6 +26,13 @@ pub(super) enum ArchiveError {
     UnknownFormat,
     #[error("it is compressed with {0}; use a release in gzip, bzip2, xz or zstd")]
     Compression(String),
+    #[error(
+        "its compression needs too much memory; pack it with a zstd window (`--long`) or an xz \
+         dictionary of at most 128 MiB"
+    )]
+    Memory,
+    #[error("it is one of several volumes; pack it without `--multi-volume`")]
+    Volume,
     #[error("it is encrypted; use an archive without a password")]
     Encrypted,
     #[error("it is damaged: {0}")]
@@ -54,6 +62,14 @@ pub(super) enum ArchiveError {
         shown_path(.0)
     )]
     InTheWay(PathBuf),
+    #[error("{shortage}; free some disk space")]
+    NoRoom { need: DiskNeed, shortage: String },
+    #[error(
+        "cannot keep a copy of {}, so nothing is replaced: {}",
+        shown_path(path),
+        reason(error)
+    )]
+    Keep { path: PathBuf, error: io::Error },
     /// Another resource may still bring what is missing.
     #[error("{0}")]
     Lacking(String),
@@ -67,6 +83,15 @@ impl ArchiveError {
     /// The message of a library can quote the archive.
     pub(super) fn damaged(cause: impl Display) -> Self {
         ArchiveError::Damaged(shown(&cause.to_string()))
+    }
+
+    /// The error of a decoder, or of the stream behind it.
+    pub(super) fn unreadable(error: io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::OutOfMemory => ArchiveError::Memory,
+            io::ErrorKind::UnexpectedEof => ArchiveError::damaged("it ends too early"),
+            _ => ArchiveError::damaged(error),
+        }
     }
 
     pub(super) fn at(path: &Path) -> impl Fn(io::Error) -> Self {
@@ -85,6 +110,8 @@ pub(super) enum Flaw {
     Name,
     #[error("is a device or a pipe; `exclude` it")]
     Special,
+    #[error("has a type that quorate does not know; `exclude` it")]
+    Unknown,
     #[error("is a hard link to a file that the archive lacks")]
     LoneHardLink,
     #[error("is below a file or a link")]

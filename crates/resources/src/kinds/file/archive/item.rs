@@ -24,6 +24,9 @@ pub(super) enum Item {
         bytes: u64,
         mode: u32,
         entry: usize,
+        /// How many of the bytes take no space on the disk.
+        #[serde(default, skip_serializing_if = "is_zero")]
+        holes: u64,
     },
     Directory {
         mode: u32,
@@ -32,6 +35,10 @@ pub(super) enum Item {
         #[serde(with = "super::stored::any_path")]
         target: PathBuf,
     },
+}
+
+fn is_zero(number: &u64) -> bool {
+    *number == 0
 }
 
 impl Item {
@@ -44,6 +51,10 @@ impl Item {
             Item::Directory { .. } => Token::Directory,
             Item::Link { target } => Token::of_link(target),
         }
+    }
+
+    pub(super) fn has_holes(&self) -> bool {
+        matches!(self, Item::File { holes: 1.., .. })
     }
 
     pub(super) fn is_directory(&self) -> bool {

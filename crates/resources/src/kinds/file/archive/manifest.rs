@@ -29,6 +29,9 @@ pub(super) struct Header {
     pub(super) directory: PathBuf,
     /// Whether the resource has created that directory.
     pub(super) created: bool,
+    /// Whether the first run has found an installation in use.
+    #[serde(default, skip_serializing_if = "Not::not")]
+    pub(super) adopted: bool,
     /// The digest of the archive. It is empty before the first run.
     pub(super) digest: String,
     /// The stamp of the local archive that has this digest.
@@ -69,6 +72,12 @@ pub(super) struct Record {
     /// Whether the field `once` covers the path.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) once: bool,
+    /// Whether `once` no longer covers the path, and the resource has yet to take it over.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) was_once: bool,
+    /// Whether this directory was part of an installation that the first run has found.
+    #[serde(skip_serializing_if = "Not::not")]
+    pub(super) adopted: bool,
     /// Whether the resource has created this directory, and so decides its owner and mode.
     #[serde(skip_serializing_if = "Not::not")]
     pub(super) created: bool,
@@ -118,6 +127,7 @@ impl Record {
         self.shipped = true;
         self.pending = false;
         self.retime = false;
+        self.was_once = false;
         if !self.once {
             self.earlier = Vec::new();
         }
@@ -133,6 +143,15 @@ impl Manifest {
     pub(super) fn find(&self, path: &Path) -> Option<&Record> {
         let index = self.position(path.strip_prefix(&self.header.directory).ok()?)?;
         self.records.get(index).filter(|record| record.item.is_some())
+    }
+
+    /// Whether version 0.7 or an earlier one has taken the map of a sparse file for its content.
+    pub(super) fn has_misread_sparse_file(&self) -> bool {
+        let mut directories = self.records.iter().filter(|record| record.is_directory());
+        directories.any(|record| {
+            let name = record.path.file_name().unwrap_or_default();
+            name.as_encoded_bytes().starts_with(b"GNUSparseFile.")
+        })
     }
 
     /// Turns to the items of another release.
@@ -175,6 +194,7 @@ impl Manifest {
         for record in &mut self.records {
             let once = patterns.cover(&record.path);
             self.is_unsaved |= once != record.once;
+            record.was_once = !once && record.shipped && (record.was_once || record.once);
             record.once = once;
         }
     }

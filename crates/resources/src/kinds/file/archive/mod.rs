@@ -6,26 +6,37 @@
 //!    its entries. The `manifest` remembers them, so later runs need the archive only for a repair.
 //! 2. `survey` looks at each path, and `plan` decides. A path may belong to one of the
 //!    `neighbours`, to another resource, or to the application.
-//! 3. `recording` tells the ledger, and the manifest is saved. Only then does `write` change files.
+//! 3. If there is `room`, the files of others that the run replaces are `kept`.
+//! 4. `recording` tells the ledger, and the manifest is saved. Only then does `write` change files.
 //!
 //! So at any moment, the stored manifest knows every content that the resource may have written.
 //! Anything else comes from others, and neither a new release nor the `undo` deletes it.
 
+mod adoption;
+mod compression;
 mod contents;
 mod downloads;
 mod error;
 mod formats;
 mod item;
+mod kept;
 mod links;
 mod manifest;
 mod neighbours;
 mod origin;
+mod ownership;
+#[cfg(test)]
+mod packers;
 mod patterns;
 mod plan;
 mod recording;
+mod room;
+mod sparse;
 mod spool;
 mod stored;
 mod survey;
+mod takeover;
+mod tar_entries;
 #[cfg(test)]
 mod tests;
 mod turn;

@@ -123,8 +123,10 @@ pub(super) enum Relation {
 pub(super) fn inherit(own: &mut Manifest, other: &Manifest, relation: Relation, open: &[UndoMark]) {
     let Manifest { header, records, is_unsaved } = own;
     let takes_over = relation == Relation::Predecessor;
-    header.created |=
-        takes_over && other.header.created && other.header.directory == header.directory;
+    if takes_over && other.header.directory == header.directory {
+        header.created |= other.header.created;
+        header.adopted |= other.header.adopted;
+    }
 
     for record in records.iter_mut().filter(|record| takes_over || !record.shipped) {
         let Some(theirs) = other.find(&header.directory.join(&record.path)) else { continue };
@@ -136,7 +138,9 @@ pub(super) fn inherit(own: &mut Manifest, other: &Manifest, relation: Relation, 
 
         if takes_over {
             record.created |= theirs.created;
+            record.adopted |= theirs.adopted;
             record.shipped |= theirs.shipped;
+            record.was_once |= theirs.once && theirs.shipped && !record.once;
             record.pending = theirs.pending || theirs.token() != record.token();
             record.retime = theirs.modified.is_some() && theirs.modified != record.modified;
             record.stamp = theirs.stamp;

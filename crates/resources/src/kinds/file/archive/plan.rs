@@ -101,6 +101,8 @@ pub(super) struct Situation<'a> {
     pub(super) survey: &'a Survey,
     /// Whether the directory itself is missing.
     pub(super) is_new: bool,
+    /// Whether this first run has found an installation in use.
+    pub(super) is_adoption: bool,
     pub(super) overrides: &'a Overrides,
     pub(super) neighbours: &'a [Neighbour],
 }
@@ -130,8 +132,9 @@ impl Situation<'_> {
             }
 
             let decided = self.overrides.at(&path);
+            let is_lost_with_directory = created.is_some() && !self.is_adoption;
             let is_deleted_for_good =
-                record.once && record.shipped && found.is_none() && created.is_none();
+                record.once && record.shipped && found.is_none() && !is_lost_with_directory;
             let is_own =
                 !decided.content && !is_deleted_for_good && !self.yields(&path, item, found);
             if is_own {

@@ -4,18 +4,22 @@
 //! has entries of the kind `file` only if it was there before, if another resource needs it too,
 //! or if its removal may end an access or a job.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, RandomState};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use nix::unistd::{Gid, Uid};
+
 use super::ARCHIVE;
+use super::kept::KeptPath;
 use super::manifest::{Manifest, UndoMark};
 use super::plan::{Action, Plan};
+use super::survey::{Found, Survey};
 use crate::kind::{Context, InGraph, Recorder};
 use crate::kinds::file::plan::Rights;
 use crate::kinds::file::root::{Root, go_on};
-use crate::kinds::file::snapshot::MISSING;
+use crate::kinds::file::snapshot::{MISSING, Snapshot};
 use crate::kinds::file::tree_rights::unless_gone;
 use crate::kinds::file::undo::{Intent, is_urgent, record_parents};
 use crate::ledger::{Claim, Entry, Fate, Part, Revision};
@@ -167,6 +171,8 @@ impl<'a> Recording<'a> {
         root: &mut Root,
         manifest: &Manifest,
         plan: &Plan,
+        survey: &Survey,
+        copies: &HashMap<PathBuf, PathBuf>,
         is_repair: bool,
     ) -> io::Result<()> {
         for index in self.listed.iter().filter_map(|path| manifest.position(path)) {
@@ -181,7 +187,10 @@ impl<'a> Recording<'a> {
             go_on(&self.cx.cancel)?;
             let place = unless_gone(root.at(path))?;
             let intent = Intent { path: &self.base.join(path), place, rights, has_content, new };
-            intent.record(self.recorder, &self.cx.state_dir).map_err(io::Error::other)
+            let copy = copies.get(path).map(PathBuf::as_path);
+            intent
+                .record_with_copy(self.recorder, &self.cx.state_dir, copy)
+                .map_err(io::Error::other)
         };
         for record in plan.removals.iter().map(|index| &manifest.records[*index]) {
             if record.undo != Some(self.mark) && self.creation_of(&record.path).is_none() {
@@ -197,9 +206,20 @@ impl<'a> Recording<'a> {
             // What the agent has created is deleted, whatever its owner and mode.
             let is_created =
                 step.action == Action::Create || self.creation_of(&record.path).is_some();
-            let rights = if is_created { Rights::default() } else { step.rights };
+            let mut rights = if is_created { Rights::default() } else { step.rights };
+            // Without `owner` and `group`, a replaced file passes to the agent's own user.
+            if !is_created
+                && step.writes()
+                && let Some(Found { attributes, .. }) = survey[step.index]
+            {
+                let uid = step.first_rights.ids.uid.unwrap_or(Uid::effective().as_raw());
+                let gid = step.first_rights.ids.gid.unwrap_or(Gid::effective().as_raw());
+                rights.ids.uid = rights.ids.uid.or((uid != attributes.uid).then_some(uid));
+                rights.ids.gid = rights.ids.gid.or((gid != attributes.gid).then_some(gid));
+            }
             let new = record.token().filter(|_| step.writes()).map(String::from);
-            record_path(&record.path, rights, !record.is_directory(), new)?;
+            let has_content = !record.is_directory() && (step.writes() || !record.once);
+            record_path(&record.path, rights, has_content, new)?;
         }
         Ok(())
     }
@@ -211,6 +231,30 @@ impl<'a> Recording<'a> {
         for path in plan.removals.iter().map(|index| &manifest.records[*index].path) {
             let is_gone = |_: &u64| self.base.join(path).symlink_metadata().is_err();
             ended.extend(self.creation_of(path).filter(is_gone));
+        }
+        self.end(ended)
+    }
+
+    /// Ends the entries of the files that are again as the ledger has first seen them.
+    pub(super) fn forget_returned(&self, returned: &[KeptPath]) -> io::Result<()> {
+        if returned.is_empty() {
+            return Ok(());
+        }
+
+        let resource = self.cx.in_graph.id().to_string();
+        let mut ended = Vec::new();
+        for kept in returned {
+            let object = self.base.join(&kept.path).to_string_lossy().into_owned();
+            let entry_of = |part| {
+                let entry = self.recorder.entry(&Claim::new(&object, part));
+                entry.filter(|entry| entry.owner.resource == resource)
+            };
+            let original =
+                entry_of(Part::Content).and_then(|entry| entry.before::<Snapshot>().ok());
+            if original.is_some_and(|original| original.token() == kept.before.token()) {
+                let parts = [Part::Existence, Part::Content, Part::Mode, Part::Owner, Part::Group];
+                ended.extend(parts.into_iter().filter_map(entry_of).map(|entry| entry.n));
+            }
         }
         self.end(ended)
     }

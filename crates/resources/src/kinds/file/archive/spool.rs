@@ -9,6 +9,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use super::item::BUFFER_BYTES;
+use super::sparse;
 
 /// The spool takes at most this part of the free space, because the files may need the same disk.
 const FREE_SPACE_DIVISOR: u64 = 3;
@@ -53,14 +54,14 @@ impl Spool {
         self.ranges.get(&entry).map_or(0, |range| range.end - range.start)
     }
 
-    pub(super) fn copy(&mut self, entry: usize, mut to: &File) -> io::Result<()> {
+    pub(super) fn copy(&mut self, entry: usize, to: &File, makes_holes: bool) -> io::Result<()> {
         self.file.flush()?;
         let range = self.ranges.get(&entry).cloned().unwrap_or_default();
         for offset in range.clone().step_by(BUFFER_BYTES) {
             let count = (range.end - offset).min(BUFFER_BYTES as u64);
             let chunk = &mut self.buffer[..count as usize];
             self.file.get_ref().read_exact_at(chunk, offset)?;
-            to.write_all(chunk)?;
+            sparse::append(to, chunk, makes_holes)?;
         }
         Ok(())
     }

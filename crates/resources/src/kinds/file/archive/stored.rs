@@ -183,6 +183,16 @@ mod tests {
         assert_eq!(load(&FORMAT_TWO.replace(r#""v":2"#, r#""v":3"#)).records, []);
     }
 
+    /// Older agents ignore these keys, so the format has kept its number.
+    #[test]
+    fn sample_with_optional_keys_is_read_and_written_the_same() {
+        let sample = include_str!("samples/manifest-2-adopted.jsonl");
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("manifest");
+        load(sample).save(&file).unwrap();
+        assert_eq!(std::fs::read_to_string(file).unwrap(), sample);
+    }
+
     #[test]
     fn first_format_keeps_its_unfinished_work() {
         let Manifest { header, records, .. } = load(include_str!("samples/manifest-1.json"));

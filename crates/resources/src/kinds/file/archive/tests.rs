@@ -108,9 +108,19 @@ async fn each_format_is_planned_unpacked_and_repaired() {
         assert_eq!(folder.run(&archive, true).await, Ok(Outcome::Unchanged));
 
         fs::write(folder.path("out/bin/run"), "2").unwrap();
-        assert_eq!(changed(folder.run(&archive, true).await), "1 path unpacked");
+        assert_eq!(changed(folder.run(&archive, true).await), "1 path unpacked, bin/run replaced");
         assert_eq!(folder.read("out/run").unwrap(), "1");
         assert_eq!(folder.path("out/run").metadata().unwrap().mode() & 0o7777, 0o750);
+    }
+}
+
+#[tokio::test]
+async fn zeros_after_an_archive_are_ignored() {
+    for mut archive in releases() {
+        archive.resize(10240, 0);
+        let folder = Folder::new();
+        changed(folder.run(&archive, true).await);
+        assert_eq!(folder.read("out/run").unwrap(), "1");
     }
 }
 
@@ -145,6 +155,11 @@ async fn hostile_archive_is_refused_before_any_change() {
         (tar_of(&[("a/x", Regular, &large), ("a/y", Link, "a/x")]), "`max_mb`"),
         (tar_of(&[("x", Regular, "")]), "`strip_components`"),
         (b"<html>".to_vec(), "not a tar or zip archive"),
+        (releases()[1][..20].to_vec(), "ends too early"),
+        (b"LZIP\x01".to_vec(), "compressed with lzip"),
+        (b"\x28\xb5\x2f\xfd\x00\xa0\x01\x00\x00".to_vec(), "zstd window"),
+        (include_bytes!("samples/large-dictionary.tar.xz").to_vec(), "xz dictionary"),
+        (with(("a/x", EntryType::new(b'M'), "")), "several volumes"),
     ] {
         let folder = Folder::new();
         let error = folder.run(&archive, true).await.unwrap_err();
@@ -278,6 +293,83 @@ async fn paths_in_once_belong_to_the_application() {
     fs::remove_dir_all(folder.path("out")).unwrap();
     changed(folder.run(&release("2", "a/data/new"), true).await);
     assert_eq!(data(), ["2", "2", "2", "", "2"]);
+}
+
+impl Folder {
+    /// Runs a release whose files all have the text `version`.
+    async fn release(&self, version: &str, names: &[&str], once: &str) -> Result<Outcome, String> {
+        let entries = Vec::from_iter(names.iter().map(|name| (*name, Regular, version)));
+        fs::write(self.path(version), tar_of(&entries)).unwrap();
+        let source = text(self.path(version).to_str().unwrap());
+        let once = Value::List(once.split_whitespace().map(text).collect());
+        self.resource(&[("source", source), ("once", once)]).run(&self.context()).await
+    }
+
+    fn copy(&self, run: u64, name: &str) -> Option<String> {
+        let copies = kept::KeptFiles::load(self.0.path(), &self.path("out")).folder;
+        fs::read_to_string(copies.join(run.to_string()).join(name)).ok()
+    }
+}
+
+#[tokio::test]
+async fn paths_return_when_once_covers_them_again() {
+    let folder = Folder::new();
+    let names = ["code", "db", "setup/page"];
+    changed(folder.release("1", &names, "db setup").await);
+    fs::write(folder.path("out/db"), "orders").unwrap();
+    fs::remove_dir_all(folder.path("out/setup")).unwrap();
+
+    let steps = changed(folder.release("1", &names, "/db /setup").await);
+    assert_eq!(steps, "3 paths unpacked, db replaced, setup recreated");
+    fs::write(folder.path("out/db"), "later").unwrap();
+
+    let steps = changed(folder.release("1", &names, "db setup").await);
+    assert_eq!(steps, "db restored, setup deleted, setup/page deleted");
+    assert_eq!(folder.read("out/db").unwrap(), "orders");
+    assert!(!folder.path("out/setup").exists());
+    assert_eq!([folder.copy(1, "db"), folder.copy(2, "db")], [None, Some("later".to_owned())]);
+    assert_eq!(folder.release("1", &names, "db setup").await, Ok(Outcome::Unchanged));
+}
+
+#[tokio::test]
+async fn own_file_returns_but_a_repaired_one_does_not() {
+    let folder = Folder::new();
+    changed(folder.release("1", &["code"], "").await);
+    fs::write(folder.path("out/access"), "mine").unwrap();
+    symlink("code", folder.path("out/link")).unwrap();
+    changed(folder.release("2", &["code", "access", "link", "new"], "").await);
+    fs::write(folder.path("out/new"), "defaced").unwrap();
+    changed(folder.release("2", &["code", "access", "link", "new"], "").await);
+
+    let steps = changed(folder.release("1", &["code"], "").await);
+    assert_eq!(steps, "1 path unpacked, 1 path removed, access restored, link restored");
+    assert_eq!(folder.read("out/access").unwrap(), "mine");
+    assert!(folder.path("out/link").is_symlink() && !folder.path("out/new").exists());
+    assert_eq!(folder.copy(2, "new").unwrap(), "defaced");
+}
+
+#[tokio::test]
+async fn nothing_is_replaced_if_no_copy_can_be_kept() {
+    let folder = Folder::new();
+    changed(folder.release("1", &["code", "db"], "db").await);
+    fs::write(folder.path("out/db"), "orders").unwrap();
+    fs::write(folder.path("archive"), "in the way of the copies").unwrap();
+
+    folder.release("2", &["code", "db"], "").await.unwrap_err();
+    assert_eq!(["out/code", "out/db"].map(|name| folder.read(name).unwrap()), ["1", "orders"]);
+}
+
+#[tokio::test]
+async fn installation_in_use_gets_no_path_of_once() {
+    for (present, has_installer) in [("out/code", false), ("out/data", true), ("out/other", true)] {
+        let folder = Folder::new();
+        fs::create_dir(folder.path("out")).unwrap();
+        fs::write(folder.path(present), "old").unwrap();
+        for _ in 0..2 {
+            folder.release("1", &["code", "data", "setup/page"], "data setup/page").await.unwrap();
+            assert_eq!(folder.path("out/setup/page").exists(), has_installer, "{present}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -1,23 +1,29 @@
 //! Runs an `archive` resource: brings its manifest up to date, plans, records, and writes.
 
+use std::collections::{HashMap, HashSet};
 use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
 use super::contents::Lister;
-use super::error::ArchiveError;
+use super::error::{ArchiveError, shown_path};
 use super::item::Item;
+use super::kept::{KeptFiles, PathToKeep};
 use super::manifest::{Manifest, UndoMark};
 use super::neighbours::{Neighbour, Relation, inherit, predecessors};
 use super::origin::{Origin, digest_of};
+use super::ownership::{self, FormerOwners};
 use super::patterns::Patterns;
 use super::plan::{Plan, Situation};
 use super::recording::Recording;
+use super::room::RoomEstimate;
 use super::spool::Spool;
 use super::survey::{self, Survey};
+use super::takeover::{self, Handback, NAMED_MAX};
 use super::turn::Turn;
 use super::write::Writer;
-use super::{Declaration, downloads, links, stored};
+use super::{Declaration, adoption, downloads, links, stored};
+use crate::kind::replaced::Replaced;
 use crate::kind::{Context, Outcome, PathFilter};
 use crate::kinds::file::effects::{group_id, user_id};
 use crate::kinds::file::entry::EntryInfo;
@@ -29,7 +35,9 @@ use crate::kinds::file::tree_rights::unless_gone;
 use crate::ledger::digest;
 use crate::machine::confine::ConfinedPath;
 use crate::machine::directory::LINKS_MAX;
+use quorate_base::events::{self, Event, journal};
 use quorate_base::spec::{Fields, Value};
+use std::os::unix::fs::MetadataExt;
 
 /// Checks the directory, and corrects it unless this is a dry run. This blocks.
 pub(super) fn run(
@@ -47,6 +55,8 @@ pub(super) fn run(
         neighbours: Neighbour::around(cx.in_graph.id(), &declared.path, cx),
         manifest: Manifest::load(&manifest_file, &declared.path),
         manifest_file,
+        kept_files: KeptFiles::load(&cx.state_dir, &declared.path),
+        copies: HashMap::new(),
         archive: None,
         spool: None,
     };
@@ -69,6 +79,9 @@ struct Unpacker<'a> {
     neighbours: Vec<Neighbour>,
     manifest: Manifest,
     manifest_file: PathBuf,
+    kept_files: KeptFiles,
+    /// The copy of each file that this run has kept.
+    copies: HashMap<PathBuf, PathBuf>,
     /// Open from the moment at which the run needs it.
     archive: Option<File>,
     spool: Option<Spool>,
@@ -79,6 +92,7 @@ impl Unpacker<'_> {
         let Unpacker { declared, cx, .. } = *self;
         let ids = resolve_ids(declared).map_err(ArchiveError::Lacking)?;
         let is_first_run = self.manifest.header.digest.is_empty();
+        let has_history = !self.manifest.records.is_empty();
         self.list_if_changed()?;
 
         let mut recording = Recording::begin(&declared.path, &mut self.manifest, cx);
@@ -90,19 +104,43 @@ impl Unpacker<'_> {
 
         let root = unless_gone(self.open_root())?;
         let is_new = root.is_none();
-        let survey = self.survey(root, &earlier, &open_marks)?;
+        let mut survey = self.survey(root, &earlier, &open_marks)?;
+        let is_upgrade = !self.manifest.header.applied.is_empty() || !earlier.is_empty();
+        let is_adoption = !has_history && !is_upgrade && self.adopt(&survey);
         let predecessor = earlier.into_iter().find_map(|manifest| manifest.header.undo);
-        let plan = self.plan(ids, &survey, is_new)?;
+
+        let applied = self.describe_declaration(ids);
+        let is_repair = applied == self.manifest.header.applied;
+        let mut handback = self.find_handback()?;
+        handback.correct(&self.manifest, &mut survey);
+        let mut plan = self.plan(ids, &survey, is_new, is_adoption)?;
         self.manifest.header.created |= is_new;
+        let owns_directory = self.extend_ownership(&mut plan, ids, &survey, is_repair)?;
+
+        let records = &self.manifest.records;
+        let mut steps = plan.describe();
+        // All is missing from a new directory, so the names would say nothing.
+        if !is_new {
+            steps.extend(takeover::describe(&plan, &handback, records, &survey, is_adoption));
+        }
         if !cx.apply {
-            return Ok(self.converge_directory(ids)?.into_iter().chain(plan.describe()).collect());
+            for step in plan.steps.iter().filter(|step| takeover::replaces_foreign(step, &survey)) {
+                let path = declared.path.join(&records[step.index].path);
+                cx.outbox.replaced(Replaced::new(path, Vec::new()));
+            }
+            steps.splice(..0, self.converge_directory(ids, owns_directory)?);
+            return Ok(steps);
         }
 
+        let mut to_keep = takeover::paths_to_keep(&plan, records, &survey, is_upgrade && !is_new);
+        to_keep.append(&mut handback.to_keep);
+        self.fetch_and_check_room(&plan, &handback, &to_keep)?;
+        self.keep(&to_keep)?;
         self.prepare(&plan, recording.as_mut(), predecessor)?;
-        let steps =
-            Vec::from_iter(self.converge_directory(ids)?.into_iter().chain(plan.describe()));
-        let applied = self.describe_declaration(ids);
-        self.perform(&plan, recording.as_ref(), applied == self.manifest.header.applied)?;
+        steps.splice(..0, self.converge_directory(ids, owns_directory)?);
+        self.hand_back(&handback, recording.as_ref())?;
+        self.perform(&plan, &survey, recording.as_ref(), is_repair)?;
+        self.confirm_takeovers(&plan)?;
         self.settle(&plan, &survey, applied)?;
 
         if let Origin::Download { digest, .. } = &declared.origin {
@@ -116,7 +154,8 @@ impl Unpacker<'_> {
         let Unpacker { declared, cx, .. } = *self;
         let digest = self.archive_digest()?;
         let header = &self.manifest.header;
-        if header.digest == digest && header.selection == declared.selection {
+        let is_listed = header.digest == digest && header.selection == declared.selection;
+        if is_listed && !self.manifest.has_misread_sparse_file() {
             return Ok(());
         }
 
@@ -186,7 +225,70 @@ impl Unpacker<'_> {
         Err(io::Error::from(nix::errno::Errno::ELOOP).into())
     }
 
-    fn plan(&self, ids: Ids, survey: &Survey, is_new: bool) -> Result<Plan, ArchiveError> {
+    /// Returns whether the installation is in use already.
+    fn adopt(&mut self, survey: &Survey) -> bool {
+        let has_other_origin = |path: &Path| {
+            let decided = self.overrides.at(path);
+            let is_shipped = self.neighbours.iter().any(|other| other.token_at(path).is_some());
+            decided.content || is_shipped
+        };
+        adoption::adopt(&mut self.manifest, survey, &has_other_origin);
+
+        let mut paths = self.manifest.records.iter().zip(survey);
+        if self.manifest.header.adopted
+            && let Some((record, _)) = paths.find(|(record, found)| record.once && found.is_none())
+        {
+            self.cx.in_graph.warn(&format!(
+                "the installation is in use, so missing paths in `once` stay missing, such as {}",
+                shown_path(&record.path)
+            ));
+        }
+        self.manifest.header.adopted
+    }
+
+    fn find_handback(&self) -> io::Result<Handback> {
+        let is_decided = |path: &Path| {
+            let path = self.declared.path.join(path);
+            let has_path =
+                |other: &Neighbour| other.manifest.find(&path).is_some_and(|record| !record.once);
+            self.overrides.at(&path).content || self.neighbours.iter().any(has_path)
+        };
+        let mut root = unless_gone(self.open_root())?;
+        Handback::find(&self.kept_files, &self.manifest, root.as_mut(), &is_decided)
+    }
+
+    /// Returns whether the resource decides the owner of its own directory.
+    fn extend_ownership(
+        &self,
+        plan: &mut Plan,
+        ids: Ids,
+        survey: &Survey,
+        is_repair: bool,
+    ) -> io::Result<bool> {
+        let Manifest { header, records, .. } = &self.manifest;
+        if ids == Ids::default() {
+            return Ok(header.created);
+        }
+
+        let mut exclusive = HashSet::new();
+        if header.adopted
+            && let Some(mut root) = unless_gone(self.open_root())?
+        {
+            exclusive = ownership::exclusive_directories(&self.manifest, &mut root)?;
+        }
+        let former =
+            if is_repair { FormerOwners::default() } else { FormerOwners::of(records, survey) };
+        ownership::extend(plan, records, survey, &exclusive, &former);
+        Ok(header.created || exclusive.contains(Path::new("")))
+    }
+
+    fn plan(
+        &self,
+        ids: Ids,
+        survey: &Survey,
+        is_new: bool,
+        is_adoption: bool,
+    ) -> Result<Plan, ArchiveError> {
         let situation = Situation {
             id: self.cx.in_graph.id(),
             declared: self.declared,
@@ -194,6 +296,7 @@ impl Unpacker<'_> {
             records: &self.manifest.records,
             survey,
             is_new,
+            is_adoption,
             overrides: &self.overrides,
             neighbours: &self.neighbours,
         };
@@ -202,25 +305,106 @@ impl Unpacker<'_> {
         Ok(plan)
     }
 
-    /// Fetches the archive if the plan needs it, and saves which paths the plan creates.
+    /// Fetches the archive if the plan needs it, and fails unless all that the run writes fits.
+    fn fetch_and_check_room(
+        &mut self,
+        plan: &Plan,
+        handback: &Handback,
+        to_keep: &[PathToKeep],
+    ) -> Result<(), ArchiveError> {
+        if self.manifest.header.writing {
+            unless_gone(self.remove_leftovers())?;
+        }
+
+        let base = &self.declared.path;
+        let directory_of = |path: &Path| base.join(path.parent().unwrap_or(path));
+        let mut estimate = RoomEstimate::default();
+        let mut needs_archive = false;
+        for step in plan.steps.iter().filter(|step| step.writes()) {
+            let record = &self.manifest.records[step.index];
+            let mut space = 0;
+            if let Some(Item::File { bytes, holes, .. }) = record.item {
+                space = bytes.saturating_sub(holes);
+                needs_archive = true;
+            }
+            estimate.add(&directory_of(&record.path), space)?;
+        }
+
+        // A copy has the holes of its original.
+        let space_of = |file: &Path| {
+            file.symlink_metadata().map_or(0, |found| found.len().min(found.blocks() * 512))
+        };
+        for kept in &handback.returning {
+            estimate.add(&directory_of(&kept.path), space_of(&self.kept_files.copy_of(kept)))?;
+        }
+        for PathToKeep { path, .. } in to_keep {
+            estimate.add(&self.kept_files.folder, space_of(&base.join(path)))?;
+        }
+
+        if needs_archive {
+            self.archive()?;
+        }
+        estimate.check().or_else(|_| {
+            // The spool may be on the same disk, and it only saves time.
+            self.spool = None;
+            estimate.check()
+        })
+    }
+
+    /// Copies the files of others, and tells the operator where they are.
+    fn keep(&mut self, paths: &[PathToKeep]) -> Result<(), ArchiveError> {
+        if paths.is_empty() {
+            return Ok(());
+        }
+        self.copies = self.kept_files.keep(&mut self.open_root()?, paths, self.cx)?;
+
+        let id = self.cx.in_graph.id();
+        let copied = paths.iter().filter_map(|wanted| self.copies.get_key_value(&wanted.path));
+        for (path, copy) in copied.take(NAMED_MAX) {
+            let text =
+                format!("{id}: the old {} is kept as {}", shown_path(path), shown_path(copy));
+            tracing::info!("{text}");
+            journal::record(Event::new(events::Kind::Resource, events::Action::Kept, id, text));
+        }
+        Ok(())
+    }
+
+    fn hand_back(
+        &mut self,
+        handback: &Handback,
+        recording: Option<&Recording<'_>>,
+    ) -> Result<(), ArchiveError> {
+        if !handback.returning.is_empty() {
+            self.cx.before_change().map_err(io::Error::other)?;
+            let mut root = self.open_root()?;
+            for kept in &handback.returning {
+                let returned = self.kept_files.put_back(kept, &mut root, self.cx);
+                returned.map_err(ArchiveError::at(&kept.path))?;
+            }
+        }
+
+        self.kept_files.release(&handback.given_up, &handback.returning)?;
+        Ok(recording.map_or(Ok(()), |recording| recording.forget_returned(&handback.returning))?)
+    }
+
+    fn confirm_takeovers(&mut self, plan: &Plan) -> io::Result<()> {
+        let has_step = |index| plan.steps.binary_search_by_key(&index, |step| step.index).is_ok();
+        self.kept_files.confirm(&|path| self.manifest.position(path).is_some_and(has_step))
+    }
+
+    /// Saves which paths the plan creates.
     fn prepare(
         &mut self,
         plan: &Plan,
         mut recording: Option<&mut Recording<'_>>,
         predecessor: Option<UndoMark>,
     ) -> Result<(), ArchiveError> {
-        if self.manifest.header.writing {
-            unless_gone(self.remove_leftovers())?;
-        }
         for step in plan.steps.iter().filter(|step| step.writes()) {
             self.manifest.header.writing = true;
             let record = &mut self.manifest.records[step.index];
             record.created = record.is_directory();
             // An interrupted run must not take the path for one that the application has deleted.
             record.shipped &= !record.once;
-            if let Some(Item::File { .. }) = record.item {
-                self.archive()?;
-            }
         }
 
         let mut replaced_entries = Vec::new();
@@ -250,12 +434,20 @@ impl Unpacker<'_> {
     fn perform(
         &mut self,
         plan: &Plan,
+        survey: &Survey,
         recording: Option<&Recording<'_>>,
         is_repair: bool,
     ) -> Result<(), ArchiveError> {
         let mut root = self.open_root()?;
         if let Some(recording) = recording {
-            recording.record_paths(&mut root, &self.manifest, plan, is_repair)?;
+            recording.record_paths(
+                &mut root,
+                &self.manifest,
+                plan,
+                survey,
+                &self.copies,
+                is_repair,
+            )?;
         }
 
         let spool = self.spool.take();
@@ -316,7 +508,7 @@ impl Unpacker<'_> {
     }
 
     /// Creates the directory itself, and describes the change.
-    fn converge_directory(&self, ids: Ids) -> io::Result<Option<String>> {
+    fn converge_directory(&self, ids: Ids, owns_directory: bool) -> io::Result<Option<String>> {
         let path = &self.declared.path;
         if path.is_symlink() {
             return Ok(None);
@@ -328,7 +520,7 @@ impl Unpacker<'_> {
         ]);
         let is_owner =
             |it: &Neighbour| it.manages(path) && it.precedes(self.cx.in_graph.id(), path);
-        if self.manifest.header.created && !self.neighbours.iter().any(is_owner) {
+        if owns_directory && !self.neighbours.iter().any(is_owner) {
             let ids = self.overrides.at(path).rest_of(Rights { ids, mode: None }).ids;
             fields.extend(ids.uid.map(|uid| ("owner", Value::Str(uid.to_string()))));
             fields.extend(ids.gid.map(|gid| ("group", Value::Str(gid.to_string()))));

@@ -3,7 +3,7 @@
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;
-use std::io::{self, ErrorKind, Write};
+use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use super::error::ArchiveError;
@@ -12,7 +12,7 @@ use super::item::{Item, Token};
 use super::manifest::Record;
 use super::plan::{Action, Plan, Step};
 use super::spool::Spool;
-use super::{Declaration, survey};
+use super::{Declaration, sparse, survey};
 use crate::kind::Context;
 use crate::kind::replaced::OldFile;
 use crate::kinds::file::entry::{DirEntry, EntryKind, Filling, set_file_time};
@@ -94,7 +94,7 @@ impl<'a> Writer<'a> {
     ) -> Result<HashMap<usize, Vec<&'a Step>>, ArchiveError> {
         let mut rest: HashMap<usize, Vec<&Step>> = HashMap::new();
         for step in plan.steps.iter().filter(|step| step.writes()) {
-            let Some(Item::File { entry, bytes, .. }) = self.records[step.index].item else {
+            let Some(Item::File { entry, bytes, holes, .. }) = self.records[step.index].item else {
                 continue;
             };
             let Some(spool) = spool.as_mut().filter(|spool| spool.size_of(entry) == bytes) else {
@@ -103,7 +103,7 @@ impl<'a> Writer<'a> {
             };
 
             let file = self.begin_draft(step)?;
-            let written = spool.copy(entry, &file);
+            let written = spool.copy(entry, &file, holes > 0);
             self.end_draft(step, &file, written)?;
         }
         Ok(rest)
@@ -120,10 +120,13 @@ impl<'a> Writer<'a> {
             let Some(steps) = wanted.remove(&entry.number) else { return Ok(()) };
             let files: Vec<File> =
                 steps.iter().map(|step| self.begin_draft(step)).collect::<Result<_, _>>()?;
+            let item = self.records[steps[0].index].item.as_ref();
+            let has_holes = item.is_some_and(Item::has_holes);
             let mut written = Ok(());
             let token = Token::of_content(content, &mut |chunk| {
                 if written.is_ok() {
-                    written = files.iter().try_for_each(|mut file| file.write_all(chunk));
+                    written =
+                        files.iter().try_for_each(|file| sparse::append(file, chunk, has_holes));
                 }
             })?;
 

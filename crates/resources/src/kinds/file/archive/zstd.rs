@@ -5,6 +5,8 @@ use std::io::{self, BufRead, Read};
 use ruzstd::decoding::errors::{FrameDecoderError, ReadFrameHeaderError};
 use ruzstd::decoding::{BlockDecodingStrategy, FrameDecoder};
 
+use super::compression::skip_padding;
+
 pub(super) struct ZstdReader<'a> {
     from: Box<dyn BufRead + 'a>,
     decoder: FrameDecoder,
@@ -25,6 +27,9 @@ impl<'a> ZstdReader<'a> {
             })) => {
                 io::copy(&mut self.from.by_ref().take(length.into()), &mut io::sink())?;
             }
+            Err(FrameDecoderError::WindowSizeTooBig { .. }) => {
+                return Err(io::ErrorKind::OutOfMemory.into());
+            }
             Err(error) => return Err(io::Error::other(error)),
         }
         Ok(())
@@ -44,7 +49,7 @@ impl Read for ZstdReader<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         loop {
             if !self.is_in_frame {
-                if self.from.fill_buf()?.is_empty() {
+                if !skip_padding(&mut self.from)? {
                     return Ok(0);
                 }
                 self.begin_frame()?;
