@@ -105,7 +105,7 @@ pub enum Action {
     Undone,
     /// An undo has left something in place.
     Kept,
-    /// An undo waits for `quorate undo`.
+    /// An undo waits for `quorate undo`, or a changed file for a refresh of its service.
     Held,
     /// A job has started.
     Started,

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use lab::view::error_text::unfolded;
-use serde::{Deserialize, Serialize};
+use quorate_protocol::status::{self, Problem, StoreState};
+use quorate_protocol::verdict::{HostProblem, HostVerdict, ProblemKind, Purpose, WaitCause};
+use serde::Serialize;
+use serde_json::Value;
 
 use super::leftovers::{self, Traces};
 
@@ -13,111 +16,82 @@ const INDENT: &str = "  ";
 /// The status of each host, or `None` if its agent does not answer.
 pub(super) type Statuses = BTreeMap<String, Option<Status>>;
 
-/// A part of the output of `quorate status --json`.
-#[derive(Clone, Default, Deserialize)]
-#[serde(default)]
+/// What is known about one host.
+#[derive(Clone)]
 pub(super) struct Status {
-    converged: bool,
-    cluster_converged: bool,
-    deploy: Option<DeployStatus>,
-    store: StoreStatus,
-    graph: GraphStatus,
-    resources: Vec<Resource>,
-    waits_for: Vec<String>,
-    messages: Vec<String>,
-    /// How many of the messages are errors.
-    held: usize,
-    held_undos: usize,
-    /// The resources that have left the site, but not the host. The agent does not send this.
-    #[serde(skip)]
+    agent: status::Status,
+    verdict: HostVerdict,
+    /// The resources that have left the site, but not the host.
     left_behind: BTreeSet<String>,
 }
 
-#[derive(Clone, Deserialize)]
-struct DeployStatus {
-    id: Option<u64>,
-    rejected: Option<Rejection>,
-}
-
-#[derive(Clone, Deserialize)]
-struct Rejection {
-    id: u64,
-    why: String,
-}
-
-#[derive(Clone, Default, Deserialize)]
-struct StoreStatus {
-    state: String,
-}
-
-#[derive(Clone, Default, Deserialize)]
-#[serde(default)]
-struct GraphStatus {
-    /// The errors because of which parts of the site keep their last result.
-    stale: Vec<String>,
-}
-
-#[derive(Clone, Deserialize)]
-struct Resource {
-    id: String,
-    #[serde(default)]
-    state: String,
-    error: Option<String>,
-    note: Option<String>,
-    /// When it entered its state. This tells one failed run from the next.
-    since_ms: Option<u64>,
-}
-
 impl Status {
+    /// Reads the output of `quorate status --json`.
+    pub(super) fn of(document: &Value) -> Status {
+        let agent = status::Status::from_json(document);
+        Status { verdict: agent.verdict(), agent, left_behind: BTreeSet::new() }
+    }
+
     fn is_connected(&self) -> bool {
-        self.store.state == "live"
+        self.agent.store.state == StoreState::Live
     }
 
     fn runs(&self, id: u64) -> bool {
-        self.deploy.as_ref().is_some_and(|deploy| deploy.id >= Some(id))
+        self.agent.deploy.as_ref().is_some_and(|deploy| deploy.id >= Some(id))
     }
 
     pub(super) fn holds_undos_of(&self, id: u64) -> bool {
-        self.runs(id) && self.held_undos > 0
+        self.runs(id) && self.verdict.count(Problem::Undo) > 0
     }
 
     /// Compares the host's resources with the changes that it has made so far.
     pub(super) fn find_leftovers(&mut self, traces: &mut Traces) {
-        let present = self.resources.iter().map(|resource| resource.id.as_str()).collect();
+        let present = self.agent.resources.iter().map(|resource| resource.id.as_str()).collect();
         // Deploys count from 1. An agent that has just started runs none.
-        let has_settled = self.runs(1) && self.converged && self.held_undos == 0;
+        let has_settled = self.runs(1) && self.agent.converged && !self.holds_undos_of(1);
         self.left_behind = traces.left(&present, has_settled);
     }
 
     /// How far the host is with the deploy `id`, and the reasons.
     fn judge(&self, id: u64) -> (State, Vec<String>) {
-        let rejection = self.deploy.as_ref().and_then(|deploy| deploy.rejected.as_ref());
+        let rejection = self.agent.deploy.as_ref().and_then(|deploy| deploy.rejected.as_ref());
         if let Some(rejection) = rejection.filter(|rejection| rejection.id >= id) {
             return (State::Failed, vec![format!("rejected the deploy: {}", rejection.why)]);
         }
-        if !self.runs(id) || self.held_undos > 0 {
+        // `dev` tells the host to run its undos.
+        if !self.runs(id) || self.holds_undos_of(id) {
             return (State::Busy, Vec::new());
         }
 
-        let mut errors = self.graph.stale.clone();
-        let mut waits = Vec::new();
-        for Resource { id, error, note, .. } in &self.resources {
-            errors.extend(error.iter().map(|error| format!("{id} failed: {error}")));
-            waits.extend(note.iter().map(|note| format!("{id}: {note}")));
-        }
-        waits.extend(self.waits_for.first().cloned());
-        // Until then, a rule may only lack the exports of hosts that are still working.
-        if self.held > 0 && self.cluster_converged {
-            errors.extend(self.messages.iter().cloned());
+        let mut errors = Vec::new();
+        let mut is_busy = !self.agent.converged;
+        for problem in self.verdict.failures(Purpose::Status) {
+            // Hosts that are still working may yet publish what is missing.
+            let is_final = problem.fails(Purpose::RollingJob)
+                || (self.agent.converged && self.agent.cluster_converged == Some(true));
+            if !is_final {
+                is_busy = true;
+            } else if !problem.text.is_empty() {
+                errors.push(problem.text.clone());
+            } else if problem.in_store() == Some(Problem::Exports) {
+                // An older agent does not say which of its messages are errors.
+                errors.extend(self.agent.messages.iter().cloned());
+            }
         }
 
         if !errors.is_empty() {
-            (State::Failed, errors)
-        } else if !self.converged || self.held > 0 {
-            (State::Busy, waits)
-        } else {
-            (State::Running, Vec::new())
+            return (State::Failed, errors);
         }
+        if !is_busy {
+            return (State::Running, Vec::new());
+        }
+        // The times of a reason would differ between hosts that wait for the same.
+        let reason = self.verdict.main_wait().filter(|reason| reason.cause != WaitCause::Trial);
+        let text = reason.map(|reason| match &reason.detail {
+            Some(detail) => format!("{}: {detail}", reason.summary()),
+            None => reason.summary(),
+        });
+        (State::Busy, Vec::from_iter(text))
     }
 }
 
@@ -158,28 +132,40 @@ impl Deploy {
     pub(super) fn steady_errors(&mut self, statuses: &mut Statuses) {
         for (host, status) in statuses {
             let Some(status) = status.as_mut().filter(|it| it.runs(self.id)) else { continue };
-            for Resource { id, state, error, since_ms, .. } in &mut status.resources {
-                let key = (host.clone(), id.clone());
-                let is_retrying = matches!(state.as_str(), "running" | "pending");
-                if is_retrying && let Some(failure) = self.failures.get(&key) {
-                    *error = Some(failure.shown.clone());
-                    continue;
-                }
-                let Some(error) = error else {
-                    self.failures.remove(&key);
-                    continue;
-                };
+            let problems = &mut status.verdict.problems;
+            let failed =
+                problems.extract_if(.., |problem| problem.kind == ProblemKind::ResourceFailed);
+            let mut errors: BTreeMap<String, String> =
+                failed.map(|problem| (problem.subject, problem.text)).collect();
 
-                let failure = self.failures.entry(key).or_insert_with(|| ResourceFailure {
-                    shown: error.clone(),
-                    newest: error.clone(),
-                    since_ms: *since_ms,
-                });
-                if failure.since_ms != *since_ms && failure.newest == *error {
-                    failure.shown.clone_from(error);
+            for resource in &status.agent.resources {
+                let key = (host.clone(), resource.id.clone());
+                let is_retrying = resource.state == status::State::Running
+                    || resource.state == status::State::Pending;
+                match errors.remove(&resource.id) {
+                    Some(error) => {
+                        let failure = self.failures.entry(key.clone()).or_insert_with(|| {
+                            let since_ms = resource.since_ms;
+                            ResourceFailure {
+                                shown: error.clone(),
+                                newest: error.clone(),
+                                since_ms,
+                            }
+                        });
+                        if failure.since_ms != resource.since_ms && failure.newest == error {
+                            failure.shown.clone_from(&error);
+                        }
+                        failure.since_ms = resource.since_ms;
+                        failure.newest = error;
+                    }
+                    None if is_retrying => {}
+                    None => drop(self.failures.remove(&key)),
                 }
-                failure.since_ms = *since_ms;
-                failure.newest = std::mem::replace(error, failure.shown.clone());
+
+                if let Some(failure) = self.failures.get(&key) {
+                    let problem = HostProblem::new(ProblemKind::ResourceFailed, &failure.shown);
+                    problems.push(problem.of(&resource.id));
+                }
             }
         }
     }
@@ -344,7 +330,7 @@ impl Report {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -357,11 +343,11 @@ mod tests {
         let mut statuses = Statuses::new();
         for (host, difference) in ["a", "b"].into_iter().zip(differences) {
             let status = difference.as_object().map(|keys| {
-                let mut all = json!({"converged": true, "deploy": {"id": 2}});
+                let mut all = json!({"converged": true, "deploy": {"follows": true, "id": 2}});
                 all["cluster_converged"] = true.into();
                 all["store"] = json!({"state": "live"});
                 all.as_object_mut().unwrap().extend(keys.clone());
-                serde_json::from_value(all).unwrap()
+                Status::of(&all)
             });
             statuses.insert(host.to_owned(), status);
         }
@@ -371,7 +357,7 @@ mod tests {
 
     /// A host whose command has failed in the run with this number.
     fn failed(run: u64, error: &str) -> Value {
-        json!({"resources": [{"id": "exec[e]", "error": error, "since_ms": run}]})
+        json!({"resources": [{"id": "exec[e]", "state": "failed", "error": error, "since_ms": run}]})
     }
 
     #[test]
@@ -415,16 +401,18 @@ mod tests {
 
     #[test]
     fn worst_connected_host_decides_the_report() {
-        let failed = json!([{"id": "probe[p]", "error": "no\u{1b}answer"}]);
-        let rejected = json!({"id": 1, "rejected": {"id": 2, "why": "cycle"}});
+        let failed = json!([{"id": "probe[p]", "state": "failed", "error": "no\u{1b}answer"}]);
+        let template = json!({"kind": "template-failed", "text": "XC05", "count": 1});
+        let rejected = json!({"follows": true, "id": 1, "rejected": {"id": 2, "why": "cycle"}});
         for (second, state, text) in [
             (json!({}), State::Running, ""),
             (Value::Null, State::Running, "b: down"),
             (json!({"converged": false, "waits_for": ["pkg[p]"]}), State::Busy, "b: pkg[p]"),
             (json!({"resources": failed}), State::Failed, "b: probe[p] failed: no answer"),
-            (json!({"resources": failed, "deploy": {"id": 1}}), State::Busy, ""),
+            (json!({"resources": failed, "deploy": {"follows": true, "id": 1}}), State::Busy, ""),
             (json!({"deploy": rejected}), State::Failed, "b: rejected the deploy: cycle"),
-            (json!({"graph": {"stale": ["no fact"]}}), State::Failed, "b: no fact"),
+            (json!({"graph": {"stale": ["no fact"]}}), State::Failed, "b: not updated: no fact"),
+            (json!({"problems": [template], "cluster_converged": false}), State::Failed, "b: XC05"),
             (json!({"held": 1, "cluster_converged": false}), State::Busy, ""),
             (json!({"held": 1, "messages": ["conflict"]}), State::Failed, "b: conflict"),
         ] {

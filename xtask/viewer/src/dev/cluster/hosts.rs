@@ -292,7 +292,8 @@ impl Cluster {
         let address = self.lab.address(name)?;
         // Without a first status, the host would count as down for a moment.
         let status = self.lab.exec(name, "quorate status --json 2>/dev/null", COMMAND_LIMIT)?;
-        self.inbox.note_status(name, serde_json::from_str(&status.lines.concat()).ok());
+        let document = serde_json::from_str(&status.lines.concat()).ok();
+        self.inbox.note_status(name, document.as_ref().map(Status::of));
         screen
             .line("shell", &format!("{name}: docker exec -it {} bash", self.lab.container(name)?));
 
@@ -330,11 +331,9 @@ async fn follow_agent(node: Node, inbox: Arc<Inbox>) {
         };
 
         if document.get("resources").is_some() {
-            let mut status = Status::deserialize(&document).ok();
-            if let Some(status) = &mut status {
-                status.find_leftovers(&mut traces);
-            }
-            inbox.note_status(&node.host, status);
+            let mut status = Status::of(&document);
+            status.find_leftovers(&mut traces);
+            inbox.note_status(&node.host, Some(status));
         } else if let Ok(event) = ResourceEvent::deserialize(&document) {
             traces.note(event);
         }
