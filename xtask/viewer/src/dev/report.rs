@@ -357,7 +357,8 @@ mod tests {
 
     /// A host whose command has failed in the run with this number.
     fn failed(run: u64, error: &str) -> Value {
-        json!({"resources": [{"id": "exec[e]", "state": "failed", "error": error, "since_ms": run}]})
+        let command = json!({"id": "exec[e]", "state": "failed", "error": error, "since_ms": run});
+        json!({"resources": [command]})
     }
 
     #[test]

@@ -5,8 +5,8 @@
 //! change of the resource's name.
 //!
 //! If a new release or an edit of `once` *takes* a path from others, the old state returns as soon
-//! as the archive gives the path up, as in a rollback. What a first run replaces returns through the
-//! ledger, and what a repair replaces returns only by hand.
+//! as the archive gives the path up, as in a rollback. What a first run replaces returns through
+//! the ledger, and what a repair replaces returns only by hand.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;

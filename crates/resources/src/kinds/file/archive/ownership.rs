@@ -1,5 +1,5 @@
-//! Extends `owner` and `group` to the paths that an archive otherwise leaves alone: those in `once`,
-//! and the directories of an installation that was there before.
+//! Extends `owner` and `group` to the paths that an archive otherwise leaves alone: those in
+//! `once`, and the directories of an installation that was there before.
 
 use std::collections::HashSet;
 use std::io;
