@@ -227,6 +227,13 @@ impl Agent {
         let mut warning = self.executor.health_problem(id);
         let failure = warning.take_if(|problem| problem.is_failure);
         let since = failure.as_ref().map_or(view.since, |failure| failure.since);
+        // A resource stays failed during a default retry, which is then its next one.
+        let is_retrying =
+            view.state == status::State::Failed && self.executor.engine.has_run_ahead(id);
+        let next_retry = match view.retry {
+            None if is_retrying => Some(self.executor.now()),
+            retry => retry.map(|next| next.at),
+        };
         ResourceStatus {
             id: id.to_string(),
             border: id.kind() == quorate_resources::kind::puppet::PUPPET
@@ -246,7 +253,7 @@ impl Agent {
             outcome: view.outcome.and_then(Outcome::status_text),
             note: self.gate.wait_of(id).or_else(|| self.executor.note_of(id)),
             since_ms: Some(self.unix_ms(since)),
-            next_retry_ms: view.retry.map(|next| self.unix_ms(next.at)),
+            next_retry_ms: next_retry.map(|at| self.unix_ms(at)),
             changed_back: self.executor.brake.fight_of(self.executor.now(), id),
             in_loop: self.executor.loop_of(view.id),
             retries_left: view.retry.and_then(|next| next.left),

@@ -150,7 +150,7 @@ impl Agent {
 
         let forgotten = self.forgotten.since.iter().map(|(id, since)| (id, *since)).collect();
         let why = "no longer managed, and not undone without `gone: remove`";
-        add(WaitCause::Forget, forgotten, why, "you remove or declare it");
+        add(WaitCause::Forget, forgotten, why, "you clean up by hand, or declare it again");
 
         let skipped = self.executor.notes.skipped();
         if !skipped.is_empty() {

@@ -13,7 +13,7 @@ pub use self::facts::HostFacts;
 pub use self::problem::{HostProblem, ProblemKind, Purpose};
 pub use self::wait::{WaitCause, WaitReason};
 use crate::status::{Problem, ResourceHealth, ResourceStatus, State};
-use crate::text::{counted, listed};
+use crate::text::{counted, listed, listed_up_to};
 
 /// How many reasons with the same cause a verdict lists. A graph can have thousands.
 const LISTED_PER_CAUSE: usize = 5;
@@ -56,6 +56,7 @@ pub fn assess(facts: HostFacts<'_>) -> HostVerdict {
         verdict.judge_resource(resource);
         verdict.waits.extend(wait_of(resource));
     }
+    verdict.waits.extend(endless_retries(facts.resources));
 
     let problems = &mut verdict.problems;
     if blocked + facts.unlisted_failures > 0 {
@@ -80,14 +81,28 @@ fn wait_of(resource: &ResourceStatus) -> Option<WaitReason> {
         let why = format!("waits for {}", blocked_by.join(", "));
         return Some(WaitReason::new(WaitCause::Blocked, id, why, since, "that succeeds"));
     }
-    if !in_loop.is_empty() {
-        return Some(loop_reason(id, in_loop, since));
-    }
+    (!in_loop.is_empty()).then(|| loop_reason(id, in_loop, since))
+}
 
-    // A limited number of retries is work that is still to come, so the agent reports it itself.
-    let next = resource.next_retry_ms.filter(|_| resource.retries_left.is_none())?;
-    let reason =
-        WaitReason::new(WaitCause::EndlessRetry, id, "will be retried", since, "its next attempt");
+/// One reason for all resources that are retried without a limit, since each has its error above
+/// it. A limited number of retries is work that is still to come, so the agent reports it itself.
+fn endless_retries(resources: &[ResourceStatus]) -> Option<WaitReason> {
+    let is_endless = |resource: &&ResourceStatus| {
+        resource.next_retry_ms.is_some() && resource.retries_left.is_none()
+    };
+    let retried = Vec::from_iter(resources.iter().filter(is_endless));
+    let next = retried.iter().filter_map(|resource| resource.next_retry_ms).min()?;
+    let since = retried.iter().filter_map(|resource| resource.since_ms).min().unwrap_or_default();
+
+    let names = listed_up_to(retried.iter().map(|resource| &resource.id), LISTED_PER_CAUSE);
+    let since = Duration::from_millis(since);
+    let reason = WaitReason::new(
+        WaitCause::EndlessRetry,
+        names,
+        "will be retried",
+        since,
+        "the next attempt",
+    );
     Some(reason.ending_at(Some(Duration::from_millis(next))))
 }
 
