@@ -117,6 +117,17 @@ fn first_site_of_plain_processes_listens_only_on_loopback() {
     assert!(addresses.iter().all(|address| address.starts_with("127.")), "{addresses:?}");
 }
 
+// tier: long
+#[test]
+#[ignore = "needs etcd"]
+fn example_of_the_readme_runs_without_a_container_engine() {
+    let mut example = readme_command("examples run etcd1");
+    let done = example.env("DOCKER_HOST", "unix:///nonexistent.sock").output().unwrap();
+
+    assert!(done.status.success(), "{done:?}");
+    assert!(String::from_utf8_lossy(&done.stderr).contains("the nodes are plain processes"));
+}
+
 #[test]
 #[ignore = "needs etcd"]
 fn own_graph_file_takes_precedence_over_deploys() {

@@ -77,7 +77,7 @@ pub(super) async fn one(choice: Choice, cluster: &str, makes: bool) -> anyhow::R
 }
 
 /// Warns that some features are missing when the nodes run as plain processes.
-pub(super) fn warn() {
+pub(crate) fn warn() {
     eprintln!(
         "notice: the nodes are plain processes on this machine (--engine local): their graphs \
          change files of this machine, --memory and --cpus have no effect, and network faults \

@@ -21,7 +21,7 @@ use crate::project::{CONFIGURATION, FIRST_SITE};
 use crate::ui::{Ui, counted, table};
 
 mod args;
-mod choose;
+pub(crate) mod choose;
 pub(crate) mod event;
 pub(crate) mod find;
 pub(crate) mod inside;

@@ -366,7 +366,7 @@ async fn make(
     machines: Option<&Machines>,
     internal: bool,
 ) -> anyhow::Result<Engine> {
-    let engine = Engine::connect().await?;
+    let engine = engine().await?;
     let ui = progress();
     let _lock = lock::lock(&spec.name)?;
     let stop = &ENDING.1;
@@ -462,13 +462,34 @@ pub async fn remove_cluster(engine: &Engine, cluster: &str) -> anyhow::Result<()
     down::remove(engine, &ours).await.map(|_| ())
 }
 
+/// Set by [`accept_plain_processes`].
+static USES_PLAIN_PROCESSES: AtomicBool = AtomicBool::new(false);
+
+/// Lets the labs of this process consist of plain processes if no container engine responds. Their
+/// commands then change this machine, so the caller must know that they do no harm.
+pub fn accept_plain_processes() -> anyhow::Result<()> {
+    if let Err(failure) = runtime()?.block_on(Engine::connect()) {
+        eprintln!("notice: {failure}");
+        crate::cluster::choose::warn();
+        USES_PLAIN_PROCESSES.store(true, Ordering::Relaxed);
+    }
+    Ok(())
+}
+
+async fn engine() -> anyhow::Result<Engine> {
+    match USES_PLAIN_PROCESSES.load(Ordering::Relaxed) {
+        true => Engine::local(),
+        false => Engine::connect().await,
+    }
+}
+
 /// The digest of the current node image.
 ///
 /// # Errors
 /// Fails if no container engine responds, or if the image cannot be built.
 pub fn image_key() -> anyhow::Result<String> {
     runtime()?.block_on(async {
-        let engine = Engine::connect().await?;
+        let engine = engine().await?;
         let given = Given::from_environment();
         Ok(image::prepare(&engine, &given, None, &Ui::new(true, true)).await?.key)
     })
@@ -613,7 +634,7 @@ async fn on_signal() {
     eprintln!("interrupted; removing {}", names.join(", "));
     let clean = async {
         interrupt_acting().await;
-        let engine = Engine::connect().await?;
+        let engine = engine().await?;
         // If one lab cannot be removed, still remove the others.
         let mut left = Ok(());
         for name in &names {
