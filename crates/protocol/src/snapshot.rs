@@ -6,30 +6,25 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use crate::Lenient;
 use crate::status::{Problem, Role};
 use crate::verdict::WaitReason;
-use crate::{Lenient, is_default};
 
 /// A whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Snapshot {
     /// The name of the cluster.
-    #[serde(skip_serializing_if = "is_default")]
     pub name: String,
     /// Unless this is [`Contact::Live`], the picture keeps its hosts and deploys, as unknown.
     pub contact: Contact,
     /// Why the contact is not live.
-    #[serde(skip_serializing_if = "is_default")]
     pub why: Option<String>,
     /// The host of the leader. An external etcd has none.
-    #[serde(skip_serializing_if = "is_default")]
     pub leader: Option<String>,
     /// All hosts by name, also those that are offline.
-    #[serde(skip_serializing_if = "is_default")]
     pub hosts: BTreeMap<String, HostReport>,
     /// The newest deploys.
-    #[serde(skip_serializing_if = "is_default")]
     pub deploys: Vec<Rollout>,
 }
 

@@ -66,7 +66,8 @@ fn outage_lasts_until_every_watch_has_caught_up() {
 
     mirror.apply(Update::Contact(Some(Outage::NoQuorum("1 of 3".into()))));
     mirror.apply(Update::Contact(None));
-    assert_eq!(shown(&mirror), json!({"contact": "no-quorum", "why": "1 of 3"}));
+    assert_eq!(shown(&mirror)["contact"], "no-quorum");
+    assert_eq!(shown(&mirror)["why"], "1 of 3");
 
     reset(&mut mirror, deploy::prefix());
     assert_eq!(shown(&mirror)["contact"], "live");
