@@ -82,9 +82,9 @@ impl Folder {
 
     /// Unpacks into `out`, without the first component and without `doc`, and `data` only once.
     async fn run_in(&self, archive: &[u8], cx: &Context) -> Result<Outcome, String> {
-        fs::write(self.path("archive"), archive).unwrap();
+        fs::write(self.path("release"), archive).unwrap();
         let fields = [
-            ("source", Value::Str(self.path("archive").display().to_string())),
+            ("source", Value::Str(self.path("release").display().to_string())),
             ("strip_components", Value::Int(1)),
             ("exclude", Value::List(vec![text("doc/")])),
             ("once", Value::List(vec![text("data")])),
@@ -148,7 +148,7 @@ async fn hostile_archive_is_refused_before_any_change() {
         (with(("a/../../x", Regular, "")), "would be outside"),
         (with(("/a/x", Regular, "")), "would be outside"),
         (with(("a/here/x", Regular, "")), "below a file or a link"),
-        (with(("a/x", Link, "archive")), "that the archive lacks"),
+        (with(("a/x", Link, "release")), "that the archive lacks"),
         (with(("a/x", Fifo, "")), "a device or a pipe"),
         (with(("a/x", Regular, ""))[..1024].to_vec(), "ends too early"),
         (tar_of(&[("a/x", Regular, &large), ("a/y", Regular, &large)]), "`max_mb`"),
