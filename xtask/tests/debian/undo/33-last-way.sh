@@ -1,9 +1,12 @@
 # shellcheck shell=sh
 # One guard holds whatever would close the last way in, and no other resource bypasses it.
 is_root() { ssh -n -i k -o BatchMode=yes "$1@127.0.0.1" sudo -n true; }
+# Applies the resources after the user's name. That user must keep the way in.
 held() {
-    grep 'undo held, because it would lock out' log
-    is_root "$1"
+    user=$1
+    shift
+    fails 'undo held, because it would lock out' "$@"
+    is_root "$user"
     rm -r state/undo
 }
 find ~root/.ssh /home -name authorized_keys -delete
@@ -14,25 +17,20 @@ useradd -m ida
 rule='ida ALL=(ALL) NOPASSWD: ALL'
 
 apply "$(key k root)"
-apply "$(key k ida)"
-held root
+held root "$(key k ida)"
 rm ~root/.ssh/authorized_keys
 
 apply "file: [{name: /etc/sudoers.d/ida, mode: '0440', content: \"$rule\\n\"}]"
-apply
 held ida
 rm /etc/sudoers.d/ida
 
 apply "line: [{name: /etc/sudoers, content: '$rule'}]"
-apply
 held ida
 
 rm ~ida/.ssh/authorized_keys
 apply "file: [{name: /home/ida/.ssh/authorized_keys, owner: ida, content: $(cat k.pub)}]"
-apply
 held ida
 
 systemctl stop ssh
 apply 'svc: [{name: ssh, state: running}]'
-apply
 held ida
