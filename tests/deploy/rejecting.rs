@@ -2,7 +2,10 @@
 
 use std::fs;
 
+use quorate::protocol::status::verdict::ProblemKind;
+
 use crate::deploy::cluster::{Cluster, put, records};
+use crate::deploy::verdicts::status_code;
 
 #[test]
 #[ignore = "needs etcd"]
@@ -84,6 +87,8 @@ fn rejecting_host_keeps_its_graph_which_follows_exports() {
     cluster.write("site.yaml", &(cluster.managing(&["motd"]) + clash));
     let said = cluster.deploy(&[]).exits(6).says("deploy 2  stored");
     said.says("h2        rejected, keeps deploy 1: ").says("h1        converged");
+    assert_eq!(status_code(&cluster, "h2", ProblemKind::DeployRejected), 1);
+
     exports(&cluster, &["a", "b"]);
     cluster.gets("h2", "b", "b");
     assert_eq!(cluster.file("h2", "motd").as_deref(), Some("one"));

@@ -4,7 +4,7 @@
 use std::fs;
 
 use quorate::protocol::status::verdict::{ProblemKind, Purpose};
-use support::{Agent, PROGRAM, Said, Site, Status};
+use support::{PROGRAM, Said, Site, Status};
 
 use crate::deploy::cluster::Cluster;
 
@@ -118,10 +118,11 @@ fn one_host() -> Cluster {
     cluster
 }
 
-fn status_code(agent: &Agent, cluster: &Cluster, kind: ProblemKind) -> i32 {
-    agent.status_where(&format!("{kind:?}"), |status| has(status, kind));
+/// Waits until the host has this problem, and returns the exit code of `quorate status` there.
+pub(super) fn status_code(cluster: &Cluster, host: &str, kind: ProblemKind) -> i32 {
+    cluster.agent(host).status_where(&format!("{kind:?}"), |status| has(status, kind));
     let mut command = PROGRAM.command();
-    Said::run(command.args(["status", "--prefix"]).arg(cluster.host("h1").state())).code
+    Said::run(command.args(["status", "--prefix"]).arg(cluster.host(host).state())).code
 }
 
 #[test]
@@ -137,7 +138,7 @@ fn status_and_steps_fail_as_the_table_says() {
         let deploy = cluster.deploy(&["--json"]);
         let has_failed = deploy.json()["hosts"][0]["state"] == "failed";
         assert_eq!(has_failed, case.kind.fails(Purpose::DeployStep), "{:?}: {deploy:?}", case.kind);
-        let status = status_code(cluster.agent("h1"), &cluster, case.kind);
+        let status = status_code(&cluster, "h1", case.kind);
         assert_eq!(status, code(case.kind, Purpose::Status, 1), "{:?}", case.kind);
     }
 }

@@ -6,7 +6,7 @@ use std::fs;
 use quorate::protocol::status::verdict::{WaitCause, WaitReason};
 use support::{PROGRAM, Said, wait_with};
 
-use crate::deploy::cluster::Cluster;
+use crate::deploy::cluster::{Cluster, put};
 
 const HANG: &str = "shell: /bin/sh, cmd: 'until test -e OUT/go; do sleep 0.2; done'";
 
@@ -183,4 +183,44 @@ fn waits_for_operators_and_other_hosts_have_their_reasons() {
     cluster.stop("h3");
     explains(&cluster, "h2", WaitCause::OfflineHost, "the exports of h3 are still applied");
     run(&cluster, "exports list").says("live (its host is offline)");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn held_undo_and_unusable_export_have_their_reasons() {
+    let mut cluster = Cluster::new();
+    let site = |more: &str| {
+        format!(
+            "gone: remove\nresources:\n  file: [{{name: '@@f', hosts: [h3], content: x}}]\n{more}\n\
+             collect: [{{rule: r, hosts: [h2], kind: file, into: OUT/h2/}}]"
+        )
+    };
+    let failing = "  exec: [{name: never, hosts: [h2], cmd: /bin/false, undocmd: /bin/true}]";
+    deploy(&cluster, &site(failing));
+    cluster.gets("h2", "f", "x");
+    cluster.until("the command fails", |states| states["h2"] == "failed");
+
+    deploy(&cluster, &site(""));
+    explains(&cluster, "h2", WaitCause::Undo, "1 undo cannot go on without an operator");
+
+    // A running exporter would repair its record.
+    cluster.stop("h3");
+    let damaged = vec![("/quorate/1/x/default/file/h3/f".to_owned(), b"damaged".to_vec())];
+    cluster.with_store(|store| async move { put(&store, damaged).await });
+    explains(&cluster, "h2", WaitCause::UnusableExport, "rule `r` keeps");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn loop_of_repairs_has_its_reason() {
+    let cluster = Cluster::new();
+    deploy(
+        &cluster,
+        "resources:
+  file: [{name: OUT/h2/conf, hosts: [h2], content: x, notify: 'exec[rewrite]'}]
+  exec:
+  - {name: rewrite, hosts: [h2], refreshonly: true, shell: /bin/sh, cmd: 'echo y > OUT/h2/conf'}
+",
+    );
+    explains(&cluster, "h2", WaitCause::Loop, "conf] is in a loop");
 }
