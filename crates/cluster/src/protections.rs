@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::etcd::users::{self, AuthRecord};
 use super::records::keys::{self, IssuedRecord, PerHost};
 use super::tls::{names, succession};
-use quorate_base::ident::{counted, shown};
+use quorate_base::ident::{counted, encode_segment, shown};
 use quorate_base::store::host_settings::HostSettings;
-use quorate_base::store::{Entry, Op};
+use quorate_base::store::{Entry, Op, PREFIX};
 
 /// The records of a store that say who is locked out, and who is let in.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -110,6 +110,13 @@ impl Protections {
         out.filter_map(|(key, _)| PerHost::Site.host(key)).collect()
     }
 
+    /// The prefixes of the keys that the agents of decommissioned hosts have left. A restart lock
+    /// among them would block the other hosts, and nobody is left to release it.
+    pub fn abandoned_prefixes(&self) -> Vec<String> {
+        let prefix = |host: &String| format!("{PREFIX}s/{}/", encode_segment(host));
+        self.decommissioned().iter().map(prefix).collect()
+    }
+
     /// Returns the records of a snapshot, with the protections of the store that the snapshot
     /// replaces. All tokens become invalid, because the snapshot lacks their later uses.
     pub fn with(&self, replaced: &Protections) -> Protections {
@@ -184,7 +191,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use quorate_base::store::PREFIX;
 
     const AUTH: (&str, &str) = ("auth", r#"{"v":1,"on":true,"by":"h1","at":1}"#);
 
@@ -223,6 +229,7 @@ mod tests {
         let h2 = json!({"v": 1, "labels": {"a": "b"}, "decommissioned": true});
         assert_eq!((record("h/h2"), record("h/h3")), (Some(h2), None));
         assert_eq!(record("issued/h2"), Some(json!({"v": 1, "keys": ["k1", "k2"]})));
+        assert_eq!(next.abandoned_prefixes(), [format!("{PREFIX}s/h2/")]);
         let barred = ["deployer:ann", "h2"].map(String::from).into();
         assert_eq!(next.users(), (["h3".to_owned()].into(), barred));
         let mut deleted = snapshot.writes_for(&next);

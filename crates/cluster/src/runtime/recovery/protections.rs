@@ -8,7 +8,7 @@ use crate::protections::Protections;
 use crate::runtime::etcd::private::{Private, copy};
 use crate::runtime::etcd::{process, users};
 use crate::runtime::state_folder::StateFolder;
-use quorate_base::store::Store;
+use quorate_base::store::{Op, Store};
 
 /// The name of the copy of the old data in the state directory.
 const COPY: &str = "etcd.former";
@@ -78,7 +78,12 @@ pub(super) async fn carry_over(
 ) -> Result<String, String> {
     let restored = read(store).await?;
     let next = restored.with(replaced);
-    records::write(store, &restored.writes_for(&next)).await?;
+    let mut writes = restored.writes_for(&next);
+    for prefix in next.abandoned_prefixes() {
+        let found = store.range(&prefix).await.map_err(|why| why.to_string())?;
+        writes.extend(found.entries.into_iter().map(|entry| Op::Delete { key: entry.key }));
+    }
+    records::write(store, &writes).await?;
     // Without a CA of its own, a cluster cannot have authentication, whatever the records say.
     if next.has_auth() && private.is_secured() {
         let client = private.rpc.client(&private.url).await;
