@@ -8,7 +8,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{Instant, interval_at, timeout};
 
-use quorate_base::ident::HostName;
+use super::executor::since_1970;
+use quorate_base::ident::{HostName, shown_up_to};
+use quorate_base::secrets;
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, LeaseId, Op, Store, StoreError, Txn};
@@ -16,10 +18,10 @@ use quorate_base::task;
 use quorate_cluster::records::keys::PerHost;
 use quorate_exchange::deploy::progress::KnownHost;
 use quorate_exchange::exchange::acks::{self, Request};
-use quorate_exchange::exchange::convergence::ConvergenceRecord;
+use quorate_exchange::exchange::convergence::{ConvergenceRecord, FailedDrain, WHY_MAX};
 use quorate_exchange::exchange::records::keys;
-use quorate_exchange::gate::Round;
 use quorate_exchange::gate::collectors::Collectors;
+use quorate_exchange::gate::{DrainReport, Round};
 
 /// The request of a killed agent disappears after this time.
 const REQUEST_LEASE: Duration = Duration::from_secs(15);
@@ -33,6 +35,8 @@ type Answers = Option<(u64, Collectors)>;
 pub(super) struct Drain {
     pub(super) round: watch::Sender<Round>,
     pub(super) answers: watch::Receiver<Answers>,
+    /// For the host's report, from which a deploy learns of it.
+    pub(super) last_failure: Option<FailedDrain>,
 }
 
 impl Drain {
@@ -40,7 +44,16 @@ impl Drain {
         let (round, rounds) = watch::channel(Round::default());
         let (sender, answers) = watch::channel(None);
         task::spawn(Asker { store, host, answers: sender, lease: None }.run(rounds));
-        Drain { round, answers }
+        Drain { round, answers, last_failure: None }
+    }
+
+    pub(super) fn note(&mut self, report: &DrainReport) {
+        if !report.is_complete {
+            let mut text = report.text.clone();
+            secrets::hide_in(&mut text);
+            let at_ms = u64::try_from(since_1970().as_millis()).unwrap_or_default();
+            self.last_failure = Some(FailedDrain { at_ms, text: shown_up_to(&text, WHY_MAX) });
+        }
     }
 }
 
@@ -80,7 +93,6 @@ impl Asker {
     /// Passes on the answers. Returns if the host must ask again.
     async fn ask(&mut self, round: &Round) -> Result<(), StoreError> {
         let revision = self.withdrawal(round).await?;
-        let topics: BTreeSet<_> = round.exports.iter().map(|it| it.slot().to_string()).collect();
         let mut reports = follow(self.store.clone(), &keys::convergence_prefix());
         let mut claims = follow(self.store.clone(), &PerHost::Host.all());
         let mut hosts = BTreeMap::new();
@@ -90,7 +102,7 @@ impl Asker {
         }
 
         let mut renewals = interval_at(Instant::now() + RENEWAL_INTERVAL, RENEWAL_INTERVAL);
-        let mut request = Request::new(BTreeSet::new(), topics, revision);
+        let mut request = Request::for_drain(&round.exports, revision);
         let mut id = None;
         loop {
             let collectors = Collectors::of(&hosts, &request.topics, &self.host, id);

@@ -186,7 +186,7 @@ fn check_site<'h>(
         return findings.add(None, &reading.sources, source.export_mistakes());
     }
     let hosts: Vec<&Listed> = hosts.collect();
-    if source.has_blocking_rule() {
+    if source.has_rule() {
         findings.add(None, &reading.sources, &deadlocks::of_site(&source, &hosts, is_alone));
     }
     if is_alone {

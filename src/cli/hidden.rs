@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::outcome::{CommandResult, Completed};
 use super::request::CommandError;
-use crate::agent::jobs::{JobFolder, process};
+use crate::agent::jobs::{JobFolder, process, turn};
 use crate::fleet::connection::block_on;
 use crate::fleet::restore;
 use crate::installation;
@@ -26,6 +26,8 @@ pub(super) enum Verb {
     State { state_dir: PathBuf, id: JobId },
     /// Print the task of a job
     Task { state_dir: PathBuf, id: JobId },
+    /// Drain this host, if the machine is shutting down
+    Drain { state_dir: PathBuf },
     /// Do the step of a restore that standard input names
     Restore,
     /// Stop the service for good, and delete its keys
@@ -72,6 +74,7 @@ async fn act(verb: &Verb) -> io::Result<Value> {
         Verb::Task { state_dir, id } => {
             return Ok(json!(JobFolder::new(state_dir, id).job().map(|job| job.task)));
         }
+        Verb::Drain { state_dir } => return Ok(json!(turn::drain_for_shutdown(state_dir).await)),
         Verb::Restore => {
             let request = serde_json::from_str(&io::read_to_string(io::stdin())?)?;
             return Ok(json!(restore::server::answer(request).await));

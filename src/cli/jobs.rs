@@ -49,7 +49,7 @@ const INTERRUPTED: &str = "started jobs finish, and no other starts";
 const EXEC_HELP: &str = "\
 Examples:
   quorate exec --on all --serial all -- uptime
-  quorate exec --on role=web --converge -- systemctl restart shop
+  quorate exec --on role=web --drain -- systemctl restart shop
   quorate exec --on db1 --user postgres -- sh -c 'psql -l | wc -l'
   quorate exec --on db1 --force -- df -h
 
@@ -139,6 +139,12 @@ pub(super) struct Exec {
     /// Protect the quorum as a reboot does, and wait until each host has converged
     #[arg(long)]
     converge: bool,
+    /// Take each host out of its load balancers first, and wait until it serves again
+    ///
+    /// The host takes its restart locks and withdraws its exports with `while`, as for a reboot.
+    /// The job fails there if a health check does not pass again within its `timeout`.
+    #[arg(long)]
+    drain: bool,
     #[command(flatten)]
     manner: Manner,
 }
@@ -181,6 +187,7 @@ pub(super) struct Upgrade {
 struct Work<'a> {
     is_ungated: bool,
     force: bool,
+    drain: bool,
     keep_going: bool,
     package: Option<Package>,
     servers: &'a [Destination],
@@ -196,6 +203,7 @@ pub(super) fn exec(args: &Exec) -> CommandResult {
     let work = Work {
         is_ungated: !args.converge,
         force: args.force,
+        drain: args.drain,
         keep_going: args.keep_going,
         ..Work::default()
     };
@@ -295,7 +303,14 @@ impl Manner {
                 "the command has more than {limit} KiB; deploy a script"
             )));
         }
-        let job = Job { v: VERSION, id: self.job_id()?, by: operator(), task, force: work.force };
+        let job = Job {
+            v: VERSION,
+            id: self.job_id()?,
+            by: operator(),
+            task,
+            force: work.force,
+            drain: work.drain,
+        };
         let logins = work.log_in(&job.task, self.skip_unavailable);
         let mut ssh = interruptible("nothing was started", logins).await?;
         let down = ssh.extract_if(.., |_, host| host.is_down).collect_map();
@@ -493,6 +508,9 @@ fn render(host: &HostName, row: &Row) -> String {
     else {
         return text;
     };
+    if let Some(why) = row.result.as_ref().and_then(|outcome| outcome.failed_drain.as_ref()) {
+        text += &line("", &format!("[warning: {why}]"));
+    }
     for (output, cut) in [(stdout, stdout_cut), (stderr, stderr_cut)] {
         if *cut > 0 {
             text += &line("", &format!("[the first {cut} bytes are left out]"));

@@ -160,17 +160,22 @@ fn guard_keeps_the_list_and_a_drain_says_so() {
     on(&cluster, "h2", &["pause", "1h", "--drain"]).exits(1).says("kept by `expect` on h1");
     break_service(&cluster, "h3");
     cluster.agent("h1").until(|status| status.messages.concat().contains("h2 and h3"));
+    on(&cluster, "h3", &["pause", "1h", "--drain"]).exits(1).says("kept by `expect` on h1");
     loads(&cluster, "h2;h3;");
 }
 
 #[test]
 #[ignore = "needs etcd"]
-fn paused_collector_is_named_and_not_awaited() {
+fn paused_collector_fails_a_drain_but_stops_no_deploy() {
     let cluster = farm(SITE);
     on(&cluster, "h1", &["pause", "1h"]).exits(0);
-    put(&cluster, "h2", "conf", "drift");
+    cluster.agent("h1").until(|status| status.paused.is_some());
+    on(&cluster, "h3", &["pause", "1h", "--drain"]).exits(1).says("still applied on h1 (paused)");
+
+    cluster.write("site.yaml", &SITE.replace("content: one", "content: two"));
+    let warning = "warning: on h2: could not drain value[backend] for exec[restart]: still applied";
+    cluster.deploy(&["--on", "h2"]).exits(0).says(warning);
     cluster.gets("h2", "restarts", "h2;h3;\n");
-    h2_shows(&cluster, "events", "did not wait for h1 (paused)");
 }
 
 #[test]
@@ -288,4 +293,73 @@ fn edited_probe_withdraws_its_export_before_its_timeout() {
     cluster.write("site.yaml", &SITE.replace("/ok',", "/ready', timeout: 86400,"));
     cluster.deploy(&["--wait", "0"]);
     loads(&cluster, "h2;");
+}
+
+/// Restarts the services of h2 and h3 with a script, which gets the host's directory.
+fn restart_by_hand(cluster: &Cluster, script: &str) -> Said {
+    // The process of a job has the state directory of its host among its arguments.
+    let host =
+        |name| format!("grep -qF {} /proc/$PPID/cmdline", cluster.host(name).state().display());
+    let [h2, h3] = ["h2", "h3"].map(|name| cluster.path(name, "").display().to_string());
+    let script = format!("if {}; then cd {h2}; else cd {h3}; fi; {script}", host("h2"));
+    let state = cluster.host("h1").state().display().to_string();
+    quorate(&["exec", "--prefix", &state, "--drain", "--on", "h2,h3", "--", "sh", "-c", &script])
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn command_runs_drained_and_stops_at_a_host_that_it_breaks() {
+    let cluster = farm(&SITE.replace("fall: 1,", "fall: 1, timeout: 5,"));
+    let restart = "cat ../h1/loaded >seen; rm ok; (sleep 1; touch ok) >/dev/null 2>&1 &";
+    restart_by_hand(&cluster, restart).exits(0);
+    assert_eq!(cluster.file("h2", "seen").unwrap(), "h3;");
+    assert!(!cluster.file("h3", "seen").unwrap().contains("h3"));
+    loads(&cluster, "h2;h3;");
+
+    restart_by_hand(&cluster, "rm ok").exits(6).says("did not recover within 5 s");
+    assert!(cluster.path("h3", "ok").exists());
+    loads(&cluster, "h3;");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn rule_that_leaves_the_entry_warns_and_fails_the_drain() {
+    let cluster = farm(SITE);
+    let export = "file: [{name: '/{{ me.host }}', content: x, hosts: [h2], hidden: true, \
+                  export: {while: 'probe[health]', service: []}}, ";
+    let rule = "- {rule: files, hosts: [h1], kind: file, into: OUT/h1/}\n";
+    cluster.write("site.yaml", &(SITE.replace("file: [", export) + rule));
+    cluster.deploy(&[]).exits(0).says("rule `files` can never drop an export with `while`");
+    cluster.gets("h1", "h2", "x");
+    on(&cluster, "h2", &["pause", "1h", "--drain"]).exits(1).says("left in place by a rule");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn shutdown_drains_the_host_and_takes_no_lock() {
+    let cluster = farm(&SITE.replace("name: restart,", "name: restart, lock: web,"));
+    let locks = || on(&cluster, "h1", &["lock", "list"]).all();
+    wait_for("free locks", || locks().contains("no host holds").then_some(()));
+    let ask = || socket::ask_query(&cluster.host("h2").state(), Query::Drain(DrainQuery::Shutdown));
+    wait_for("the drain", || ask().ok()?.ok()?.get("drained").map(drop));
+    assert_eq!(cluster.file("h1", "loaded").unwrap(), "h3;");
+    assert!(locks().contains("no host holds"), "{}", locks());
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn rollback_passes_over_a_deploy_that_broke_the_service() {
+    let cluster = farm(SITE);
+    let expect = |file: &str| {
+        let probe = format!("probe:\n  - {{name: {file}, hosts: [h2], path: /{file}, timeout: 1}}");
+        cluster.write("site.yaml", &SITE.replace("probe:", &probe));
+    };
+    expect("missing");
+    cluster.deploy(&[]).exits(6).says("to undo it, run `quorate deploy rollback --from 2`");
+    expect("missing-too");
+    let advice = "deploy 3 stays active, because deploy 2 broke a service on h2; to return to \
+                  deploy 1, the last that worked, run `quorate deploy rollback --from 3 1`";
+    cluster.deploy(&["--steps", "1,all"]).exits(6).says(advice);
+    cluster.ask(&["rollback", "--dry-run"]).exits(0).says("warning: deploy 2 broke a service");
+    cluster.ask(&["rollback", "--from", "3", "1"]).exits(0);
 }

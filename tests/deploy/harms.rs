@@ -99,6 +99,10 @@ fn deployed_commit_is_reverted_only_with_consent() {
     cluster.deploy(&["--on", "h1"]).exits(0);
     let refused = cluster.deploy(&[]).exits(1).says("\"Second\" on h2\n").says("`git pull`");
     cluster.deploy(&[&advised_flag(&refused)]).exits(0);
+
+    commit("Broken again", "false 2");
+    cluster.deploy(&[]).exits(6).says("run `quorate deploy rollback --from 5`");
+    cluster.ask(&["rollback", "--from", "5"]).exits(0);
 }
 
 #[test]

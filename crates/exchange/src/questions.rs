@@ -63,6 +63,9 @@ pub enum Query {
     PauseAndDrain { seconds: u64, message: Option<String>, by: String },
     /// Wait a moment for the end of a drain. Return its [`DrainState`], or nothing without one.
     Drain(DrainQuery),
+    /// Return what keeps the host from serving, as a list of [`ServiceGap`]. With `recheck`, only
+    /// the health checks from now on count. Only the socket takes this.
+    ServiceGaps { recheck: bool },
     /// End the pause.
     Resume,
     /// Return the undos that wait, as a list of [`WaitingUndo`], and carry out the decision.
@@ -136,7 +139,8 @@ pub enum Feed {
     Events(Selection),
 }
 
-/// Which drain of the whole host is meant. Only the socket takes those of a reboot.
+/// Which drain of the whole host is meant. Other hosts may only ask for that of maintenance. A
+/// command with `--drain` takes its turn as a reboot does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum DrainQuery {
@@ -146,6 +150,17 @@ pub enum DrainQuery {
     /// Stay drained until the host goes down.
     Rebooting,
     NoReboot,
+    /// Drain for good. The machine goes down anyway, so this neither awaits nor takes a lock.
+    Shutdown,
+}
+
+/// A health check that has not passed, or an export with `while` that is not published.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ServiceGap {
+    /// `KIND[NAME]`.
+    pub subject: String,
+    /// How long it may take to return after a restart.
+    pub limit_seconds: u64,
 }
 
 /// How far a drain has got, with a text for people.

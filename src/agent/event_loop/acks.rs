@@ -77,10 +77,22 @@ impl Agent {
         failed.truncate(if self.settings.answers() { FAILED_MAX } else { 0 });
         let problems = &self.desired.report().problems;
         let held = problems.count.saturating_sub(problems.template_failures.len());
-        let rules = self.desired.program().full_rules().filter(|rule| request.concerns(rule));
-        let kept = rules.filter_map(|rule| self.desired.planner().kept_hosts().get(&rule.id));
-        let kept = kept.flatten().map(ToString::to_string).collect();
-        progress.ack = Some(Ack { request: id, done, failures, failed, held, kept });
+        let mut ack = Ack { request: id, done, failures, failed, held, ..Ack::default() };
+
+        let planner = self.desired.planner();
+        let withdrawn = request.withdrawn();
+        if withdrawn.is_empty() {
+            let rules = self.desired.program().full_rules().filter(|rule| request.concerns(rule));
+            let kept = rules.filter_map(|rule| planner.kept_hosts().get(&rule.id));
+            ack.kept = kept.flatten().map(ToString::to_string).collect();
+        }
+        for export in withdrawn.iter().filter(|_| done) {
+            if let Some(cause) = planner.keep_cause(export) {
+                ack.kept.insert(export.from.to_string());
+                ack.keep_cause = Some(cause.into());
+            }
+        }
+        progress.ack = Some(ack);
     }
 
     fn have_run(&self, resources: &BTreeSet<ResourceId>) -> bool {

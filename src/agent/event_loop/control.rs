@@ -48,6 +48,7 @@ impl Agent {
                 drop(reply.send(self.set_pause(pause).await.map(|text| json!(text))));
             }
             Control::Drain(query, reply) => drop(reply.send(self.follow_drain(query).await)),
+            Control::ServiceGaps(recheck, reply) => drop(reply.send(self.service_gaps(recheck))),
             Control::Undos(reply) => drop(reply.send(self.waiting_undos())),
             Control::Decide(decision, entries, reply) => {
                 drop(reply.send(self.decide_undos(decision, &entries).await));

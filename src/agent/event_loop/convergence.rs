@@ -1,5 +1,6 @@
 //! Tells the engine, the store and the log whether the host has converged, and with which verdict.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -8,6 +9,7 @@ use super::Agent;
 use super::acks::Acks;
 use crate::protocol::{EXIT_DONE, EXIT_PARTIAL};
 use quorate_base::ident::{counted, shown, shown_up_to};
+use quorate_exchange::deploy::health::DeployMemory;
 use quorate_exchange::exchange::convergence::{
     ConvergenceRecord, DeployStatus, FAILED_MAX, NAMES_MAX, Problem, WHY_MAX,
 };
@@ -35,6 +37,9 @@ pub(super) struct Convergence {
     /// When to update `reasons`.
     pub(super) waits_due: Option<Instant>,
     pub(super) acks: Acks,
+    /// See [`ConvergenceRecord::collects_from`].
+    exporters: BTreeSet<String>,
+    deploy_memory: DeployMemory,
 }
 
 impl Agent {
@@ -82,18 +87,24 @@ impl Agent {
         self.describe_for_view(&mut record);
         let reasons = self.convergence.reasons.clone();
         let status = DeployStatus { reasons, ..self.deploy_status() };
+        record.failed_drain.clone_from(&self.gate.drain.last_failure);
+        record.has_worked = self.convergence.deploy_memory.observe(&status, record.converged);
         self.exchange.publish_convergence(record.with_deploy(status));
     }
 
-    fn describe_for_view(&self, record: &mut ConvergenceRecord) {
+    fn describe_for_view(&mut self, record: &mut ConvergenceRecord) {
         let first = |names: &[String]| names[..names.len().min(NAMES_MAX)].to_vec();
         record.roles = first(self.desired.source().roles());
         record.groups = first(self.desired.source().groups());
         record.drained = self.gate.machine.is_drained();
 
-        let exporters = self.desired.planner().exporters();
+        let exporters = &mut self.convergence.exporters;
+        if self.pause.ends.is_none() {
+            exporters.clear();
+        }
+        exporters.extend(self.desired.planner().exporters().iter().take(NAMES_MAX + 1).cloned());
         if !self.desired.program().collect.is_empty() && exporters.len() <= NAMES_MAX {
-            record.collects_from = Some(exporters.to_vec());
+            record.collects_from = Some(exporters.iter().cloned().collect());
         }
     }
 

@@ -31,6 +31,7 @@ pub(super) struct Gating {
     reboot_expires: Option<Instant>,
     reboot: watch::Sender<Option<DrainState>>,
     maintenance: watch::Sender<Option<DrainState>>,
+    shutdown: watch::Sender<Option<DrainState>>,
 }
 
 impl Gating {
@@ -41,6 +42,7 @@ impl Gating {
             reboot_expires: None,
             reboot: watch::Sender::default(),
             maintenance: watch::Sender::default(),
+            shutdown: watch::Sender::default(),
         }
     }
 
@@ -88,7 +90,7 @@ impl Surroundings for Host<'_> {
         match subject {
             Subject::Resource(id) => self.0.lock_wait(Some(id)),
             Subject::Reboot => self.0.lock_wait(None),
-            Subject::Maintenance => None,
+            Subject::Maintenance | Subject::Shutdown => None,
         }
     }
 
@@ -142,6 +144,7 @@ impl Agent {
             *text = format!("{text}; {warning}");
         }
         update(maintenance, state);
+        update(&self.gate.shutdown, machine.state(&Subject::Shutdown));
         self.apply_desired().await;
     }
 
@@ -189,7 +192,10 @@ impl Agent {
         {
             gate.forget_retired();
         }
-        gate.step(self.executor.clock.start.elapsed(), &Host(self)).into_iter().for_each(record);
+        for report in gate.step(self.executor.clock.start.elapsed(), &Host(self)) {
+            self.gate.drain.note(&report);
+            record(report);
+        }
 
         self.desired.set_offers(gate.offers());
         update(&self.gate.drain.round, gate.round().clone());
@@ -234,6 +240,11 @@ impl Agent {
             DrainQuery::BeforeReboot => Some(Instant::now() + REBOOT_SILENCE_LIMIT),
             DrainQuery::Rebooting => Some(Instant::now() + SHUTDOWN_LIMIT),
             DrainQuery::NoReboot => None,
+            DrainQuery::Shutdown => {
+                self.gate.machine.ask(Subject::Shutdown, None);
+                self.review_gate().await;
+                return self.gate.shutdown.subscribe();
+            }
         };
         self.review_gate().await;
         self.gate.reboot.subscribe()

@@ -150,7 +150,7 @@ impl Agent {
             let id = match subject {
                 Subject::Resource(id) if self.locks.services.contains_key(id) => Some(id),
                 Subject::Reboot | Subject::Maintenance => None,
-                Subject::Resource(_) => continue,
+                Subject::Resource(_) | Subject::Shutdown => continue,
             };
             // An operator's drain does not wait for the locks. It takes them as soon as it can, so
             // that no other host restarts while this one serves nobody.
@@ -304,7 +304,7 @@ impl Agent {
             return Some(reason(" for maintenance", "the pause ends"));
         }
         if self.gate.awaits_reboot() {
-            return Some(reason(" for a reboot", "its services are healthy afterwards"));
+            return Some(reason(" for a job", "its services are healthy afterwards"));
         }
         Some(match (self.unrecovered(), locker.error()) {
             (Some(id), _) if self.has_failed_restart(id) => {

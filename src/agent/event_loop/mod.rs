@@ -16,6 +16,7 @@ mod locks;
 mod probe_memory;
 mod sealed_values;
 mod secret_content;
+mod serving;
 pub(super) mod startup;
 mod status;
 mod undos;
@@ -44,6 +45,7 @@ use super::requests::Requests;
 use super::requests::operator::Control;
 use super::requests::socket::Request;
 use super::settings::Settings;
+use super::shutdown::hook::ShutdownHook;
 use super::shutdown::signals::{SignalMeaning, Signals};
 use super::shutdown::stages::ShutdownStage;
 use super::shutdown::{Shutdown, TimeLimit};
@@ -99,6 +101,7 @@ struct Agent {
     online_hosts: OnlineHosts,
     convergence: Convergence,
     shutdown: Shutdown,
+    shutdown_hook: ShutdownHook,
     requests: Requests,
 
     signals: Signals,
@@ -171,6 +174,7 @@ impl Agent {
             self.desired.review_own_exports(&self.executor.engine);
             self.apply_desired().await;
             self.review_undos().await;
+            self.update_shutdown_hook();
             self.executor.sync_at_rest();
             self.report_deploy_activity();
             self.report_completeness().await;

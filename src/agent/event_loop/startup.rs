@@ -386,6 +386,7 @@ impl RunningAgent {
             inputs: Default::default(),
             desired: Desired::new(source, inputs, memory),
             shutdown: Shutdown::new(&settings, executor.clock.start),
+            shutdown_hook: Default::default(),
             executor,
             holdups: Default::default(),
             forgotten: Default::default(),

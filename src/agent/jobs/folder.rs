@@ -18,7 +18,7 @@ use quorate_base::state_file::{Survives, write};
 use quorate_cluster::is_disk_full;
 use quorate_exchange::jobs::{End, Job, JobId, JobState, KEPT_SECONDS, Outcome, Task, VERSION};
 
-const JOBS: &str = "jobs";
+pub(super) const JOBS: &str = "jobs";
 const JOB: &str = "job.json";
 const RESULT: &str = "result.json";
 /// Exists once the end of the job is among the events.

@@ -10,6 +10,7 @@ mod reboot;
 mod removal;
 #[cfg(test)]
 mod tests;
+pub(crate) mod turn;
 mod upgrade;
 
 use std::io;
@@ -116,7 +117,7 @@ impl Jobs {
         if folder.state() != JobState::Absent {
             return Ok(());
         }
-        if let Some(pause) = self.pause.borrow().clone().filter(|_| !job.force) {
+        if let Some(pause) = self.pause.borrow().clone().filter(|pause| !job.passes(pause)) {
             return Err(Refusal::Paused(pause));
         }
         let package = self.package(job).await?;

@@ -9,7 +9,7 @@ use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::unix::pipe;
 use tokio::process::Command;
 
-use super::{JobFolder, command, reboot, removal, upgrade};
+use super::{JobFolder, command, reboot, removal, turn, upgrade};
 use crate::agent::restart;
 use crate::installation::{self, controls_systemd};
 use quorate_base::task;
@@ -56,7 +56,12 @@ pub(crate) async fn run(folder: &JobFolder) -> io::Result<()> {
                 is_killed = true;
                 end
             };
-            command::execute(words, user.as_deref(), stop).await
+            let command = command::execute(words, user.as_deref(), stop);
+            if job.drain {
+                turn::run_command(folder, command, canceller(folder)).await
+            } else {
+                command.await
+            }
         }
         Task::Remove { uninstall } => ended(removal::remove(&folder.state_dir, *uninstall).await),
         _ if !controls_systemd() => Err(io::Error::other("its agent needs root and systemd")),

@@ -7,20 +7,12 @@ use std::time::Duration;
 
 use serde::Deserialize;
 use tokio::process::Command;
-use tokio::time::{Instant, sleep};
 
-use super::JobFolder;
 use super::command::{capture, spawn};
+use super::{JobFolder, turn};
 use crate::installation::run;
-use crate::protocol::socket;
-use quorate_base::task;
 use quorate_exchange::jobs::{End, Outcome};
-use quorate_exchange::questions::{DrainQuery, DrainState, Query};
-
-/// How long a reboot waits for a lock. Much later, it would surprise the operator.
-const LOCK_WAIT_LIMIT: Duration = Duration::from_secs(600);
-/// The pause before the next question to an agent that restarts.
-const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+use quorate_exchange::questions::DrainQuery;
 
 pub(super) async fn reboot(folder: &JobFolder, if_needed: bool) -> io::Result<Outcome> {
     if if_needed && !is_needed().await? {
@@ -31,51 +23,39 @@ pub(super) async fn reboot(folder: &JobFolder, if_needed: bool) -> io::Result<Ou
     }
 
     let outcome = match drain(folder).await {
-        Ok(()) => shut_down(folder).await,
+        Ok(failed_drain) => shut_down(folder, failed_drain).await,
         Err(why) => Ok(End::Failed(why).into()),
     };
     if !matches!(outcome, Ok(Outcome { end: End::Rebooted, .. })) {
-        ask_agent(folder, DrainQuery::NoReboot).await;
+        turn::ask_drain(&folder.state_dir, DrainQuery::NoReboot).await;
     }
     outcome
 }
 
-/// Waits until the agent holds its locks, and has drained its exports.
-async fn drain(folder: &JobFolder) -> Result<(), String> {
-    let deadline = Instant::now() + LOCK_WAIT_LIMIT;
-    let mut has_waited = false;
-    loop {
-        let is_late = Instant::now() >= deadline;
-        match ask_agent(folder, DrainQuery::BeforeReboot).await {
-            Some(DrainState::Locked(why)) if is_late => return Err(format!("gave up {why}")),
-            Some(state) if state.is_waiting() => has_waited = true,
-            None if is_late => return Err("the agent has stopped before the reboot".to_owned()),
-            None if has_waited => sleep(RETRY_INTERVAL).await,
-            // After an upgrade, the running agent may be older than this process.
-            Some(_) | None => break,
-        }
+/// Takes the turn. Returns why the drain has failed, if it has.
+async fn drain(folder: &JobFolder) -> Result<Option<String>, String> {
+    // After an upgrade, the running agent may be older than this process, and give no answer.
+    let taken = turn::take(&folder.state_dir, false).await?;
+    turn::ask_drain(&folder.state_dir, DrainQuery::Rebooting).await;
+    if taken.has_waited
+        && let Some(inhibitor) = inhibitor().await
+    {
+        return Err(inhibitor);
     }
-    ask_agent(folder, DrainQuery::Rebooting).await;
-    if has_waited { inhibitor().await.map_or(Ok(()), Err) } else { Ok(()) }
+    Ok(taken.failed_drain)
 }
 
-async fn ask_agent(folder: &JobFolder, query: DrainQuery) -> Option<DrainState> {
-    let state_dir = folder.state_dir.clone();
-    let reply = task::spawn_blocking(move || socket::ask_query(&state_dir, Query::Drain(query)));
-    let Ok(Ok(Ok(state))) = reply.await else { return None };
-    serde_json::from_value(state).ok()
-}
-
-async fn shut_down(folder: &JobFolder) -> io::Result<Outcome> {
+async fn shut_down(folder: &JobFolder, failed_drain: Option<String>) -> io::Result<Outcome> {
+    let rebooted = Outcome { failed_drain, ..End::Rebooted.into() };
     // The shutdown may kill this process at any moment. The result counts once the mark is gone.
     File::create(folder.reboot_mark())?;
     let request = async {
-        folder.finish(&End::Rebooted.into())?;
+        folder.finish(&rebooted)?;
         let child = spawn(Command::new("systemctl").args(["--no-block", "reboot"]))?;
         capture(child, Duration::MAX).await
     };
     match request.await {
-        Ok(Outcome { end: End::Exit(0) | End::Signal(_), .. }) => Ok(End::Rebooted.into()),
+        Ok(Outcome { end: End::Exit(0) | End::Signal(_), .. }) => Ok(rebooted),
         failed => fs::remove_file(folder.reboot_mark()).and(failed),
     }
 }

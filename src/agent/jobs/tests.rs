@@ -17,7 +17,7 @@ fn jobs(state_dir: &Path) -> Jobs {
 }
 
 fn job(task: Task) -> Job {
-    Job { v: VERSION, id: JobId::new(0, 1), by: "ann".into(), task, force: false }
+    Job { v: VERSION, id: JobId::new(0, 1), by: "ann".into(), task, force: false, drain: false }
 }
 
 fn command() -> Task {

@@ -19,7 +19,7 @@ use quorate_base::ident::{shown, shown_up_to};
 use quorate_base::task;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::exchange::convergence::{Pause, WHY_MAX};
-use quorate_exchange::questions::{Decision, DrainQuery, DrainState, Query, Reply};
+use quorate_exchange::questions::{Decision, DrainQuery, DrainState, Query, Reply, ServiceGap};
 use quorate_resources::kind::ledger::Entry;
 
 const STOPPING: &str = "the agent is stopping";
@@ -37,6 +37,8 @@ pub(in crate::agent) enum Control {
     /// Begins a pause, or ends it with `None`.
     Pause(Option<Pause>, oneshot::Sender<Reply>),
     Drain(DrainQuery, oneshot::Sender<watch::Receiver<Option<DrainState>>>),
+    /// See [`Query::ServiceGaps`].
+    ServiceGaps(bool, oneshot::Sender<Vec<ServiceGap>>),
     /// Asks for the inputs of a dry run.
     DryRun(oneshot::Sender<Box<DryRun>>),
     /// Asks for the undos that wait.
@@ -83,6 +85,9 @@ impl Answerer {
                 let end = state.wait_for(|it| !it.as_ref().is_some_and(DrainState::is_waiting));
                 drop(tokio::time::timeout(DRAIN_WAIT, end).await);
                 Ok(json!(*state.borrow()))
+            }
+            Query::ServiceGaps { recheck } => {
+                Ok(json!(self.control(|reply| Control::ServiceGaps(recheck, reply)).await?))
             }
             Query::Undo(decision) => {
                 let preview = self.control(Control::Undos).await?;

@@ -223,7 +223,7 @@ impl Remote {
             Query::Drain(questions::DrainQuery::Maintenance) => {
                 return self.answerer.answer(query, None).await;
             }
-            Query::Lines | Query::Drain(_) => {
+            Query::Lines | Query::Drain(_) | Query::ServiceGaps { .. } => {
                 return Err("it takes this question only on its own host".to_owned());
             }
             Query::Status if question.reads_reports => return self.answerer.own_status().await,

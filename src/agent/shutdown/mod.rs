@@ -1,5 +1,6 @@
 //! Stops the agent after a signal, a command or a time limit.
 
+pub(super) mod hook;
 pub(super) mod signals;
 pub(crate) mod stages;
 pub(crate) mod third_signal;

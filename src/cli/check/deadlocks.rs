@@ -1,12 +1,14 @@
 //! Finds the rules whose `expect.block` can never end. That is only a warning where a host that the
-//! check does not see could publish the missing exports.
+//! check does not see could publish the missing exports. Also finds the rules that defeat a drain.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::cli::inventory::Listed;
 use quorate_base::diag::{Diagnostic, Severity};
 use quorate_base::spec::rule::Own;
 use quorate_exchange::desired::deadlock::{self, Deadlock};
+use quorate_exchange::desired::drain_traps;
 use quorate_exchange::exchange::{HostInfo, Site};
 use quorate_resources::graph::Program;
 use quorate_site::expand::{Host, Memo, Source};
@@ -14,7 +16,12 @@ use quorate_template::matching::ThisHost;
 
 /// Other hosts may run other graph files.
 pub(super) fn of_graph(program: &Program, me: &ThisHost) -> Vec<Diagnostic> {
-    diagnostics(deadlock::find_for_samples(&[(me, program)], &Site::default()), false)
+    let mut found =
+        diagnostics(deadlock::find_for_samples(&[(me, program)], &Site::default()), false);
+    if !program.collect.is_empty() {
+        found.extend(drain_warnings(&[(me, &Arc::new(program.clone()))], Site::default()));
+    }
+    found
 }
 
 /// Without `listed` hosts, this invents some. `is_alone` says that all hosts run this site.
@@ -39,13 +46,26 @@ pub(super) fn of_site(source: &Source, listed: &[&Listed], is_alone: bool) -> Ve
         programs.extend(expansion.program.map(|program| (host.me, program)));
     }
 
+    let shared: Vec<_> = programs.iter().map(|(me, program)| (*me, program)).collect();
     let programs: Vec<_> = programs.iter().map(|(me, program)| (*me, &**program)).collect();
     let found = if listed.is_empty() {
         deadlock::find_for_samples(&programs, &site)
     } else {
         deadlock::find(&programs, &[], &site)
     };
-    diagnostics(found, is_certain)
+    let mut found = diagnostics(found, is_certain);
+    found.extend(drain_warnings(&shared, site));
+    found
+}
+
+fn drain_warnings(hosts: &[(&ThisHost, &Arc<Program>)], site: Site) -> Vec<Diagnostic> {
+    let mut warnings = Vec::new();
+    for (_, warning) in drain_traps::find(hosts, &Arc::new(site)) {
+        if !warnings.contains(&warning) {
+            warnings.push(warning);
+        }
+    }
+    warnings
 }
 
 /// One finding for each rule, however many hosts have it.

@@ -36,6 +36,10 @@ pub(super) struct Consent {
 }
 
 impl Consent {
+    pub(super) fn has_code(&self) -> bool {
+        self.confirm.is_some()
+    }
+
     /// Shows the harmful changes, and adds their commands to `seen`. Fails if the user withholds a
     /// consent.
     pub(super) async fn obtain(
@@ -116,7 +120,7 @@ pub(super) fn change_lines(harms: &Harms, palette: Palette) -> String {
     lines(rows, palette)
 }
 
-fn command_lines(harms: &Harms, palette: Palette) -> String {
+pub(super) fn command_lines(harms: &Harms, palette: Palette) -> String {
     let rows = harms.commands.iter().map(|it| {
         let resource = shown(&it.resource.to_string());
         (it.host.to_string(), format!("runs      `{}` to undo {resource}", shown_command(&it.text)))

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::consent::{self, Consent};
-use super::{Output, Submit, accept, healthy, progress, show};
+use super::{Output, Submit, accept, advice, healthy, progress, show};
 use crate::cli::request::CommandError;
 use crate::cli::status;
 use crate::fleet::connection::Connected;
@@ -29,6 +29,8 @@ pub(super) struct DeployConsole<'a, 'd> {
     pub(super) consent: &'a Consent,
     /// `None` for `quorate deploy rollback`.
     pub(super) deploy: Option<&'a mut NewDeploy<'d>>,
+    /// Whether a rollback has `--from`.
+    pub(super) names_its_deploy: bool,
 }
 
 /// A directory to deploy, and what the operator has seen of its effects.
@@ -93,7 +95,11 @@ impl RolloutConsole for DeployConsole<'_, '_> {
     ) -> Result<ShownCommands, CommandError> {
         let output = self.output;
         let Some(deploy) = &mut self.deploy else {
-            return self.consent.obtain(&checked.harms, seen, output).await;
+            // A code always stands for all harms, as the plan has printed it.
+            let others = advice::beside_the_commit(&checked.harms);
+            let is_meant = self.names_its_deploy && !self.consent.has_code();
+            let harms = if is_meant && !others.need_consent() { &others } else { &checked.harms };
+            return self.consent.obtain(harms, seen, output).await;
         };
 
         let store = &*self.connected.store;

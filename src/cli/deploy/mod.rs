@@ -2,6 +2,7 @@
 //! host applies the deploy only if it is configured to follow deploys. The subcommands show,
 //! preview and roll back deploys.
 
+mod advice;
 mod consent;
 mod console;
 mod get;

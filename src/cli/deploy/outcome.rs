@@ -3,7 +3,7 @@
 use serde_json::{Value as Json, json};
 
 use super::undone::Undos;
-use super::{EXIT_HOSTS, show};
+use super::{EXIT_HOSTS, advice, show};
 use crate::cli::remote;
 use crate::cli::request::CommandError;
 use crate::colour::Palette;
@@ -105,6 +105,9 @@ fn cause(cause: StopCause) -> CommandError {
             "cannot roll back: {host} would get deploy {id}, whose files are damaged; deploy the \
              files that you want, or name another deploy from `quorate deploy list`"
         )),
+        StopCause::BrokenTarget(target) => {
+            failed(format!("it was not rolled back, because {}", advice::finding(&target)))
+        }
         StopCause::DeployOvertaken => failed(OVERTAKEN),
         StopCause::RollbackOvertaken(None) => failed(format!("{OVERTAKEN}; no deploy is left")),
         StopCause::RollbackOvertaken(Some((id, by))) => {

@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use super::{Output, consent, outcome, show};
+use super::{Output, advice, consent, outcome, show};
 use crate::colour::Palette;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
@@ -47,7 +47,13 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
         RolloutProgress::StepEnded(result) => {
             output.progress(outcome::deploy_text(&result, palette))
         }
+        RolloutProgress::FailedDrain(host, text) => {
+            tell(format_args!("warning: on {host}: {}\n", plain(&text)));
+        }
 
+        RolloutProgress::ReturnsToBroken(from, target) => {
+            tell(advice::broken_target_warning(from, &target));
+        }
         RolloutProgress::NoDeployLeft => {
             tell("warning: no deploy is left, so the hosts manage nothing until the next deploy\n");
         }

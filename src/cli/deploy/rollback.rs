@@ -65,7 +65,13 @@ pub(super) async fn run(
         RollbackRequest { from: options.from, to: options.to, is_dry_run: options.dry_run };
     let settings = output.settings(&options.steps, connected);
     let machine = RolloutMachine::new(RolloutGoal::Rollback(request), settings);
-    let mut console = DeployConsole { output, connected, consent: &options.consent, deploy: None };
+    let mut console = DeployConsole {
+        output,
+        connected,
+        consent: &options.consent,
+        deploy: None,
+        names_its_deploy: options.from.is_some(),
+    };
     let mut driver = RolloutDriver::new(connected, known, None);
     match driver.run(machine, &mut console).await.map_err(outcome::error)? {
         RolloutOutcome::AlreadyRolledBack(from) => {

@@ -8,8 +8,8 @@ use serde_json::{Value as Json, json};
 
 use super::console::{DeployConsole, NewDeploy};
 use super::{
-    EXIT_HOSTS, Output, Submit, chosen, consent, outcome, read_source, show, some_host_follows,
-    with_new,
+    EXIT_HOSTS, Output, Submit, advice, chosen, consent, outcome, read_source, show,
+    some_host_follows, with_new,
 };
 use crate::cli::flags;
 use crate::cli::outcome::{CommandResult, Completed};
@@ -26,7 +26,8 @@ use quorate_base::task;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::progress::HostState;
 use quorate_exchange::deploy::rollout::{
-    self, DeployRequest, DeployResult, RolloutGoal, RolloutMachine, RolloutOutcome,
+    self, DeployRequest, DeployResult, RolloutError, RolloutGoal, RolloutMachine, RolloutOutcome,
+    StopCause,
 };
 
 pub(super) async fn run(
@@ -85,10 +86,30 @@ pub(super) async fn run(
     let settings = output.settings(&submit.steps, connected);
     let machine = RolloutMachine::new(RolloutGoal::Deploy(Box::new(request)), settings);
     let consent = &submit.consent;
-    let mut console = DeployConsole { output, connected, consent, deploy: Some(&mut deploy) };
+    let mut console = DeployConsole {
+        output,
+        connected,
+        consent,
+        deploy: Some(&mut deploy),
+        names_its_deploy: false,
+    };
     let mut driver = RolloutDriver::new(connected, known, Some(&source));
-    match driver.run(machine, &mut console).await.map_err(outcome::error)? {
-        RolloutOutcome::Deployed(result) => Ok(answer(&result, &deploy, output)),
+    let ended = driver.run(machine, &mut console).await;
+    if let Err(RolloutError {
+        cause: StopCause::BrokenTarget(_),
+        unfinished_deploy: Some(id),
+        ..
+    }) = &ended
+    {
+        let advice = advice::after_failure(*id, connected).await;
+        if output.json {
+            tell(advice);
+        } else {
+            return Ok(Completed::text(advice).with_code(EXIT_HOSTS));
+        }
+    }
+    match ended.map_err(outcome::error)? {
+        RolloutOutcome::Deployed(result) => Ok(answer(&result, &deploy, output, connected).await),
         RolloutOutcome::TurnedBack(result, rollback) => {
             let undos = outcome::undos(&rollback, connected).await;
             let text = if output.json {
@@ -108,7 +129,12 @@ pub(super) async fn run(
     }
 }
 
-fn answer(result: &DeployResult, deploy: &NewDeploy<'_>, output: &Output) -> Completed {
+async fn answer(
+    result: &DeployResult,
+    deploy: &NewDeploy<'_>,
+    output: &Output,
+    connected: &Connected,
+) -> Completed {
     let step = &result.last_step;
     let holds = step.states.values().any(HostState::holds_undos);
     // A paused host causes no rollback, but the deploy has not reached it.
@@ -121,8 +147,7 @@ fn answer(result: &DeployResult, deploy: &NewDeploy<'_>, output: &Output) -> Com
     let mut text = outcome::deploy_text(result, Palette::stdout());
     let mut judged = step.states.iter().filter(|(host, state)| !step.expected.excuses(host, state));
     if judged.any(|(_, state)| matches!(state, HostState::Failed { .. })) {
-        let command = show::rollback_command(result.id);
-        text += &format!("deploy {} stays active; to undo it, run `{command}`\n", result.id);
+        text += &advice::after_failure(result.id, connected).await;
     }
     Completed::text(text).with_code(code)
 }

@@ -143,7 +143,8 @@ fn put_record(id: u64, record: &DeployRecord) -> Op {
 }
 
 /// Notes in the record of each deploy on which hosts it has failed or recovered, for `quorate
-/// deploy list`. That is only for display, so an error or a concurrent change ends the attempt.
+/// deploy list` and later rollbacks. An error or a concurrent change ends the attempt, because the
+/// next command looks at the hosts again.
 pub(super) async fn note_outcomes(store: &dyn Store, records: BTreeMap<u64, DeployRecord>) {
     for (id, noted) in records {
         let key = deploy::key(id);
@@ -152,6 +153,7 @@ pub(super) async fn note_outcomes(store: &dyn Store, records: BTreeMap<u64, Depl
             let mut record = DeployRecord::decode(&entry.value)?;
             record.failed.extend(noted.failed);
             record.recovered = noted.recovered;
+            record.health.merge(noted.health);
             let when = vec![Compare::Revision(key.clone(), entry.revision)];
             let txn = Txn { when, then: vec![put_record(id, &record)] };
             store.txn(txn).await.ok()

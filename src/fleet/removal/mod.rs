@@ -321,7 +321,7 @@ impl Removal {
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let id = JobId::new(now, getrandom::u32().map_err(CommandError::of("get random numbers"))?);
         let task = Task::Remove { uninstall: self.uninstall };
-        let job = Job { v: VERSION, id, by: self.by.clone(), task, force: false };
+        let job = Job { v: VERSION, id, by: self.by.clone(), task, force: false, drain: false };
 
         let (hosts, keys) = ([host.clone()], BTreeMap::from([(host.clone(), *key)]));
         let started = self.link.start(&hosts, &job, &keys, Some(&turn.lock)).await?;

@@ -197,6 +197,7 @@ impl Roll<'_> {
         let published = Keys::of(self.link.store.range(&seal_keys_prefix()).await.map_err(silent)?);
         let ability = match self.job.task {
             Task::Etcd(_) => Ability::Removal,
+            _ if self.job.drain => Ability::Drain,
             _ => Ability::Jobs,
         };
         let pauses = self.obstructing_pauses(&known).await;
@@ -237,9 +238,11 @@ impl Roll<'_> {
             let Some(pause) = host.status().and_then(|status| status.paused.as_ref()) else {
                 continue;
             };
-            let why = match (&self.job.task, known.obstacle_to(Ability::Force, &name)) {
-                (_, None) if self.job.force => continue,
-                (_, Some(why)) if self.job.force => format!("{pause}, and {why}"),
+            let is_command = matches!(self.job.task, Task::Command { .. });
+            let ability = if is_command { Ability::Force } else { Ability::Drain };
+            let why = match (&self.job.task, known.obstacle_to(ability, &name)) {
+                (_, None) if self.job.passes(pause) => continue,
+                (_, Some(why)) if self.job.passes(pause) => format!("{pause}, and {why}"),
                 (Task::Command { .. }, None) => {
                     format!("{pause}; to run the command anyway, pass --force")
                 }

@@ -36,6 +36,8 @@ pub enum Ability {
     Health,
     /// Running a command despite a pause or a full disk.
     Force,
+    /// Draining for a command, and rebooting during a pause for maintenance.
+    Drain,
     /// Reading a duration such as `5m` in place of a number, and a list in place of a text.
     Units,
     /// The key `confirm` of a site.
@@ -46,7 +48,7 @@ pub enum Ability {
 
 impl Ability {
     /// The abilities of this program.
-    pub const OWN: [Ability; 15] = [
+    pub const OWN: [Ability; 16] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -59,6 +61,7 @@ impl Ability {
         Ability::Block,
         Ability::Health,
         Ability::Force,
+        Ability::Drain,
         Ability::Units,
         Ability::Confirm,
         Ability::Headers,
@@ -70,6 +73,7 @@ impl Ability {
             Ability::Confirm => "the key `confirm` of a site",
             Ability::Consent => "the key `undocmd` of a site, so it cannot hold such an undo",
             Ability::Defaults => "the way in which this site uses defaults, lists of files or `*`",
+            Ability::Drain => "`exec --drain`, or a reboot during maintenance",
             Ability::Force => "`exec --force`",
             Ability::Headers => "`headers` of a probe",
             Ability::Health => {

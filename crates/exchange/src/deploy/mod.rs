@@ -11,6 +11,7 @@ pub mod contents;
 mod directory;
 mod fetch;
 pub mod harm;
+pub mod health;
 mod inputs;
 pub mod preview;
 pub mod progress;

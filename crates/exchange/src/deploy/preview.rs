@@ -20,6 +20,7 @@ use super::Changes;
 use super::directory::digest;
 use super::harm::{self, Inventory};
 use crate::desired::deadlock::{self, Deadlock};
+use crate::desired::drain_traps;
 use crate::desired::{self, Input, Overrides, Planner};
 use crate::exchange::collector::KnownExports;
 use crate::exchange::collector::outcome::KeptHosts;
@@ -223,6 +224,14 @@ impl<'s> Preview<'s> {
         let places = Vec::from_iter(hosts.keys().map(|host| this_host(site, host)));
         let programs = hosts.values().map(|programs| &*programs.after);
         deadlock::find(&Vec::from_iter(places.iter().zip(programs)), exports, site)
+    }
+
+    /// The warnings about rules that defeat a drain after the deploy.
+    pub fn drain_traps(&self) -> Vec<(HostName, Diagnostic)> {
+        let Scene { hosts, site, .. } = self.scene;
+        let places = Vec::from_iter(hosts.keys().map(|host| this_host(site, host)));
+        let programs = hosts.values().map(|programs| &programs.after);
+        drain_traps::find(&Vec::from_iter(places.iter().zip(programs)), site)
     }
 
     /// The rules that a host has after the deploy.

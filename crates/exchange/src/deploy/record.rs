@@ -7,6 +7,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::consent::ShownCommands;
+use super::health::DeployHealth;
 use quorate_base::store::PREFIX;
 
 /// The format version of a record.
@@ -86,6 +87,9 @@ pub struct DeployRecord {
     /// continues, the problems of all others count as new.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub troubled_collectors: BTreeSet<String>,
+    /// Whether the deploy has broken a service. Records of older versions lack it.
+    #[serde(default, skip_serializing_if = "DeployHealth::is_empty")]
+    pub health: DeployHealth,
 }
 
 /// The deploy that each host had at one moment. The number 0 stands for no deploy.
@@ -182,6 +186,7 @@ impl DeployRecord {
             optional_digests: true,
             undocmds: None,
             troubled_collectors: BTreeSet::new(),
+            health: DeployHealth::default(),
         }
     }
 

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::exchange::collector::kept::KeepCause;
 use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::collector::{
     self, AwaitedExport, Collector, FirstResults, ImpliedEdges, KnownExports, Problems, RuleDelay,
     SavedGuards, trace,
 };
 use crate::exchange::publish::plan::{self, WantedExport};
-use crate::exchange::{Collection, Export, Policy, Site};
+use crate::exchange::{Address, Collection, Export, Policy, Site};
 use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Meta, Semaphore};
@@ -22,6 +23,7 @@ use quorate_resources::graph::{
 use quorate_template::matching::ThisHost;
 
 pub mod deadlock;
+pub mod drain_traps;
 pub mod own_exports;
 
 /// Command-line settings that apply to every resource.
@@ -382,6 +384,11 @@ impl Planner {
     /// The sorted names of the hosts from which these resources come, without removals.
     pub fn exporters(&self) -> &[String] {
         &self.exporters
+    }
+
+    /// Why this host still applies the entry of a withdrawn export.
+    pub fn keep_cause(&self, export: &Address) -> Option<KeepCause> {
+        self.collector.keep_cause(export, &self.collected)
     }
 
     /// See [`Collection::kept_hosts`].

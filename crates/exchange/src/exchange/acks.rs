@@ -13,11 +13,12 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use super::ExportTopic;
+use super::collector::kept::KeepCause;
 use super::records::keys;
+use super::{Address, ExportTopic};
 use crate::deploy::progress::KnownHost;
 use crate::questions::{self, QUESTION_BYTES_MAX};
-use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::ident::{HostName, Lenient, ResourceId};
 use quorate_base::spec::rule::Reference;
 use quorate_base::spec::{CollectRule, FullRule};
 use quorate_base::store::{Change, Entry};
@@ -52,11 +53,29 @@ pub struct Request {
     pub topics: BTreeSet<String>,
     /// The revision of a publisher record. The answer covers all that was published up to it.
     pub revision: i64,
+    /// The keys of the exports that a drain has withdrawn. Older agents neither send nor read them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    withdrawn: Vec<String>,
 }
 
 impl Request {
     pub fn new(collectors: BTreeSet<String>, topics: BTreeSet<String>, revision: i64) -> Self {
-        Request { v: VERSION, collectors, topics, revision }
+        Request { v: VERSION, collectors, topics, revision, withdrawn: Vec::new() }
+    }
+
+    /// Asks whether the entries of these withdrawn exports are still applied. It names no host yet.
+    pub fn for_drain(exports: &BTreeSet<Address>, revision: i64) -> Self {
+        let topics = exports.iter().map(|export| export.slot().to_string()).collect();
+        let withdrawn = exports.iter().map(keys::record).collect();
+        Request { withdrawn, ..Request::new(BTreeSet::new(), topics, revision) }
+    }
+
+    pub fn withdrawn(&self) -> Vec<Address> {
+        let address = |key: &String| match keys::parse(key)? {
+            keys::Key::Record(address) => Some(address),
+            _ => None,
+        };
+        self.withdrawn.iter().filter_map(address).collect()
     }
 
     pub fn encode(&self) -> Vec<u8> {
@@ -181,13 +200,17 @@ pub struct Ack {
     pub failed: Vec<String>,
     /// How many exports and rules the host does not apply, for example because of a guard.
     pub held: usize,
-    /// The hosts whose exports a guard keeps in a rule for the request's topics.
+    /// The hosts whose withdrawn exports are still applied. If the request names no exports, these
+    /// are the hosts that a guard keeps in a rule for its topics.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub kept: BTreeSet<String>,
+    /// Why they are. Absent for a guard of an older agent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub keep_cause: Option<Lenient<KeepCause>>,
 }
 
 /// Why nobody waits for the acknowledgement of a host.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Absence {
     Offline,
     Paused,

@@ -53,19 +53,35 @@ pub struct ConvergenceRecord {
     /// Nothing has failed, and all that is left to do waits for the `min` of a rule with `block`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocked: bool,
-    /// The first [`NAMES_MAX`] roles of the host in its site. Only `quorate view` reads this key
-    /// and the following ones, which older agents leave out.
+    /// The last drain that has failed since the agent started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_drain: Option<FailedDrain>,
+    /// Whether the host has ever converged without a failure on the deploy that it runs. Absent if
+    /// the agent does not know, as after its restart or a rollback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub has_worked: Option<bool>,
+    /// The first [`NAMES_MAX`] roles of the host in its site. Older agents leave out this key and
+    /// the following ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<String>,
     /// The same for its groups.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub groups: Vec<String>,
     /// The hosts whose exports it uses. Absent without rules, or if they exceed [`NAMES_MAX`].
+    /// During a pause, no host leaves this list, because its entries stay on the machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub collects_from: Option<Vec<String>>,
     /// Whether it withholds an export with `while`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drained: bool,
+}
+
+/// A service was interrupted although a collector may still have applied its export.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FailedDrain {
+    /// In milliseconds since 1970. It only tells one failure from the next.
+    pub at_ms: u64,
+    pub text: String,
 }
 
 /// The maximum number of roles, groups or exporting hosts in a record. Without a limit, hosts that
@@ -88,6 +104,8 @@ impl ConvergenceRecord {
             acks: Vec::new(),
             rule_wait: None,
             blocked: false,
+            failed_drain: None,
+            has_worked: None,
             roles: Vec::new(),
             groups: Vec::new(),
             collects_from: None,

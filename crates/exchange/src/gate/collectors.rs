@@ -1,20 +1,21 @@
-//! Judges whether the collectors have dropped the exports that a host has withdrawn.
+//! Judges whether a host is drained: no collector still applies the exports that it has withdrawn.
+//! A collector that cannot confirm this counts as one that applies them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::deploy::progress::KnownHost;
 use crate::exchange::acks::Absence;
-use quorate_base::ident::{HostName, listed};
+use crate::exchange::collector::kept::KeepCause;
+use quorate_base::ident::{HostName, Lenient, listed};
 
 /// How far one collector has got.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Standing {
     Busy,
-    Dropped,
-    /// The `expect` of a rule keeps the export.
-    Kept,
+    Kept(KeepCause),
     Failed,
     Absent(Absence),
+    Dropped,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,11 +36,19 @@ impl Collectors {
                 // An older agent only shows whether it follows any exports.
                 None => host.record.is_some() && !host.lacks_digest(),
             };
-            if !collects {
+            // A host that cannot answer is judged by the hosts that it has last collected from.
+            let sources = host.record.as_ref().and_then(|record| record.collects_from.as_ref());
+            let lacks_me = sources.is_some_and(|hosts| !hosts.contains(&me.to_string()));
+            let ack = request.and_then(|id| host.ack(id)).filter(|ack| ack.done);
+            if !collects || (ack.is_none() && host.absence().is_some() && lacks_me) {
                 continue;
             }
-            let standing = match request.and_then(|id| host.ack(id)).filter(|ack| ack.done) {
-                Some(ack) if ack.kept.contains(me.as_str()) => Standing::Kept,
+            let standing = match ack {
+                Some(ack) if ack.kept.contains(me.as_str()) => {
+                    let cause =
+                        ack.keep_cause.as_ref().map_or(Some(KeepCause::Guard), Lenient::known);
+                    Standing::Kept(cause.unwrap_or(KeepCause::LastResult))
+                }
                 Some(ack) if ack.failures > 0 => Standing::Failed,
                 Some(_) => Standing::Dropped,
                 None => host.absence().map_or(Standing::Busy, Standing::Absent),
@@ -57,28 +66,49 @@ impl Collectors {
         self.with(Standing::Busy).is_empty()
     }
 
-    /// Whether none of the awaited collectors still uses the exports.
+    /// Whether no collector still applies the exports.
     pub fn have_dropped(&self) -> bool {
-        self.0.values().all(|it| matches!(it, Standing::Dropped | Standing::Absent(_)))
+        self.0.values().all(|standing| *standing == Standing::Dropped)
     }
 
     /// Names each collector with its result.
     pub fn text(&self) -> String {
         let mut parts = Vec::new();
-        for (standing, before, after) in [
-            (Standing::Busy, "no answer from ", " within the time limit"),
-            (Standing::Kept, "kept by `expect` on ", ""),
-            (Standing::Failed, "a resource has failed on ", ""),
-            (Standing::Absent(Absence::Offline), "did not wait for ", " (offline)"),
-            (Standing::Absent(Absence::Paused), "did not wait for ", " (paused)"),
-            (Standing::Absent(Absence::TooOld), "did not wait for ", " (older agent)"),
-            (Standing::Dropped, "dropped by ", ""),
-        ] {
-            let hosts = self.with(standing);
-            if !hosts.is_empty() {
-                parts.push(format!("{before}{}{after}", listed(hosts)));
-            }
+        for standing in BTreeSet::from_iter(self.0.values().copied()) {
+            let hosts = listed(self.with(standing));
+            parts.push(match standing {
+                Standing::Busy => format!("no answer from {hosts} within the time limit"),
+                Standing::Kept(cause) => format!("{} on {hosts}", cause.text()),
+                Standing::Failed => format!("a resource has failed on {hosts}"),
+                Standing::Absent(Absence::Offline) => format!("still applied on {hosts} (offline)"),
+                Standing::Absent(Absence::Paused) => format!("still applied on {hosts} (paused)"),
+                Standing::Absent(Absence::TooOld) => {
+                    format!("not confirmed by {hosts} (older agent)")
+                }
+                Standing::Dropped => format!("dropped by {hosts}"),
+            });
         }
         if parts.is_empty() { "no collector".to_owned() } else { parts.join("; ") }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exchange::convergence::ConvergenceRecord;
+
+    #[test]
+    fn offline_collector_fails_only_a_drain_that_it_concerns() {
+        let name = |text| HostName::parse(text).unwrap();
+        let topics = BTreeSet::from(["default/value".to_owned()]);
+        for (source, is_drained) in [(Some("w1"), false), (Some("db"), true), (None, false)] {
+            let mut record = ConvergenceRecord::new(1, "", true);
+            record.collects = Some(topics.clone());
+            record.collects_from = source.map(|host| vec![host.to_owned()]);
+            let hosts = [(name("lb"), KnownHost { online: false, record: Some(record) })].into();
+            let collectors = Collectors::of(&hosts, &topics, &name("w1"), None);
+            assert!(collectors.have_answered());
+            assert_eq!(collectors.have_dropped(), is_drained, "{source:?}");
+        }
     }
 }

@@ -29,17 +29,21 @@ use quorate_protocol::verdict::{WaitCause, WaitReason};
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Subject {
     Resource(ResourceId),
+    /// `quorate host reboot`, or `quorate exec --drain`.
     Reboot,
     /// `quorate pause --drain`.
     Maintenance,
+    /// The machine goes down anyway. This waits for nothing but the drain, and takes no lock.
+    Shutdown,
 }
 
 impl fmt::Display for Subject {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Subject::Resource(id) => write!(f, "{id}"),
-            Subject::Reboot => f.write_str("a reboot"),
+            Subject::Reboot => f.write_str("a job"),
             Subject::Maintenance => f.write_str("maintenance"),
+            Subject::Shutdown => f.write_str("a shutdown"),
         }
     }
 }
@@ -263,7 +267,9 @@ impl Gate {
             return BTreeMap::new();
         }
         let all = self.backends.iter().chain(&self.retired);
-        all.filter(|(_, it)| passage.affects(it) && !host.is_unhealthy(&it.terms.check)).collect()
+        // A guard may still keep a sick backend, and whoever drains a whole host must learn that.
+        let matters = |check: &ResourceId| passage.service.is_none() || !host.is_unhealthy(check);
+        all.filter(|(_, it)| passage.affects(it) && matters(&it.terms.check)).collect()
     }
 
     fn offer(&self, export: &Address, backend: &Backend, host: &dyn Surroundings) -> Offer {
@@ -347,7 +353,7 @@ impl Gate {
                 return Some(match &passage.report {
                     Some(report) if report.is_complete => DrainState::Drained(report.text.clone()),
                     Some(report) => DrainState::GivenUp(report.text.clone()),
-                    None => DrainState::Drained("no healthy export has `while`".to_owned()),
+                    None => DrainState::Drained("no export has `while`".to_owned()),
                 });
             }
             (Phase::Recovering, _) => return None,

@@ -13,6 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::exchange::convergence::Pause;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::seal::{PrivateKey, PublicKey};
 
@@ -88,6 +89,10 @@ pub struct Job {
     /// Whether it starts despite a pause or a full disk. An older agent ignores this.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub force: bool,
+    /// Whether a command takes the host's turn. An older agent would ignore this, so it never gets
+    /// such a job.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drain: bool,
 }
 
 /// What a job does.
@@ -234,6 +239,9 @@ pub struct Outcome {
     /// Whether a process of the command lives on, and its further output is dropped.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub background: bool,
+    /// Why a collector may still have applied an export when the work began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failed_drain: Option<String>,
 }
 
 fn is_zero(count: &u64) -> bool {
@@ -250,6 +258,7 @@ impl From<End> for Outcome {
             stdout_cut: 0,
             stderr_cut: 0,
             background: false,
+            failed_drain: None,
         }
     }
 }
@@ -288,6 +297,11 @@ pub struct SealedJob {
 }
 
 impl Job {
+    /// Whether the job may start during this pause. A reboot is a usual part of maintenance.
+    pub fn passes(&self, pause: &Pause) -> bool {
+        self.force || (pause.drain && matches!(self.task, Task::Reboot { .. }))
+    }
+
     /// Seals the job. Returns `None` if the key of a host is invalid.
     pub fn seal(
         &self,
@@ -330,7 +344,14 @@ mod tests {
     fn only_its_hosts_can_open_a_job() {
         let [own, other] = [1, 2].map(|seed| PrivateKey::new([seed; 32].into()));
         let task = Task::Reboot { if_needed: false };
-        let job = Job { v: VERSION, id: JobId::new(0, 0), by: "ann".into(), task, force: false };
+        let job = Job {
+            v: VERSION,
+            id: JobId::new(0, 0),
+            by: "ann".into(),
+            task,
+            force: false,
+            drain: false,
+        };
         let sealed = job.seal(&other, &[("h1".to_owned(), own.public())].into()).unwrap();
         assert_eq!(sealed.open("h1", &other), None);
         assert_eq!(sealed.open("h1", &own), Some(job));

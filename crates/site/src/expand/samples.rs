@@ -17,6 +17,12 @@ pub struct SampleHosts {
 }
 
 impl Source {
+    /// Whether the site declares a collect rule.
+    #[doc(hidden)]
+    pub fn has_rule(&self) -> bool {
+        self.declarations().any(|declaration| matches!(declaration.what, What::Rule(_)))
+    }
+
     /// Whether a collect rule has the key `expect.block`.
     #[doc(hidden)]
     pub fn has_blocking_rule(&self) -> bool {

@@ -336,11 +336,12 @@ fn compare(
     let mismatches =
         rules::note_mismatches(&preview, &mut checked.collectors, change.new.is_some());
     if change.depth != Depth::OneStep {
-        for deadlock in preview.deadlocks() {
-            let (host, switch) =
-                switches.get_key_value(&deadlock.host).expect("it is in the scene");
+        let deadlocks = preview.deadlocks().into_iter();
+        let deadlocks = deadlocks.map(|deadlock| (deadlock.host.clone(), deadlock.diagnostic()));
+        for (host, finding) in deadlocks.chain(preview.drain_traps()) {
+            let (host, switch) = switches.get_key_value(&host).expect("it is in the scene");
             if let Some(part) = part(switch.after, host).filter(|_| switch.is_target) {
-                found.add(Some(host), &part.sources, [&deadlock.diagnostic()]);
+                found.add(Some(host), &part.sources, [&finding]);
             }
         }
     }

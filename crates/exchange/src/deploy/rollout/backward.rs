@@ -14,6 +14,7 @@ use super::{
 };
 use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::ShownCommands;
+use crate::deploy::health::BrokenTarget;
 use crate::deploy::progress::HostState;
 use crate::deploy::{DeployRecord, Deploys, RolledBack, rollback};
 use crate::exchange::acks::Absence;
@@ -21,7 +22,7 @@ use quorate_base::ident::HostName;
 
 pub(super) enum RollbackCause {
     Asked(RollbackRequest),
-    /// Nobody is asked, and the rollback is never refused, because the deploy is known to be bad.
+    /// Nobody is asked, because the deploy is known to be bad.
     FailedStep(Box<DeployResult>),
 }
 
@@ -128,6 +129,9 @@ impl BackwardRollout {
                     return Err(StopCause::DeployOvertaken);
                 }
                 self.ids = vec![deploy.id];
+                if let Some(target) = self.broken_target() {
+                    return Err(StopCause::BrokenTarget(target));
+                }
             }
             RollbackCause::Asked(request) => {
                 self.ids = chosen_deploys(request, &self.checked)?;
@@ -147,6 +151,10 @@ impl BackwardRollout {
             CheckPurpose::RollbackInSteps
         };
         Ok(RollbackPreparation::Check(CheckRequest { purpose, after: self.remaining(), new: None }))
+    }
+
+    fn broken_target(&self) -> Option<BrokenTarget> {
+        BrokenTarget::of(&self.ids, &self.checked.deploys, &self.checked.hosts)
     }
 
     fn has_steps_left(&self, id: u64) -> bool {
@@ -184,6 +192,9 @@ impl BackwardRollout {
             return Ok(RollbackPreparation::Begin);
         };
         self.must_be_exact(request.to, &plan.damaged)?;
+        if let Some((target, from)) = self.broken_target().zip(self.ids.last()) {
+            context.report(RolloutProgress::ReturnsToBroken(*from, target));
+        }
         if request.is_dry_run {
             let outcome =
                 RolloutOutcome::Planned { ids: self.numbers(), steps: self.steps.clone() };

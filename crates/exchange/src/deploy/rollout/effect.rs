@@ -10,6 +10,7 @@ use super::{
 use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::ShownCommands;
 use crate::deploy::harm::Harms;
+use crate::deploy::health::BrokenTarget;
 use crate::deploy::{Changes, DeployRecord, Deploys};
 use crate::exchange::Exports;
 use crate::exchange::acks::Request;
@@ -43,7 +44,7 @@ pub enum RolloutEffect {
     StoreRecords(Vec<(u64, DeployRecord)>),
     /// Release the lock, if it is held.
     Unlock,
-    /// Copy the failed and recovered hosts of these records to the store, only for display.
+    /// Copy the failed and recovered hosts of these records to the store, and their health.
     NoteOutcomes(BTreeMap<u64, DeployRecord>),
     /// Remove the deploys that nobody needs any more.
     Clean,
@@ -175,8 +176,12 @@ pub enum RolloutProgress {
     WatchingHealth(Duration),
     /// Another step follows this one, in either direction.
     StepEnded(Box<DeployResult>),
+    /// The host has interrupted a service although its drain failed, as this text says.
+    FailedDrain(HostName, String),
 
     NoDeployLeft,
+    /// The rollback of the deploy with this number returns to a broken one.
+    ReturnsToBroken(u64, BrokenTarget),
     /// These hosts cannot wait for their step of a rollback.
     TooOldToWait(Vec<HostName>),
     /// The rollback of a failed step begins, and asks for no consent to these changes.

@@ -7,14 +7,13 @@ use super::collector_wait::{CollectorHistory, CollectorWait, FinishedStep};
 use super::host_wait::HostWait;
 use super::machine::RolloutContext;
 use super::{
-    CheckPurpose, CheckRequest, DeployRequest, DeployResult, DeployUpload, Expectation,
+    CheckPurpose, CheckRequest, DeployRequest, DeployResult, DeployUpload, Expectation, KnownHosts,
     RolloutCluster, RolloutEffect, RolloutExcuse, RolloutPrediction, RolloutProgress, StepResult,
     StopCause, rules,
 };
 use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::ShownCommands;
-use crate::deploy::progress;
-use crate::deploy::{DeployRecord, Deploys, Submission, stages};
+use crate::deploy::{DeployRecord, Deploys, Submission, health, progress, stages};
 use crate::exchange::acks::Absence;
 use quorate_base::ident::HostName;
 use quorate_resources::undo;
@@ -333,10 +332,23 @@ impl ForwardRollout {
     }
 
     /// Keeps the list of deploys up to date. This comes after the wait, so it delays no host.
-    pub(super) fn note_hosts(&self, context: &mut RolloutContext, step: &StepResult) {
+    pub(super) fn note_hosts(
+        &self,
+        context: &mut RolloutContext,
+        step: &StepResult,
+        mut reports: KnownHosts,
+    ) {
         if self.is_new(context) {
             context.note_earlier_outcomes();
-            context.note_outcomes(progress::outcomes(&step.states, &self.after));
+            // The failure of a host that had the deploy before this step may have any cause.
+            let before = &context.cluster.hosts;
+            reports
+                .retain(|name, _| before.get(name).is_none_or(|old| old.runs() != Some(self.id)));
+            let mut records = progress::outcomes(&step.states, &self.after);
+            let noted = self.after.with(records.clone());
+            let mut found = health::findings(&noted, &reports, Some(self.id));
+            records.extend(found.remove_entry(&self.id));
+            context.note_outcomes(records);
             context.effects.push(RolloutEffect::Clean);
         }
     }

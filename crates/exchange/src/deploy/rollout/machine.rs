@@ -10,13 +10,13 @@ use super::collector_wait::{CollectorHistory, CollectorWait};
 use super::forward::ForwardRollout;
 use super::host_wait::HostWait;
 use super::{
-    HostStates, RolloutCluster, RolloutEffect, RolloutError, RolloutEvent, RolloutGoal,
+    HostStates, KnownHosts, RolloutCluster, RolloutEffect, RolloutError, RolloutEvent, RolloutGoal,
     RolloutOutcome, RolloutPrediction, RolloutProgress, RolloutSettings, StepResult, StopCause,
 };
-use crate::deploy::DeployRecord;
 use crate::deploy::collectors::Outcome;
 use crate::deploy::consent::ShownCommands;
-use crate::deploy::progress::{self, HostState};
+use crate::deploy::progress::{self, HostState, KnownHost};
+use crate::deploy::{DeployRecord, health};
 use quorate_base::ident::HostName;
 
 /// One deploy or rollback, from the first look at the cluster to its outcome.
@@ -28,6 +28,8 @@ pub struct RolloutMachine {
     step: StepResult,
     /// Whether the driver may hold the deploy lock.
     is_locked: bool,
+    /// The reports that have changed while the current step waited for its hosts.
+    reports: KnownHosts,
 }
 
 /// What all parts of the machine share.
@@ -54,7 +56,9 @@ impl RolloutContext {
     pub(super) fn note_earlier_outcomes(&mut self) {
         let RolloutCluster { deploys, hosts, digest, .. } = &self.cluster;
         let states = progress::states(hosts, deploys, Some(digest));
-        self.note_outcomes(progress::outcomes(&states, deploys));
+        let mut records = progress::outcomes(&states, deploys);
+        records.extend(health::findings(&deploys.with(records.clone()), hosts, None));
+        self.note_outcomes(records);
     }
 }
 
@@ -125,12 +129,22 @@ impl RolloutMachine {
             effects: Vec::new(),
         };
         let step = StepResult::default();
-        RolloutMachine { context, direction, phase: Phase::Starting, step, is_locked: false }
+        RolloutMachine {
+            context,
+            direction,
+            phase: Phase::Starting,
+            step,
+            is_locked: false,
+            reports: KnownHosts::new(),
+        }
     }
 
     /// `now` is the time since 1970. It must not jump.
     pub fn step(&mut self, now: Duration, event: RolloutEvent) -> Vec<RolloutEffect> {
         self.context.now = now;
+        if let RolloutEvent::Hosts(changed) = &event {
+            self.note_reports(changed);
+        }
         let phase = mem::replace(&mut self.phase, Phase::Finished);
         self.phase = self.handle(phase, event).unwrap_or_else(|cause| self.stop(cause));
         mem::take(&mut self.context.effects)
@@ -210,6 +224,23 @@ impl RolloutMachine {
             (Phase::Finished, _) => Ok(Phase::Finished),
             (_, Event::Failed(why)) => Err(StopCause::Failed(why)),
             (phase, _) => Ok(phase),
+        }
+    }
+
+    /// Remembers the reports of the awaited hosts, and tells the operator of each failed drain.
+    fn note_reports(&mut self, changed: &KnownHosts) {
+        if !matches!(self.phase, Phase::AwaitingHosts(_)) {
+            return;
+        }
+        let failed_drain = |host: &KnownHost| host.record.as_ref()?.failed_drain.clone();
+        for (name, host) in changed.iter().filter(|(_, host)| host.record.is_some()) {
+            let earlier = self.reports.get(name).or(self.context.cluster.hosts.get(name));
+            if let Some(drain) = failed_drain(host)
+                && earlier.and_then(failed_drain).as_ref() != Some(&drain)
+            {
+                self.context.report(RolloutProgress::FailedDrain(name.clone(), drain.text));
+            }
+            self.reports.insert(name.clone(), host.clone());
         }
     }
 
@@ -367,8 +398,11 @@ impl RolloutMachine {
     }
 
     fn note_hosts(&mut self) -> Transition {
+        let reports = mem::take(&mut self.reports);
         match &mut self.direction {
-            Direction::Forward(forward) => forward.note_hosts(&mut self.context, &self.step),
+            Direction::Forward(forward) => {
+                forward.note_hosts(&mut self.context, &self.step, reports);
+            }
             Direction::Backward(backward) => backward.note_hosts(&mut self.context, &self.step),
         }
         self.ask_errors(failed_hosts(&self.step.states), StepPart::Hosts)

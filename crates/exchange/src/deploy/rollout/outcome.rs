@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use super::{CollectorOutcomes, Expectation, HostStates, rules};
 use crate::deploy::collectors::Outcome;
+use crate::deploy::health::BrokenTarget;
 use crate::deploy::{Refused, RollbackRefused, StepError};
 use quorate_base::ident::HostName;
 
@@ -110,6 +111,8 @@ pub enum StopCause {
         host: HostName,
         id: u64,
     },
+    /// The deploy of a failed step is not rolled back, because the one before it is broken.
+    BrokenTarget(BrokenTarget),
     /// The deploy of a failed step is no longer the newest one.
     DeployOvertaken,
     /// The deploys have changed since the check of a rollback. With the newest one and its author.

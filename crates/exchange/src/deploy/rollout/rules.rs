@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::{HostStates, KnownHosts};
+use crate::deploy::health::DeployHealth;
 use crate::deploy::progress::{HostState, KnownHost};
 use crate::deploy::sealed::Sealed;
 use crate::deploy::{Changes, DeployRecord, Deploys, Directory, Refused, Submission, collectors};
@@ -37,6 +38,7 @@ pub fn next_deploy(
     let current = followers.map(|(name, host)| (name.clone(), host.has(name, &finished)));
     record.before = Some(finished.before(current));
     record.troubled_collectors = collectors::troubled(hosts);
+    record.health = DeployHealth::before(deploys, hosts);
     (next_id(deploys, hosts), record)
 }
 

@@ -306,6 +306,7 @@ impl Model {
                     let mut stored = self.deploys.get(id).unwrap().clone();
                     stored.failed.extend(noted.failed);
                     stored.recovered = noted.recovered;
+                    stored.health.merge(noted.health);
                     self.deploys = self.deploys.with([(id, stored)]);
                 }
                 return None;

@@ -7,12 +7,12 @@ use std::time::Duration;
 use super::messages::accept_command;
 use super::outcome::subject;
 use crate::exchange::Address;
-use quorate_base::ident::{ResourceId, counted};
+use quorate_base::ident::{HostName, ResourceId, counted};
 use quorate_base::spec::rule::mention;
 use quorate_protocol::text::listed_up_to;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
 
-/// How many frozen resources a reason names.
+/// How many frozen resources or kept hosts a reason names.
 const NAMED_MAX: usize = 5;
 
 /// A rule that holds something back.
@@ -24,6 +24,8 @@ pub struct RuleDelay {
     pub(super) since: Duration,
     /// The exports that the rule selects, but whose present version it does not apply.
     pub(super) unapplied: BTreeSet<Address>,
+    /// The hosts whose missing entries its guard keeps.
+    pub(super) kept_hosts: BTreeSet<HostName>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +52,13 @@ pub(super) enum DelayCause {
 
 impl RuleDelay {
     pub(super) fn new(rule: &Arc<str>, cause: DelayCause, now: Duration) -> Self {
-        RuleDelay { rule: Arc::clone(rule), cause, since: now, unapplied: BTreeSet::new() }
+        RuleDelay {
+            rule: Arc::clone(rule),
+            cause,
+            since: now,
+            unapplied: BTreeSet::new(),
+            kept_hosts: BTreeSet::new(),
+        }
     }
 
     /// Keeps the start of a delay that the last step had too.
@@ -72,7 +80,12 @@ impl RuleDelay {
         let reason = |cause, why: &str, end: &str| {
             WaitReason::new(cause, mention(&self.rule), why, self.since, end)
         };
-        let guard = "holds its result back because of `expect`";
+        let guard = &if self.kept_hosts.is_empty() {
+            "holds its result back because of `expect`".to_owned()
+        } else {
+            let hosts = listed_up_to(self.kept_hosts.iter().map(ToString::to_string), NAMED_MAX);
+            format!("keeps the entries of {hosts} because of `expect`")
+        };
         match &self.cause {
             DelayCause::Quiet(due) => {
                 let why = "delays a change because of its `wait`";

@@ -1,18 +1,20 @@
-//! Enforces `expect`: a rule whose result has a surprising size keeps its last accepted exports.
+//! Enforces `expect`. While a rule finds too few exports, it applies those that it finds, and keeps
+//! the missing entries of its last accepted list. With too many, it keeps that list as it is.
 //!
 //! It does not matter why the result has shrunk, so the guard also keeps exports that the rule no
 //! longer selects. But it never stands in the way of a revocation:
 //! - The policy, a decommission and the export's `to` apply to the kept exports too.
 //! - A rule that [grants access](grants_access) keeps no export that it has deselected.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::delays::DelayCause;
 use super::hold::last_set;
-use super::judgements::{Judged, Judgements, selected};
+use super::judgements::{Judged, Judgements, Verdict, selected};
 use super::messages::accept_command;
+use super::occupied::Subject;
 use super::saved_guards::SavedGuard;
 use super::sudden_drop::SuddenDrop;
 use super::{Candidate, CompiledRule, Context, Message};
@@ -34,7 +36,7 @@ pub(super) struct Guard {
     accepted: Option<Vec<Arc<Export>>>,
     /// With `expect`, their addresses. Outside a hold, only these are saved.
     addresses: Option<Arc<[Address]>>,
-    /// What the rule makes of `accepted` now.
+    /// What the rule makes of the exports that it applies during a violation.
     judgements: Judgements,
     is_violated: bool,
     /// Whether the violation is one that an operator can accept.
@@ -50,8 +52,10 @@ pub(super) struct Violation {
     rule: Arc<CompiledRule>,
     /// What is wrong. `None` while the rule's exports are not all known.
     problem: Option<Problem>,
-    /// The earlier exports that the rule keeps using. With `None`, it keeps its resources.
-    pub(super) kept: Option<Vec<Judged>>,
+    /// The exports that the rule applies. With `None`, it keeps its resources.
+    pub(super) applied: Option<Vec<Judged>>,
+    /// How many of them were in its last accepted list.
+    earlier_count: usize,
     /// The hosts of the earlier exports that the rule no longer finds.
     pub(super) kept_hosts: BTreeSet<HostName>,
 }
@@ -92,7 +96,7 @@ impl Guard {
         }
     }
 
-    /// The earlier exports that the rule applies instead of the present ones.
+    /// The last accepted list, for as long as the rule keeps entries of it.
     pub(super) fn kept(&self) -> &[Arc<Export>] {
         match &self.accepted {
             Some(accepted) if self.is_violated => accepted,
@@ -134,7 +138,8 @@ impl Guard {
             return Some(Violation {
                 rule,
                 problem: None,
-                kept: None,
+                applied: None,
+                earlier_count: 0,
                 kept_hosts: BTreeSet::new(),
             });
         }
@@ -144,7 +149,7 @@ impl Guard {
         None
     }
 
-    /// Accepts the exports that the rule with the index `at` has found, or keeps the earlier ones.
+    /// Accepts the exports that the rule with the index `at` has found, or keeps earlier ones.
     pub(super) fn check(
         &mut self,
         context: &Context<'_>,
@@ -161,25 +166,36 @@ impl Guard {
         self.has_shrunk = !matches!(problem, Problem::TooMany { .. });
         let has_revoked = self.revise_accepted(context, &rule.declared, &found);
 
-        let mut kept = None;
-        if let Some(accepted) = &self.accepted {
-            self.judgements.update(accepted, |export| context.judge_kept(at, rule, export));
-            let usable: Vec<Judged> = selected(self.judgements.all(), at).cloned().collect();
+        let mut applied = None;
+        let mut earlier_count = 0;
+        if let Some(accepted) = &mut self.accepted {
+            let exports = if self.has_shrunk {
+                merge(accepted, &found, &rule.declared)
+            } else {
+                accepted.clone()
+            };
+            self.judgements.update(&exports, |export| context.judge_kept(at, rule, export));
+            let mut usable: Vec<Judged> = selected(self.judgements.all(), at).cloned().collect();
+            if self.has_shrunk {
+                drop_displaced(&mut usable, &found);
+            }
+            earlier_count = usable.iter().filter(|(export, _)| has(accepted, export)).count();
             // A policy with a mistake must not empty the list that the guard protects.
             if !usable.is_empty() || accepted.is_empty() || has_revoked {
-                kept = Some(usable);
+                applied = Some(usable);
             }
         }
 
-        let mut missing: BTreeSet<&Address> = match &kept {
-            Some(kept) => kept.iter().map(|(export, _)| &export.address).collect(),
+        let mut missing: BTreeSet<&Address> = match &applied {
+            Some(applied) => applied.iter().map(|(export, _)| &export.address).collect(),
             None => self.addresses.iter().flat_map(|all| all.iter()).collect(),
         };
         for export in &found {
             missing.remove(&export.address);
         }
         let kept_hosts = missing.into_iter().map(|address| address.from.clone()).collect();
-        Some(Violation { rule: Arc::clone(rule), problem: Some(problem), kept, kept_hosts })
+        let rule = Arc::clone(rule);
+        Some(Violation { rule, problem: Some(problem), applied, earlier_count, kept_hosts })
     }
 
     /// Notes the present number of exports, and says how it violates `expect`.
@@ -262,6 +278,68 @@ impl Guard {
     }
 }
 
+/// Whether a list that is sorted by address has any version of this export.
+fn has(exports: &[Arc<Export>], export: &Export) -> bool {
+    exports.binary_search_by(|other| other.address.cmp(&export.address)).is_ok()
+}
+
+/// Returns the `found` exports together with the missing ones of `accepted`. A found export also
+/// replaces its own entry in `accepted`, so that an outdated version never returns.
+fn merge(
+    accepted: &mut Vec<Arc<Export>>,
+    found: &[Arc<Export>],
+    rule: &FullRule,
+) -> Vec<Arc<Export>> {
+    let mut entries = BTreeMap::new();
+    for export in accepted.iter() {
+        entries.insert(export.address.clone(), Arc::clone(export));
+    }
+
+    for export in found {
+        // A gathered list would have a renamed export twice. Other rules make resources, which
+        // `drop_displaced` compares.
+        if rule.gather.is_some() && !has(accepted, export) {
+            let is_former = |old: &&Arc<Export>| {
+                old.address.from == export.address.from
+                    && (&old.content, &old.labels) == (&export.content, &export.labels)
+                    && !has(found, old)
+            };
+            if let Some(former) = entries.values().find(is_former).cloned() {
+                entries.remove(&former.address);
+                entries.insert(export.address.clone(), Arc::clone(export));
+            }
+        }
+        if let Some(entry) = entries.get_mut(&export.address) {
+            *entry = Arc::clone(export);
+        }
+    }
+    *accepted = entries.values().cloned().collect();
+
+    entries.extend(found.iter().map(|export| (export.address.clone(), Arc::clone(export))));
+    entries.into_values().collect()
+}
+
+/// Drops each kept entry whose resource a `found` export now provides. As a conflict, the kept
+/// entry would win, because it is applied already.
+fn drop_displaced(entries: &mut Vec<Judged>, found: &[Arc<Export>]) {
+    let subjects = |made: &Candidate| Subject::of(&made.id, &made.fields, &made.built);
+    let mut names = BTreeSet::new();
+    let mut objects = BTreeSet::new();
+    for (_, verdicts) in entries.iter().filter(|(export, _)| has(found, export)) {
+        for made in verdicts.iter().filter_map(Verdict::candidate) {
+            names.insert(made.id.clone());
+            objects.extend(subjects(made));
+        }
+    }
+
+    let is_displaced = |made: &Candidate| {
+        names.contains(&made.id) || subjects(made).iter().any(|object| object.overlaps(&objects))
+    };
+    entries.retain(|(export, verdicts)| {
+        has(found, export) || !verdicts.iter().filter_map(Verdict::candidate).any(is_displaced)
+    });
+}
+
 impl Violation {
     pub(super) fn rule(&self) -> &Arc<str> {
         &self.rule.declared.id
@@ -287,13 +365,13 @@ impl Violation {
         candidates: &mut Vec<Candidate>,
         messages: &mut Vec<Message>,
     ) {
-        let count = self.kept.as_ref().map(Vec::len).unwrap_or_else(|| {
+        let mut count = self.earlier_count;
+        if self.applied.is_none() {
             let last = last_set(context, &self.rule);
-            let count = last.len();
-            candidates.retain(|one| !one.is_of(&self.rule.declared));
+            count = last.len();
+            candidates.retain(|candidate| !candidate.is_of(&self.rule.declared));
             candidates.extend(last);
-            count
-        });
+        }
         if let Some(problem) = &self.problem {
             messages.push(Message::new(ReasonCode::Xc08, &self.describe(problem, count)));
         }
@@ -315,8 +393,11 @@ impl Violation {
             ),
         };
         let effect = match count {
+            0 if self.applied.as_ref().is_some_and(|applied| !applied.is_empty()) => {
+                "it has no earlier export to keep".to_owned()
+            }
             0 => "it applies nothing".to_owned(),
-            _ if self.kept.is_none() && self.rule.gather.is_some() => {
+            _ if self.applied.is_none() && self.rule.gather.is_some() => {
                 "it keeps the resource that it gathered earlier".to_owned()
             }
             1 => "it keeps applying the export that it collected earlier".to_owned(),

@@ -13,6 +13,7 @@ use super::gather::Gathered;
 use super::guard::{Guard, Violation};
 use super::identity::{EarlierNames, earlier_names, targets};
 use super::judgements::{Judged, Verdict, selected};
+use super::kept::KeepCause;
 use super::saved_guards::{SavedGuard, SavedGuards};
 use super::sudden_drop::DROP_WINDOW;
 use super::{Candidate, CompiledRule, Context, Rule};
@@ -93,10 +94,14 @@ impl Holds {
         SavedGuards { rules, going_on: self.going_on.clone() }
     }
 
-    /// The earlier exports that the rules keep applying instead of the present ones.
-    pub(super) fn kept(&self) -> impl Iterator<Item = &Arc<Export>> {
-        let gathered = self.rules.values().filter_map(|hold| hold.gathered.kept());
-        self.rules.values().flat_map(|hold| hold.guard.kept()).chain(gathered.flatten())
+    /// The earlier exports that the rules keep applying, each with its rule and the cause.
+    pub(super) fn kept(&self) -> impl Iterator<Item = (&str, &Arc<Export>, KeepCause)> {
+        self.rules.iter().flat_map(|(rule, hold)| {
+            let guarded = hold.guard.kept().iter().map(|export| (export, KeepCause::Guard));
+            let gathered = hold.gathered.kept().into_iter().flatten();
+            let all = guarded.chain(gathered.map(|export| (export, KeepCause::LastResult)));
+            all.map(|(export, cause)| (&**rule, export, cause))
+        })
     }
 
     pub(super) fn gathered(&mut self, rule: &Arc<FullRule>) -> &mut Gathered {
@@ -245,7 +250,7 @@ impl Holds {
     }
 
     /// Enforces the `expect` setting of each rule, which says how many exports the rule should
-    /// find. A rule that violates it gets its last accepted exports in `earlier`, if it has any.
+    /// find. A rule that violates it gets the exports to apply in `earlier`, if it has any.
     /// The rules in `blocked` still lack an export, so their numbers mean nothing yet.
     pub(super) fn expect(
         &mut self,
@@ -277,14 +282,15 @@ impl Holds {
             let Some(violation) = violation else { continue };
             if let Some(cause) = violation.cause(guard) {
                 let mut delay = RuleDelay::new(violation.rule(), cause, context.now);
-                if let Some(kept) = &violation.kept {
+                delay.kept_hosts.clone_from(&violation.kept_hosts);
+                if let Some(applied) = &violation.applied {
                     delay.unapplied =
-                        unapplied(selected(judged, at).map(|(export, _)| export), kept);
+                        unapplied(selected(judged, at).map(|(export, _)| export), applied);
                 }
                 delays.push(delay);
             }
-            if let Some(kept) = &violation.kept {
-                earlier.insert(at, kept.clone());
+            if let Some(applied) = &violation.applied {
+                earlier.insert(at, applied.clone());
             }
             violations.push(violation);
         }

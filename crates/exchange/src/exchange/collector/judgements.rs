@@ -10,7 +10,7 @@ use super::export::{self, OfferedExport};
 use super::outcome::held;
 use super::{Candidate, CompiledRule, Context, Rule, Trace, legacy_rule, rule, trace};
 use crate::exchange::site::policy::Ruling;
-use crate::exchange::{Content, Export, HeldExport, ReasonCode};
+use crate::exchange::{Address, Content, Export, HeldExport, ReasonCode};
 use quorate_base::spec::rule::Own;
 use quorate_resources::kind;
 use quorate_template::matching::{ThisHost, is_among};
@@ -37,6 +37,14 @@ impl Verdict {
             Verdict::Held(_) | Verdict::Unselected(_) => None,
         }
     }
+
+    /// The resource that a rule without `gather` makes from the export.
+    pub(super) fn candidate(&self) -> Option<&Candidate> {
+        match self {
+            Verdict::Taken(_, candidate) => Some(candidate),
+            Verdict::Gathered(_) | Verdict::Held(_) | Verdict::Unselected(_) => None,
+        }
+    }
 }
 
 /// An export, and what the collect rules decided about it. Several rules can select the same
@@ -54,12 +62,12 @@ pub(super) struct Judgements(Vec<Judged>);
 
 impl Judgements {
     /// Calls `judge` for each export that has changed since the last update. Returns the number of
-    /// these calls.
+    /// these calls, and the verdicts on the exports that have left.
     pub(super) fn update(
         &mut self,
         exports: &[Arc<Export>],
         judge: impl Fn(&Export) -> Vec<Verdict>,
-    ) -> usize {
+    ) -> (usize, Vec<Judged>) {
         // Most exports are unchanged, so skip the common prefix and suffix of the two lists.
         let alike = |(old, new): &(&Judged, &Arc<Export>)| Arc::ptr_eq(&old.0, new);
         let head = self.0.iter().zip(exports).take_while(alike).count();
@@ -79,8 +87,14 @@ impl Judgements {
             })
         });
         let new: Vec<Judged> = new.collect();
-        self.0.splice(between, new);
-        judged
+        let mut left: Vec<Judged> = self.0.splice(between, new).collect();
+        left.retain(|(old, _)| self.find(&old.address).is_none());
+        (judged, left)
+    }
+
+    pub(super) fn find(&self, address: &Address) -> Option<&Judged> {
+        let at = self.0.binary_search_by(|(export, _)| export.address.cmp(address)).ok()?;
+        Some(&self.0[at])
     }
 
     /// All exports with their verdicts, in the order in which [`Self::update`] received them.

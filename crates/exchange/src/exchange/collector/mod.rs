@@ -6,12 +6,13 @@
 //! - compiles the rules that have changed
 //! - evaluates the rules for the exports that have changed (`judgements`)
 //! - finds the rules that must wait for an export that is not usable yet (`awaited`)
-//! - keeps a rule's previous resources if the rule finds too few or too many exports (`guard`)
+//! - keeps a rule's earlier entries if the rule finds too few or too many exports (`guard`)
 //! - combines many exports into one resource, for rules that ask for this (`gather`)
 //! - resolves conflicts (`conflicts`)
 //! - removes resources that no host exports any more (`removal`)
 //! - adds the ordering and notification edges that the rules declare (`order`)
 //! - gives each rule its lasting place in the graph (`places`)
+//! - notes what the withdrawn exports leave behind (`kept`)
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
 //! export. If the matching rule has `last: false`, the following rules can select the export too.
@@ -42,6 +43,7 @@ mod guard;
 mod hold;
 mod identity;
 mod judgements;
+pub mod kept;
 mod legacy_rule;
 mod messages;
 mod occupied;
@@ -64,6 +66,7 @@ pub use self::first_results::FirstResults;
 use self::first_results::RuleResult;
 use self::hold::Holds;
 use self::judgements::{Judgements, Sorted};
+use self::kept::Leftovers;
 use self::legacy_rule::MergedRule;
 use self::messages::Message;
 pub use self::messages::Problems;
@@ -161,6 +164,7 @@ pub struct Collector {
     rules: Arc<Rules>,
     judgements: Judgements,
     holds: Holds,
+    leftovers: Leftovers,
     /// What the rules have held back in the last step.
     delays: Vec<RuleDelay>,
     /// Which rules have had a result. The agent saves this, and sets it before the first step.
@@ -209,12 +213,14 @@ impl Collector {
         let program = self.program_here(input.program);
         let context = Context::new(now, &input, &program, &self.rules, &self.local);
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
-        let judged = self.judgements.update(input.exports, judge);
+        let (judged, withdrawn) = self.judgements.update(input.exports, judge);
+        self.leftovers.note(&context, &withdrawn);
         let all = self.judgements.all();
         let (collection, results, mut delays) =
             context.collect(all, &mut self.holds, &mut self.pending_removals);
         delays.iter_mut().for_each(|delay| delay.continue_from(&self.delays));
         self.delays = delays;
+        self.leftovers.may_purge = !collection.is_withheld;
 
         let resources = &collection.resources;
         let places = places::of_rules(&context, resources, &results, &mut self.first_results);
@@ -246,9 +252,9 @@ impl Collector {
         &self.delays
     }
 
-    /// The earlier exports that the rules keep applying instead of the present ones.
+    /// The earlier exports that the rules keep applying.
     pub fn kept_exports(&self) -> impl Iterator<Item = &Arc<Export>> {
-        self.holds.kept()
+        self.holds.kept().map(|(_, export, _)| export)
     }
 
     /// The part of the graph file that applies on this host. Resources and rules that are
@@ -486,7 +492,7 @@ impl Context<'_> {
         let mut kept_hosts = KeptHosts::new();
         for violation in &violations {
             violation.enforce(self, &mut candidates, &mut messages);
-            if violation.kept.is_none() {
+            if violation.applied.is_none() {
                 guarded.insert(Arc::clone(violation.rule()));
             }
             if violation.is_reported() {

@@ -75,6 +75,16 @@ pub(super) static KIND: Kind = Kind {
     ..Kind::new(PROBE, Power::Powerful, FIELDS, build)
 };
 
+/// How long a check with these fields may take to pass after a restart. Any other check than a
+/// probe gets the default of one.
+pub fn probe_timeout(fields: Option<&Fields>) -> Duration {
+    let seconds = match fields.and_then(|fields| fields.get("timeout")) {
+        Some(quorate_base::spec::Value::Int(seconds)) => *seconds,
+        _ => DEFAULT_TIMEOUT_SECONDS,
+    };
+    Duration::from_secs(seconds.unsigned_abs())
+}
+
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);
     let target = Target::read(&mut reader);

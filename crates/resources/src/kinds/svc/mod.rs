@@ -64,6 +64,15 @@ fn unit_name(id: &ResourceId, fields: &Fields) -> Result<UnitName, FieldError> {
         .map_err(|(message, help)| FieldError { field: None, message, help: Some(help.to_owned()) })
 }
 
+/// The system's unit that a resource manages, if it is a `svc`.
+pub fn system_unit(id: &ResourceId, fields: &Fields) -> Option<String> {
+    if id.kind() != KIND.name() {
+        return None;
+    }
+    let name = unit_name(id, fields).ok()?;
+    (name.scope() == Scope::System).then(|| name.to_string())
+}
+
 fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {
     Some(unit_name(id, fields).ok()?.as_managed_object())
 }

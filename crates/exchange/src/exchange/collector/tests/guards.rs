@@ -2,6 +2,7 @@
 //! lack an export.
 
 mod edits;
+mod entries;
 mod first_results;
 
 use super::*;

@@ -1,0 +1,89 @@
+//! Advises a rollback that works as printed: it passes over a broken deploy, and has the code for
+//! the changes that need consent.
+
+use super::{consent, show};
+use crate::colour::Palette;
+use crate::fleet::connection::Connected;
+use crate::fleet::deploy::check::{Change, Depth, check};
+use crate::fleet::known::Known;
+use quorate_base::ident::{listed, shown};
+use quorate_exchange::deploy::harm::{Effect, Harms};
+use quorate_exchange::deploy::health::BrokenTarget;
+
+/// The harms that still need consent if the operator has named the deploy to take back. To revert
+/// its commit is then the purpose of the command.
+pub(super) fn beside_the_commit(harms: &Harms) -> Harms {
+    let mut others = harms.clone();
+    others.changes.retain(|change| change.effect != Effect::RevertsCommit);
+    others
+}
+
+/// Says that a deploy is broken.
+pub(super) fn finding(target: &BrokenTarget) -> String {
+    let hosts = listed(target.hosts.iter().map(|host| shown(host)));
+    format!("deploy {} broke a service on {hosts}", target.id)
+}
+
+pub(super) fn broken_target_warning(from: u64, target: &BrokenTarget) -> String {
+    let instead = match target.last_working {
+        Some(to) => {
+            let command = show::rollback_command(from);
+            format!("deploy {to} is the last that worked, and `{command} {to}` returns to it")
+        }
+        None => "no earlier deploy has worked".to_owned(),
+    };
+    format!("warning: {}, and this rollback returns to it; {instead}\n", finding(target))
+}
+
+/// The lines that tell how to take back the failed deploy `id`, which stays active.
+pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
+    let command = show::rollback_command(id);
+    // The advice is still useful without the store: the rollback checks all this again.
+    let Ok(known) = Known::read(&*connected.store).await else {
+        return format!("deploy {id} stays active; to undo it, run `{command}`\n");
+    };
+
+    let (purpose, to) = match BrokenTarget::of(&[id], &known.deploys, &known.hosts) {
+        None => ("; to undo it".to_owned(), None),
+        Some(target) => {
+            let because = format!(", because {}", finding(&target));
+            let Some(to) = target.last_working else {
+                return format!(
+                    "deploy {id} stays active{because}; no earlier deploy has worked, so deploy a \
+                     fix\n"
+                );
+            };
+            (format!("{because}; to return to deploy {to}, the last that worked"), Some(to))
+        }
+    };
+
+    let mut lines = String::new();
+    let mut flag = String::new();
+    if let Some(harms) = harms_of_rollback(id, to, &known, connected).await
+        && beside_the_commit(&harms).need_consent()
+    {
+        lines = format!("the rollback below needs your consent:\n{}", listed_harms(&harms));
+        flag = consent::flag(&harms);
+    }
+    let to = to.map(|to| format!(" {to}")).unwrap_or_default();
+    format!("{lines}deploy {id} stays active{purpose}, run `{command}{flag}{to}`\n")
+}
+
+fn listed_harms(harms: &Harms) -> String {
+    let palette = Palette::stdout();
+    consent::change_lines(harms, palette)
+        + &consent::command_lines(harms, palette)
+        + &consent::warnings(harms)
+}
+
+async fn harms_of_rollback(
+    from: u64,
+    to: Option<u64>,
+    known: &Known,
+    connected: &Connected,
+) -> Option<Harms> {
+    let ids = known.deploys.roll_back_from(from, to).ok()?;
+    let after = known.deploys.with_finished_rollbacks().without(&ids);
+    let change = Change { after: &after, new: None, depth: Depth::Changes };
+    Some(check(&*connected.store, known, change).await.ok()?.harms)
+}
