@@ -55,7 +55,7 @@ mod stderr;
 pub use {
     quorate_base::{events, facts, metrics, seal, store},
     quorate_cluster as cluster,
-    quorate_exchange::{deploy, exchange, gate, jobs, locks, questions},
+    quorate_exchange::{deploy, exchange, gate, jobs, locks, questions, turns},
     quorate_resources::{engine, kind},
     quorate_template::matching,
 };

@@ -7,7 +7,6 @@
 
 mod deploys;
 mod faults;
-mod gate;
 mod host;
 mod locks;
 mod promise;

@@ -47,7 +47,7 @@ impl LockClient {
     }
 
     /// Starts the next request, if one is due.
-    pub(super) fn pursue(&mut self, demand: Demand<'_>) {
+    pub(super) fn pursue(&mut self, demand: &Demand) {
         let Some(request) = self.locker.next_request(demand) else { return };
         let sent = timeout(REQUEST_TIMEOUT, send(self.store.clone(), request));
         let silence = |_| {

@@ -70,6 +70,11 @@ impl OnlineHosts {
         }
     }
 
+    /// `None` while that is unknown.
+    pub(super) fn is_online(&self, host: &str) -> Option<bool> {
+        self.read_at.map(|_| self.online.contains(host))
+    }
+
     /// Since when a host is known to be offline.
     pub(super) fn offline_since(&self, host: &str) -> Option<Duration> {
         let read_at = self.read_at.filter(|_| !self.online.contains(host))?;

@@ -15,24 +15,26 @@ Examples:
   quorate lock list          show who holds each lock, and who waits
   quorate lock release web2  let the other hosts go on without web2
 
-Hosts whose `svc` or `exec` has the same `lock` restart one at a time. A host releases its locks \
-when its services are healthy again. If it stays broken or dies, the others wait.";
+Hosts whose `svc` or `exec` has the same `lock` restart one at a time. A host releases its lock \
+when its service is healthy again. If it stays broken or dies, the others wait.";
 
 const LIST_HELP: &str = "\
 Examples:
   quorate lock list --json
 
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
-`locks` has the keys `lock`, `holder` and `waiting`, and `why` with the holder's reason. The \
-next host comes first in `waiting`.";
+`locks` has the keys `lock`, `holder` and `waiting`, and `why` with the reason of the holder, or \
+else of the next host. The next host comes first in `waiting`.";
 
 const RELEASE_HELP: &str = "\
 Examples:
-  quorate status --on web2   first see why web2 keeps its locks
+  quorate status --on web2   first see why web2 keeps its lock, or why it waits
   quorate lock release web2
 
-The next host restarts at once, even if the holder is still down. If a deploy has broken the \
-holder, run `quorate deploy rollback` instead. After `quorate cluster auth enable`, only a voter, \
+If the host holds a lock, the next host gets it, even if the holder is still down. If a deploy has \
+broken the holder, run `quorate deploy rollback` instead. If the host waits because no other host \
+serves, or because its change has failed elsewhere, it takes one turn anyway. After `quorate \
+cluster auth enable`, only a voter, \
 a deployer and the holder itself can release the locks.";
 
 /// Arguments of `lock`.
@@ -53,10 +55,10 @@ enum Verb {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Release the locks of a host that does not recover
+    /// Release the locks of a host that does not recover, or let a waiting host go on
     #[command(after_help = format!("{RELEASE_HELP}\n\n{EXIT_CODES}"))]
     Release {
-        /// The host that holds the locks
+        /// The host that holds the locks, or waits
         host: String,
         #[arg(shared = Flag::Json)]
         json: bool,
@@ -90,8 +92,8 @@ fn list(connection: &Connection, json: bool) -> Result<String, CommandError> {
     let mut rows = vec![["LOCK", "HOLDER", "WAITING"].map(str::to_owned)];
     let mut reasons = Vec::new();
     for row in locks {
-        if let (Some(holder), Some(why)) = (&row.holder, &row.why) {
-            reasons.push(format!("{:8}  {}\n", shown(holder), shown_up_to(why, REASON_MAX)));
+        if let (Some(host), Some(why)) = (row.holder.as_ref().or(row.waiting.first()), &row.why) {
+            reasons.push(format!("{:8}  {}\n", shown(host), shown_up_to(why, REASON_MAX)));
         }
         let waiting = if row.waiting.is_empty() { "-".to_owned() } else { row.waiting.join(" ") };
         rows.push([shown(&row.lock), row.holder.unwrap_or_else(|| "-".to_owned()), waiting]);

@@ -131,7 +131,7 @@ fn broken_holder_blocks_no_repair_and_can_be_released() {
     cluster.gets("h2", "restarts", "11");
     cluster.gets("h3", "restarts", "");
 
-    run(&cluster, "h1", "lock release h3").exits(3).says("quorate lock list");
+    run(&cluster, "h1", "lock release h3").exits(3).says("which h2 holds");
     run(&cluster, "h1", "lock release h2").exits(0).says("released the lock `web` of h2");
     cluster.gets("h3", "restarts", "1");
     recover(&cluster, "h3");
@@ -140,16 +140,94 @@ fn broken_holder_blocks_no_repair_and_can_be_released() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn probe_for_the_next_version_does_not_bypass_the_lock() {
+fn waiting_host_keeps_its_files_and_its_probe_across_a_kill() {
     let mut cluster = stuck_farm();
-    site(&cluster, &SITE.replace("path: 'HOME/up'", "path: 'HOME/next'"));
-    cluster.deploy(&["--on", "h3", "--wait", "0"]);
-    prints(&cluster, "h3", "status --json", r#""health":"unhealthy""#);
+    let next = SITE.replace("path: 'HOME/up'", "path: 'HOME/next'").replace("'1'", "'2'");
+    site(&cluster, &next.replace("hello", "bye"));
+    cluster.deploy(&["--on", "h1", "--wait", "0"]);
+    cluster.gets("h1", "motd", "bye");
+    shows(&cluster, "h1", "which h2 holds");
+
     cluster.kill("h3");
+    cluster.deploy(&["--wait", "0", "--on", "h3"]);
     cluster.start(&["h3"]);
-    prints(&cluster, "h3", "status --json", r#""health":"unhealthy""#);
+    cluster.gets("h3", "motd", "bye");
     shows(&cluster, "h3", "which h2 holds");
-    cluster.gets("h3", "restarts", "");
+    prints(&cluster, "h3", "status --json", r#""health":"healthy""#);
+    for host in ["h1", "h3"] {
+        assert_eq!(cluster.file(host, "conf").unwrap(), "1");
+        assert_eq!(cluster.file(host, "restarts").unwrap(), "");
+    }
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn fix_in_steps_begins_with_the_broken_host() {
+    let cluster = farm();
+    let cure = "cat HOME/conf >> HOME/restarts; grep -q 2 HOME/conf || touch HOME/up'";
+    let curable = SITE.replace("cat HOME/conf >> HOME/restarts'", cure);
+    site(&cluster, &curable.replace("'1'", "'2'"));
+    cluster.deploy(&["--on", "h3"]).exits(6);
+    cluster.deploy(&[]).exits(6).says("which h3 holds");
+
+    site(&cluster, &curable.replace("'1'", "'3'"));
+    cluster.deploy(&["--dry-run"]).says("would wait for h3, which holds the lock `web`");
+    cluster.deploy(&["--steps", "1,all"]).exits(0).says("step 1/2  h3");
+    assert_eq!(HOSTS.map(|host| cluster.file(host, "restarts").unwrap()), ["3", "3", "23"]);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn step_that_only_waits_for_its_turn_is_not_rolled_back() {
+    let cluster = farm();
+    run(&cluster, "h3", "pause 1h --drain").exits(0);
+    shows(&cluster, "h3", "holds the lock `web`");
+    site(&cluster, &SITE.replace("'1'", "'2'").replace("rm -f HOME/up; ", ""));
+    cluster.deploy(&["--on", "h1", "--wait", "0"]);
+    shows(&cluster, "h1", "which h3 holds");
+
+    cluster.deploy(&["--steps", "1,all", "--wait", "2s"]).exits(6).says("nothing was rolled back");
+    run(&cluster, "h3", "resume").exits(0);
+    cluster.gets("h1", "restarts", "2");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn change_is_tried_on_one_sick_host_until_it_is_released() {
+    let cluster = farm();
+    for host in HOSTS {
+        fs::remove_file(cluster.path(host, "up")).unwrap();
+        shows(&cluster, host, "unhealthy");
+    }
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&["--on", "h2"]).exits(6);
+    cluster.deploy(&["--wait", "0"]);
+    for host in ["h1", "h3"] {
+        explains(&cluster, host, WaitCause::Lock, "this change has not cured h2");
+    }
+    prints(&cluster, "h1", "lock list", "h1 h3");
+
+    run(&cluster, "h1", "lock release h3").exits(0).says("h3 may take one turn");
+    cluster.gets("h3", "restarts", "2");
+    assert_eq!(cluster.file("h1", "conf").unwrap(), "1");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn stored_record_and_standing_still_hold_a_change_back() {
+    let mut cluster = farm();
+    cluster.stop("h3");
+    let saved = cluster.host("h3").state().join("services.json");
+    fs::write(saved, include_str!("../compat/services-1.json")).unwrap();
+    let standing = include_bytes!("../compat/standing-1.json").to_vec();
+    let entry = ("/quorate/1/s/h9/services".to_owned(), standing);
+    cluster.with_store(|store| async move { put(&store, vec![entry]).await });
+
+    site(&cluster, &SITE.replace("'1'", "'2'"));
+    cluster.deploy(&["--on", "h3", "--wait", "0"]);
+    cluster.start(&["h3"]);
+    shows(&cluster, "h3", "this change has failed on h9");
+    assert_eq!(cluster.file("h3", "conf").unwrap(), "1");
 }
 
 #[test]
@@ -192,13 +270,16 @@ fn dead_host_loses_its_place_and_a_live_one_keeps_it() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn only_an_unhealthy_service_restarts_without_the_store() {
+fn even_an_unhealthy_service_waits_for_the_store() {
     let mut cluster = farm();
     cluster.kill("h1");
     drift(&cluster, "h2");
     shows(&cluster, "h2", "is waiting for its lock, because the store is unavailable");
     cluster.gets("h2", "restarts", "");
     fs::remove_file(cluster.path("h2", "up")).unwrap();
+    shows(&cluster, "h2", "unhealthy");
+    assert_eq!(cluster.file("h2", "restarts").unwrap(), "");
+    cluster.start(&["h1"]);
     cluster.gets("h2", "restarts", "1");
 }
 
@@ -206,9 +287,9 @@ fn only_an_unhealthy_service_restarts_without_the_store() {
 #[ignore = "needs etcd"]
 fn cut_off_host_rolls_back_without_the_lock() {
     let mut cluster = stuck_farm();
-    site(&cluster, &SITE.replace("'1'", "'2'"));
+    site(&cluster, &SITE.replace("'1'", "'2'").replace("hello", "bye"));
     cluster.deploy(&["--on", "h3", "--return-after", "2", "--wait", "0"]);
-    cluster.gets("h3", "conf", "2");
+    cluster.gets("h3", "motd", "bye");
     cluster.kill("h1");
     cluster.gets("h3", "restarts", "1");
 }
@@ -218,9 +299,9 @@ fn cut_off_host_rolls_back_without_the_lock() {
 #[ignore = "needs etcd"]
 fn host_that_starts_cut_off_rolls_back_without_the_lock() {
     let mut cluster = stuck_farm();
-    site(&cluster, &SITE.replace("'1'", "'2'"));
+    site(&cluster, &SITE.replace("'1'", "'2'").replace("hello", "bye"));
     cluster.deploy(&["--on", "h3", "--wait", "0"]);
-    cluster.gets("h3", "conf", "2");
+    cluster.gets("h3", "motd", "bye");
     shows(&cluster, "h3", "which h2 holds");
     cluster.kill("h3");
     cluster.kill("h1");
@@ -262,7 +343,7 @@ fn stored_lock_is_released_by_a_graph_without_locks() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn single_run_takes_all_locks_and_leaves_none() {
+fn single_run_takes_only_its_own_lock_and_leaves_none() {
     let mut cluster = Cluster::of(&["h1", "h2"]);
     let commands = "[{name: a, cmd: 'true', lock: a}, {name: b, refreshonly: true, lock: b}]";
     cluster.write("own.yaml", &format!("graph: g\nresources: {{exec: {commands}}}\n"));
@@ -271,7 +352,7 @@ fn single_run_takes_all_locks_and_leaves_none() {
     cluster.start_with("h2", &["--converged-timeout", "0", "yaml", file.to_str().unwrap()]);
     let mut agent = cluster.agents.remove("h2").unwrap();
     assert_eq!(agent.exit_code(), 0);
-    assert!(agent.log().contains("holds the locks `a` and `b`"), "{}", agent.log());
+    assert!(agent.log().contains("released the lock `a`"), "{}", agent.log());
     run(&cluster, "h1", "lock list").says("no host holds a lock");
 }
 

@@ -131,10 +131,11 @@ impl World {
             self.restarts += 1;
         }
         let demand = Demand {
-            wanted: host.wants_restart.then_some(&host.locks),
-            keeps: !host.down_under.is_empty(),
+            wanted: if host.wants_restart { vec![host.locks.clone()] } else { Vec::new() },
+            keeps: host.down_under.clone(),
+            ..Demand::default()
         };
-        if let Some(request) = locker.next_request(demand) {
+        if let Some(request) = locker.next_request(&demand) {
             host.request = Some(request.txn(request.needs_lease().then_some(LeaseId(1))));
         }
 
@@ -279,7 +280,9 @@ impl World {
         let table = Table::new(&self.snapshot());
         let mut blamed = Vec::new();
         for (at, host) in self.hosts.iter().enumerate().filter(|(_, host)| host.wants_restart) {
-            let Some(wait) = host.locker.as_ref().map(Locker::wait) else { continue };
+            let Some(wait) = host.locker.as_ref().and_then(|own| own.wait_for(&host.locks)) else {
+                continue;
+            };
             let is_true = match &wait {
                 Wait::Store(_) => !self.is_connected(at),
                 Wait::Held { lock, holder } => {
@@ -342,7 +345,7 @@ fn hosts_get_the_lock_in_the_order_of_asking() {
         world.ask(at);
     }
     assert_eq!(world.blamed(), [1, 1], "h3 has another lock");
-    assert_eq!(Table::new(&world.snapshot()).rows()[0].waiting, ["h2", "h0"]);
+    assert_eq!(Table::new(&world.snapshot()).rows(|_| false)[0].waiting, ["h2", "h0"]);
     world.hosts[1].down_under.clear();
     world.settle();
     assert_eq!(world.blamed(), [2]);
@@ -384,7 +387,8 @@ fn newer_or_damaged_record_still_locks() {
         let put = Op::Put { key: "/quorate/1/s/h9/lock".into(), value: value.into(), lease: None };
         world.commit(Txn { when: Vec::new(), then: vec![put] });
         world.ask(0);
-        let wait = world.hosts[0].locker.as_ref().unwrap().wait().to_string();
+        let wait =
+            world.hosts[0].locker.as_ref().unwrap().wait_for(&names(&["a"])).unwrap().to_string();
         assert!(wait.contains("which h9 holds"), "{wait}");
     }
 }

@@ -14,3 +14,4 @@ pub mod gate;
 pub mod jobs;
 pub mod locks;
 pub mod questions;
+pub mod turns;

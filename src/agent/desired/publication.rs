@@ -8,11 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use super::{Desired, Effect, Inputs, Message, Task};
 use crate::agent::exchange::PublishView;
-use quorate_base::ident::ResourceId;
+use quorate_base::ident::{HostName, ResourceId};
 use quorate_exchange::desired::{self, own_exports::OwnExport};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::publish::plan::WantedExport;
-use quorate_exchange::gate::{Offer, backends};
+use quorate_exchange::gate::Offer;
+use quorate_exchange::gate::backends::{self, Backends};
 use quorate_resources::engine::Engine;
 use quorate_resources::kind::WAITS;
 
@@ -27,6 +28,8 @@ pub(super) struct Publication {
     pub(super) published: PublishView,
     /// What the gate has decided about the exports with `while`.
     offers: BTreeMap<Address, Offer>,
+    /// These exports as the records of their services have them.
+    backends: Backends,
 }
 
 impl Publication {
@@ -34,6 +37,40 @@ impl Publication {
         let index = self.delayed.remove(id)?;
         self.wanted.as_mut()?.get_mut(index)?.awaits = None;
         Some(index)
+    }
+
+    /// What the store must have for a declared export with `while`: its recorded version, and any
+    /// that it is going to replace under another name.
+    fn versions_of(&mut self, declared: WantedExport, me: &HostName) -> Vec<WantedExport> {
+        let address = declared.address(me);
+        let renamed = self
+            .backends
+            .iter()
+            .filter(|(old, backend)| backend.declared_as == address && **old != address);
+        let addresses =
+            Vec::from_iter(renamed.map(|(old, _)| old.clone()).chain([address.clone()]));
+
+        let mut versions = Vec::new();
+        for address in addresses {
+            let offer = *self.offers.entry(address.clone()).or_insert(Offer::Keep);
+            let content = self.backends.get(&address).and_then(|backend| backend.content.clone());
+            let Address { channel, kind, name, .. } = address;
+            let mut export = WantedExport { channel, kind, name, ..declared.clone() };
+            match (offer, content) {
+                (Offer::Withdraw, _) => continue,
+                (Offer::Publish, Some(content)) => {
+                    export.fields = content.fields;
+                    export.labels = content.labels;
+                }
+                _ => {
+                    // No resource has this ID, so the store keeps what it has.
+                    let name = format!("{}/{}", export.slot(), export.name);
+                    export.awaits = Some(ResourceId::new(WAITS, name));
+                }
+            }
+            versions.push(export);
+        }
+        versions
     }
 
     pub(super) fn delays(&self, own: &OwnExport) -> bool {
@@ -59,17 +96,28 @@ impl Desired {
         self.tasks.insert(Task::Publish);
     }
 
-    pub fn set_offers(&mut self, offers: &BTreeMap<Address, Offer>) {
-        if self.publication.offers != *offers {
+    pub fn set_offers(&mut self, offers: &BTreeMap<Address, Offer>, backends: &Backends) {
+        if self.publication.offers != *offers || self.publication.backends != *backends {
             self.publication.offers.clone_from(offers);
+            self.publication.backends.clone_from(backends);
             self.tasks.insert(Task::Publish);
         }
     }
 
-    /// Whether the store has this export, or has refused it for good.
+    /// Whether the store has this export. The publisher only counts those that keep their version.
     pub fn is_published(&self, address: &Address) -> bool {
-        let mut ready = self.publication.wanted.iter().flatten().filter(|it| it.awaits.is_none());
-        ready.any(|export| export.address(&self.inputs.me.host) == *address) && self.has_published()
+        let mut wanted = self.publication.wanted.iter().flatten();
+        match wanted.find(|export| export.address(&self.inputs.me.host) == *address) {
+            Some(export) if export.awaits.is_some() => self.publication.published.stays > 0,
+            Some(_) => self.has_published() && !self.is_refused(address),
+            None => false,
+        }
+    }
+
+    /// Whether an export cannot be published, and no retry will change that.
+    pub fn is_refused(&self, address: &Address) -> bool {
+        let published = &self.publication.published;
+        !published.retrying && published.refused.contains(address)
     }
 
     pub(super) fn publish(&mut self, engine: &Engine) {
@@ -79,7 +127,7 @@ impl Desired {
         }
         let Inputs { me, site, .. } = &self.inputs;
         let source = &self.active.source;
-        let mut wanted = desired::exports(&source.program, me, &site.policy);
+        let wanted = desired::exports(&source.program, me, &site.policy);
         if !wanted.is_empty() {
             for spec in &source.program.resources {
                 if let Some(text) = spec.export_surprises(me).into_iter().next() {
@@ -90,18 +138,14 @@ impl Desired {
 
         let publication = &mut self.publication;
         let mut exporters = backends::exporters(&source.program, me).into_iter();
-        wanted.retain_mut(|export| {
-            if exporters.next().and_then(backends::health_terms).is_none() {
-                return true;
+        let mut offered = Vec::with_capacity(wanted.len());
+        for export in wanted {
+            match exporters.next().and_then(backends::health_terms) {
+                Some(_) => offered.extend(publication.versions_of(export, &me.host)),
+                None => offered.push(export),
             }
-            let offer = *publication.offers.entry(export.address(&me.host)).or_insert(Offer::Keep);
-            if offer == Offer::Keep {
-                // No resource has this ID, so the store keeps what it has.
-                let name = format!("{}/{}", export.slot(), export.name);
-                export.awaits = Some(ResourceId::new(WAITS, name));
-            }
-            offer != Offer::Withdraw
-        });
+        }
+        let mut wanted = offered;
         let names = wanted.iter().map(|export| (&export.channel, &export.kind, &export.name));
         publication.count = names.collect::<BTreeSet<_>>().len();
         publication.delayed.clear();

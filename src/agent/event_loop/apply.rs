@@ -120,7 +120,7 @@ impl Agent {
     }
 
     async fn run_graph(&mut self, run: Run) {
-        self.guard_services(&run);
+        self.declare_backends(&run);
         self.note_forgotten(&run);
         self.executor.report_removals(run.removals);
         self.executor.surroundings.is_graph_sure = self.desired.is_sure();
@@ -129,6 +129,9 @@ impl Agent {
         self.executor.surroundings.is_graph_whole = self.desired.is_whole();
         self.executor.engine.place_rules(run.rules);
         if self.executor.running.generation > 0 && Arc::ptr_eq(&run.graph, self.base_graph()) {
+            if run.only_collected.is_none() {
+                self.guard_services(&self.executor.running.graph.clone());
+            }
             if self.executor.engine.has_new_rules() {
                 self.feed(Event::Due).await;
             }

@@ -59,7 +59,9 @@ impl Agent {
     /// still reachable.
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
-        let is_idle = self.executor.engine.is_quiescent() && self.exchange_wait().is_none();
+        let is_idle = self.executor.engine.is_quiescent()
+            && self.gate.turns.wanting_services().next().is_none()
+            && self.exchange_wait().is_none();
         deploys.report_activity(self.desired.source().deploy.as_ref(), is_idle);
     }
 
@@ -84,6 +86,7 @@ impl Agent {
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
         record.answers = Some(answers.into());
         self.acknowledge(&mut record);
+        record.turns = self.gate.turns.report(self);
         self.describe_for_view(&mut record);
         let reasons = self.convergence.reasons.clone();
         let status = DeployStatus { reasons, ..self.deploy_status() };
@@ -112,7 +115,7 @@ impl Agent {
     fn follow_other_hosts(&mut self) {
         let me = self.settings.host.as_str();
         let collects = self.desired.planner().exporters().iter().any(|host| host != me);
-        self.online_hosts.set_needed(&self.store, collects || self.locks.is_queued());
+        self.online_hosts.set_needed(&self.store, collects || self.gate.turns.competes());
     }
 
     /// The offline hosts whose exports this host applies, and since when they are offline.

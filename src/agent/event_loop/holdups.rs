@@ -20,6 +20,8 @@ pub(super) enum Holdup {
     UnavailableDeploy,
     LiveValues,
     Resources,
+    Turn,
+    TurnChecks,
     Brake,
     FirstCheck,
     BusyInputs,
@@ -53,10 +55,12 @@ enum Delay {
 }
 
 impl Holdup {
-    const ALL: [Holdup; 22] = [
+    const ALL: [Holdup; 24] = [
         Holdup::UnavailableDeploy,
         Holdup::LiveValues,
         Holdup::Resources,
+        Holdup::Turn,
+        Holdup::TurnChecks,
         Holdup::Brake,
         Holdup::FirstCheck,
         Holdup::BusyInputs,
@@ -82,6 +86,8 @@ impl Holdup {
         match self {
             Holdup::UnavailableDeploy
             | Holdup::LiveValues
+            | Holdup::Turn
+            | Holdup::TurnChecks
             | Holdup::FirstCheck
             | Holdup::Exchange
             | Holdup::Trial
@@ -172,6 +178,8 @@ impl Agent {
             Holdup::LiveValues => self.desired.awaited_answers().next().is_some(),
             Holdup::Resources => !engine.is_quiescent() || engine.awaiting_rules() > 0,
             Holdup::Brake => self.executor.brake.waiting().next().is_some(),
+            Holdup::Turn => self.gate.turns.wanting_services().next().is_some(),
+            Holdup::TurnChecks => self.gate.turns.checking_service().is_some(),
             Holdup::FirstCheck => self.awaited_check().is_some(),
             Holdup::BusyInputs => self.inputs.is_waiting(),
             Holdup::Exchange => self.exchange_wait().is_some(),
@@ -213,6 +221,13 @@ impl Agent {
                 .map(|query| reason(WaitCause::LiveValue, query, "has no answer yet", "it answers"))
                 .collect(),
             Holdup::Resources => self.resource_reasons(),
+            Holdup::Turn => self.turn_reasons(since),
+            Holdup::TurnChecks => {
+                let service = self.gate.turns.checking_service();
+                let service = service.map_or("a service".to_owned(), ToString::to_string);
+                let end = "its checks have passed and its exports are in the store";
+                vec![reason(WaitCause::Order, &service, "is finishing its turn", end)]
+            }
             Holdup::Brake => {
                 let why = "is waiting for its turn, because its events come too fast";
                 let braked =
@@ -234,7 +249,7 @@ impl Agent {
             }
             Holdup::Trial => vec![self.trial_reason(since)],
             Holdup::LockRelease => {
-                let end = "their checks have passed and the store answers";
+                let end = "the store answers";
                 vec![reason(WaitCause::LockHeld, "the restart locks", "are being released", end)]
             }
             Holdup::DiskSync => {

@@ -1,6 +1,5 @@
-//! Takes the restart locks for the resources at the gate, and releases them after the recovery.
+//! Takes and releases the restart locks that the turns demand, and explains why the host keeps them.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
@@ -8,17 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::Agent;
 use crate::agent::locks::LockClient;
+use crate::agent::stored_exports::StoredExports;
 use quorate_base::events::{Action, Event, Kind, journal};
-use quorate_base::ident::ResourceId;
-use quorate_base::secrets;
 use quorate_base::state_file::{self, Survives};
+use quorate_exchange::exchange::Address;
 use quorate_exchange::gate::Subject;
-use quorate_exchange::locks::{
-    Demand, Locker, Names, NewProbes, Service, Wait, mention, offline_advice, services,
-};
+use quorate_exchange::locks::{Locker, Names, Wait, mention};
+use quorate_exchange::turns::{TurnHost as _, TurnWait};
 use quorate_protocol::verdict::{WaitCause, WaitReason};
-use quorate_resources::engine::State;
-use quorate_resources::kind::health::Health;
 
 /// Exists while the host uses locks. An agent that starts with a graph without locks would
 /// otherwise never look for one that it still holds.
@@ -35,19 +31,14 @@ struct Saved {
 pub(super) struct Locks {
     /// `None` while the host has nothing to do with locks, so that it causes no traffic.
     client: Option<LockClient>,
-    /// The graph from which `services` and `all` were taken.
-    generation: u64,
-    services: BTreeMap<ResourceId, Service>,
-    pub(super) new_probes: NewProbes,
-    all: Names,
-    /// The locks whose resources must recover before a release. `None` means all, because the host
-    /// reboots, or because an earlier agent has taken the locks.
-    used: Option<Names>,
+    pub(super) stored_exports: StoredExports,
     /// The held locks, as the last event has reported them.
     reported: Option<Names>,
+    /// The held locks that the host no longer needs.
+    given_up: Names,
     is_releasing: bool,
     /// The running deploy, or the one that a cut-off host is still rolling back.
-    deploy: u64,
+    pub(super) deploy: u64,
     saved: Option<Saved>,
 }
 
@@ -61,7 +52,10 @@ impl Locks {
     /// Cancel-safe.
     pub(super) async fn changed(&mut self) {
         match &mut self.client {
-            Some(client) => client.changed().await,
+            Some(client) => tokio::select! {
+                () = client.changed() => {}
+                () = self.stored_exports.changed() => {}
+            },
             None => std::future::pending().await,
         }
     }
@@ -75,52 +69,25 @@ impl Locks {
         self.locker().is_some_and(|locker| locker.stored().is_some())
     }
 
-    /// Whether the host waits for a lock.
-    pub(super) fn is_queued(&self) -> bool {
-        self.locker().is_some_and(|locker| locker.place().is_some())
-    }
-
-    /// The checks that must pass again after this interruption.
-    pub(super) fn checks_of(&self, subject: &Subject) -> impl Iterator<Item = &ResourceId> {
-        let service = match subject {
-            Subject::Resource(id) => self.services.get(id),
-            _ => None,
-        };
-        service.into_iter().flat_map(|service| &service.checks)
-    }
-
-    fn used_services(&self) -> impl Iterator<Item = (&ResourceId, &Service)> {
-        self.services.iter().filter(|(_, service)| {
-            self.used.as_ref().is_none_or(|used| used.contains(&service.lock))
-        })
-    }
-
-    fn locker(&self) -> Option<&Locker> {
+    pub(super) fn locker(&self) -> Option<&Locker> {
         self.client.as_ref().map(|client| &client.locker)
-    }
-
-    /// Whether the host lacks the lock of a resource, or with `None` any of its locks.
-    fn lacks(&self, id: Option<&ResourceId>) -> bool {
-        let is_missing = |lock: &String| !self.locker().is_some_and(|locker| locker.holds(lock));
-        match id {
-            Some(id) => self.services.get(id).is_some_and(|service| is_missing(&service.lock)),
-            None => self.all.iter().any(is_missing),
-        }
     }
 
     fn report_change(&mut self) {
         let held = self.locker().and_then(Locker::stored).map(|claim| claim.locks.clone());
-        let (action, text) = match (&self.reported, &held) {
-            (Some(old), None) if self.is_releasing => {
-                (Action::Ended, format!("released {}", mention(old)))
-            }
-            (Some(old), None) => {
-                (Action::Ended, format!("this host no longer holds {}", mention(old)))
-            }
-            (_, Some(new)) if held != self.reported => {
+        if held == self.reported {
+            return;
+        }
+        let none = Names::new();
+        let lost = self.reported.as_ref().unwrap_or(&none) - held.as_ref().unwrap_or(&none);
+        let (action, text) = match &held {
+            Some(new) if lost.is_empty() => {
                 (Action::Started, format!("this host holds {}", mention(new)))
             }
-            _ => return,
+            _ if lost.is_subset(&self.given_up) => {
+                (Action::Ended, format!("released {}", mention(&lost)))
+            }
+            _ => (Action::Ended, format!("this host no longer holds {}", mention(&lost))),
         };
         tracing::info!("{text}");
         journal::record(Event::new(Kind::Job, action, "lock", text));
@@ -129,166 +96,49 @@ impl Locks {
 }
 
 impl Agent {
-    /// Asks for the locks that the gate needs, and releases those that have done their job.
-    pub(super) fn review_locks(&mut self) {
-        self.follow_services();
-        if self.executor.running.generation > 0 && (!self.is_cut_off() || self.has_settled()) {
-            self.locks.deploy = self.running_deploy();
-        }
-        if self.settings.noop || (self.locks.all.is_empty() && self.locks.saved.is_none()) {
+    /// Follows the locks of all hosts for as long as this host has anything to do with them.
+    pub(super) fn connect_locks(&mut self) {
+        if self.settings.noop || (!self.gate.turns.has_locks() && self.locks.saved.is_none()) {
             self.locks.client = None;
-            return;
+        } else if self.locks.client.is_none() {
+            self.locks.client =
+                Some(LockClient::start(self.store.clone(), self.settings.host.clone()));
         }
-
-        self.locks.report_change();
-        if self.locks.locker().is_some_and(Locker::is_idle) {
-            self.locks.used = Some(Names::new());
-        }
-        let mut is_wanted = false;
-        let mut keeps = self.must_keep_locks();
-        for (subject, is_asking) in self.gate.machine.lock_demand() {
-            let id = match subject {
-                Subject::Resource(id) if self.locks.services.contains_key(id) => Some(id),
-                Subject::Reboot | Subject::Maintenance => None,
-                Subject::Resource(_) | Subject::Shutdown => continue,
-            };
-            // An operator's drain does not wait for the locks. It takes them as soon as it can, so
-            // that no other host restarts while this one serves nobody.
-            let is_asking = is_asking || *subject == Subject::Maintenance;
-            if self.locks.lacks(id) {
-                is_wanted |= is_asking && self.needs_lock(id);
-                continue;
-            }
-            keeps = true;
-            match (id.map(|id| &self.locks.services[id]), &mut self.locks.used) {
-                (Some(service), Some(used)) => drop(used.insert(service.lock.clone())),
-                _ => self.locks.used = None,
-            }
-        }
-        // A reboot that is under way keeps the locks even while the host confirms them again.
-        keeps |= !is_wanted && self.gate.machine.state(&Subject::Reboot).is_some();
-
-        let awaits_check = self.locks.reported.is_some() && self.awaits_locked_check();
-        let start = || LockClient::start(self.store.clone(), self.settings.host.clone());
-        let client = self.locks.client.get_or_insert_with(start);
-        client.pursue(Demand { wanted: is_wanted.then_some(&self.locks.all), keeps });
-        self.locks.is_releasing = (!keeps || awaits_check)
-            && client.locker.has_record()
-            && client.locker.error().is_none()
-            && !is_wanted;
     }
 
-    fn follow_services(&mut self) {
-        let running = &self.executor.running;
+    /// Sends the next request for the locks and the standing that the turns demand.
+    pub(super) fn pursue_locks(&mut self) {
+        let turns = &self.gate.turns;
+        let is_back = self.has_settled() && self.executor.waiting.held.is_empty();
+        if self.executor.running.generation > 0 && (!self.is_cut_off() || is_back) {
+            self.locks.deploy = self.deploy().unwrap_or(0);
+        }
+
         let locks = &mut self.locks;
-        if locks.generation != running.generation {
-            locks.generation = running.generation;
-            locks.new_probes.switch_to(&running.graph);
-            locks.services = services(&running.graph, self.gate.machine.backends());
-            locks.services.values_mut().for_each(|service| secrets::hide_in(&mut service.lock));
-            locks.all = locks.services.values().map(|service| service.lock.clone()).collect();
-        }
-
-        let board = self.executor.notes.health();
-        let engine = &self.executor.engine;
-        let awaits_restart = || {
-            let mut all = locks.services.keys().chain(self.gate.machine.services());
-            all.any(|service| engine.may_change_soon(service))
+        locks.report_change();
+        let topics = turns.contested_exports().iter().map(Address::slot).collect();
+        locks.stored_exports.follow(&self.store, topics);
+        let (Some(client), Some(demand)) = (&mut locks.client, turns.demand()) else {
+            locks.is_releasing = false;
+            return;
         };
-        let is_real_failure = |id: &ResourceId| {
-            engine.state_of(id) == Some(State::Failed)
-                || (board.is_refuted(id) && !awaits_restart())
-                || self.executor.fails_in_both_versions(id)
-        };
-        locks.new_probes.observe(|id| board.of(id), is_real_failure);
-        self.executor.retain_replaced_probes(|id| locks.new_probes.contains(id));
-    }
+        client.pursue(demand);
 
-    /// Whether a check shows that the running service does not work.
-    pub(super) fn shows_failure(&self, check: &ResourceId) -> bool {
-        self.executor.notes.health().of(check) == Health::Unhealthy
-            && !self.locks.new_probes.contains(check)
-    }
-
-    /// A lock protects only what works. `None` as `id` stands for a reboot.
-    fn needs_lock(&self, id: Option<&ResourceId>) -> bool {
-        let works = |service: &Service| !service.checks.iter().any(|it| self.shows_failure(it));
-        let has_working_service = match id {
-            Some(id) => self.locks.services.get(id).is_some_and(works),
-            None => self.locks.services.values().any(works),
-        };
-        // A decommissioned host serves nobody, and may not write to the store.
-        let is_retired = self.desired.inputs().site.is_decommissioned(&self.settings.host);
-        has_working_service && !self.settings.noop && !is_retired && !self.is_cut_off()
-    }
-
-    fn must_keep_locks(&self) -> bool {
-        self.locks.reported.is_some()
-            && (self.executor.running.generation == 0
-                || self.desired.is_undecided()
-                || (self.locks.used.is_none() && !self.desired.is_whole())
-                || self.unrecovered().is_some())
-    }
-
-    /// A resource because of which the host keeps its locks.
-    fn unrecovered(&self) -> Option<&ResourceId> {
-        let board = self.executor.notes.health();
-        let is_ok = |id: &ResourceId| self.executor.engine.state_of(id) == Some(State::Ok);
-        let has_passed = |check: &ResourceId| match board.verdict(check) {
-            Some(_) => board.is_confirmed(check),
-            None => is_ok(check),
-        };
-        for (id, service) in self.locks.used_services() {
-            if !is_ok(id) || !service.checks.iter().all(has_passed) || !self.has_recovered(id) {
-                return Some(id);
-            }
-        }
-        None
-    }
-
-    /// Whether a check after a restart has no result yet, although its resource has succeeded.
-    fn awaits_locked_check(&self) -> bool {
-        let board = self.executor.notes.health();
-        self.locks.used_services().flat_map(|(_, service)| &service.checks).any(|check| {
-            self.executor.engine.state_of(check) == Some(State::Ok)
-                && board.verdict(check).is_some_and(|it| it.health != Health::Unhealthy)
-                && !board.is_confirmed(check)
-        })
-    }
-
-    fn running_deploy(&self) -> u64 {
-        self.desired.source().deploy.as_ref().map_or(0, |deploy| deploy.id)
-    }
-
-    /// Whether the host is returning to an earlier deploy, because it cannot reach the store.
-    pub(super) fn is_cut_off(&self) -> bool {
-        self.deploys.as_ref().is_some_and(|deploys| deploys.is_cut_off)
-            && self.running_deploy() < self.locks.deploy
-    }
-
-    /// Why a resource must wait for a lock. `None` as `id` stands for a reboot.
-    pub(super) fn lock_wait(&self, id: Option<&ResourceId>) -> Option<String> {
-        if !self.locks.lacks(id) || !self.needs_lock(id) {
-            return None;
-        }
-        Some(self.locks.locker().map_or(Wait::Asking, Locker::wait).to_string())
+        let locker = &client.locker;
+        locks.given_up =
+            locker.stored().map(|claim| &claim.locks - &demand.keeps).unwrap_or_default();
+        locks.given_up.retain(|lock| !demand.wanted.iter().any(|wanted| wanted.contains(lock)));
+        let leaves_queue = locker.place().is_some() && demand.wanted.is_empty();
+        locks.is_releasing =
+            (leaves_queue || !locks.given_up.is_empty()) && locker.error().is_none();
     }
 
     /// Tells the operator who drains this host that another one is out of service too.
     pub(super) fn maintenance_warning(&self) -> Option<String> {
-        let Wait::Held { lock, holder } = self.locks.locker()?.wait() else { return None };
-        let lock = mention(&Names::from([lock]));
+        let wait = self.gate.turns.wait_of(&Subject::Maintenance)?;
+        let TurnWait::Lock(Wait::Held { lock, holder }) = wait else { return None };
+        let lock = mention(&Names::from([lock.clone()]));
         Some(format!("warning: {holder} holds {lock}, so it may be out of service too"))
-    }
-
-    /// What the operator of a host in the queue can do. Only the holder knows whether it restarts,
-    /// is in maintenance or has a bad release, so a release is proposed only for an offline one.
-    pub(super) fn lock_advice(&self) -> Option<String> {
-        let Wait::Held { holder, .. } = self.locks.locker()?.wait() else { return None };
-        Some(match self.online_hosts.offline_since(holder.as_str()) {
-            None => format!("`quorate status --on {holder}` shows why"),
-            Some(_) => offline_advice(&holder),
-        })
     }
 
     /// Why this host keeps its locks.
@@ -306,31 +156,27 @@ impl Agent {
         if self.gate.awaits_reboot() {
             return Some(reason(" for a job", "its services are healthy afterwards"));
         }
-        Some(match (self.unrecovered(), locker.error()) {
-            (Some(id), _) if self.has_failed_restart(id) => {
-                let cause = format!(", because {id} has not recovered from its restart");
+        Some(match (self.gate.turns.lock_keeper(), locker.error()) {
+            (Some((id, true)), _) => {
+                let cause = format!(", because {id} has not recovered from its turn");
                 reason(&cause, "it is healthy").with_advice(format!(
                     "Repair it, deploy a fix or roll back. `quorate lock release {}` would let \
                      the next host restart with the same change",
                     self.settings.host
                 ))
             }
-            (Some(id), _) => reason(&format!(" for the restart of {id}"), "it is healthy"),
+            (Some((id, false)), _) => reason(&format!(" for the restart of {id}"), "it is healthy"),
             (None, Some(error)) => reason(&format!(", because {error}"), "the store answers"),
             (None, None) => reason("", "its restart is over"),
         })
     }
 
-    fn has_failed_restart(&self, id: &ResourceId) -> bool {
-        let checks = self.locks.services.get(id).into_iter().flat_map(|service| &service.checks);
-        let has_failed = |id| self.executor.engine.state_of(id) == Some(State::Failed);
-        checks.chain([id]).any(|id| has_failed(id) || self.executor.health_problem(id).is_some())
-    }
-
     /// Updates [`FILE`]. The loop calls this before it lets the client send a request.
     pub(super) async fn save_locks(&mut self) {
         let Some(locker) = self.locks.locker() else { return };
-        let is_over = self.locks.all.is_empty() && self.locks.generation > 0 && locker.is_idle();
+        let is_over = !self.gate.turns.has_locks()
+            && self.executor.running.generation > 0
+            && locker.is_idle();
         let wanted = (!is_over).then_some(Saved { v: 1, deploy: self.locks.deploy });
         if wanted == self.locks.saved {
             return;

@@ -19,6 +19,7 @@ mod secret_content;
 mod serving;
 pub(super) mod startup;
 mod status;
+mod turn_host;
 mod undos;
 mod verdict;
 
@@ -142,6 +143,7 @@ impl Agent {
         self.report_completeness().await;
         let mut rounds = 0;
         while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {
+            self.save_services().await;
             self.save_locks().await;
             self.save_probes().await;
             let due = self.next_due();
@@ -189,6 +191,7 @@ impl Agent {
                 tokio::task::yield_now().await;
             }
         }
+        self.save_services().await;
         if self.executor.has_stopped() {
             self.end_undos();
         }

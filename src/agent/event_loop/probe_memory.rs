@@ -6,9 +6,8 @@ use serde::{Deserialize, Serialize};
 
 use super::Agent;
 use quorate_base::state_file::{self, Survives};
-use quorate_exchange::locks::NewProbes;
 
-/// Exists only while a probe is failed or new.
+/// Exists only while a probe is failed.
 const FILE: &str = "probes.json";
 const VERSION: u32 = 1;
 
@@ -16,7 +15,7 @@ const VERSION: u32 = 1;
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ProbeMemory {
     failed: BTreeSet<String>,
-    /// See [`NewProbes`].
+    /// Always empty. Version 0.7.0 needs the key.
     new: BTreeSet<String>,
 }
 
@@ -33,15 +32,12 @@ impl Agent {
         let Ok(Saved { v: VERSION, probes }) = serde_json::from_slice(&bytes) else { return };
 
         self.executor.recall_failed_probes(probes.failed.clone());
-        self.locks.new_probes = NewProbes::recall(probes.new.clone());
         self.saved_probes = probes;
     }
 
     pub(super) async fn save_probes(&mut self) {
-        let probes = ProbeMemory {
-            failed: self.executor.failed_probes().clone(),
-            new: self.locks.new_probes.names(),
-        };
+        let probes =
+            ProbeMemory { failed: self.executor.failed_probes().clone(), new: BTreeSet::new() };
         if probes == self.saved_probes || self.settings.noop {
             return;
         }

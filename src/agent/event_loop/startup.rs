@@ -374,7 +374,7 @@ impl RunningAgent {
             locks: super::locks::Locks::recall(&state_dir),
             saved_probes: Default::default(),
             own_service,
-            gate: Gating::new(Drain::start(store.clone(), host.clone())),
+            gate: Gating::new(Drain::start(store.clone(), host.clone()), &state_dir),
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),

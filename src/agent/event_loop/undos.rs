@@ -127,6 +127,7 @@ impl Agent {
                     let graph = self.take_arrangement(arrangement);
                     if is_new_graph || graph != self.executor.running.graph {
                         self.executor.pass_on_refreshes(&graph);
+                        self.guard_services(&graph);
                         self.start_graph(graph).await;
                     }
                 }
@@ -204,6 +205,7 @@ impl Agent {
         if !has_same_ids {
             self.executor.pass_on_refreshes(&graph);
         }
+        self.guard_services(&graph);
         self.start_graph(graph).await;
     }
 
@@ -222,7 +224,8 @@ impl Agent {
             let owners = self.take_owners(self.base_graph().clone());
             self.feed_undoer(Event::Changed(Inputs { owners, conditions })).await;
         }
-        if !self.executor.engine.is_quiescent() || self.pause.ends.is_some() {
+        let only_checks = self.pause.ends.is_some() || !self.executor.waiting.held.is_empty();
+        if !self.executor.engine.is_quiescent() || only_checks {
             return;
         }
 

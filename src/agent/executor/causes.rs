@@ -65,6 +65,13 @@ pub(super) struct NotableRun<'a> {
 }
 
 impl Executor {
+    /// Keeps the cause of a first run whose change must wait, for the run that makes it.
+    pub(super) fn keep_cause(&mut self, vertex: &VertexId) {
+        if matches!(self.engine.past(vertex), Past::Unknown | Past::Replaced) {
+            self.causes.expect(&vertex.resource, self.causes.of_graph(vertex.generation));
+        }
+    }
+
     /// Records the event of a run. Call this before the engine learns of the result.
     pub(super) fn record_run(&mut self, run: &NotableRun<'_>, works_again: bool) {
         let (id, past) = (&run.vertex.resource, self.engine.past(run.vertex));

@@ -20,6 +20,7 @@ pub(crate) mod runs;
 mod safeguards;
 pub(crate) mod threads;
 mod unrefreshed;
+mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -41,6 +42,7 @@ use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
 use self::safeguards::Safeguards;
 use self::unrefreshed::{ChangeReviews, ReviewedRun};
+use self::waiting::WaitingChanges;
 use super::copies::Copies;
 use super::settings::Settings;
 use super::watch::vertices::{WatchNews, Watches};
@@ -82,6 +84,7 @@ pub(super) struct Executor {
     failed_changes: FailedChanges,
     reviews: ChangeReviews,
     prerequisites: Prerequisites,
+    pub(super) waiting: WaitingChanges,
     pub(super) causes: Causes,
     pub(super) copies: Copies,
     pub(super) safeguards: Safeguards,
@@ -91,7 +94,7 @@ pub(super) struct Executor {
     is_paused: bool,
     /// Whether the agent exits once it has converged. It then makes no default retries.
     is_single_run: bool,
-    /// The resources that got a refresh during a pause. They get it again afterwards.
+    /// The resources that got a refresh while they could only check. They get it again afterwards.
     held_refreshes: BTreeSet<ResourceId>,
     sources: EventSources,
     received: ReceivedValues,
@@ -266,6 +269,7 @@ impl Executor {
             failed_changes: FailedChanges::default(),
             reviews: ChangeReviews::default(),
             prerequisites: Prerequisites::default(),
+            waiting: WaitingChanges::default(),
             sources,
             received: ReceivedValues::default(),
             logged: LoggedResults::default(),
@@ -440,6 +444,7 @@ impl Executor {
         self.prerequisites.mounts.expire();
         self.safeguards.take_graph(&graph);
         self.monitors.take_graph(&graph);
+        self.waiting.take_graph(&graph);
         self.running.generation += 1;
         self.causes.graph(self.running.generation);
         self.running.since = since_1970();
@@ -646,8 +651,12 @@ impl Executor {
     /// `Event::Watching`. That event clears the old error or reports the new one.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, mut refresh, received } = queued;
+        let past = if self.waiting.is_unused() { None } else { Some(self.engine.past(&vertex)) };
         let found = self.engine.vertex(&vertex)?;
         let mut apply = !found.meta.noop && !self.is_paused;
+        let awaits_turn =
+            apply && past.is_some_and(|past| self.waiting.restricts(run, found, past));
+        apply &= !awaits_turn;
         let polled = found.meta.poll.is_some();
         let is_ordered = apply && found.meta.autoedge;
         let kept = (!received.is_empty()).then(|| received.clone());
@@ -681,7 +690,7 @@ impl Executor {
         if rearm {
             self.causes.expect(&vertex.resource, Cause::Refresh);
         }
-        match self.is_paused {
+        match self.is_paused || awaits_turn {
             true => self.held_refreshes.extend(refresh.then(|| vertex.resource.clone())),
             false => refresh |= self.held_refreshes.remove(&vertex.resource),
         }

@@ -18,7 +18,7 @@ use quorate_resources::graph::Graph;
 use quorate_resources::kind::health::{
     Alarm, Health, HealthBoard, MONITORED_KINDS, Monitor, MonitorLink, Verdict,
 };
-use quorate_resources::kind::{Resource, str_field};
+use quorate_resources::kind::{self, Resource, str_field};
 
 /// A resource is flapping if it has become unhealthy this often within [`FLAPPING_WINDOW`].
 const FLAPPING_FAILURES: usize = 3;
@@ -29,8 +29,8 @@ pub(super) struct Monitors {
     board: HealthBoard,
     pub(super) changes: watch::Receiver<()>,
     running: BTreeMap<ResourceId, Running>,
-    /// The earlier versions of edited probes. They watch a service that has not restarted yet.
-    replaced: BTreeMap<ResourceId, Running>,
+    /// The probes of services that have not restarted yet, with the fields that they had before.
+    recorded: BTreeMap<ResourceId, Option<Fields>>,
     /// The alarms that the events have reported, and since when they last.
     reported: BTreeMap<ResourceId, (Alarm, Timestamp)>,
     /// The names of the probes that count as failed. This outlasts an edit, and the agent saves it.
@@ -69,7 +69,7 @@ impl Monitors {
             board: board.clone(),
             changes: board.subscribe(),
             running: BTreeMap::new(),
-            replaced: BTreeMap::new(),
+            recorded: BTreeMap::new(),
             reported: BTreeMap::new(),
             failed_probes: BTreeSet::new(),
         }
@@ -77,35 +77,65 @@ impl Monitors {
 
     /// A resource keeps its monitor and its health unless its fields have changed.
     pub(super) fn take_graph(&mut self, graph: &Graph) {
-        let changed = self.running.extract_if(.., |id, running| {
-            graph.vertices.get(id).is_none_or(|new| {
-                new.fields != running.fields
-                    || new.receives.is_empty() != running.received.is_none()
-            })
-        });
-        for (id, mut old) in changed {
-            let is_edited_probe = id.kind() == "probe" && graph.vertices.contains_key(&id);
-            if is_edited_probe && self.board.of(&id) == Health::Healthy {
-                old.task.abort();
-                old.task = start(old.monitor.clone(), self.board.add(&replaced_id(&id)));
-                self.replaced.insert(id.clone(), old);
+        let mut stopped = Vec::new();
+        for (id, running) in &self.running {
+            let is_current = match (self.recorded.get(id), graph.vertices.get(id)) {
+                (Some(fields), _) => fields.as_ref() == Some(&running.fields),
+                (None, Some(new)) => {
+                    new.fields == running.fields
+                        && new.receives.is_empty() == running.received.is_none()
+                }
+                (None, None) => false,
+            };
+            if !is_current {
+                stopped.push(id.clone());
             }
-            self.board.remove(&id);
-            self.reported.remove(&id);
+        }
+        for id in &stopped {
+            self.running.remove(id);
+            self.reported.remove(id);
         }
         self.failed_probes.retain(|name| {
-            let probe = graph.vertices.get(&ResourceId::new("probe", name.as_str()));
-            probe.is_some_and(|probe| probe.resource.monitor().is_some())
+            let id = ResourceId::new("probe", name.as_str());
+            let probe = graph.vertices.get(&id);
+            self.recorded.contains_key(&id)
+                || probe.is_some_and(|probe| probe.resource.monitor().is_some())
         });
 
+        for (id, fields) in self.recorded.clone() {
+            let Some(fields) = fields.filter(|_| !self.running.contains_key(&id)) else { continue };
+            if let Some(Ok(probe)) = kind::find(id.kind()).map(|kind| kind.build(&id, &fields)) {
+                self.follow(&id, &fields, None, &*probe);
+            }
+        }
         for kind in MONITORED_KINDS {
             let from_kind = graph.vertices.range(ResourceId::new(kind, "")..);
             for (id, vertex) in from_kind.take_while(|(id, _)| id.kind() == kind) {
-                if vertex.receives.is_empty() {
+                if vertex.receives.is_empty() && !self.recorded.contains_key(id) {
                     self.follow(id, &vertex.fields, None, &*vertex.resource);
                 }
             }
         }
+        // A run takes a probe without a verdict for one that has left the graph.
+        for id in stopped.iter().filter(|id| !self.running.contains_key(id)) {
+            self.board.remove(id);
+        }
+    }
+
+    /// Takes effect with the next [`Self::take_graph`]. Returns whether anything has changed.
+    pub(super) fn set_recorded(&mut self, probes: BTreeMap<ResourceId, Option<Fields>>) -> bool {
+        std::mem::replace(&mut self.recorded, probes) != self.recorded
+    }
+
+    /// Lets a probe start over as an unhealthy one, so that it must pass `rise` times.
+    pub(super) fn start_over(&mut self, id: &ResourceId) {
+        let Some(running) = self.running.get_mut(id).filter(|_| id.kind() == "probe") else {
+            return self.board.recheck(id);
+        };
+        running.task.abort();
+        let mut link = self.board.add(id);
+        link.was_unhealthy = true;
+        running.task = start(running.monitor.clone(), link);
     }
 
     /// Starts the monitor of a resource, unless it already runs with these received values.
@@ -148,11 +178,6 @@ fn start(monitor: Arc<dyn Monitor>, mut link: MonitorLink) -> JoinHandle<()> {
     task::spawn(async move { monitor.monitor(&mut link).await })
 }
 
-/// Where the board has the health of a probe's earlier version.
-fn replaced_id(probe: &ResourceId) -> ResourceId {
-    ResourceId::new("replaced", probe.name())
-}
-
 fn describe(alarm: Alarm, verdict: &Verdict) -> String {
     let reason = verdict.reason.as_deref().unwrap_or_default();
     let text = match alarm {
@@ -182,6 +207,8 @@ impl Executor {
             let (action, text) = match verdict.alarm {
                 alarm if alarm == reported => continue,
                 Some(alarm) if self.run_will_report(id, alarm) => continue,
+                // A probe that has started over has not recovered yet.
+                None if verdict.health == Health::Unknown && id.kind() == "probe" => continue,
                 Some(alarm) => {
                     let now = self.now();
                     self.monitors.reported.insert(id.clone(), (alarm, now));
@@ -233,23 +260,6 @@ impl Executor {
             } else if reported.contains_key(id) || self.engine.state_of(id) == Some(State::Failed) {
                 failed_probes.insert(id.name().to_owned());
             }
-        }
-    }
-
-    /// Whether an edited probe and its earlier version are both unhealthy.
-    pub(in crate::agent) fn fails_in_both_versions(&self, probe: &ResourceId) -> bool {
-        let board = &self.monitors.board;
-        board.of(probe) == Health::Unhealthy && board.of(&replaced_id(probe)) == Health::Unhealthy
-    }
-
-    /// Stops the earlier version of each probe that no longer needs it.
-    pub(in crate::agent) fn retain_replaced_probes(
-        &mut self,
-        is_needed: impl Fn(&ResourceId) -> bool,
-    ) {
-        let Monitors { board, replaced, .. } = &mut self.monitors;
-        for (id, _) in replaced.extract_if(.., |id, _| !is_needed(id)) {
-            board.remove(&replaced_id(&id));
         }
     }
 

@@ -143,6 +143,7 @@ impl Executor {
             return self.defer(ended).await;
         }
         self.notes.permits().end(&ended.vertex.resource);
+        let is_held = self.hold_change(&mut ended);
         self.note_change(&ended);
         let is_prerequisite = self.note_prerequisites(&mut ended);
         if let Some(limit) = self.runs.late.remove(&ended.run) {
@@ -161,7 +162,7 @@ impl Executor {
         }
         self.brake_end(&ended);
         let is_border = ended.resource.is_border();
-        if !is_border {
+        if !is_border && !is_held {
             ended.span.in_scope(|| {
                 self.log_result(&ended.vertex, &ended.result, ended.refreshed, &ended.replaced)
             });

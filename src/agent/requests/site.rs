@@ -34,7 +34,7 @@ use quorate_exchange::exchange::site::policy::{self, Policy};
 use quorate_exchange::exchange::site::rights;
 use quorate_exchange::exchange::{Address, Site};
 use quorate_exchange::jobs::removal;
-use quorate_exchange::locks::{self, Claim, Table};
+use quorate_exchange::locks::{self, LockRelease, Table};
 use quorate_protocol::verdict::WaitCause;
 
 /// The maximum number of attempts to update a record in the store. An attempt fails if another
@@ -158,21 +158,26 @@ impl SiteRequests {
         })
     }
 
-    /// The locks, each with its holder's own reason.
+    /// The locks, each with the reason of its holder, or else of the first waiting host.
     async fn locks(&self) -> Result<Vec<locks::LockRow>, Refusal> {
-        let mut rows = Table::new(&self.store.range(&locks::prefix()).await?).rows();
+        let table = Table::new(&self.store.range(&locks::prefix()).await?);
         let claims = self.store.range(&PerHost::Host.all()).await?;
+        let mut rows = table.rows(|host| is_offline(&claims, host.as_str()));
 
         for row in &mut rows {
-            let Some(holder) = row.holder.as_deref().map(name).transpose()? else { continue };
-            if is_offline(&claims, holder.as_str()) {
-                row.why = Some(locks::offline_advice(&holder));
+            let (host, cause) = match (&row.holder, row.waiting.first()) {
+                (Some(holder), _) => (name(holder)?, WaitCause::LockHeld),
+                (None, Some(first)) => (name(first)?, WaitCause::Lock),
+                (None, None) => continue,
+            };
+            if row.holder.is_some() && is_offline(&claims, host.as_str()) {
+                row.why = Some(locks::offline_advice(&host));
                 continue;
             }
-            let record = self.store.get(&keys::convergence(&holder)).await?;
+            let record = self.store.get(&keys::convergence(&host)).await?;
             let record = record.and_then(|entry| ConvergenceRecord::decode(&entry.value));
             let reasons = record.and_then(|record| record.deploy).map(|deploy| deploy.reasons);
-            let reason = reasons.into_iter().flatten().find(|own| own.cause == WaitCause::LockHeld);
+            let reason = reasons.into_iter().flatten().find(|own| own.cause == cause);
             row.why = reason.map(|reason| reason.to_string());
         }
         Ok(rows)
@@ -261,18 +266,21 @@ impl SiteRequests {
     }
 
     async fn release_locks(&self, host: &HostName) -> Result<Answer, Refusal> {
-        let key = locks::held_key(host);
-        let Some(entry) = self.store.get(&key).await? else {
-            let why = format!("no host named {host} holds a lock; see `quorate lock list`");
-            return Err(Refusal::Refused(why));
-        };
-        let is_deleted = self.swap(&key, Some(entry.revision), Op::Delete { key: key.clone() });
-        if !is_deleted.await? && self.store.get(&key).await?.is_some() {
+        let table = Table::new(&self.store.range(&locks::prefix()).await?);
+        let (release, txn) = table.release(host).map_err(Refusal::Refused)?;
+        let is_applied = self.store.txn(txn).await?.applied;
+        if !is_applied && self.store.get(&locks::held_key(host)).await?.is_some() {
             return Err(conflict(&format!("the locks of {host}")));
         }
-        let released = locks::mention(&Claim::decode(&entry).locks);
-        tracing::warn!(%host, "released {released} on request");
-        Ok(Answer::Said(format!("released {released} of {host}")))
+
+        let text = match release {
+            LockRelease::Holder(names) => format!("released {} of {host}", locks::mention(&names)),
+            LockRelease::Waiting(names) => {
+                format!("{host} may take one turn under {}", locks::mention(&names))
+            }
+        };
+        tracing::warn!("on request: {text}");
+        Ok(Answer::Said(text))
     }
 
     /// The names of all decommissioned hosts.
@@ -312,13 +320,8 @@ impl SiteRequests {
 
     /// Removes the convergence record, the facts and the locks of a decommissioned host.
     async fn forget(&self, host: &HostName) -> Result<(), StoreError> {
-        let records = [
-            keys::convergence(host),
-            facts::key(host),
-            locks::held_key(host),
-            locks::waiting_key(host),
-        ];
-        let then = records.map(|key| Op::Delete { key }).into();
+        let records = [keys::convergence(host), facts::key(host)].into_iter();
+        let then = records.chain(locks::host_keys(host)).map(|key| Op::Delete { key }).collect();
         self.store.txn(Txn { when: Vec::new(), then }).await.map(drop)
     }
 

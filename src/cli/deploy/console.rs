@@ -1,10 +1,9 @@
 //! Shows the operator what the checks of a rollout have found, and asks whether to go on.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeMap;
 
 use super::consent::{self, Consent};
-use super::{Output, Submit, accept, advice, healthy, progress, show};
+use super::{Output, Submit, accept, advice, progress, show};
 use crate::cli::request::CommandError;
 use crate::cli::status;
 use crate::fleet::connection::Connected;
@@ -19,7 +18,7 @@ use quorate_base::ident::{HostName, ResourceId, counted};
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::deploy::consent::ShownCommands;
 use quorate_exchange::deploy::harm::Harms;
-use quorate_exchange::deploy::rollout::{CheckPurpose, Expectation, HostStates, RolloutProgress};
+use quorate_exchange::deploy::rollout::{CheckPurpose, RolloutProgress};
 use quorate_exchange::exchange::convergence::FAILED_MAX;
 use quorate_resources::undo;
 
@@ -107,6 +106,7 @@ impl RolloutConsole for DeployConsole<'_, '_> {
         if !deploy.submit.again {
             tell(returning_changes(store, known, deploy.directory, &checked.hosts).await?);
         }
+        tell(checked.turn_warnings(known));
         let hosts = names(&checked.hosts);
         output.progress(format_args!("checked   {}, no errors for {hosts}\n", deploy.directory));
         output.progress(show::undone(checked));
@@ -120,14 +120,5 @@ impl RolloutConsole for DeployConsole<'_, '_> {
 
     fn errors(&self, status: &Status) -> Vec<String> {
         status::errors(status).take(FAILED_MAX).collect()
-    }
-
-    async fn watch_health(
-        &self,
-        hosts: &BTreeSet<HostName>,
-        expected: &Expectation,
-        time: Duration,
-    ) -> Result<Option<HostStates>, CommandError> {
-        healthy::observe(&self.connected.store, hosts, expected, time).await
     }
 }

@@ -6,7 +6,6 @@ mod advice;
 mod consent;
 mod console;
 mod get;
-mod healthy;
 mod live;
 mod outcome;
 mod plan;

@@ -87,6 +87,10 @@ fn cause(cause: StopCause) -> CommandError {
         StopCause::RollbackRefused(why) => failed(why),
         StopCause::NoSteps(why) => failed(why),
         StopCause::StepsNeedWait => steps_need_wait(),
+        StopCause::NoTurn(hosts) => failed(format!(
+            "the turn of {} has not come; nothing was rolled back, and the same command goes on later",
+            names(&hosts)
+        )),
         StopCause::Offline(hosts) => failed(format!(
             "the agent on {} is offline; start it, or leave out --require-online{NOTHING_DEPLOYED}",
             names(&hosts)

@@ -109,6 +109,7 @@ impl Plan {
         accept(&checked, &source.directory, self.json)?;
         tell(&checked.warnings);
         tell(returning_changes(store, &known, &source.directory, &checked.hosts).await?);
+        tell(checked.turn_warnings(&known));
         tell(consent::warnings(&checked.harms));
 
         let secrets = Secrets::of(&source, &known, store).await?;

@@ -107,6 +107,9 @@ fn excuse_lines(excuses: Vec<(HostName, RolloutExcuse)>) -> String {
     for (host, excuse) in excuses {
         let text = match excuse {
             RolloutExcuse::Paused(pause) => format!("{pause}; the steps do not wait for that"),
+            RolloutExcuse::Sick => {
+                "a service is already sick; if it stays sick, that causes no rollback".to_owned()
+            }
             RolloutExcuse::OldFailure(name) => {
                 format!(
                     "{} already fails without this deploy, and causes no rollback",

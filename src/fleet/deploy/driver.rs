@@ -1,6 +1,5 @@
 //! Carries out the effects of a [`RolloutMachine`] on a real cluster.
 
-use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Instant, timeout};
@@ -9,18 +8,16 @@ use super::check::{Change, Checked, Depth, check};
 use super::source::Source;
 use super::watch::{OPTIONAL_REQUEST_LIMIT, RolloutWatch};
 use super::writer::{self, Upload, Writer};
-use super::{failed, inquiry, secrets};
+use super::{failed, healthy, inquiry, secrets};
 use crate::fleet::CommandError;
 use crate::fleet::connection::Connected;
 use crate::fleet::known::{Known, read_deploys, silent};
 use crate::protocol::status::Status;
 use crate::stderr::tell;
-use quorate_base::ident::HostName;
 use quorate_exchange::deploy::consent::ShownCommands;
 use quorate_exchange::deploy::rollout::{
-    CheckPurpose, CheckRequest, DeployUpload, Expectation, HostStates, RolloutCluster,
-    RolloutEffect, RolloutError, RolloutEvent, RolloutMachine, RolloutOutcome, RolloutPrediction,
-    RolloutProgress,
+    CheckPurpose, CheckRequest, DeployUpload, RolloutCluster, RolloutEffect, RolloutError,
+    RolloutEvent, RolloutMachine, RolloutOutcome, RolloutPrediction, RolloutProgress,
 };
 use quorate_exchange::exchange::roster::{outline_of, outline_prefixes};
 
@@ -44,14 +41,6 @@ pub(crate) trait RolloutConsole {
 
     /// The lines that explain the failures of a host.
     fn errors(&self, status: &Status) -> Vec<String>;
-
-    /// Returns the states of the hosts at their first failure, or `None` after `time`.
-    async fn watch_health(
-        &self,
-        hosts: &BTreeSet<HostName>,
-        expected: &Expectation,
-        time: Duration,
-    ) -> Result<Option<HostStates>, CommandError>;
 }
 
 pub(crate) struct RolloutDriver<'a> {
@@ -164,7 +153,7 @@ impl<'a> RolloutDriver<'a> {
                 self.watch.insert(RolloutWatch::of_hosts(store, hosts)).post(request).await?
             }
             RolloutEffect::WatchHealth { hosts, expected, time } => {
-                match console.watch_health(&hosts, &expected, time).await? {
+                match healthy::observe(store, &hosts, &expected, time).await? {
                     Some(states) => RolloutEvent::Unhealthy(states),
                     // Silence is good news only if the store still answers.
                     None => self.read_cluster().await?,

@@ -6,6 +6,7 @@ use quorate_base::ident::HostName;
 
 pub(crate) mod check;
 pub(crate) mod driver;
+mod healthy;
 pub(crate) mod inquiry;
 pub(crate) mod secrets;
 pub(crate) mod source;

@@ -8,6 +8,7 @@ use super::record::DeployRecord;
 use crate::exchange::convergence::{
     ConvergenceRecord, DeployStatus, Problem, RejectedDeploy, WHY_MAX,
 };
+use crate::turns::TurnReport;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, Lenient, counted, shown, shown_up_to};
 use quorate_base::spec::rule::Wait;
@@ -67,6 +68,11 @@ impl KnownHost {
     /// What the host has reported about its deploy.
     pub fn status(&self) -> Option<&DeployStatus> {
         self.record.as_ref()?.deploy.as_ref()
+    }
+
+    /// What the host has reported about its services with a lock.
+    pub fn turns(&self) -> Option<&TurnReport> {
+        self.record.as_ref()?.turns.as_ref()
     }
 
     /// If the `wait` of a rule delays a change now: the longest such delay.

@@ -60,7 +60,9 @@ pub fn order(
     order.steps.push(first);
 
     let mut size = usize::MAX;
-    for stage in stages(steps, &healthy, None).unwrap_or_default() {
+    for stage in
+        stages(steps, &healthy, None, |_| super::steps::Precedence::Usual).unwrap_or_default()
+    {
         let is_in =
             |name: &HostName| stage.as_ref().is_none_or(|it| it.contains(&name.to_string()));
         let added = healthy.extract_if(.., |name, _| is_in(name));

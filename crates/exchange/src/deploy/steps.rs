@@ -66,6 +66,16 @@ impl std::fmt::Display for Step {
 /// The changes that a deploy brings to a host. Hosts have the same text for the same change.
 pub type Changes = BTreeSet<String>;
 
+/// When a host gets a deploy, compared with the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Precedence {
+    /// It has the least to lose, or the others wait for it.
+    First,
+    Usual,
+    /// It is sick, so it would prove nothing.
+    Last,
+}
+
 /// Plans a rollout. Returns one entry per step, with the hosts that have the deploy by the end of
 /// that step. An entry of `None` stands for the whole cluster. Steps that add no host are left out.
 ///
@@ -82,6 +92,7 @@ pub fn stages(
     steps: &[Step],
     online: &BTreeMap<HostName, Changes>,
     begun: Option<&DeployRecord>,
+    precedence: impl Fn(&HostName) -> Precedence,
 ) -> Result<Vec<Option<Vec<String>>>, StepError> {
     if online.is_empty() {
         return Err(StepError::NoHost);
@@ -95,6 +106,7 @@ pub fn stages(
     if hosts.is_empty() && !steps.contains(&Step::All) {
         hosts.extend(online);
     }
+    hosts.sort_by_key(|(host, _)| precedence(host));
     let (mut order, mut rest): (Vec<_>, Vec<_>) = hosts.into_iter().partition(has_it);
     let earlier = Step::Count(order.len());
     // The numbers of hosts after which each round of first tries is complete.
@@ -166,7 +178,8 @@ mod tests {
             on: Some(on.chars().map(String::from).collect()),
             ..DeployRecord::new("ab", 1, 1, "ann@h1", 1)
         });
-        let stages = stages(&steps, &hosts.collect(), begun.as_ref())?.into_iter();
+        let stages =
+            stages(&steps, &hosts.collect(), begun.as_ref(), |_| Precedence::Usual)?.into_iter();
         let texts = stages.map(|hosts| hosts.map_or_else(|| "*".to_owned(), |all| all.concat()));
         Ok(texts.collect::<Vec<_>>().join(" "))
     }

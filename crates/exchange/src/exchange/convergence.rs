@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::acks::Ack;
 use super::records::set_sum::Sum;
 use crate::questions::Answers;
+use crate::turns::TurnReport;
 use quorate_base::ident::HostName;
 pub use quorate_protocol::status::{
     DeployStatus, FAILED_MAX, Missing, Obstacle, Pause, Problem, RejectedDeploy, WHY_MAX,
@@ -53,6 +54,9 @@ pub struct ConvergenceRecord {
     /// Nothing has failed, and all that is left to do waits for the `min` of a rule with `block`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub blocked: bool,
+    /// Absent on a host without restart locks, and for an older agent.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub turns: Option<TurnReport>,
     /// The last drain that has failed since the agent started.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failed_drain: Option<FailedDrain>,
@@ -104,6 +108,7 @@ impl ConvergenceRecord {
             acks: Vec::new(),
             rule_wait: None,
             blocked: false,
+            turns: None,
             failed_drain: None,
             has_worked: None,
             roles: Vec::new(),

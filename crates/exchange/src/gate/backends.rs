@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::exchange::publish::plan;
+use crate::exchange::publish::plan::{self, Sealing};
 use crate::exchange::{Address, Policy};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::HealthTerms;
+use quorate_base::spec::{Fields, HealthTerms};
 use quorate_resources::graph::{Graph, Program, ResourceSpec};
 use quorate_resources::kind::puppet::PUPPET;
 use quorate_template::matching::{ThisHost, is_among};
@@ -16,6 +16,18 @@ pub struct Backend {
     pub terms: HealthTerms,
     /// The resources that must not restart or stop while collectors use the export.
     pub services: BTreeSet<ResourceId>,
+    /// What to publish. With `None`, the store keeps the version that it has.
+    pub content: Option<ExportContent>,
+    /// The declared export that says who may read this one. That is another one after a rename.
+    pub declared_as: Address,
+}
+
+/// The parts of an export that describe the running service.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ExportContent {
+    pub fields: Fields,
+    pub labels: BTreeMap<String, String>,
+    pub is_sealed: bool,
 }
 
 pub type Backends = BTreeMap<Address, Backend>;
@@ -51,7 +63,16 @@ pub fn declared(program: &Program, me: &ThisHost, graph: &Graph) -> (Backends, B
             Some(named) => named.iter().cloned().collect(),
             None => nearest_services(vec![&terms.check, &spec.id], &before),
         };
-        backends.entry(export.address(&me.host)).or_insert(Backend { terms, services });
+        let declared_as = export.address(&me.host);
+        let is_sealed = export.sealing != Sealing::Open;
+        let content =
+            Some(ExportContent { fields: export.fields, labels: export.labels, is_sealed });
+        backends.entry(declared_as.clone()).or_insert(Backend {
+            terms,
+            services,
+            content,
+            declared_as,
+        });
     }
     (backends, others)
 }

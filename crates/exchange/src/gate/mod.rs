@@ -1,15 +1,15 @@
 //! Decides which exports with `while` a host publishes, and when it may interrupt their services.
 //!
 //! Each interruption passes these phases: it waits for its locks, withdraws its exports until the
-//! collectors have dropped them, lingers for open requests, goes ahead, and recovers. The agent
-//! calls [`Gate::step`] after every event, and carries out what the gate then shows.
+//! collectors have dropped them, lingers for open requests, and goes ahead. [`crate::turns`] calls
+//! [`Gate::step`] after every event, and the agent carries out what the gate then shows.
 //!
 //! These things always hold:
 //! - Nothing is withdrawn for an interruption that still waits for a lock.
 //! - A withdrawn export returns only after a check that began after the interruption.
 //! - Only the wait for a lock has no time limit. An unhealthy service is not drained.
-//! - Without a result of its check, an export stays as the store has it. So nothing is saved, and
-//!   a restart of the agent neither withdraws nor revives an export.
+//! - Without a result of its check, an export stays as the store has it. So a restart of the
+//!   agent neither withdraws nor revives an export.
 
 pub mod backends;
 pub mod collectors;
@@ -53,10 +53,6 @@ pub trait Surroundings {
     /// Whether a check has passed that began after the last interruption.
     fn is_healthy(&self, check: &ResourceId) -> bool;
     fn is_unhealthy(&self, check: &ResourceId) -> bool;
-    fn may_change_soon(&self, service: &ResourceId) -> bool;
-    /// False if the service is meant to stay stopped.
-    fn should_run(&self, service: &ResourceId) -> bool;
-    fn is_published(&self, export: &Address) -> bool;
     /// Why the subject must still wait for a lock.
     fn lock_wait(&self, subject: &Subject) -> Option<String>;
     /// Whether the host undoes a deploy that has cut it off from the store.
@@ -93,7 +89,6 @@ enum Phase {
     Draining { since: Duration },
     Lingering { until: Duration },
     Open,
-    Recovering,
 }
 
 #[derive(Clone, Debug)]
@@ -112,7 +107,7 @@ impl Passage {
     }
 
     fn withdraws(&self, backend: &Backend) -> bool {
-        self.affects(backend) && !matches!(self.phase, Phase::Locking(_) | Phase::Recovering)
+        self.affects(backend) && !matches!(self.phase, Phase::Locking(_))
     }
 }
 
@@ -146,25 +141,23 @@ impl Gate {
 
     /// Begins an interruption, unless it is under way.
     pub fn ask(&mut self, subject: Subject, service: Option<ResourceId>) {
-        if self.passages.get(&subject).is_none_or(|it| it.phase == Phase::Recovering) {
-            let phase = Phase::Locking(String::new());
-            self.passages.insert(subject, Passage { service, phase, report: None, since: None });
-        }
+        let phase = Phase::Locking(String::new());
+        self.passages.entry(subject).or_insert(Passage {
+            service,
+            phase,
+            report: None,
+            since: None,
+        });
     }
 
     /// Ends an interruption, or gives it up. Returns the checks whose results are now too old.
     pub fn end(&mut self, subject: &Subject) -> BTreeSet<ResourceId> {
-        match self.passages.get_mut(subject) {
-            Some(passage) if passage.phase == Phase::Open => {
-                passage.phase = Phase::Recovering;
-                let affected = self.backends.values().filter(|it| passage.affects(it));
-                return affected.map(|it| it.terms.check.clone()).collect();
-            }
-            Some(Passage { phase: Phase::Locking(_), .. }) => drop(self.passages.remove(subject)),
-            Some(passage) => passage.phase = Phase::Recovering,
-            None => {}
-        }
-        BTreeSet::new()
+        let Some(passage) = self.passages.remove(subject).filter(|it| it.phase == Phase::Open)
+        else {
+            return BTreeSet::new();
+        };
+        let affected = self.backends.values().filter(|backend| passage.affects(backend));
+        affected.map(|backend| backend.terms.check.clone()).collect()
     }
 
     /// Takes the answers of the collectors. Those of an earlier round do not count.
@@ -189,9 +182,6 @@ impl Gate {
                     draining.extend(in_use.into_keys().cloned());
                 }
                 Phase::Lingering { until } => timers.push(until),
-                Phase::Recovering if passage.service.iter().all(|it| self.is_back(it, host)) => {
-                    continue;
-                }
                 _ => {}
             }
             self.passages.insert(subject, passage);
@@ -221,7 +211,7 @@ impl Gate {
         now: Duration,
         host: &dyn Surroundings,
     ) -> Option<DrainReport> {
-        if matches!(passage.phase, Phase::Open | Phase::Recovering) {
+        if passage.phase == Phase::Open {
             return None;
         }
         // An operator may take the lock away during the drain.
@@ -277,8 +267,7 @@ impl Gate {
         if host.is_unhealthy(check) || self.passages.values().any(|it| it.withdraws(backend)) {
             return Offer::Withdraw;
         }
-        // A changed export may have a port that the service opens only after its restart.
-        if host.is_healthy(check) && !backend.services.iter().any(|it| host.may_change_soon(it)) {
+        if host.is_healthy(check) && backend.content.is_some() {
             return Offer::Publish;
         }
         match self.offers.get(export) {
@@ -287,13 +276,19 @@ impl Gate {
         }
     }
 
-    /// Whether the exports of a service are in the store again, unless it is to stay stopped.
-    pub fn is_back(&self, service: &ResourceId, host: &dyn Surroundings) -> bool {
-        let is_published = |(export, backend): (&Address, &Backend)| {
-            !backend.services.contains(service)
-                || (self.offers.get(export) == Some(&Offer::Publish) && host.is_published(export))
-        };
-        !host.should_run(service) || self.backends.iter().all(is_published)
+    /// Whether the subject may interrupt its service now.
+    pub fn is_open(&self, subject: &Subject) -> bool {
+        self.passages.get(subject).is_some_and(|passage| passage.phase == Phase::Open)
+    }
+
+    /// Whether the whole host is out of service, or is leaving it.
+    pub fn is_host_away(&self) -> bool {
+        let mut passages = self.passages.values();
+        passages.any(|it| it.service.is_none() && !matches!(it.phase, Phase::Locking(_)))
+    }
+
+    pub fn has_interruptions(&self) -> bool {
+        !self.passages.is_empty()
     }
 
     /// Whether an export that the site declares with `while` is withdrawn.
@@ -332,12 +327,6 @@ impl Gate {
         self.next_due
     }
 
-    /// The interruptions under way. With `true`, one wants its locks. Otherwise it only keeps them.
-    pub fn lock_demand(&self) -> impl Iterator<Item = (&Subject, bool)> {
-        let wants = |passage: &Passage| !matches!(passage.phase, Phase::Open | Phase::Recovering);
-        self.passages.iter().map(move |(subject, passage)| (subject, wants(passage)))
-    }
-
     /// `None` unless the subject has asked, and has not ended.
     pub fn state(&self, subject: &Subject) -> Option<DrainState> {
         let passage = self.passages.get(subject)?;
@@ -356,7 +345,6 @@ impl Gate {
                     None => DrainState::Drained("no export has `while`".to_owned()),
                 });
             }
-            (Phase::Recovering, _) => return None,
         };
         Some(DrainState::Draining(why))
     }
@@ -379,7 +367,7 @@ impl Gate {
             Phase::Lingering { until } => {
                 Some(reason(WaitCause::Drain, "its `linger` ends").ending_at(Some(until)))
             }
-            Phase::Open | Phase::Recovering => None,
+            Phase::Open => None,
         }
     }
 
@@ -406,14 +394,14 @@ impl Gate {
                 _ if host.is_unhealthy(check) => {
                     (format!("is withdrawn: {check} is unhealthy"), "it is healthy".to_owned())
                 }
-                _ if !host.is_healthy(check) => {
+                _ if backend.content.is_some() => {
                     (format!("waits for a result of {check}"), "it passes".to_owned())
                 }
                 (Some(Offer::Withdraw), _) => {
                     (format!("waits for {services}"), "that has run".to_owned())
                 }
                 (Some(Offer::Keep), _) => (
-                    format!("keeps its published version, because {services} may restart"),
+                    format!("stays as it is in the store, because {services} may restart"),
                     "that has run".to_owned(),
                 ),
             };

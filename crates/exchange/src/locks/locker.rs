@@ -1,22 +1,28 @@
 //! Decides what one host writes to take and release its restart locks.
 //!
 //! A request without an answer can still reach the store later, even after a restart of the agent.
-//! So each request compares both keys of the host, and the host relies only on a record that it has
+//! So each request compares the keys of the host, and the host relies only on a record that it has
 //! written since it last asked for a release. That write makes all earlier requests fail.
 
-use super::table::{self, Claim, Names, Table, Wait, held_key, waiting_key};
+use super::standing::{self, HostStanding};
+use super::table::{
+    self, Claim, Names, Table, Wait, held_key, pass_key, standing_key, waiting_key,
+};
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Committed, Compare, LeaseId, Op, StoreError, Txn};
 
 /// What a host needs at present.
-#[derive(Clone, Copy, Debug)]
-pub struct Demand<'n> {
-    /// All locks of the host, if a restart waits for one of them.
-    pub wanted: Option<&'n Names>,
-    /// Whether the host must keep what it holds, because a restart is under way or has not
-    /// recovered.
-    pub keeps: bool,
+#[derive(Clone, Debug, Default)]
+pub struct Demand {
+    /// The locks of each turn. The host takes those of one turn together.
+    pub wanted: Vec<Names>,
+    /// The locks that the host must keep if it has them.
+    pub keeps: Names,
+    /// `None` leaves the standing as the store has it.
+    pub standing: Option<HostStanding>,
+    /// The revision of the operator's pass that the host has acted on.
+    pub used_pass: Option<i64>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,48 +34,73 @@ enum Step {
     Release,
 }
 
-/// The revisions of a host's two keys.
+/// The revisions of a host's keys.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Revisions {
     held: Option<i64>,
     waiting: Option<i64>,
+    standing: Option<i64>,
+    pass: Option<i64>,
 }
 
 /// A write to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     host: HostName,
-    step: Step,
+    step: Option<Step>,
+    standing: Option<HostStanding>,
+    removes_pass: bool,
     expected: Revisions,
 }
 
 impl Request {
     /// Whether [`Request::txn`] needs a new lease.
     pub fn needs_lease(&self) -> bool {
-        matches!(self.step, Step::Queue(_))
+        matches!(self.step, Some(Step::Queue(_)))
     }
 
     pub fn txn(&self, lease: Option<LeaseId>) -> Txn {
         let held = held_key(&self.host);
         let waiting = waiting_key(&self.host);
+        let standing = standing_key(&self.host);
+        let pass = pass_key(&self.host);
         let unchanged = |key: &String, revision| match revision {
             Some(revision) => Compare::Revision(key.clone(), revision),
             None => Compare::Missing(key.clone()),
         };
-        let when =
-            vec![unchanged(&held, self.expected.held), unchanged(&waiting, self.expected.waiting)];
+        let when = vec![
+            unchanged(&held, self.expected.held),
+            unchanged(&waiting, self.expected.waiting),
+            unchanged(&standing, self.expected.standing),
+            unchanged(&pass, self.expected.pass),
+        ];
 
-        let then = match &self.step {
-            Step::Queue(locks) => {
+        let mut then = match &self.step {
+            None => Vec::new(),
+            Some(Step::Queue(locks)) => {
                 vec![Op::Put { key: waiting, value: table::encode(locks), lease }]
             }
-            Step::Leave => vec![Op::Delete { key: waiting }],
-            Step::Hold(locks) => vec![
+            Some(Step::Leave) => vec![Op::Delete { key: waiting }],
+            Some(Step::Hold(locks)) => vec![
                 Op::Put { key: held, value: table::encode(locks), lease: None },
                 Op::Delete { key: waiting },
             ],
-            Step::Release => vec![Op::Delete { key: held }],
+            Some(Step::Release) => vec![Op::Delete { key: held }],
         };
+        match &self.standing {
+            None => {}
+            Some(services) if services.is_empty() => then.push(Op::Delete { key: standing }),
+            Some(services) => {
+                then.push(Op::Put {
+                    key: standing,
+                    value: standing::encode(services),
+                    lease: None,
+                });
+            }
+        }
+        if self.removes_pass {
+            then.push(Op::Delete { key: pass });
+        }
         Txn { when, then }
     }
 }
@@ -130,45 +161,65 @@ impl Locker {
     }
 
     /// The next write, if one is due. Its result must go to [`Locker::answered`].
-    pub fn next_request(&mut self, demand: Demand<'_>) -> Option<Request> {
+    pub fn next_request(&mut self, demand: &Demand) -> Option<Request> {
+        let table = self.table.as_ref()?;
+        let stored_standing = table.standings.get(&self.host);
         let expected = Revisions {
             held: self.stored().map(|claim| claim.revision),
             waiting: self.place().map(|claim| claim.revision),
+            standing: stored_standing.map(|stored| stored.revision),
+            pass: table.passes.get(&self.host).map(|pass| pass.revision),
         };
         if self.in_flight.is_some() || self.tried == Some(expected) {
             return None;
         }
-        let Some(step) = self.next_step(demand) else {
+
+        let step = self.next_step(table, demand);
+        let is_outdated = |wanted: &&HostStanding| match stored_standing {
+            Some(stored) => wanted.is_empty() || stored.services != **wanted,
+            None => !wanted.is_empty(),
+        };
+        let standing = demand.standing.as_ref().filter(is_outdated).cloned();
+        let removes_pass = expected.pass.is_some() && expected.pass == demand.used_pass;
+        if step.is_none() && standing.is_none() && !removes_pass {
             self.write_error = None;
             return None;
-        };
+        }
 
-        if step == Step::Release {
-            self.confirmed = None;
+        match (&step, &mut self.confirmed) {
+            (Some(Step::Release), confirmed) => *confirmed = None,
+            (Some(Step::Hold(locks)), Some(own)) => own.locks.retain(|lock| locks.contains(lock)),
+            _ => {}
         }
         self.tried = Some(expected);
-        self.in_flight = Some(Request { host: self.host.clone(), step, expected });
+        self.in_flight =
+            Some(Request { host: self.host.clone(), step, standing, removes_pass, expected });
         self.in_flight.clone()
     }
 
-    fn next_step(&self, demand: Demand<'_>) -> Option<Step> {
-        let table = self.table.as_ref()?;
+    fn next_step(&self, table: &Table, demand: &Demand) -> Option<Step> {
         if let Some(held) = self.stored() {
-            // Two hosts that kept some locks while they wait for others could wait for each other.
-            let is_enough = demand.wanted.is_some_and(|wanted| wanted.is_subset(&held.locks));
-            if !demand.keeps && !is_enough {
+            // Two hosts that kept a part of a turn's locks could wait for each other.
+            let complete = demand.wanted.iter().filter(|locks| locks.is_subset(&held.locks));
+            let mut needed: Names = complete.flatten().cloned().collect();
+            needed.extend(held.locks.intersection(&demand.keeps).cloned());
+            if needed.is_empty() {
                 return Some(Step::Release);
             }
-            if self.confirmed.is_none() {
-                return Some(Step::Hold(held.locks.clone()));
+            if self.confirmed.as_ref().is_none_or(|own| own.locks != needed) || needed != held.locks
+            {
+                return Some(Step::Hold(needed));
             }
         }
 
-        let wanted = match demand.wanted {
-            Some(wanted) if !wanted.iter().all(|lock| self.holds(lock)) => wanted,
-            _ => return self.place().map(|_| Step::Leave),
+        // The host has one place in the queue. It goes to a turn whose locks are free, if any are.
+        let is_placed = |locks: &Names| self.place().is_some_and(|place| place.locks == *locks);
+        let missing = demand.wanted.iter().filter(|locks| !self.holds_all(locks));
+        let rank = |locks: &&Names| (table.holder(&self.host, locks).is_some(), !is_placed(locks));
+        let Some(wanted) = missing.min_by_key(rank) else {
+            return self.place().map(|_| Step::Leave);
         };
-        if self.place().is_none_or(|place| place.locks != *wanted) {
+        if !is_placed(wanted) {
             return Some(Step::Queue(wanted.clone()));
         }
         if table.obstacle(&self.host).is_some() {
@@ -180,7 +231,7 @@ impl Locker {
 
     /// Takes the result of the last request. Call [`Locker::end_pause`] some time later.
     pub fn answered(&mut self, result: Result<Committed, StoreError>) {
-        if let Some(Request { step: Step::Hold(locks), .. }) = self.in_flight.take()
+        if let Some(Request { step: Some(Step::Hold(locks)), .. }) = self.in_flight.take()
             && let Ok(Committed { applied: true, revision, .. }) = result
         {
             self.confirmed = Some(Claim { locks, revision, lease: None });
@@ -199,6 +250,21 @@ impl Locker {
         self.confirmed.as_ref().is_some_and(|own| own.locks.contains(lock))
     }
 
+    fn holds_all(&self, locks: &Names) -> bool {
+        locks.iter().all(|lock| self.holds(lock))
+    }
+
+    /// `None` until the store has been read.
+    pub fn table(&self) -> Option<&Table> {
+        self.table.as_ref()
+    }
+
+    /// Whether another host keeps a lock because its turn has failed.
+    pub fn has_failed(&self, holder: &HostName) -> bool {
+        let standing = self.table.as_ref().and_then(|table| table.standings.get(holder));
+        standing.is_some_and(|stored| stored.services.iter().any(|service| service.keeps_lock))
+    }
+
     /// The locks that the store lists as held by this host.
     pub fn stored(&self) -> Option<&Claim> {
         self.table.as_ref()?.held.get(&self.host)
@@ -211,7 +277,10 @@ impl Locker {
 
     /// Whether the host is known to have no record.
     pub fn is_idle(&self) -> bool {
-        self.table.is_some() && self.in_flight.is_none() && !self.has_record()
+        let has_standing = |table: &Table| table.standings.contains_key(&self.host);
+        self.table.as_ref().is_some_and(|table| !has_standing(table))
+            && self.in_flight.is_none()
+            && !self.has_record()
     }
 
     pub fn has_record(&self) -> bool {
@@ -223,11 +292,19 @@ impl Locker {
         self.watch_error.as_ref().or(self.write_error.as_ref())
     }
 
-    /// Why the host has not got the locks that it wants.
-    pub fn wait(&self) -> Wait {
-        if let Some(error) = self.error() {
-            return Wait::Store(error.to_string());
+    /// Why the host does not have these locks. `None` if it has them.
+    pub fn wait_for(&self, locks: &Names) -> Option<Wait> {
+        if self.holds_all(locks) {
+            return None;
         }
-        self.table.as_ref().and_then(|table| table.obstacle(&self.host)).unwrap_or(Wait::Asking)
+        if let Some(error) = self.error() {
+            return Some(Wait::Store(error.to_string()));
+        }
+        let Some(table) = &self.table else { return Some(Wait::Asking) };
+        let in_queue = || {
+            let is_placed = self.place().is_some_and(|place| place.locks == *locks);
+            if is_placed { table.obstacle(&self.host) } else { None }
+        };
+        Some(table.holder(&self.host, locks).or_else(in_queue).unwrap_or(Wait::Asking))
     }
 }

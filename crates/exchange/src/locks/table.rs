@@ -5,14 +5,17 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::standing::{self, HostStanding};
 use crate::exchange::records::keys::{self, Key};
 use quorate_base::ident::{HostName, listed, shown};
-use quorate_base::store::{Change, Entry, LeaseId, Snapshot};
+use quorate_base::store::{Change, Compare, Entry, LeaseId, Op, Snapshot, Txn};
 
 /// The format version of a record. Later versions must keep the meaning of `locks`.
 const VERSION: u32 = 1;
 const HELD_SUFFIX: &str = "/lock";
 const WAITING_SUFFIX: &str = "/lock-wait";
+const PASS_SUFFIX: &str = "/lock-pass";
+const STANDING_SUFFIX: &str = "/services";
 /// Stands for the locks of an unreadable record, which could be any.
 const ANY: &str = "*";
 
@@ -44,6 +47,19 @@ pub fn held_key(host: &HostName) -> String {
 
 pub fn waiting_key(host: &HostName) -> String {
     keys::presence(host) + WAITING_SUFFIX
+}
+
+pub(super) fn pass_key(host: &HostName) -> String {
+    keys::presence(host) + PASS_SUFFIX
+}
+
+pub(super) fn standing_key(host: &HostName) -> String {
+    keys::presence(host) + STANDING_SUFFIX
+}
+
+/// All keys of a host.
+pub fn host_keys(host: &HostName) -> [String; 4] {
+    [held_key(host), waiting_key(host), pass_key(host), standing_key(host)]
 }
 
 fn host_of(key: &str, suffix: &str) -> Option<HostName> {
@@ -123,9 +139,24 @@ pub struct LockRow {
     pub holder: Option<String>,
     /// The next host comes first.
     pub waiting: Vec<String>,
-    /// Why the holder keeps the lock, and since when. An older agent does not say.
+    /// Why the holder keeps the lock, or else why the first host waits. An older agent does not say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredStanding {
+    pub services: HostStanding,
+    pub revision: i64,
+}
+
+/// What `quorate lock release` does for a host.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LockRelease {
+    /// Takes these locks away, and lets the others ignore the host's failures.
+    Holder(Names),
+    /// Lets the host take one turn under these locks, although a rule holds it back.
+    Waiting(Names),
 }
 
 /// The records of all hosts at one revision.
@@ -133,6 +164,8 @@ pub struct LockRow {
 pub struct Table {
     pub held: BTreeMap<HostName, Claim>,
     pub waiting: BTreeMap<HostName, Claim>,
+    pub passes: BTreeMap<HostName, Claim>,
+    pub standings: BTreeMap<HostName, StoredStanding>,
     pub revision: i64,
 }
 
@@ -153,8 +186,21 @@ impl Table {
     }
 
     fn set(&mut self, key: &str, entry: Option<&Entry>) {
-        for (suffix, claims) in [(HELD_SUFFIX, &mut self.held), (WAITING_SUFFIX, &mut self.waiting)]
-        {
+        if let Some(host) = host_of(key, STANDING_SUFFIX) {
+            match entry {
+                Some(Entry { value, revision, .. }) => {
+                    let services = standing::decode(value);
+                    self.standings.insert(host, StoredStanding { services, revision: *revision })
+                }
+                None => self.standings.remove(&host),
+            };
+            return;
+        }
+        for (suffix, claims) in [
+            (HELD_SUFFIX, &mut self.held),
+            (WAITING_SUFFIX, &mut self.waiting),
+            (PASS_SUFFIX, &mut self.passes),
+        ] {
             let Some(host) = host_of(key, suffix) else { continue };
             match entry {
                 Some(entry) => claims.insert(host, Claim::decode(entry)),
@@ -163,13 +209,62 @@ impl Table {
         }
     }
 
+    /// Another host that holds one of these locks.
+    pub(super) fn holder(&self, host: &HostName, locks: &Names) -> Option<Wait> {
+        let mut others = self.held.iter().filter(|(holder, _)| *holder != host);
+        others.find_map(|(holder, claim)| {
+            Some(Wait::Held { lock: claim.shared(locks)?.clone(), holder: holder.clone() })
+        })
+    }
+
+    /// The locks for which a rule keeps a host from queueing.
+    fn blocked(&self, host: &HostName) -> Names {
+        let services = self.standings.get(host).into_iter().flat_map(|stored| &stored.services);
+        services.filter(|service| service.is_blocked).map(|own| own.lock.clone()).collect()
+    }
+
+    /// Decides what an operator's release of `host` means, and returns the write for it.
+    ///
+    /// # Errors
+    /// Says why nothing can be released.
+    pub fn release(&self, host: &HostName) -> Result<(LockRelease, Txn), String> {
+        let pass =
+            |locks: &Names| Op::Put { key: pass_key(host), value: encode(locks), lease: None };
+        let blocked = self.blocked(host);
+        let held = self.held.get(host);
+        if !blocked.is_empty() && self.holder(host, &blocked).is_none() && held.is_none() {
+            let txn = Txn { when: Vec::new(), then: vec![pass(&blocked)] };
+            return Ok((LockRelease::Waiting(blocked), txn));
+        }
+
+        let Some(held) = held else {
+            let wanted = self.waiting.get(host).map_or(&blocked, |place| &place.locks);
+            return Err(match self.holder(host, wanted) {
+                Some(wait) => format!("{host} is {wait}; see `quorate lock list`"),
+                None => format!(
+                    "no host named {host} holds a lock or waits for one; see `quorate lock list`"
+                ),
+            });
+        };
+        let mut then = vec![Op::Delete { key: held_key(host) }];
+        // An older agent would never remove the key.
+        if self.standings.contains_key(host) {
+            then.push(pass(&Names::new()));
+        }
+        let txn = Txn { when: vec![Compare::Revision(held_key(host), held.revision)], then };
+        Ok((LockRelease::Holder(held.locks.clone()), txn))
+    }
+
+    /// Whether an operator has released the host from its failures, and it does not know that yet.
+    pub fn is_forgiven(&self, host: &HostName) -> bool {
+        self.passes.get(host).is_some_and(|pass| pass.locks.is_empty())
+    }
+
     /// What keeps a host in the queue from taking its locks.
     pub(super) fn obstacle(&self, host: &HostName) -> Option<Wait> {
         let place = self.waiting.get(host)?;
-        for (holder, claim) in self.held.iter().filter(|(holder, _)| *holder != host) {
-            if let Some(lock) = claim.shared(&place.locks) {
-                return Some(Wait::Held { lock: lock.clone(), holder: holder.clone() });
-            }
+        if let Some(wait) = self.holder(host, &place.locks) {
+            return Some(wait);
         }
 
         // A deploy can give a holder one more lock. It must not queue behind those who wait for it.
@@ -184,19 +279,23 @@ impl Table {
         Some(self.obstacle(ahead).unwrap_or_else(behind))
     }
 
-    /// The locks that are held or awaited, sorted by name.
-    pub fn rows(&self) -> Vec<LockRow> {
+    /// The locks that are held or awaited, sorted by name. A host that a rule holds back comes after
+    /// those in the queue, unless it `is_offline`.
+    pub fn rows(&self, is_offline: impl Fn(&HostName) -> bool) -> Vec<LockRow> {
         let mut queue = BTreeMap::new();
         for (host, claim) in &self.waiting {
-            queue.insert((claim.revision, host), claim);
+            queue.insert((claim.revision, host), claim.locks.clone());
         }
-        let claims = self.held.values().chain(self.waiting.values());
-        let locks: BTreeSet<&String> = claims.flat_map(|claim| &claim.locks).collect();
+        for host in self.standings.keys().filter(|host| !is_offline(host)) {
+            queue.insert((i64::MAX, host), self.blocked(host));
+        }
+        let held = self.held.values().map(|claim| &claim.locks);
+        let locks: BTreeSet<&String> = held.chain(queue.values()).flatten().collect();
 
         let mut rows = Vec::new();
         for lock in locks {
             let holder = self.held.iter().find(|(_, claim)| claim.locks.contains(lock));
-            let waiting = queue.iter().filter(|(_, claim)| claim.locks.contains(lock));
+            let waiting = queue.iter().filter(|(_, locks)| locks.contains(lock));
             rows.push(LockRow {
                 lock: lock.clone(),
                 holder: holder.map(|(host, _)| host.to_string()),

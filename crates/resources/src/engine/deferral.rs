@@ -44,7 +44,7 @@ impl Engine {
     }
 
     /// Whether the resource is busy, or may get a refresh from one that is.
-    pub fn may_change_soon(&self, id: &ResourceId) -> bool {
+    pub fn is_unfinished(&self, id: &ResourceId) -> bool {
         self.position(id).is_some_and(|at| self.slots[at].gate == SuccessorGate::Waiting)
     }
 }

@@ -48,7 +48,7 @@ pub use unfilled::{unfilled, withheld};
 pub use self::managed_object::{Aspect, Conflict, conflict};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::path_filter::PathFilter;
-pub use self::permits::Permits;
+pub use self::permits::{Permits, gives_access};
 pub use self::preview::{Preview, Previews};
 pub use self::refreshes::Refreshes;
 pub(crate) use self::relations::OtherPackageFile;
@@ -704,6 +704,10 @@ pub trait Resource: Send + Sync + Debug {
     /// The file to which the resource adds only a part. The agent does not let it create that file
     /// while a package may still bring it.
     fn adds_to(&self) -> Option<&Path> {
+        None
+    }
+    /// For a unit that a refresh may only reload: the paths that it reads only when it starts.
+    fn restart_paths(&self) -> Option<Vec<PathBuf>> {
         None
     }
     /// The path that a run may write. The agent does not let it write below a missing mount.

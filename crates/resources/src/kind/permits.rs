@@ -25,6 +25,13 @@ struct State {
     /// The resources whose present run was turned away.
     refused: BTreeSet<ResourceId>,
     ended: Vec<ResourceId>,
+    /// Whether each guarded unit can reload, as far as a run has found out.
+    can_reload: BTreeMap<ResourceId, bool>,
+}
+
+/// Whether a resource lets somebody log in. Revoking that must not wait for a service's turn.
+pub fn gives_access(id: &ResourceId) -> bool {
+    matches!(id.kind(), "authorized_key" | "user")
 }
 
 impl Permits {
@@ -33,7 +40,24 @@ impl Permits {
     }
 
     pub fn guard(&self, services: BTreeSet<ResourceId>) {
-        self.lock().guarded = services;
+        let mut state = self.lock();
+        state.can_reload.retain(|id, _| services.contains(id));
+        state.guarded = services;
+    }
+
+    pub fn is_asking(&self, id: &ResourceId) -> bool {
+        self.lock().asking.contains_key(id)
+    }
+
+    pub fn can_reload(&self, id: &ResourceId) -> Option<bool> {
+        self.lock().can_reload.get(id).copied()
+    }
+
+    pub(crate) fn note_reload(&self, id: &ResourceId, can_reload: bool) {
+        let mut state = self.lock();
+        if state.guarded.contains(id) {
+            state.can_reload.insert(id.clone(), can_reload);
+        }
     }
 
     /// The resources that want or use a permit, each with its service.
@@ -41,9 +65,13 @@ impl Permits {
         self.lock().asking.clone()
     }
 
-    /// The permit lasts until [`Self::end`].
+    /// The permit lasts until the end of a run that has asked for it, or until [`Self::revoke`].
     pub fn grant(&self, id: &ResourceId) {
         self.lock().granted.insert(id.clone());
+    }
+
+    pub fn revoke(&self, id: &ResourceId) {
+        self.lock().granted.remove(id);
     }
 
     /// Whether the run that has just ended was turned away.

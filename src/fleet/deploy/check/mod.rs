@@ -93,6 +93,15 @@ pub(crate) struct Checked {
 }
 
 impl Checked {
+    /// Says for whom the changed hosts would have to wait.
+    pub(crate) fn turn_warnings(&self, known: &Known) -> String {
+        let changed = self.changes.iter().filter(|(_, changes)| !changes.is_empty());
+        let trying = self.tries.iter().filter(|(_, changes)| !changes.is_empty());
+        let hosts = changed.map(|(host, _)| host).chain(trying.map(|(host, _)| host)).collect();
+        let waits = quorate_exchange::turns::expected_waits(&known.hosts, &hosts);
+        waits.iter().map(|wait| format!("warning: {wait}\n")).collect()
+    }
+
     /// Notes what a host undoes when it changes from `old` to `new`, and returns these changes.
     fn note_undos(
         &mut self,

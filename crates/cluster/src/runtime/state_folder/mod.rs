@@ -31,7 +31,7 @@ const ARCHIVES_KEPT: usize = 3;
 pub(super) const BEFORE_RESTORE: &str = "before-restore";
 
 /// The entries that a state directory may contain: the agent's own files, and `lost+found`.
-const KNOWN: [&str; 34] = [
+const KNOWN: [&str; 35] = [
     "agent.sock",
     "archive",
     "collected.json",
@@ -61,6 +61,7 @@ const KNOWN: [&str; 34] = [
     "results.json",
     "seal.key",
     "secret-files",
+    "services.json",
     "site.json",
     "snapshots",
     "sock",

@@ -215,4 +215,6 @@ pub enum RolloutExcuse {
     Paused(Pause),
     /// This resource fails without the deploy too.
     OldFailure(String),
+    /// A service with a lock does not work.
+    Sick,
 }

@@ -3,9 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::OldFailures;
 use super::collector_wait::{CollectorHistory, CollectorWait, FinishedStep};
 use super::host_wait::HostWait;
 use super::machine::RolloutContext;
+use super::turn_order::TurnOrder;
 use super::{
     CheckPurpose, CheckRequest, DeployRequest, DeployResult, DeployUpload, Expectation, KnownHosts,
     RolloutCluster, RolloutEffect, RolloutExcuse, RolloutPrediction, RolloutProgress, StepResult,
@@ -26,6 +28,7 @@ pub(super) struct ForwardRollout {
     seen: ShownCommands,
     /// See [`stages`]. Empty if all hosts get the deploy at once.
     stages: Vec<Option<Vec<String>>>,
+    order: TurnOrder,
     /// The index of the current stage.
     at: usize,
     expected: Expectation,
@@ -47,6 +50,7 @@ impl ForwardRollout {
             plan: RolloutPrediction::default(),
             seen: ShownCommands::default(),
             stages: Vec::new(),
+            order: TurnOrder::default(),
             at: 0,
             expected: Expectation::default(),
             forecasts: Forecasts::new(),
@@ -185,8 +189,10 @@ impl ForwardRollout {
                 absent.insert(host.clone(), changes);
             }
         }
-        self.stages =
-            stages(&context.settings.steps, &online, begun.as_ref()).map_err(StopCause::NoSteps)?;
+        self.order = TurnOrder::new(&online, &context.cluster.hosts);
+        let precedence = |host: &HostName| self.order.precedence(host);
+        self.stages = stages(&context.settings.steps, &online, begun.as_ref(), precedence)
+            .map_err(StopCause::NoSteps)?;
         let untried = rules::untried(&online, &absent);
         if self.stages.last() == Some(&None) && !untried.is_empty() {
             context.report(RolloutProgress::Untried(untried));
@@ -206,6 +212,7 @@ impl ForwardRollout {
     /// Notes the pauses and failures from before the first step. They cause no rollback.
     fn excuse_hosts(&mut self, context: &mut RolloutContext) {
         self.expected.old_failures = std::mem::take(&mut self.plan.old_failures);
+        let begun = self.begun(&context.cluster).map(|(id, _)| id);
         let mut excuses = Vec::new();
         for name in &self.plan.hosts {
             let host = &context.cluster.hosts[name];
@@ -219,6 +226,17 @@ impl ForwardRollout {
             for resource in self.expected.old_failures.get(name).iter().flat_map(|old| &old.names) {
                 excuses.push((name.clone(), RolloutExcuse::OldFailure(resource.clone())));
             }
+            // An interrupted command may have broken the host with this very deploy.
+            let has_begun = begun.is_some() && host.runs() == begun;
+            if let Some(turns) = host.turns()
+                && turns.is_sick()
+                && !(has_begun && turns.has_failed_turn())
+            {
+                let none = OldFailures { names: Vec::new(), count: 0 };
+                let old = self.expected.old_failures.entry(name.clone()).or_insert(none);
+                old.names.extend(turns.symptoms().cloned());
+                excuses.push((name.clone(), RolloutExcuse::Sick));
+            }
         }
         if !excuses.is_empty() {
             context.report(RolloutProgress::Excused(excuses));
@@ -227,6 +245,8 @@ impl ForwardRollout {
 
     pub(super) fn begin_step(&mut self, context: &mut RolloutContext) {
         self.expected.testers = self.testers().unwrap_or_default();
+        let later = self.testers().map(|testers| self.order.later_hosts(&testers));
+        self.expected.later_hosts = later.unwrap_or_default();
         if let Some((number, count)) = self.position() {
             context.report(RolloutProgress::StepForward { number, count, on: self.targets() });
         }
@@ -378,6 +398,32 @@ impl ForwardRollout {
     pub(super) fn result(&self, context: &RolloutContext, last_step: StepResult) -> DeployResult {
         let collectors = self.collectors.outcomes.clone();
         DeployResult { id: self.id, is_new: self.is_new(context), last_step, collectors }
+    }
+
+    /// Lets the next step add only this host.
+    pub(super) fn insert_step(&mut self, host: &HostName) {
+        let Some(mut hosts) = self.testers() else { return };
+        hosts.push(host.to_string());
+
+        let later = self.stages.split_off(self.at + 1);
+        self.stages.push(Some(hosts.clone()));
+        for mut stage in later {
+            if let Some(names) = &mut stage
+                && !names.contains(&host.to_string())
+            {
+                names.push(host.to_string());
+            }
+            if stage.as_ref().is_none_or(|names| names.len() > hosts.len()) {
+                self.stages.push(stage);
+            }
+        }
+    }
+
+    /// A host that was sick and stays sick does not complete its step.
+    pub(super) fn make_up_for_sick_host(&mut self, step: &StepResult) {
+        if let Some(host) = self.order.substitute(step) {
+            self.insert_step(&host);
+        }
     }
 
     /// Moves on to the next step, if there is one.

@@ -3,7 +3,7 @@
 //! A store that stops answering is no error here. The step is stored already, and an error would
 //! make the operator think that it is not.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::machine::RolloutContext;
@@ -13,6 +13,7 @@ use super::{
 };
 use crate::deploy::Deploys;
 use crate::deploy::progress::{self, HostState, KnownHost};
+use crate::turns::TurnReport;
 use quorate_base::ident::HostName;
 
 /// How often a wait looks at its clock, and reports the hosts that have not finished.
@@ -22,16 +23,31 @@ const LONG_WAIT: Duration = Duration::from_secs(15);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE_LIMIT: Duration = Duration::from_secs(5);
 
+/// How often the turns of one host can start the time limit again. A host that restarts all the
+/// time must not keep the command waiting.
+const TURNS_PER_HOST_MAX: u32 = 8;
+
 /// The clock of one wait.
 pub(super) struct WaitClock {
     start: Duration,
     next_tick: Duration,
     limit: TimeLimit,
+    limit_start: Duration,
 }
 
 impl WaitClock {
     pub(super) fn new(now: Duration, limit: Duration) -> Self {
-        WaitClock { start: now, next_tick: now + TICK_INTERVAL, limit: TimeLimit::new(limit) }
+        WaitClock {
+            start: now,
+            next_tick: now + TICK_INTERVAL,
+            limit: TimeLimit::new(limit),
+            limit_start: now,
+        }
+    }
+
+    fn restart_limit(&mut self, now: Duration, limit: Duration) {
+        self.limit = TimeLimit::new(limit);
+        self.limit_start = now;
     }
 
     pub(super) fn elapsed(&self, now: Duration) -> Duration {
@@ -40,7 +56,7 @@ impl WaitClock {
 
     /// See [`TimeLimit::left`].
     pub(super) fn left(&mut self, now: Duration, rule_wait: Option<Duration>) -> Option<Duration> {
-        self.limit.left(self.elapsed(now), rule_wait)
+        self.limit.left(now.saturating_sub(self.limit_start), rule_wait)
     }
 
     pub(super) fn tick(&mut self) {
@@ -70,6 +86,8 @@ pub(super) struct HostWait {
     hosts: KnownHosts,
     deploys: Deploys,
     clock: WaitClock,
+    /// How many turns each host has finished, and how many of them have started the limit again.
+    turns: BTreeMap<HostName, (u64, u32)>,
     doubt: Option<Doubt>,
     /// The hosts that have not finished.
     pending: Vec<String>,
@@ -88,6 +106,10 @@ impl HostWait {
         deploys: Deploys,
         expected: Expectation,
     ) -> Self {
+        let mut turns = BTreeMap::new();
+        for (name, host) in &before {
+            turns.extend(host.turns().map(|report| (name.clone(), (report.finished, 0))));
+        }
         before.retain(|name, _| awaited.contains(name));
         context.effects.push(RolloutEffect::Watch(before.clone()));
         HostWait {
@@ -96,6 +118,7 @@ impl HostWait {
             before,
             deploys,
             clock: WaitClock::new(context.now, context.settings.wait),
+            turns,
             doubt: None,
             pending: Vec::new(),
             last_report: None,
@@ -116,6 +139,7 @@ impl HostWait {
                 self.clock = WaitClock::new(context.now, context.settings.wait);
             }
             RolloutEvent::Hosts(mut changed) => {
+                self.note_turns(context, &changed);
                 changed.retain(|name, _| self.awaited.contains(name));
                 self.hosts.extend(changed);
             }
@@ -127,6 +151,42 @@ impl HostWait {
             _ => {}
         }
         self.review(context)
+    }
+
+    /// Hosts take their turns one after another, so the limit is for one turn, of any host.
+    fn note_turns(&mut self, context: &RolloutContext, changed: &KnownHosts) {
+        for (name, host) in changed {
+            let Some(report) = host.turns() else { continue };
+            let (finished, restarts) = self.turns.entry(name.clone()).or_default();
+            if std::mem::replace(finished, report.finished) < report.finished
+                && *restarts < TURNS_PER_HOST_MAX
+            {
+                *restarts += 1;
+                self.clock.restart_limit(context.now, context.settings.wait);
+            }
+        }
+    }
+
+    /// The hosts that have their deploy, and wait for other hosts before they change a service.
+    pub(super) fn waiting_hosts(&self) -> BTreeSet<HostName> {
+        let mut waiting = BTreeSet::new();
+        for (name, state) in &self.states {
+            let host = &self.hosts[name];
+            let has_deploy = host.runs() == self.deploys.of_host(name).map(|(id, _)| id);
+            let waits = host.turns().is_some_and(|report| report.is_waiting);
+            if matches!(state, HostState::Busy(_)) && has_deploy && waits {
+                waiting.insert(name.clone());
+            }
+        }
+        waiting
+    }
+
+    /// A host of a later step, without which a waiting host cannot get its turn.
+    pub(super) fn needed_host(&self) -> Option<HostName> {
+        let waiting = self.waiting_hosts();
+        let reports = || waiting.iter().filter_map(|name| self.hosts[name].turns());
+        let is_needed = |name: &&HostName| reports().any(|own| own.needs.contains(name.as_str()));
+        self.expected.later_hosts.iter().find(is_needed).cloned()
     }
 
     fn resolve(
@@ -154,7 +214,18 @@ impl HostWait {
 
     fn pending_at(&self, now: Duration) -> Vec<String> {
         let is_early = self.clock.elapsed(now) < SILENCE_LIMIT;
-        let hosts = rules::awaited(&self.states, &self.expected, is_early);
+        let mut hosts = rules::awaited(&self.states, &self.expected, is_early);
+
+        // Time does not help those who wait for a failed host, or for one of a later step.
+        let waiting = self.waiting_hosts();
+        let keeps_lock = |(name, state): (&HostName, &HostState)| {
+            state.has_failed() && self.hosts[name].turns().is_some_and(TurnReport::has_failed_turn)
+        };
+        if !waiting.is_empty()
+            && (self.states.iter().any(keeps_lock) || self.needed_host().is_some())
+        {
+            hosts.retain(|name| !waiting.iter().any(|host| host.as_str() == *name));
+        }
         hosts.into_iter().map(str::to_owned).collect()
     }
 

@@ -393,6 +393,8 @@ impl RolloutMachine {
 
     fn end_host_wait(&mut self, wait: HostWait) {
         self.emit(RolloutEffect::Unwatch);
+        self.step.waiting = wait.waiting_hosts();
+        self.step.needed = wait.needed_host();
         self.step.states = wait.states;
         self.step.expected = wait.expected;
     }
@@ -510,7 +512,17 @@ impl RolloutMachine {
         let outcome = match &mut self.direction {
             Direction::Forward(forward) => {
                 let result = Box::new(forward.result(&self.context, step));
-                if forward.has_steps() && result.has_failed() {
+                let step = &result.last_step;
+                if forward.has_steps() && step.only_waits(result.id) {
+                    let Some(host) = &step.needed else {
+                        let hosts = step.waiting.iter().cloned().collect();
+                        self.context.report(RolloutProgress::StepEnded(result));
+                        return Err(StopCause::NoTurn(hosts));
+                    };
+                    forward.insert_step(host);
+                } else if !result.has_failed() {
+                    forward.make_up_for_sick_host(step);
+                } else if forward.has_steps() {
                     self.context.report(RolloutProgress::StepEnded(result.clone()));
                     let backward = BackwardRollout::new(RollbackCause::FailedStep(result));
                     self.direction = Direction::Backward(Box::new(backward));

@@ -21,6 +21,7 @@ mod request;
 mod rules;
 #[cfg(test)]
 mod tests;
+mod turn_order;
 
 use std::collections::BTreeMap;
 

@@ -30,6 +30,9 @@ pub enum RolloutOutcome {
 pub struct StepResult {
     pub states: HostStates,
     pub expected: Expectation,
+    /// The busy hosts that only wait for their turn, and a host of a later step that they wait for.
+    pub waiting: BTreeSet<HostName>,
+    pub needed: Option<HostName>,
     pub collectors: CollectorOutcomes,
     /// The hosts whose exports the step has changed.
     pub exporters: BTreeSet<HostName>,
@@ -38,6 +41,14 @@ pub struct StepResult {
 }
 
 impl StepResult {
+    /// Whether the step is unfinished only because hosts wait for their turn. That says nothing
+    /// against the deploy.
+    pub(super) fn only_waits(&self, id: u64) -> bool {
+        let mut others = self.clone();
+        others.states.retain(|host, _| !self.waiting.contains(host));
+        !self.waiting.is_empty() && !others.fails_deploy(id)
+    }
+
     pub(super) fn fails_deploy(&self, id: u64) -> bool {
         rules::has_failed(id, &self.states, &self.expected)
             || self.collectors.values().any(Outcome::fails_step)
@@ -92,6 +103,8 @@ pub enum StopCause {
     NoSteps(StepError),
     /// There are steps, but no time to wait for them.
     StepsNeedWait,
+    /// These hosts have not got their turn in time, and nothing has failed.
+    NoTurn(Vec<HostName>),
     /// The operator has demanded that these hosts are online.
     Offline(Vec<HostName>),
     /// This host got the deploy from an earlier command, and is offline now.

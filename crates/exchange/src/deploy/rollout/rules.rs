@@ -117,6 +117,8 @@ pub struct OldFailures {
 pub struct Expectation {
     /// The hosts that must converge in this step.
     pub testers: Vec<String>,
+    /// The hosts that a later step is going to change, in their order.
+    pub later_hosts: Vec<HostName>,
     pub old_failures: BTreeMap<HostName, OldFailures>,
     /// The hosts that may stay busy, such as those that were paused before the first step.
     pub not_awaited: BTreeSet<HostName>,

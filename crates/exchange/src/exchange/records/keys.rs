@@ -5,7 +5,7 @@
 //! - `xo/FROM` holds a summary of the host's exports.
 //! - `s/FROM` shows that the host is online.
 //! - `s/FROM/DURATION` expires when the host has been offline for that duration.
-//! - `s/FROM/lock` and `s/FROM/lock-wait` belong to [`crate::locks`].
+//! - `s/FROM/lock`, `lock-wait`, `lock-pass` and `services` belong to [`crate::locks`].
 //! - `sk/HOST` holds the host's public encryption key.
 //! - `conv/HOST` says whether the host has converged.
 //! - `h/HOST` holds the host's labels and other settings made by operators.

@@ -59,8 +59,6 @@ struct Entry {
     verdict: Verdict,
     /// Whether a check has passed that began after the last request.
     has_passed: bool,
-    /// Whether `fall` checks in a row have failed since the last request.
-    is_refuted: bool,
     requests: watch::Sender<Requests>,
 }
 
@@ -70,8 +68,9 @@ impl Entry {
     }
 
     /// The parts whose change wakes the readers.
-    fn outline(&self) -> (Health, Option<Alarm>, bool) {
-        (self.verdict.health, self.verdict.alarm, self.is_confirmed())
+    fn outline(&self) -> (Health, Option<Alarm>, bool, bool) {
+        let is_unchecked = self.verdict.health == Health::Unknown && self.verdict.reason.is_none();
+        (self.verdict.health, self.verdict.alarm, self.is_confirmed(), is_unchecked)
     }
 }
 
@@ -97,16 +96,10 @@ impl HealthBoard {
         self.lock().get(id).is_some_and(Entry::is_confirmed)
     }
 
-    /// Whether the checks after the last [`Self::recheck`] alone make the probe unhealthy.
-    pub fn is_refuted(&self, id: &ResourceId) -> bool {
-        self.lock().get(id).is_some_and(|entry| entry.is_refuted)
-    }
-
     /// Asks for a check now, as after a restart. The health stays as it is until then.
     pub fn recheck(&self, id: &ResourceId) {
         if let Some(entry) = self.lock().get_mut(id) {
             entry.has_passed = false;
-            entry.is_refuted = false;
             entry.requests.send_modify(|requests| requests.rechecks += 1);
         }
     }
@@ -170,18 +163,6 @@ impl MonitorLink {
     pub(crate) async fn next_request(&mut self) {
         if self.requests.changed().await.is_err() {
             std::future::pending::<()>().await;
-        }
-    }
-
-    /// See [`HealthBoard::is_refuted`].
-    pub(crate) fn report_refuted(&self, is_refuted: bool) {
-        let mut entries = self.board.lock();
-        let is_current = self.requests.has_changed().is_ok_and(|has_changed| !has_changed);
-        if let Some(entry) = entries.get_mut(&self.id).filter(|_| is_current)
-            && entry.is_refuted != is_refuted
-        {
-            entry.is_refuted = is_refuted;
-            self.board.changes.send_replace(());
         }
     }
 

@@ -75,8 +75,6 @@ impl Monitor for Checks {
         if link.was_unhealthy {
             tally.resume_unhealthy();
         }
-        // Counts only the checks after the last request.
-        let mut recent_tally = None;
         let mut client = HttpClient::new();
         let mut client_created = Instant::now();
         let mut answered = Requests::default();
@@ -90,7 +88,6 @@ impl Monitor for Checks {
             let is_requested = std::mem::replace(&mut answered, requests) != requests;
             if is_requested {
                 awaited_until = Some(start + probe.timeout);
-                recent_tally = Some(Tally::new(schedule.fall, schedule.rise));
             }
             let is_client_old = client_created.elapsed() > CLIENT_RENEWAL_INTERVAL;
             if reason.is_some() && (is_requested || is_client_old) {
@@ -118,13 +115,6 @@ impl Monitor for Checks {
             let alarm = (health == Health::Unhealthy).then_some(Alarm::FailedChecks);
             let reason = reason.as_ref().map(|why| format!("{}: {why}", probe.target));
             link.report(Verdict { health, alarm, reason }, result.is_ok());
-            if let Some(recent) = &mut recent_tally {
-                match result {
-                    Ok(()) => recent.pass(),
-                    Err(_) => recent.fail(is_regular),
-                }
-                link.report_refuted(recent.health() == Health::Unhealthy);
-            }
 
             let next = match awaited_until {
                 Some(_) => next_regular.min(Instant::now() + RETRY_INTERVAL),

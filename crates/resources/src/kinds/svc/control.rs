@@ -134,6 +134,10 @@ impl<'a> Control<'a> {
             if self.awaits_packages(&unit, &actions, &found.status).await {
                 continue;
             }
+            if found.status.load == Load::Loaded {
+                let in_graph = &self.cx.in_graph;
+                in_graph.notes.permits().note_reload(in_graph.id(), found.status.can_reload);
+            }
             let interrupts = found.status.phase == Phase::Up
                 && !found.is_dead
                 && actions.iter().any(|it| matches!(it, Action::Run(Job::Restart | Job::Stop)));
@@ -242,7 +246,7 @@ impl<'a> Control<'a> {
         }
         let found = self.facts(&unit, status, wanted).await?;
         let needs_restart = wanted.refresh == Some(Refresh::Reload)
-            && changed.max(changes::of_configuration(&environment_files(&unit), &[]))
+            && changed.max(changes::of_configuration(&environment_files(&unit.name), &[]))
                 > found.status.started;
         Ok((unit, Found { needs_restart, ..found }))
     }
@@ -267,9 +271,9 @@ impl<'a> Control<'a> {
 }
 
 /// The usual files with the variables of a service. A reload does not apply them.
-fn environment_files(unit: &Unit) -> [PathBuf; 2] {
+pub(super) fn environment_files(name: &crate::machine::systemd::UnitName) -> [PathBuf; 2] {
     ["/etc/default", "/etc/sysconfig"]
-        .map(|directory| PathBuf::from(directory).join(unit.name.program()))
+        .map(|directory| PathBuf::from(directory).join(name.program()))
 }
 
 async fn act(

@@ -190,6 +190,15 @@ impl Resource for Svc {
         Some(Box::new(UnitMonitor::Service(self.tracker.name.clone())))
     }
 
+    fn restart_paths(&self) -> Option<Vec<PathBuf>> {
+        if self.wanted.refresh == Some(Refresh::Restart) {
+            return None;
+        }
+        let mut paths = self.tracker.name.possible_files();
+        paths.extend(control::environment_files(&self.tracker.name));
+        Some(paths)
+    }
+
     fn observe(&self) -> Option<u64> {
         self.tracker.digest()
     }

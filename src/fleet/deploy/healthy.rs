@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep_until};
 
-use crate::cli::request::CommandError;
-use crate::fleet::deploy::watch::update_hosts;
+use super::watch::update_hosts;
+use crate::fleet::CommandError;
 use crate::fleet::known::Known;
 use quorate_base::ident::HostName;
 use quorate_base::store::Store;

@@ -1,0 +1,198 @@
+//! The record of a service: the definitions with which it was last started or reloaded, and whether
+//! that went well. It survives a restart of the agent.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+
+use crate::exchange::Address;
+use crate::gate::backends::{Backend, ExportContent};
+use crate::locks::{FailedChange, ServiceChange};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::secrets;
+use quorate_base::spec::{Fields, Value};
+
+const VERSION: u32 = 1;
+
+type JsonFields = BTreeMap<String, Json>;
+
+/// What the site declares for a service. Resources are named as `kind[name]`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Definitions {
+    /// The digest of the service itself, and of each resource whose change would restart it.
+    pub parts: BTreeMap<String, String>,
+    /// All resources before the service. They are not undone while it still runs with them.
+    pub needs: BTreeSet<String>,
+    /// The probes and units that show whether it works, with the fields of each probe that repeats.
+    pub checks: BTreeMap<String, Option<JsonFields>>,
+    pub exports: Vec<RecordedExport>,
+}
+
+/// An export with `while`. Its recipients are missing, because they always follow the site.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedExport {
+    channel: String,
+    kind: String,
+    name: String,
+    pub(super) check: String,
+    /// `None` if an earlier agent has kept them off the disk. Only the store has them then.
+    fields: Option<JsonFields>,
+    labels: BTreeMap<String, String>,
+    #[serde(skip)]
+    is_sealed: bool,
+}
+
+impl RecordedExport {
+    pub fn of(address: &Address, backend: &Backend) -> Self {
+        let content = backend.content.as_ref();
+        RecordedExport {
+            channel: address.channel.clone(),
+            kind: address.kind.clone(),
+            name: address.name.clone(),
+            check: backend.terms.check.to_string(),
+            fields: content.map(|content| fields_to_json(&content.fields)),
+            labels: content.map(|content| content.labels.clone()).unwrap_or_default(),
+            is_sealed: content.is_some_and(|content| content.is_sealed),
+        }
+    }
+
+    pub(super) fn address(&self, from: &HostName) -> Address {
+        let RecordedExport { channel, kind, name, .. } = self;
+        Address {
+            channel: channel.clone(),
+            kind: kind.clone(),
+            from: from.clone(),
+            name: name.clone(),
+        }
+    }
+
+    pub(super) fn content(&self) -> Option<ExportContent> {
+        let fields = fields_from_json(self.fields.as_ref()?);
+        Some(ExportContent { fields, labels: self.labels.clone(), is_sealed: self.is_sealed })
+    }
+}
+
+/// How far a turn has got.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum TurnStage {
+    /// The host changes the files, and restarts the service.
+    Changing,
+    /// The host reboots, or is in maintenance.
+    Away,
+    /// The probes must pass, and the exports return to the store.
+    Checking,
+    Failed,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Turn {
+    pub(super) stage: TurnStage,
+    /// Whether the host had served before. Only then does a failure keep the lock.
+    pub(super) was_serving: bool,
+    /// The checks that were already failing while the host served.
+    pub(super) excused: BTreeSet<String>,
+    /// The change that the turn brings. A repair or a collected value brings none.
+    pub(super) change: Option<ServiceChange>,
+    /// Whether the wanted definitions are those for which the host has got the turn.
+    pub(super) covers_wanted: bool,
+    /// Whether an operator has released the host, so that a failure holds nobody back.
+    pub(super) is_forgiven: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct ServiceRecord {
+    pub(super) lock: Option<String>,
+    /// Whether the service has ever been healthy on this host.
+    pub(super) has_worked: bool,
+    pub(super) can_reload: bool,
+    /// `None` until the service has worked, with no restart owed.
+    pub(super) running: Option<Definitions>,
+    /// The change that the site wants, and the digests of its parts.
+    pub(super) wanted: ServiceChange,
+    pub(super) wanted_parts: BTreeMap<String, String>,
+    pub(super) passed: Option<ServiceChange>,
+    /// The newest comes last.
+    pub(super) failures: Vec<FailedChange>,
+    pub(super) turn: Option<Turn>,
+}
+
+impl Turn {
+    pub(super) fn new(stage: TurnStage, was_serving: bool) -> Self {
+        Turn {
+            stage,
+            was_serving,
+            excused: BTreeSet::new(),
+            change: None,
+            covers_wanted: false,
+            is_forgiven: false,
+        }
+    }
+}
+
+pub(super) type ServiceRecords = BTreeMap<String, ServiceRecord>;
+
+#[derive(Serialize, Deserialize)]
+struct SavedRecords {
+    v: u32,
+    services: ServiceRecords,
+}
+
+/// Leaves out the probes and exports that have a secret.
+pub(super) fn encode(mut services: ServiceRecords) -> Vec<u8> {
+    let has_secret = |fields: &mut JsonFields| fields.values().any(is_secret);
+    for running in services.values_mut().filter_map(|record| record.running.as_mut()) {
+        for fields in running.checks.values_mut() {
+            fields.take_if(has_secret);
+        }
+        for export in &mut running.exports {
+            export.fields.take_if(|fields| export.is_sealed || has_secret(fields));
+        }
+    }
+    serde_json::to_vec(&SavedRecords { v: VERSION, services }).expect("all keys are text")
+}
+
+/// Without readable records, the agent adopts what runs.
+pub(super) fn decode(bytes: &[u8]) -> ServiceRecords {
+    match serde_json::from_slice(bytes) {
+        Ok(SavedRecords { v: VERSION, services }) => services,
+        _ => ServiceRecords::new(),
+    }
+}
+
+fn is_secret(value: &Json) -> bool {
+    match value {
+        Json::String(text) => secrets::hide(text) != *text,
+        Json::Array(items) => items.iter().any(is_secret),
+        Json::Object(entries) => entries.values().any(is_secret),
+        _ => false,
+    }
+}
+
+/// Reads `kind[name]`.
+pub(super) fn resource_id(text: &str) -> ResourceId {
+    let (kind, name) = text.split_once('[').unwrap_or((text, ""));
+    ResourceId::new(kind, name.strip_suffix(']').unwrap_or(name))
+}
+
+pub(super) fn fields_to_json(fields: &Fields) -> JsonFields {
+    fields.iter().map(|(name, value)| (name.to_owned(), value.to_json())).collect()
+}
+
+pub(super) fn fields_from_json(fields: &JsonFields) -> Fields {
+    fields.iter().map(|(name, value)| (name.clone(), value_from_json(value))).collect()
+}
+
+fn value_from_json(json: &Json) -> Value {
+    match json {
+        Json::Bool(flag) => Value::Bool(*flag),
+        Json::Number(number) => Value::Int(number.as_i64().unwrap_or_default()),
+        Json::Null | Json::String(_) => Value::Str(json.as_str().unwrap_or_default().to_owned()),
+        Json::Array(items) => Value::List(items.iter().map(value_from_json).collect()),
+        Json::Object(entries) => Value::Map(
+            entries.iter().map(|(key, value)| (key.clone(), value_from_json(value))).collect(),
+        ),
+    }
+}
