@@ -15,6 +15,7 @@ mod runs;
 mod services;
 mod sites;
 mod store;
+mod turns;
 mod undo;
 mod world;
 
