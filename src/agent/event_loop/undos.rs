@@ -81,6 +81,7 @@ impl Agent {
     /// Tells the runs of a graph what the site says about its resources.
     fn take_owners(&mut self, graph: Arc<Graph>) -> Arc<Owners> {
         let source = self.desired.source();
+        self.executor.notes.set_has_returned(source.history.has_returned());
         let safeguards = &mut self.executor.safeguards;
         safeguards.owners = Arc::new(owners(graph, source));
         safeguards.take_history(&source.history);

@@ -140,6 +140,8 @@ struct SharedNotes {
     warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
     /// The files that an edit creates for their owner alone, because they get a secret.
     private_files: Mutex<BTreeSet<PathBuf>>,
+    /// Whether the host runs its deploy because a later one was rolled back.
+    has_returned: std::sync::atomic::AtomicBool,
     /// The resources whose current run is not safe to repeat.
     unrepeatable: Mutex<BTreeSet<ResourceId>>,
     stopping: CancellationToken,
@@ -172,6 +174,14 @@ impl Notes {
     /// `None` in a dry run.
     pub fn refreshes(&self) -> Option<&Arc<Refreshes>> {
         self.0.refreshes.get()
+    }
+
+    pub fn set_has_returned(&self, has_returned: bool) {
+        self.0.has_returned.store(has_returned, std::sync::atomic::Ordering::Relaxed);
+    }
+
+    pub(crate) fn has_returned(&self) -> bool {
+        self.0.has_returned.load(std::sync::atomic::Ordering::Relaxed)
     }
 
     pub fn set_private_files(&self, paths: BTreeSet<PathBuf>) {

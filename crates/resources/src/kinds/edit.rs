@@ -13,7 +13,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-use super::account::access::Loss;
+use super::account::rules;
 use super::lines;
 use crate::kind::{Context, Outcome, Preview, Validation, Watch};
 use crate::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
@@ -198,16 +198,18 @@ pub(super) fn undo(
     }
     let effect = RefCell::new(Effect::Nothing);
     let plan = |old: &[u8]| {
-        let mut planned = plan(old)?;
-        if let Ok((new, _)) = &planned
-            && job.locks_out(Loss::Content(path, new))?
-        {
-            planned = Err(Effect::Held);
-        }
-        effect.replace(
-            planned.as_ref().map_or_else(Effect::clone, |(_, verb)| Effect::Undone(*verb)),
-        );
-        Ok(planned.ok().map(|(content, [_, step])| Edit { content, step }))
+        let (older, verb) = match plan(old)? {
+            Ok(planned) => planned,
+            Err(without_change) => {
+                effect.replace(without_change);
+                return Ok(None);
+            }
+        };
+        let (content, of_change) = rules::review(path, old, older, verb, job);
+        let objection = job.objection_to(path, &content)?;
+        let changes = objection.is_none() && content != old;
+        effect.replace(objection.unwrap_or(of_change));
+        Ok(changes.then_some(Edit { content, step: verb[1] }))
     };
     part(path, &job.cx, plan, |_, _, _| ())?;
     Ok(effect.into_inner())

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use super::{Effect, Entry, Fate, Hold, Verb, Verdict};
+use super::{Effect, Entry, Fate, Hold, UndoForecast, UndoHarm, Verb, Verdict};
 use quorate_base::ident::counted;
 
 /// How many kept parts a step names. Those of an archive could displace all other events.
@@ -13,6 +13,11 @@ pub(super) struct Effects {
     pub(super) fates: Vec<(u64, Fate)>,
     verbs: Vec<Verb>,
     kept: Vec<String>,
+    harms: Vec<UndoHarm>,
+    /// The reasons to keep that an operator must see before a deploy or a rollback.
+    warnings: Vec<String>,
+    /// Whether a part stays only because something needs it at the moment.
+    is_needed: bool,
     pub(super) is_held: bool,
     /// The paths that may have changed.
     pub(super) paths: Vec<PathBuf>,
@@ -29,7 +34,7 @@ impl Effects {
     pub(super) fn add(&mut self, entry: &Entry, effect: Effect) {
         let claim = &entry.claim;
         // What is undone already may be the work of a killed agent.
-        if matches!(effect, Effect::Nothing | Effect::Undone(_)) {
+        if matches!(effect, Effect::Nothing | Effect::Undone(_) | Effect::StillOpen(_)) {
             match claim.path() {
                 Some(path) => self.paths.push(path.to_owned()),
                 None => self.has_run_tools = true,
@@ -44,14 +49,34 @@ impl Effects {
                 }
                 Fate::Done { changed: true }
             }
+            Effect::Harmful(verb, harm) => {
+                if !self.harms.contains(&harm) {
+                    self.harms.push(harm);
+                }
+                return self.add(entry, Effect::Undone(verb));
+            }
             Effect::Partly(verb, kept) => {
                 self.kept.extend(kept);
                 return self.add(entry, Effect::Undone(verb));
             }
             Effect::Kept(why) => {
-                let is_named =
-                    claim.path().is_none_or(|it| it == Path::new(entry.owner.id().name()));
-                self.kept.push(if is_named { why } else { format!("{}: {why}", claim.object) });
+                self.kept.push(with_path(entry, why));
+                Fate::Done { changed: false }
+            }
+            Effect::Needed(user) => {
+                self.is_needed = true;
+                return self.add(entry, Effect::Kept(format!("needed by {user}")));
+            }
+            Effect::Withheld(what) => {
+                self.warn(entry, what);
+                Fate::Left
+            }
+            Effect::StillOpen(what) => {
+                self.warn(entry, what);
+                Fate::Done { changed: false }
+            }
+            Effect::NoWayBack(why) => {
+                self.warn(entry, format!("there is no way back: {why}"));
                 Fate::Done { changed: false }
             }
             Effect::Held => {
@@ -60,6 +85,14 @@ impl Effects {
             }
         };
         self.fates.push((entry.n, fate));
+    }
+
+    fn warn(&mut self, entry: &Entry, text: String) {
+        let text = with_path(entry, text);
+        if self.warnings.len() < NAMED_MAX {
+            self.warnings.push(text.clone());
+        }
+        self.kept.push(text);
     }
 
     fn reasons_to_keep(&self) -> impl Iterator<Item = String> {
@@ -89,6 +122,28 @@ impl Effects {
         words.extend(self.error.iter().map(|why| format!("fail: {why}")));
         if words.is_empty() { "nothing to undo".to_owned() } else { words.join(", ") }
     }
+
+    /// The result of a dry run, for a plan. `site_changes` says that other resources change too.
+    pub(super) fn forecast(mut self, resource: String, site_changes: bool) -> UndoForecast {
+        let warnings = std::mem::take(&mut self.warnings);
+        self.kept.retain(|why| !warnings.contains(why));
+        UndoForecast {
+            resource,
+            plan: Some(self.plan()),
+            changes: !self.verbs.is_empty(),
+            is_uncertain: self.error.is_some() || (self.is_needed && site_changes),
+            held: None,
+            harms: self.harms,
+            warnings,
+        }
+    }
+}
+
+/// Puts the path of an entry before a text, unless its resource has that name.
+fn with_path(entry: &Entry, text: String) -> String {
+    let claim = &entry.claim;
+    let is_named = claim.path().is_none_or(|path| path == Path::new(entry.owner.id().name()));
+    if is_named { text } else { format!("{}: {text}", claim.object) }
 }
 
 #[cfg(test)]

@@ -5,11 +5,12 @@
 //! entry back to its kind's [`Undo`]. The module `crate::undo` decides when that happens,
 //! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
 //! the way of a new resource goes and returns in a `replacement`. An old line or setting gives
-//! way to a new one in a single write, the `swap`.
+//! way to a new one in a single write, the `swap`. A dry run of a step gives a `forecast`.
 
 mod effects;
 mod entry;
 mod file;
+mod forecast;
 mod format;
 mod needs;
 mod profile;
@@ -20,6 +21,7 @@ mod step;
 mod swap;
 
 use std::fmt::Debug;
+use std::path::Path;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -28,6 +30,7 @@ use sha2::{Digest, Sha256};
 pub use self::entry::{Basis, Deploy, Entry, Fate, Hold, Owner, Part, Reason};
 pub(crate) use self::entry::{Claim, fields_of, stored};
 pub use self::file::{Entries, Ledger, Revision, View};
+pub use self::forecast::{Passage, UndoForecast, UndoHarm};
 pub(crate) use self::needs::Needs;
 pub(crate) use self::profile::{Patience, Profile, Room, Stage};
 pub use self::recorder::{Describer, Recorder};
@@ -41,6 +44,8 @@ pub(crate) use self::swap::Swapped;
 pub use self::swap::{OldEdits, Predecessors, Swap};
 use crate::kind::{Context, Kind, Outcome, Replaced, str_field};
 use crate::kinds::account::access::{self, Loss};
+use crate::kinds::account::rules;
+use crate::kinds::pkg::repository;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -98,6 +103,31 @@ pub trait Undo: Debug + Sync {
         has_failed
     }
 
+    /// The access that can come back when these fields leave or return, as far as they tell.
+    fn may_restore(&self, _id: &ResourceId, _fields: &Fields, _: Passage) -> Option<UndoHarm> {
+        None
+    }
+
+    /// Whether the account or key with these fields lets anybody log in.
+    fn is_for_people(&self, _id: &ResourceId, _fields: &Fields) -> bool {
+        true
+    }
+
+    /// Whether the change that these returning fields make on this host really gives that access.
+    fn lets_in(&self, _id: &ResourceId, _fields: &Fields) -> bool {
+        true
+    }
+
+    /// Whether these fields name a version that may no longer be available.
+    fn pins_version(&self, _fields: &Fields) -> bool {
+        false
+    }
+
+    /// Those of the returning versions that the host cannot get, each with the reason. This blocks.
+    fn dead_ends(&self, _pinned: &[(ResourceId, Fields)]) -> Vec<(ResourceId, String)> {
+        Vec::new()
+    }
+
     /// Undoes one entry, unless this is a dry run.
     async fn undo(&self, job: &Job) -> Result<Effect, String>;
 
@@ -149,10 +179,21 @@ pub enum Effect {
     /// The part is as it was before.
     Nothing,
     Undone(Verb),
+    /// The part is undone, and that does harm.
+    Harmful(Verb, UndoHarm),
     /// Some paths of the part stay. Each text names one, and gives the reason.
     Partly(Verb, Vec<String>),
     /// The part stays, for this reason.
     Kept(String),
+    /// The part stays for as long as something else needs it. The text names that.
+    Needed(String),
+    /// The old state would give access back, so only a rollback restores it. The text says what
+    /// stays.
+    Withheld(String),
+    /// An access stays, because it was there before. The text says how to end it.
+    StillOpen(String),
+    /// A rollback cannot restore the old state, for this reason.
+    NoWayBack(String),
     /// The undo could lock the administrators out, so it needs a confirmation.
     Held,
 }
@@ -160,6 +201,19 @@ pub enum Effect {
 impl Effect {
     pub(crate) fn kept(why: &str) -> Effect {
         Effect::Kept(why.to_owned())
+    }
+
+    /// Marks a change as harmful.
+    pub(crate) fn with_harm(self, harm: Option<UndoHarm>) -> Effect {
+        match (self, harm) {
+            (Effect::Undone(verb), Some(harm)) => Effect::Harmful(verb, harm),
+            (effect, _) => effect,
+        }
+    }
+
+    /// Whether the part stays although it is not as it was before.
+    pub(crate) fn is_kept(&self) -> bool {
+        matches!(self, Effect::Kept(_) | Effect::Needed(_) | Effect::NoWayBack(_))
     }
 
     /// The part is no longer as the agent has left it.
@@ -180,6 +234,19 @@ impl Job {
             return Ok(false);
         }
         access::closes_last_way(loss, &self.cx)
+    }
+
+    /// The effect if the old state cannot come back. That is news only in a rollback.
+    pub(crate) fn cannot_return(&self, why: &str) -> Effect {
+        if self.is_rollback() { Effect::NoWayBack(why.to_owned()) } else { Effect::kept(why) }
+    }
+
+    /// Why the file at `path` must not get this content. This blocks.
+    pub(crate) fn objection_to(&self, path: &Path, new: &[u8]) -> Result<Option<Effect>, String> {
+        if let Some(why) = repository::objection_to_undo(path, new, self) {
+            return Ok(Some(self.cannot_return(&why)));
+        }
+        Ok(self.locks_out(Loss::Content(path, new))?.then_some(Effect::Held))
     }
 
     /// The effect of a run that leads to the old state.
@@ -253,6 +320,12 @@ pub fn profile(entry: &Entry) -> Profile {
 pub(crate) fn profile_of_edit(entry: &Entry) -> Profile {
     let concerns_access = entry.claim.path().is_some_and(access::depends_on);
     Profile { concerns_access, ..Profile::waiting_for(Patience::Successor) }
+}
+
+/// [`Undo::may_restore`] for a kind whose resources write into files.
+pub(crate) fn may_restore_rules(claims: &[Claim]) -> Option<UndoHarm> {
+    let writes = |claim: &&Claim| claim.aspect == Part::Content || claim.aspect.is_edit();
+    claims.iter().filter(writes).find_map(|claim| rules::harm_at(claim.path()?))
 }
 
 /// Whether a resource removes its object. Such a resource brings nothing back when it leaves.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::OnceLock;
 
+use super::Entry;
 use crate::kinds::pkg;
 use crate::machine::small_file;
 use quorate_base::ident::ResourceId;
@@ -23,6 +24,11 @@ pub(crate) struct Needs {
     leaving: BTreeSet<String>,
     /// The units that must be able to run, each after its resource.
     services: Vec<(ResourceId, String)>,
+    /// The entries of package sources and versions that are undone at the same time. Each of them
+    /// may only work together with the others.
+    pub(crate) of_packaging: Vec<Entry>,
+    /// The keywords of sshd that the site goes on setting, in lower case.
+    pub(crate) ssh_keywords: BTreeSet<String>,
     /// The files that these units name, each with the resource.
     used: OnceLock<BTreeMap<String, ResourceId>>,
     /// The leaving files that belong to a package, each with that package.
@@ -36,7 +42,10 @@ impl Needs {
 
     /// The same undos, on a host whose services need nothing.
     pub(super) fn without_services(&self) -> Needs {
-        Needs::new(self.leaving.clone(), Vec::new())
+        Needs {
+            of_packaging: self.of_packaging.clone(),
+            ..Needs::new(self.leaving.clone(), Vec::new())
+        }
     }
 
     pub(crate) fn is_leaving(&self, object: &str) -> bool {

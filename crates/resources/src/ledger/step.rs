@@ -8,7 +8,7 @@ use async_trait::async_trait;
 
 use super::effects::Effects;
 use super::{
-    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, Part, Reason, replacement,
+    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, Part, Reason, UndoForecast, replacement,
 };
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
 use crate::kinds::account::access::ONE_AT_A_TIME;
@@ -77,7 +77,7 @@ impl Step {
 
         let before = replacement::look(path).await;
         let effect = undo.undo(job).await?;
-        if let (Effect::Undone(_), Some(before)) = (&effect, before) {
+        if let (Effect::Undone(_) | Effect::Harmful(..), Some(before)) = (&effect, before) {
             self.ledger.asides.note(job.entry.n, path, before).await;
         }
         Ok(effect)
@@ -148,7 +148,7 @@ impl Step {
     }
 
     pub(super) fn note(&self, entry: &Entry, effect: Result<Effect, String>, all: &mut Effects) {
-        if matches!(effect, Ok(Effect::Kept(_))) && entry.claim.path().is_some() {
+        if effect.as_ref().is_ok_and(Effect::is_kept) && entry.claim.path().is_some() {
             self.kept().insert(entry.claim.object.clone());
             // The steps of the other parts may only run in a later graph, or after a restart.
             for claim in Claim::all(&entry.claim.object, FOLLOW_CONTENT) {
@@ -169,6 +169,30 @@ impl Step {
     pub async fn preview(&self, entries: Vec<Entry>, cx: &Context) -> String {
         let cx = Context { apply: false, ..cx.clone() };
         self.undo_all(Box::new(entries.into_iter()), &cx).await.plan()
+    }
+
+    /// Says what the undo of these entries would do to the host. `site_changes` says that other
+    /// resources run before it.
+    pub async fn forecast(
+        &self,
+        entries: Vec<Entry>,
+        site_changes: bool,
+        cx: &Context,
+    ) -> UndoForecast {
+        let cx = Context { apply: false, ..cx.clone() };
+        let mut all = self.undo_all(Box::new(entries.clone().into_iter()), &cx).await;
+        let locks_out = all.is_held;
+        if locks_out {
+            // The deploy may bring another way into the host, and the undo then goes ahead.
+            let confirmed = |entry| Entry { fate: Fate::Due(Reason::Confirmed), ..entry };
+            all = self.undo_all(Box::new(entries.into_iter().map(confirmed)), &cx).await;
+        }
+
+        let mut forecast = all.forecast(self.resource.clone(), site_changes);
+        if locks_out && !site_changes {
+            forecast.held = Some(super::Hold::Lockout.to_string());
+        }
+        forecast
     }
 
     /// Reads each entry only when its turn comes, because a new graph may claim it again.

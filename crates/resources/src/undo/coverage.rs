@@ -21,6 +21,8 @@ pub struct Coverage<'a> {
     claims: HashMap<Claim, BTreeSet<&'a ResourceId>>,
     /// The paths that must exist, for the sake of their directories.
     paths: BTreeMap<String, &'a ResourceId>,
+    /// The files with a line or a setting.
+    edited: HashMap<String, &'a ResourceId>,
     /// The copied directories, each with its sources.
     trees: HashMap<PathBuf, Vec<(PathBuf, &'a ResourceId)>>,
     /// The directory of each archive, without a final slash.
@@ -120,6 +122,18 @@ impl<'a> Coverage<'a> {
         later.take_while(move |(path, _)| path.starts_with(&inside))
     }
 
+    /// A resource that writes into the file or the directory of a claim.
+    pub(super) fn filler(&self, claim: &Claim) -> Option<&'a ResourceId> {
+        let writers = self.claims.get(&Claim::new(&claim.object, Part::Content));
+        let is_present = |id: &&ResourceId| {
+            self.resources.get(id).is_none_or(|(fields, _)| !ledger::removes(fields))
+        };
+        let whole = writers.into_iter().flatten().copied().find(is_present);
+        whole
+            .or_else(|| self.edited.get(&claim.object).copied())
+            .or_else(|| self.below(claim).next().map(|(_, id)| id))
+    }
+
     fn add(&mut self, id: &'a ResourceId, fields: &'a Fields, receives: bool) {
         self.resources.insert(id, (fields, receives || fields.contains_key(WAITS)));
         if let Some(path) = creates(fields) {
@@ -132,6 +146,9 @@ impl<'a> Coverage<'a> {
                 }
                 (Part::Existence, Some(_)) if !ledger::removes(fields) => {
                     self.paths.entry(claim.object.clone()).or_insert(id);
+                }
+                (part, Some(_)) if part.is_edit() && !ledger::removes(fields) => {
+                    self.edited.entry(claim.object.clone()).or_insert(id);
                 }
                 (Part::Field(name), Some(_)) if id.kind() == ARCHIVE && *name == id.to_string() => {
                     self.archives.insert(id, claim.object.trim_end_matches('/').to_owned());

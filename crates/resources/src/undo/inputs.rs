@@ -56,10 +56,31 @@ impl History {
     /// The history if a site with this digest were deployed next. Its user would see and allow all
     /// that leaves the `running` graph, but nothing that has left earlier.
     pub fn after_deploy(&self, sha256: &str, running: &Graph, last: Option<&Basis>) -> History {
+        let newest = self.newest(last);
+        self.after_switch(Some(Deploy::new(newest.saturating_add(1), sha256)), running, newest)
+    }
+
+    /// The same if the deploys `taken_back` were rolled back, and the host then ran `earlier`.
+    pub fn after_rollback(
+        &self,
+        earlier: Option<Deploy>,
+        taken_back: impl IntoIterator<Item = Deploy>,
+        running: &Graph,
+        last: Option<&Basis>,
+    ) -> History {
+        let mut history = self.after_switch(earlier, running, self.newest(last));
+        history.rolled_back.extend(taken_back);
+        history
+    }
+
+    /// The number of the newest deploy that the host knows.
+    fn newest(&self, last: Option<&Basis>) -> u64 {
         let planned = last.and_then(|basis| basis.deploy.as_ref());
         let known = self.running.iter().chain(&self.rolled_back).chain(planned);
-        let newest = known.map(|deploy| deploy.id).max().unwrap_or_default();
+        known.map(|deploy| deploy.id).max().unwrap_or_default()
+    }
 
+    fn after_switch(&self, next: Option<Deploy>, running: &Graph, newest: u64) -> History {
         let mut confirmed = BTreeSet::new();
         for vertex in running.vertices.values().filter(|it| it.fields.contains_key("undocmd")) {
             confirmed.insert(consent::fingerprint(&vertex.fields));
@@ -68,7 +89,7 @@ impl History {
         notices.push(Notice { follows: 0..=newest, shown: Some(confirmed.clone()), confirmed });
 
         History {
-            running: Some(Deploy::new(newest.saturating_add(1), sha256)),
+            running: next,
             notices: Some(notices),
             is_fallback: false,
             allowed: usize::MAX,

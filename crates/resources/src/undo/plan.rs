@@ -7,6 +7,7 @@ use super::coverage::{Cover, Coverage};
 use super::{Certainty, Conditions, History, InSource, LIMIT, Owners, SiteQueries, consent};
 use crate::graph::{Origin, Vertex};
 use crate::kind::WAITS;
+use crate::kinds::file::privacy;
 use crate::ledger::{
     self, Basis, Claim, Entries, Entry, Fate, Hold, Part, Reason, Revision, SharedOwner,
 };
@@ -37,6 +38,8 @@ pub struct Plan {
     pub held: Vec<u64>,
     /// The entries of files at whose path a resource wants a directory, or the reverse.
     pub clashing: BTreeSet<u64>,
+    /// The entries whose old owner or mode would open a file that the site still fills.
+    pub private: Vec<u64>,
 }
 
 /// `last` is what the ledger was last compared with.
@@ -79,6 +82,7 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
         let own = entries.values().filter(|entry| entry.fate == Fate::Managed);
         own.map(|entry| entry.claim.object.as_str()).collect::<HashSet<_>>()
     });
+    let private_paths = LazyCell::new(|| privacy::private_paths(entries.values()));
     let mut plan = Plan::default();
     let mut handovers = Handovers::default();
     let mut gone = Vec::new();
@@ -91,6 +95,17 @@ fn fates(entries: &Entries, now: &Situation<'_>) -> Plan {
         let mut cover = cover(entry, &coverage, now, |path| recorded.contains(path));
         if cover.take_if(|cover| clashes(entry, cover, &coverage, now)).is_some() {
             plan.clashing.insert(entry.n);
+        }
+        // The old rights return with the last resource that fills the file, or in a rollback.
+        if cover.is_none()
+            && entry.fate == Fate::Managed
+            && entry.owner.gone
+            && !now.history.is_rolled_back(entry.deploy.as_ref())
+            && privacy::undo_opens(entry, || private_paths.contains(&*entry.claim.object))
+            && let Some(filler) = coverage.filler(&entry.claim)
+        {
+            cover = Some(Cover::Whole(filler));
+            plan.private.push(entry.n);
         }
 
         let next = match cover {
@@ -321,7 +336,7 @@ fn unclaimed(entry: &Entry, now: &Situation<'_>) -> Option<Fate> {
             _ if matches!(entry.fate, Fate::Due(_)) => due(Reason::Rollback),
             _ => consent::hold(entry, now).map(Fate::Held).or_else(|| due(Reason::Rollback)),
         },
-        Fate::Managed | Fate::Left if !entry.owner.gone => {
+        Fate::Managed | Fate::Left if entry.fate == Fate::Left || !entry.owner.gone => {
             now.history.may_roll_back(deploy).then_some(Fate::Left)
         }
         Fate::Managed if now.certainty == Certainty::Full => due(Reason::Gone),

@@ -8,6 +8,8 @@ use std::sync::Arc;
 use super::Work;
 use crate::graph::{Graph, Vertex};
 use crate::kind::{VALIDATE, str_field};
+use crate::kinds::account::rules;
+use crate::kinds::pkg;
 use crate::kinds::puppet::twin;
 use crate::kinds::validate::set_of;
 use crate::ledger::{self, Entry, Ledger, Needs, Owner, Part, SharedOwner, Step, UNDO};
@@ -30,8 +32,10 @@ fn assigned<'e>(entries: &[&'e Entry]) -> Vec<(&'e str, &'e Entry)> {
     });
     let mut all: Vec<(&str, &Entry)> = Vec::with_capacity(entries.len());
     for entry in entries {
-        let is_frame_of =
-            |it: &Entry| entry.claim.aspect.is_frame() && it.claim.object == entry.claim.object;
+        // An edit that has kept its file private may not be the last one to go.
+        let aspect = &entry.claim.aspect;
+        let is_outer = aspect.is_frame() || (aspect.is_attribute() && !entry.is_purpose_of_owner());
+        let is_frame_of = |it: &Entry| is_outer && it.claim.object == entry.claim.object;
         let inner = all.last().filter(|(_, last)| is_frame_of(last));
         all.push((inner.map_or(&entry.owner.resource, |(resource, _)| resource), entry));
     }
@@ -51,6 +55,25 @@ fn services(graph: &Graph) -> Vec<(ResourceId, String)> {
     all
 }
 
+/// The keywords that the resources of a graph set in the configuration of sshd.
+fn ssh_keywords(graph: &Graph) -> BTreeSet<String> {
+    let mut all = BTreeSet::new();
+    for vertex in graph.vertices.values().filter(|vertex| !ledger::removes(&vertex.fields)) {
+        let Some(undo) = ledger::of(vertex.id.kind()) else { continue };
+        for claim in undo.claims(&vertex.id, &vertex.fields) {
+            if !claim.path().is_some_and(rules::configures_sshd) {
+                continue;
+            }
+            let text = match &claim.aspect {
+                Part::Setting(name) => name.strip_prefix("[] "),
+                _ => str_field(&vertex.fields, "content"),
+            };
+            all.extend(text.unwrap_or_default().lines().filter_map(rules::ssh_keyword));
+        }
+    }
+    all
+}
+
 /// One step for each resource, with its entries. `graph` is what stays.
 pub fn steps<'e>(
     entries: &[&'e Entry],
@@ -59,7 +82,13 @@ pub fn steps<'e>(
 ) -> Vec<(Step, Vec<&'e Entry>)> {
     let created = entries.iter().filter(|it| it.is_creation() || it.unpacked_into().is_some());
     let leaving = created.map(|entry| entry.claim.object.clone()).collect();
-    let needs = Arc::new(Needs::new(leaving, services(graph)));
+    let mut needs = Needs::new(leaving, services(graph));
+    let of_packaging = entries.iter().filter(|entry| pkg::depends_on_other_undos(entry));
+    needs.of_packaging = of_packaging.map(|entry| Entry::clone(entry)).collect();
+    if entries.iter().filter_map(|entry| entry.claim.path()).any(rules::configures_sshd) {
+        needs.ssh_keywords = ssh_keywords(graph);
+    }
+    let needs = Arc::new(needs);
     let kept = Arc::default();
     let mut groups: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
     for (resource, entry) in assigned(entries) {

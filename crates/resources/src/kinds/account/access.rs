@@ -11,8 +11,8 @@ use crate::machine::small_file;
 /// Hold this from the question until the change, or two administrators could go at once.
 pub(crate) static ONE_AT_A_TIME: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 
-const SUDOERS: &str = "/etc/sudoers";
-const MORE_SUDOERS: &str = "/etc/sudoers.d";
+pub(super) const SUDOERS: &str = "/etc/sudoers";
+pub(super) const MORE_SUDOERS: &str = "/etc/sudoers.d";
 /// The groups of administrators on a host whose sudoers the agent cannot read.
 const USUAL_GROUPS: [&str; 3] = ["%sudo", "%wheel", "%admin"];
 
@@ -102,6 +102,35 @@ fn ways(
 
 pub(super) fn gives_no_login(shell: &str) -> bool {
     shell.ends_with("/nologin") || shell.ends_with("/false")
+}
+
+/// Whether the shell allows less than an ordinary login does.
+pub(super) fn limits_login(shell: &str) -> bool {
+    let program = shell.rsplit('/').next().unwrap_or_default();
+    gives_no_login(shell)
+        || ["true", "rbash", "git-shell", "sftp-server", "scponly", "rssh"].contains(&program)
+}
+
+/// Whether the members of a group can become root, or read what only root should. This blocks.
+pub(super) fn is_powerful_group(group: &str) -> bool {
+    ["root", "sudo", "wheel", "admin", "adm", "disk", "docker", "lxd", "shadow"].contains(&group)
+        || privileged(None).contains(&format!("%{group}"))
+}
+
+/// Whether a user can log in, or has rights that only wait for a login. This blocks.
+pub(super) fn has_access(name: &str, database: &Database, cx: &Context) -> bool {
+    let Some(user) = database.users.get(name) else { return false };
+    let password = database.passwords.as_ref().and_then(|all| all.get(name));
+    !database.closed.contains(name)
+        && !gives_no_login(&user.shell)
+        && (password.is_some_and(|hash| !is_locked(hash))
+            || has_key(name, None, None, cx)
+            || may_sudo((name, user), &privileged(None), database, None))
+}
+
+/// Whether no password matches this hash.
+pub(super) fn is_locked(hash: &str) -> bool {
+    hash.starts_with(['!', '*'])
 }
 
 fn may_sudo(

@@ -6,6 +6,7 @@
 pub(crate) mod access;
 mod database;
 pub(super) mod group;
+pub(crate) mod rules;
 #[cfg(test)]
 mod tests;
 mod undo;

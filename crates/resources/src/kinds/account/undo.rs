@@ -1,17 +1,18 @@
 //! Puts back the changed fields of a user, and closes an account that the agent has created.
 //!
-//! The account stays, because the next new user would get its ID, and so own its files.
+//! The account stays, because the next new user would get its ID, and so own its files. A field
+//! whose old value would give access back returns only in a rollback.
 
 use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
-use super::access::{Loss, gives_no_login};
+use super::access::{Loss, gives_no_login, has_access, is_locked, is_powerful_group, limits_login};
 use super::database::Database;
-use super::user::{Membership, Wanted};
+use super::user::{Membership, Primary, Wanted};
 use super::{Plan, Step, TURN, run_all};
 use crate::kind::{Context, needs_root};
-use crate::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Profile, Undo};
-use quorate_base::ident::ResourceId;
+use crate::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Passage, Profile, Undo, UndoHarm};
+use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::Fields;
 
 /// Starts the part for one membership.
@@ -76,6 +77,65 @@ fn steps(name: &str, field: &str, before: &Json, database: &Database) -> Vec<Ste
     }
 }
 
+/// If the value `earlier` of a field gives the user an access: what stays without that value.
+fn withheld_access(name: &str, field: &str, earlier: &Json, database: &Database) -> Option<String> {
+    let now = value(name, &Part::field(field), database);
+    match (field, earlier) {
+        _ if now == *earlier => None,
+        ("password", Json::String(hash)) if !is_locked(hash) => {
+            let state = if now.as_str().is_some_and(is_locked) { "locked" } else { "as it is" };
+            Some(format!("its password stays {state}"))
+        }
+        ("shell", Json::String(shell)) => {
+            let now = now.as_str().filter(|now| limits_login(now))?;
+            let is_wider = !limits_login(shell) || (gives_no_login(now) && !gives_no_login(shell));
+            is_wider.then(|| format!("its shell stays {now}"))
+        }
+        ("gid", Json::String(gid)) => {
+            let group = database.group_with(gid.parse().ok()?)?;
+            is_powerful_group(group).then(|| format!("it stays out of the group {group}"))
+        }
+        (OTHERS, Json::Array(groups)) => {
+            let is_left = |group: &&str| {
+                database.groups.get(*group).is_some_and(|found| !found.members.contains(name))
+            };
+            let left = Vec::from_iter(groups.iter().filter_map(Json::as_str).filter(is_left));
+            (!left.is_empty()).then(|| format!("it stays out of {}", listed(left.iter())))
+        }
+        _ => None,
+    }
+}
+
+/// The effect of an entry whose part is as it was before the agent. That can be an access.
+fn effect_of_staying(name: &str, database: &Database, job: &Job) -> Effect {
+    if job.is_rollback() || job.entry.before != true || name == "root" {
+        return Effect::Nothing;
+    }
+    let id = job.entry.owner.id();
+    let Part::Field(field) = &job.entry.claim.aspect else {
+        if !has_access(name, database, &job.cx) {
+            return Effect::Nothing;
+        }
+        return Effect::StillOpen(
+            "the account stays open, because it was there before; to remove it, declare it with \
+             `state: absent`"
+                .to_owned(),
+        );
+    };
+
+    // A user that leaves the site has the warning above.
+    let declared = job.cx.in_graph.graph.fields_of(&id).map(|fields| Wanted::read(&id, fields));
+    match (field.strip_prefix(MEMBER), declared) {
+        (Some(group), Some(Ok(user))) if user.present && user.membership == Membership::Minimum => {
+            Effect::StillOpen(format!(
+                "it stays in the group {group}, because it was there before; to end that, write \
+                 `membership: inclusive`, or `state: absent`"
+            ))
+        }
+        _ => Effect::Nothing,
+    }
+}
+
 #[derive(Debug)]
 pub(super) struct Users;
 
@@ -104,14 +164,52 @@ impl Undo for Users {
         Profile::ending_access()
     }
 
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
+        let user = Wanted::read(id, fields).ok().filter(|user| user.present)?;
+        let restricts = user.password.is_some()
+            || user.shell.as_deref().is_some_and(limits_login)
+            || user.membership == Membership::Inclusive;
+        let is_at_stake = passage == Passage::Returns || (restricts && !user.system);
+        is_at_stake.then_some(UndoHarm::RestoresAccess)
+    }
+
+    fn is_for_people(&self, id: &ResourceId, fields: &Fields) -> bool {
+        !Wanted::read(id, fields).is_ok_and(|user| user.is_for_service())
+    }
+
+    fn lets_in(&self, id: &ResourceId, fields: &Fields) -> bool {
+        let (Ok(user), Ok(database)) = (Wanted::read(id, fields), Database::read()) else {
+            return true;
+        };
+        let name = id.name();
+        if !database.users.contains_key(name) || database.closed.contains(name) {
+            return !user.is_for_service();
+        }
+
+        let gid = user.primary.as_ref().and_then(|primary| match primary {
+            Primary::Numbered(gid) => Some(*gid),
+            Primary::Named(group) => Some(database.groups.get(group)?.gid),
+        });
+        let returning = [
+            ("password", json!(user.password)),
+            ("shell", json!(user.shell)),
+            ("gid", json!(gid.map(|gid| gid.to_string()))),
+            (OTHERS, json!(user.groups)),
+        ];
+        returning.iter().any(|(field, old)| withheld_access(name, field, old, &database).is_some())
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let _turn = TURN.lock().await;
         let database = Database::read()?;
         let id = job.entry.owner.id();
         let name = id.name();
         let part = &job.entry.claim.aspect;
+        let mut harm = None;
         let (steps, verb, loss) = match part {
-            _ if value(name, part, &database) == job.entry.before => return Ok(Effect::Nothing),
+            _ if value(name, part, &database) == job.entry.before => {
+                return Ok(effect_of_staying(name, &database, job));
+            }
             Part::Field(_) if !database.users.contains_key(name) => return Ok(Effect::Nothing),
             Part::Field(field) => {
                 let declared = job.entry.owner.fields.get(field).and_then(Json::as_str);
@@ -120,6 +218,12 @@ impl Undo for Users {
                     && !job.entry.before.is_null()
                 {
                     return Ok(Effect::Kept(format!("others have changed its {field}")));
+                }
+                if let Some(what) = withheld_access(name, field, &job.entry.before, &database) {
+                    if !job.is_rollback() {
+                        return Ok(Effect::Withheld(what));
+                    }
+                    harm = Some(UndoHarm::RestoresAccess);
                 }
                 let loss = match field.strip_prefix(MEMBER) {
                     Some(group) => Some(Loss::Membership { user: name, group }),
@@ -139,7 +243,7 @@ impl Undo for Users {
                     Some(Loss::Account(name)),
                 )
             }
-            _ => return Ok(Effect::kept("a removed user does not come back")),
+            _ => return Ok(job.cannot_return("a removed user does not come back")),
         };
         if steps.is_empty() {
             return Ok(Effect::Nothing);
@@ -151,6 +255,6 @@ impl Undo for Users {
             needs_root("change users and groups")?;
             run_all(&steps, &job.cx).await?;
         }
-        Ok(Effect::Undone(verb))
+        Ok(Effect::Undone(verb).with_harm(harm))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
+use super::access::{gives_no_login, is_locked};
 use super::database::{Database, GROUP, PASSWD, SHADOW};
 use super::{check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
@@ -87,6 +88,12 @@ impl Wanted {
     /// Whether the user gets a home directory when it is created.
     pub(super) fn has_home(&self) -> bool {
         self.present && self.manage_home.unwrap_or(!self.system)
+    }
+
+    /// Whether nobody can log in to the account, unless another resource gives it a key.
+    pub(super) fn is_for_service(&self) -> bool {
+        let has_password = self.password.as_deref().is_some_and(|hash| !is_locked(hash));
+        self.shell.as_deref().is_some_and(gives_no_login) || (self.system && !has_password)
     }
 
     pub(super) fn read(id: &ResourceId, fields: &Fields) -> Result<Self, Vec<FieldError>> {

@@ -14,7 +14,7 @@ use crate::kind::fields::{Reader, text};
 use crate::kind::{Context, Name};
 use crate::kinds::account::access::{Loss, closes_last_way};
 use crate::kinds::edit;
-use crate::ledger::{Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Profile, REMOVE, Undo};
+use crate::ledger::{self, Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Passage, Profile, REMOVE, Undo, UndoHarm};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -113,6 +113,11 @@ impl Undo for Keys {
         Profile::ending_access()
     }
 
+    fn may_restore(&self, _: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
+        let gives_key = ledger::removes(fields) == (passage == Passage::Leaves);
+        gives_key.then_some(UndoHarm::RestoresAccess)
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         job.blocking(undo).await
     }
@@ -126,8 +131,8 @@ fn undo(job: &Job) -> Result<Effect, String> {
     let stays = |path: &Path| key.is_declared_in(path, cx);
     let Some(file) = files.first().filter(|file| !stays(file)) else { return Ok(Effect::Nothing) };
     if let (true, Some(user), Some(_)) = (job.is_rollback(), &user, &line) {
-        return job
-            .effect(Wanted { entry: key, line, mkdir: true }.converge_for(user, cx)?, PUT_BACK);
+        let outcome = Wanted { entry: key, line, mkdir: true }.converge_for(user, cx)?;
+        return Ok(job.effect(outcome, PUT_BACK)?.with_harm(Some(UndoHarm::RestoresAccess)));
     }
     let now = user.as_ref().and_then(|user| line_of(&key, user));
     if now.is_some() && job.locks_out(Loss::Key(&key))? {

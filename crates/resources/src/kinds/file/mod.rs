@@ -27,6 +27,7 @@ mod mode;
 mod overrides;
 mod path;
 mod plan;
+pub(crate) mod privacy;
 pub(super) mod request;
 pub(super) mod root;
 pub(super) mod route;

@@ -3,8 +3,10 @@
 //! A file that the agent has created with its content has only an entry for its existence. So the
 //! content stays for as long as any resource needs the file.
 
+use std::ffi::OsStr;
 use std::fs::File;
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
 use async_trait::async_trait;
@@ -12,26 +14,30 @@ use async_trait::async_trait;
 use super::archive::ALL_PATHS;
 use super::entry::{DirEntry, EntryInfo, EntryKind};
 use super::plan::{Attributes, Ids, Rights};
+use super::privacy;
 use super::snapshot::{DIRECTORY, MISSING, Snapshot, digest_of};
 use super::tree_rights::undo::{self as tree, Attribute};
 use crate::kind::fields::{flag, text};
 use crate::kind::{ARCHIVE, Recorder, VALIDATE};
-use crate::kinds::account::access::{self, Loss};
+use crate::kinds::account::{access, rules};
 use crate::kinds::edit;
 use crate::kinds::pkg::keys::is_source_list;
 use crate::kinds::pkg::repository;
 use crate::ledger::{
     self, Claim, DELETE, Effect, Entry, Fate, Job, Ledger, Newcomer, Notes, PUT_BACK, Part,
-    Patience, Profile, Room, Undo, digest,
+    Passage, Patience, Profile, Room, Undo, UndoHarm, digest,
 };
 use crate::machine::atomic_write::{explain, reason};
 use crate::machine::directory::{OpenDirectory, missing};
+use crate::machine::small_file;
 use quorate_base::disk::RECORDS;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::state_file::{self, Survives};
 
 const KIND: &str = "file";
+/// Only a download has this field.
+const CHECKSUM: &str = "sha256";
 const OTHERS_READ: u32 = 0o044;
 /// The files below these paths are jobs of cron.
 const JOBS: [&str; 7] = [
@@ -233,7 +239,7 @@ impl Undo for Files {
     }
 
     fn fields(&self) -> &'static [&'static str] {
-        &[VALIDATE]
+        &[VALIDATE, CHECKSUM]
     }
 
     fn profile(&self, entry: &Entry) -> Profile {
@@ -264,6 +270,10 @@ impl Undo for Files {
 
     async fn is_in_the_way(&self, job: &Job, new: &Newcomer, has_failed: bool) -> bool {
         repository::is_in_the_way(job, new, has_failed).await
+    }
+
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
+        ledger::may_restore_rules(&self.claims(id, fields))
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
@@ -301,10 +311,15 @@ fn stage(path: &Path, new: Option<&str>, job: &Job) -> io::Result<()> {
 
 fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
     if !job.entry.is_creation() {
-        return Ok(Effect::Nothing);
+        // Nobody should be advised to delete the main file of sudo.
+        let is_own_file = job.entry.is_purpose_of_owner() && path != Path::new("/etc/sudoers");
+        if !is_own_file || rules::harm_at(path).is_none() {
+            return Ok(Effect::Nothing);
+        }
+        return Ok(rules::effect_of_staying(path, &small_file::read(path), job));
     }
     let written = &job.entry.written;
-    let (now, _) = Snapshot::of(path.into())?;
+    let (now, present) = Snapshot::of(path.into())?;
     // In a dry run, the earlier undos have not emptied the directory or the file.
     let is_leaving = |it: std::fs::DirEntry| job.needs.is_leaving(&it.path().to_string_lossy());
     let loses_archive = |it: &Path| job.needs.is_leaving(&it.join(ALL_PATHS).to_string_lossy());
@@ -333,21 +348,37 @@ fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
     if !job.is_rollback()
         && let Some(service) = job.needs.user_of_file(&job.entry.claim.object)
     {
-        return Ok(Effect::Kept(format!("needed by {service}")));
+        return Ok(Effect::Needed(service.to_string()));
     }
-    if job.locks_out(Loss::Content(path, &[])).map_err(io::Error::other)? {
-        return Ok(Effect::Held);
+    if let Some(source) = repository::source_with_key(path, job) {
+        return Ok(Effect::Needed(source.display().to_string()));
+    }
+    if let Some(objection) = job.objection_to(path, &[]).map_err(io::Error::other)? {
+        return Ok(objection);
     }
     if job.cx.apply {
         stage(path, Some(MISSING), job)?;
         Snapshot::Missing.restore(path.into(), &[], None)?;
     }
-    Ok(Effect::Undone(DELETE))
+    Ok(rules::review(path, &present.unwrap_or_default(), Vec::new(), DELETE, job).1)
+}
+
+/// Whether the old content of a path is a release that the site has replaced by another one.
+fn is_older_release(path: &Path, before: &Snapshot, job: &Job) -> bool {
+    let owner = &job.entry.owner;
+    match before {
+        Snapshot::File { .. } => owner.id().kind() == ARCHIVE || owner.fields.contains_key(CHECKSUM),
+        // Such as `current`, which leads to the directory of one release.
+        Snapshot::Link { target, .. } => {
+            path.is_symlink() && path.with_file_name(OsStr::from_bytes(&target.0)).is_dir()
+        }
+        _ => false,
+    }
 }
 
 fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
     let mut before: Snapshot = job.entry.before().map_err(io::Error::other)?;
-    let (now, _) = Snapshot::of(path.into())?;
+    let (now, present) = Snapshot::of(path.into())?;
     if now.token() == before.token() {
         return Ok(Effect::Nothing);
     }
@@ -360,10 +391,10 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
     let content = small_content.unwrap_or_default();
     match (&mut before, &now) {
         (Snapshot::Special | Snapshot::Directory { empty: false, .. }, _) => {
-            return Ok(Effect::kept("only a file, a link or an empty directory can come back"));
+            return Ok(job.cannot_return("only a file, a link or an empty directory can come back"));
         }
         (Snapshot::File { sha256, .. }, _) if !is_large && *sha256 != digest(&content) => {
-            return Ok(Effect::kept(
+            return Ok(job.cannot_return(
                 "the original had more than 16 MiB, or others had replaced it",
             ));
         }
@@ -375,8 +406,18 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
         }
         _ => {}
     }
-    if job.locks_out(Loss::Content(path, &content)).map_err(io::Error::other)? {
-        return Ok(Effect::Held);
+    let verb = if before == Snapshot::Missing { DELETE } else { PUT_BACK };
+    let (content, mut effect) = rules::review(path, &present.unwrap_or_default(), content, verb, job);
+    if !job.is_rollback() && is_older_release(path, &before, job) {
+        effect = effect.with_harm(Some(UndoHarm::RestoresRelease));
+    }
+    match (&effect, &mut before) {
+        (Effect::Withheld(_), _) => return Ok(effect),
+        (Effect::Partly(..), Snapshot::File { sha256, .. }) => *sha256 = digest(&content),
+        _ => {}
+    }
+    if let Some(objection) = job.objection_to(path, &content).map_err(io::Error::other)? {
+        return Ok(objection);
     }
     if job.cx.apply {
         stage(path, Some(&before.token()), job)?;
@@ -388,7 +429,7 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
             before.restore(path.into(), &content, job.cx.validation.as_deref())?;
         }
     }
-    Ok(Effect::Undone(if before == Snapshot::Missing { DELETE } else { PUT_BACK }))
+    Ok(effect)
 }
 
 fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
@@ -401,8 +442,11 @@ fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
         opened => opened?,
     };
     let place = DirEntry::of(&directory);
-    let now = place.look()?.map(|seen| attribute(part, seen.attributes));
-    let Some(now) = now.filter(|now| *now != before) else { return Ok(Effect::Nothing) };
+    let Some(found) = place.look()?.map(|seen| seen.attributes) else { return Ok(Effect::Nothing) };
+    let now = attribute(part, found);
+    if now == before {
+        return Ok(Effect::Nothing);
+    }
     if !job.entry.written.contains(&now.to_string()) {
         return Ok(Effect::kept("others have changed its owner or mode"));
     }
@@ -414,5 +458,8 @@ fn undo_attribute(path: &Path, job: &Job) -> io::Result<Effect> {
             _ => place.set_mode(before)?,
         }
     }
-    Ok(Effect::Undone(PUT_BACK))
+    let reopens = job.is_rollback()
+        && privacy::opens(part, now, before, || privacy::is_private(found.mode))
+        && job.cx.managed.paths().contains(path);
+    Ok(Effect::Undone(PUT_BACK).with_harm(reopens.then_some(UndoHarm::RestoresAccess)))
 }

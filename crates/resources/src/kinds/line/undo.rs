@@ -1,6 +1,7 @@
 //! Records whether a file had a line, and undoes the edit.
 
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use async_trait::async_trait;
 
@@ -8,12 +9,13 @@ use super::plan::{Search, Wanted};
 use super::spans::{self, Original};
 use crate::kind::VALIDATE;
 use crate::kind::fields::Reader;
+use crate::kinds::account::rules;
 use crate::kinds::edit;
 use crate::kinds::lines::{self, Removed};
 use crate::kinds::setting::split_mark;
 use crate::ledger::{
-    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Reverted, TextUndo, Undo,
-    digest, profile_of_edit,
+    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted, TextUndo, Undo,
+    UndoHarm, digest, may_restore_rules, profile_of_edit,
 };
 use crate::machine::line_end;
 use quorate_base::ident::ResourceId;
@@ -109,6 +111,10 @@ impl Undo for Lines {
         profile_of_edit(entry)
     }
 
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
+        may_restore_rules(&self.claims(id, fields))
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let is_break = job.entry.claim.aspect == Part::LineBreak;
         job.blocking(if is_break { undo_line_break } else { undo_line }).await
@@ -120,7 +126,15 @@ impl Undo for Lines {
 }
 
 fn undo_line(job: &Job) -> Result<Effect, String> {
-    edit::undo(job, |old| revert(&job.entry, old))
+    let entry = &job.entry;
+    edit::undo(job, |old| {
+        if !matches!(entry.before()?, Before::There) {
+            return revert(entry, old);
+        }
+        let is_ours = |line: &&[u8]| entry.claim.aspect == Part::Line(digest(line.trim_ascii()));
+        let line = lines::of(old).into_iter().find(is_ours).unwrap_or_default();
+        Ok(Err(rules::effect_of_staying(Path::new(&entry.claim.object), line, job)))
+    })
 }
 
 fn revert(entry: &Entry, text: &[u8]) -> Result<Reverted, String> {

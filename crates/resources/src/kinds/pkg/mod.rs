@@ -39,7 +39,7 @@ mod tests;
 mod transaction;
 mod undo;
 
-pub(crate) use self::undo::{object, owners};
+pub(crate) use self::undo::{depends_on_other_undos, object, owners};
 
 /// Where package managers have their settings, sources and keys.
 const SOURCE_DIRECTORIES: [&str; 5] =
@@ -59,7 +59,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("source", "a local `.deb` or `.rpm` file with this package"),
     FieldDef::flag(
         "allowdowngrade",
-        "allow an older version to replace the installed one; default: true only with `source`",
+        "allow an older version to replace the installed one; default: true only with `source`, and \
+         in a rollback",
     ),
     FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
     FieldDef::flag("allownonfree", "ignored; exists for compatibility with mgmt"),
@@ -90,7 +91,8 @@ fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {
 }
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
-    Ok(Arc::new(Pkg::new(read(id, fields)?)))
+    let downgrades_in_rollback = undo::may_downgrade(fields);
+    Ok(Arc::new(Pkg { downgrades_in_rollback, ..Pkg::new(read(id, fields)?) }))
 }
 
 fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
@@ -187,13 +189,14 @@ pub(super) fn installed_files(is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, 
 #[derive(Debug)]
 struct Pkg {
     goal: Goal,
+    downgrades_in_rollback: bool,
     /// The digest of the host's packages and lists when `state: newest` was last confirmed.
     newest_at: Mutex<Option<u64>>,
 }
 
 impl Pkg {
     fn new(goal: Goal) -> Self {
-        Pkg { goal, newest_at: Mutex::new(None) }
+        Pkg { goal, downgrades_in_rollback: false, newest_at: Mutex::new(None) }
     }
 
     fn file(&self) -> Option<PathBuf> {
@@ -232,7 +235,8 @@ impl Resource for Pkg {
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
-        Some(Arc::new(Pkg::new(self.goal.clone())))
+        let downgrades_in_rollback = self.downgrades_in_rollback;
+        Some(Arc::new(Pkg { downgrades_in_rollback, ..Pkg::new(self.goal.clone()) }))
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
@@ -328,7 +332,10 @@ impl Pkg {
         if apply {
             cx.prepare_change().await?;
         }
-        let goal = self.with_companions(apply, cx).await?;
+        let mut goal = self.with_companions(apply, cx).await?;
+        goal.allow_downgrade |= self.downgrades_in_rollback
+            && matches!(goal.state, State::Version(_))
+            && cx.in_graph.notes.has_returned();
         let failed_changes = transaction::failed_changes();
         let outcome = queue::submit(manager, &goal, apply, cx).await;
         // The transaction of a cancelled run goes on, so its scripts may still fail.

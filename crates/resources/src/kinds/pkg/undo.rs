@@ -1,4 +1,5 @@
-//! Removes a package that the agent has installed, if nothing else needs it.
+//! Removes a package that the agent has installed, if nothing else needs it. A rollback also
+//! returns to the earlier version.
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -7,13 +8,16 @@ use serde_json::json;
 
 use super::database::Database;
 use super::goal::{Goal, State};
+use super::keys::is_source_list;
+use super::local::PackageFile;
 use super::manager::{self, Manager};
+use super::review::{Rejection, review};
 use super::{KIND, Pkg, repository};
 use crate::kind::{Context, Resource};
 use crate::kinds::account::access::{Loss, is_server};
 use crate::ledger::{
     self, Claim, Effect, Entry, Job, Newcomer, PUT_BACK, Part, Patience, Profile, REMOVE, Room,
-    Stage, Undo,
+    Stage, Undo, UndoHarm,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::collections::CollectMap as _;
@@ -25,6 +29,9 @@ const VITAL: [&str; 3] = ["quorate", "etcd", "etcd-server"];
 
 const SSH_SERVERS: [&str; 3] = ["openssh-server", "dropbear", "dropbear-bin"];
 const SUDO: [&str; 3] = ["sudo", "sudo-ldap", "sudo-rs"];
+
+const VERSION: &str = "version";
+const ALLOW_DOWNGRADE: &str = "allowdowngrade";
 
 /// No package has files below these directories, so the search can be saved.
 const WITHOUT_PACKAGES: [&str; 4] = ["/tmp/", "/home/", "/root/", "/run/"];
@@ -53,6 +60,20 @@ pub(crate) fn object(name: &str) -> String {
     format!("the package {name}")
 }
 
+/// Whether the undo of an entry may only work together with that of other sources or versions.
+pub(crate) fn depends_on_other_undos(entry: &Entry) -> bool {
+    match &entry.claim.aspect {
+        Part::Field(name) => name == VERSION,
+        Part::Existence => entry.is_creation() && entry.claim.path().is_some_and(is_source_list),
+        part => !part.is_attribute() && entry.claim.path().is_some_and(is_source_list),
+    }
+}
+
+/// Whether a rollback may install an older version of a package with these fields.
+pub(super) fn may_downgrade(fields: &Fields) -> bool {
+    fields.get(ALLOW_DOWNGRADE) != Some(&Value::Bool(false))
+}
+
 fn is_there(name: &str, database: &Database) -> bool {
     database.present(name).is_some() || database.provider(name, "*").is_some()
 }
@@ -75,10 +96,32 @@ pub(super) struct Packages;
 impl Undo for Packages {
     fn claims(&self, id: &ResourceId, fields: &Fields) -> Vec<Claim> {
         let hold = fields.get("hold").map(|_| Part::field("hold"));
-        let pins = fields.contains_key("source")
-            || crate::kind::str_field(fields, "state").is_some_and(|it| !it.ends_with("installed"));
-        let parts = [Some(Part::Existence), pins.then(|| Part::field("version")), hold];
+        let version = self.pins_version(fields).then(|| Part::field(VERSION));
+        let parts = [Some(Part::Existence), version, hold];
         Claim::all(&object(id.name()), parts.into_iter().flatten())
+    }
+
+    fn fields(&self) -> &'static [&'static str] {
+        &[ALLOW_DOWNGRADE]
+    }
+
+    fn pins_version(&self, fields: &Fields) -> bool {
+        fields.contains_key("source")
+            || crate::kind::str_field(fields, "state").is_some_and(|it| !it.ends_with("installed"))
+    }
+
+    fn dead_ends(&self, pinned: &[(ResourceId, Fields)]) -> Vec<(ResourceId, String)> {
+        let mut goals = Vec::new();
+        for (id, fields) in pinned {
+            let Ok(mut goal) = super::read(id, fields) else { continue };
+            if let Some(path) = goal.file.clone() {
+                let Ok(file) = PackageFile::read(&goal.name, &path) else { continue };
+                goal = file.with_version(goal);
+            }
+            goals.push(Goal { allow_downgrade: may_downgrade(fields), ..goal });
+        }
+        let rejected = rejections(&goals, true).unwrap_or_default().into_iter();
+        rejected.map(|(name, why)| (ResourceId::new(KIND.name, name.as_str()), why)).collect()
     }
 
     fn profile(&self, entry: &Entry) -> Profile {
@@ -127,11 +170,64 @@ impl Undo for Packages {
                     .await
             }
             (_, Some(package)) if before.as_str().is_some_and(|old| old != package.version) => {
+                if job.is_rollback() {
+                    return return_to_version(&database, job).await;
+                }
                 Ok(Effect::kept("version stays"))
             }
             _ => Ok(Effect::Nothing),
         }
     }
+}
+
+/// The packages that cannot reach their goals in one transaction, each with the reason. This
+/// blocks.
+fn rejections(goals: &[Goal], dry_run: bool) -> Result<BTreeMap<String, String>, String> {
+    let manager = manager::of_host()?;
+    let database = manager.look()?;
+    let open = Vec::from_iter(goals.iter().filter(|goal| !goal.is_met(&database)));
+    let rejected = review(manager, &open, &database, dry_run)?.rejected.into_iter();
+    let text = |(Rejection::Unknown(why) | Rejection::Refused(why))| why;
+    Ok(rejected.map(|(name, rejection)| (name.to_owned(), text(rejection))).collect_map())
+}
+
+/// The goal that gives an installed package the version of its entry.
+fn earlier_version(entry: &Entry, database: &Database, cx: &Context) -> Option<Goal> {
+    let id = entry.owner.id();
+    let version = entry.before.as_str().filter(|_| entry.claim.aspect == Part::field(VERSION))?;
+    let package = database.present(id.name())?;
+    Some(Goal {
+        state: State::Version(version.to_owned()),
+        hold: package.held.then_some(true),
+        allow_downgrade: may_downgrade(&entry.owner.fields())
+            && cx.in_graph.graph.fields_of(&id).is_none_or(may_downgrade),
+        ..removal(id.name())
+    })
+}
+
+/// Installs the version from before the rolled-back deploy. The other packages of that deploy go
+/// back in the same transaction, because they may need each other's exact version.
+async fn return_to_version(database: &Database, job: &Job) -> Result<Effect, String> {
+    let Some(goal) = earlier_version(&job.entry, database, &job.cx) else {
+        return Ok(Effect::Nothing);
+    };
+    let others = job.needs.of_packaging.iter().filter(|other| {
+        other.n != job.entry.n && other.fate == ledger::Fate::Due(ledger::Reason::Rollback)
+    });
+    let mut goals = vec![goal.clone()];
+    goals.extend(others.filter_map(|other| earlier_version(other, database, &job.cx)));
+
+    let asked = goals.clone();
+    let dry_run = !job.cx.apply;
+    let rejected = blocking(move || rejections(&asked, dry_run)).await?;
+    if let Some(why) = rejected.get(&goal.name) {
+        return Ok(job.cannot_return(why));
+    }
+    if job.cx.apply {
+        goals.retain(|other| other.name != goal.name && !rejected.contains_key(&other.name));
+        job.effect(Pkg::new(Goal { companions: goals, ..goal }).run(&job.cx).await?, PUT_BACK)?;
+    }
+    Ok(Effect::Undone(["install the earlier version", "earlier version installed"]))
 }
 
 /// An old package is in the way if it conflicts with the new one, or if both may start a service.
@@ -181,7 +277,7 @@ fn removal(name: &str) -> Goal {
 fn objection(going: &[String], job: &Job) -> Result<Option<Effect>, String> {
     let going: Vec<&str> = going.iter().map(String::as_str).collect();
     if let Some(service) = job.needs.user_of_packages(&going) {
-        return Ok(Some(Effect::Kept(format!("needed by {service}"))));
+        return Ok(Some(Effect::Needed(service.to_string())));
     }
     let has = |names: [&str; 3]| names.iter().any(|name| going.contains(name));
     let is_last_server = has(SSH_SERVERS) && !job.needs.units().any(is_server);
@@ -211,7 +307,7 @@ async fn remove(
     };
     let users: Vec<_> = simulation.removals.iter().filter(|it| !may_go(database.key(it))).collect();
     if !users.is_empty() {
-        return Ok(Effect::Kept(format!("needed by {}", listed(users.iter().take(3)))));
+        return Ok(Effect::Needed(listed(users.iter().take(3))));
     }
     if !simulation.installs.is_empty() {
         return Ok(Effect::kept("another package would have to replace it"));
@@ -222,7 +318,7 @@ async fn remove(
         return Ok(effect);
     }
     if !job.cx.apply {
-        return Ok(Effect::Undone(REMOVE));
+        return Ok(Effect::Harmful(REMOVE, UndoHarm::RemovesPackage));
     }
     if database.is_held(name) {
         return Ok(Effect::kept("it is on hold"));

@@ -12,8 +12,8 @@ use crate::kind::fields::Reader;
 use crate::kinds::edit;
 use crate::kinds::lines::{self, Removed};
 use crate::ledger::{
-    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Profile, REMOVE, Reverted, TextUndo,
-    Undo, digest, profile_of_edit,
+    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted, TextUndo,
+    Undo, UndoHarm, digest, may_restore_rules, profile_of_edit,
 };
 use crate::machine::line_end;
 use quorate_base::ident::ResourceId;
@@ -240,6 +240,10 @@ impl Undo for Settings {
 
     fn profile(&self, entry: &Entry) -> Profile {
         profile_of_edit(entry)
+    }
+
+    fn may_restore(&self, id: &ResourceId, fields: &Fields, _: Passage) -> Option<UndoHarm> {
+        may_restore_rules(&self.claims(id, fields))
     }
 
     async fn undo(&self, job: &Job) -> Result<Effect, String> {

@@ -8,7 +8,7 @@ use crate::kind::fields::text;
 use crate::kinds::account::access::{Loss, is_server};
 use crate::kinds::pkg;
 use crate::ledger::{
-    self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo,
+    self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo, UndoHarm,
 };
 use crate::machine::systemd::{
     Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias,
@@ -141,7 +141,12 @@ impl Undo for Units {
             drop(unit.reset_failed().await);
         }
         let (fields, verb) = goal(entry, was_on);
-        job.run_with(&KIND, fields, verb).await
+        let harm = match (is_on, was_on) {
+            (true, false) if is_state(entry) => Some(UndoHarm::StopsService),
+            (false, true) if is_server(name.program()) => Some(UndoHarm::RestoresAccess),
+            _ => None,
+        };
+        Ok(job.run_with(&KIND, fields, verb).await?.with_harm(harm))
     }
 }
 

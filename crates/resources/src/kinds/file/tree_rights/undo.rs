@@ -15,6 +15,7 @@ use crate::kind::fields::text;
 use crate::kinds::file::entry::{DirEntry, EntryKind};
 use crate::kinds::file::job::Job;
 use crate::kinds::file::plan::{Rights, SET_ID_BITS};
+use crate::kinds::file::privacy;
 use crate::kinds::file::root::Root;
 use crate::ledger::{self, Effect, Ledger, PUT_BACK, Part};
 use crate::machine::atomic_write::write_state;
@@ -48,6 +49,14 @@ impl Attribute {
             Attribute::Group => "groups",
             Attribute::Mode => "modes",
         })
+    }
+
+    fn of_one_path(self) -> Part {
+        match self {
+            Attribute::Owner => Part::Owner,
+            Attribute::Group => Part::Group,
+            Attribute::Mode => Part::Mode,
+        }
     }
 
     fn found_on(self, member: &Member) -> u32 {
@@ -139,11 +148,23 @@ pub(in crate::kinds::file) fn put_back(path: &Path, job: &ledger::Job) -> io::Re
 
     let mut root = Root::of(DirEntry::of(&OpenDirectory::to(path)?).enter()?)?;
     let mut effect = Effect::Nothing;
+    let mut stays_private = false;
+    let managed = job.cx.managed.paths();
     for mut member in list(&mut root, &job.cx.cancel)?.members.into_iter().rev() {
         let Some(&OldValue { mut before, written }) = values.paths.get(&key(&member)) else {
             continue;
         };
         if before == written || attribute.found_on(&member) != written {
+            continue;
+        }
+
+        let is_private = || privacy::is_private(member.found.attributes.mode);
+        if !job.is_rollback()
+            && member.found.sort != EntryKind::Directory
+            && managed.contains(&path.join(&member.path))
+            && privacy::opens(&attribute.of_one_path(), written, before, is_private)
+        {
+            stays_private = true;
             continue;
         }
 
@@ -158,7 +179,12 @@ pub(in crate::kinds::file) fn put_back(path: &Path, job: &ledger::Job) -> io::Re
         effect = Effect::Undone(PUT_BACK);
     }
     CHANGES.places().add_tree(path);
-    Ok(effect)
+    let why = "the files that the site still fills stay private";
+    Ok(match effect {
+        Effect::Undone(verb) if stays_private => Effect::Partly(verb, vec![why.to_owned()]),
+        _ if stays_private => Effect::Withheld(why.to_owned()),
+        effect => effect,
+    })
 }
 
 #[cfg(test)]

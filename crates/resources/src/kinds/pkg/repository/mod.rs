@@ -22,7 +22,7 @@ use self::key::SourceKey;
 pub(super) use self::record::awaited_by;
 use self::run::Run;
 use self::trial::SourceFile;
-pub(crate) use self::undo::is_in_the_way;
+pub(crate) use self::undo::{is_in_the_way, objection_to_undo, source_with_key};
 use super::apt::{Apt, LISTS_LOCK};
 use super::dnf::Dnf;
 use super::keys;

@@ -1,0 +1,178 @@
+//! Judges the undo of a file that decides who gets into the host: the rules of sudo, the settings
+//! of sshd, and lists of keys.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use super::access::{MORE_SUDOERS, SUDOERS};
+use crate::kinds::lines;
+use crate::ledger::{Effect, Job, UndoHarm, Verb};
+
+const SSHD_CONFIG: &str = "/etc/ssh/sshd_config";
+const MORE_SSHD_CONFIG: &str = "/etc/ssh/sshd_config.d";
+
+pub(crate) fn configures_sshd(path: &Path) -> bool {
+    path == Path::new(SSHD_CONFIG) || path.parent() == Some(Path::new(MORE_SSHD_CONFIG))
+}
+
+fn has_sudo_rules(path: &Path) -> bool {
+    path == Path::new(SUDOERS) || path.parent() == Some(Path::new(MORE_SUDOERS))
+}
+
+fn has_keys(path: &Path) -> bool {
+    let names = path.iter().rev().take(2);
+    names.map(std::ffi::OsStr::as_encoded_bytes).any(|name| name.starts_with(b"authorized_keys"))
+}
+
+/// The harm that an older content of this file can do.
+pub(crate) fn harm_at(path: &Path) -> Option<UndoHarm> {
+    if has_sudo_rules(path) {
+        Some(UndoHarm::RestoresSudoRule)
+    } else if configures_sshd(path) {
+        Some(UndoHarm::RestoresSshSetting)
+    } else {
+        has_keys(path).then_some(UndoHarm::RestoresAccess)
+    }
+}
+
+/// A line with single spaces, unless it is empty or a comment.
+fn rule(line: &str) -> Option<String> {
+    let line = Vec::from_iter(line.split_whitespace()).join(" ");
+    // To sudo, `#include` is a directive, and `#1000` a user.
+    let is_comment = line.strip_prefix('#').is_some_and(|rest| {
+        !rest.starts_with("include") && !rest.starts_with(|first: char| first.is_ascii_digit())
+    });
+    (!line.is_empty() && !is_comment).then_some(line)
+}
+
+fn rules(text: &[u8]) -> BTreeSet<String> {
+    String::from_utf8_lossy(text).lines().filter_map(rule).collect()
+}
+
+/// The keyword of a line for sshd, in lower case.
+pub(crate) fn ssh_keyword(line: &str) -> Option<String> {
+    let keyword = rule(line)?.split([' ', '=']).next()?.to_lowercase();
+    (!keyword.starts_with('#')).then_some(keyword)
+}
+
+/// The harm of changing a file from `now` to its older content. The site goes on setting
+/// `ssh_keywords`, so their old values do not come into force.
+fn harm_of_change(
+    path: &Path,
+    now: &[u8],
+    older: &[u8],
+    ssh_keywords: &BTreeSet<String>,
+) -> Option<UndoHarm> {
+    let harm = harm_at(path)?;
+    let now = rules(now);
+    let older = rules(older);
+    let has_returning = older.difference(&now).next().is_some();
+    let is_harmful = match harm {
+        // Without its line, a setting has its older value too.
+        UndoHarm::RestoresSshSetting => {
+            let mut keywords = now.symmetric_difference(&older).filter_map(|it| ssh_keyword(it));
+            keywords.any(|keyword| !ssh_keywords.contains(&keyword))
+        }
+        UndoHarm::RestoresSudoRule => {
+            let restricts = |rule: &String| rule.starts_with("Defaults") != rule.contains('!');
+            has_returning || now.difference(&older).any(restricts)
+        }
+        _ => has_returning,
+    };
+    is_harmful.then_some(harm)
+}
+
+/// The key of a line, whatever its options and its comment are.
+fn key_of(line: &str) -> &str {
+    line.split(' ').find(|word| word.starts_with("AAAA")).unwrap_or(line)
+}
+
+/// The older list of keys without the access that it has lost since.
+fn without_revoked_keys(now: &[u8], older: &[u8]) -> Vec<u8> {
+    let now = rules(now);
+    let mut content = Vec::new();
+    for line in lines::of(older) {
+        match rule(&String::from_utf8_lossy(line)).filter(|old| !now.contains(old)) {
+            None => content.extend(line),
+            // A key that is still there keeps its present restrictions.
+            Some(old) => {
+                if let Some(present) = now.iter().find(|present| key_of(present) == key_of(&old)) {
+                    content.extend(present.bytes().chain(*b"\n"));
+                }
+            }
+        }
+    }
+    content
+}
+
+/// The content that an undo writes in place of the `older` one, and the effect of that.
+pub(crate) fn review(
+    path: &Path,
+    now: &[u8],
+    older: Vec<u8>,
+    verb: Verb,
+    job: &Job,
+) -> (Vec<u8>, Effect) {
+    let harm = harm_of_change(path, now, &older, &job.needs.ssh_keywords);
+    if harm != Some(UndoHarm::RestoresAccess) || job.is_rollback() {
+        return (older, Effect::Undone(verb).with_harm(harm));
+    }
+
+    let content = without_revoked_keys(now, &older);
+    let why = "its revoked keys do not come back".to_owned();
+    if content == now {
+        return (content, Effect::Withheld(why));
+    }
+    job.keep_copy(path.to_owned(), older);
+    (content, Effect::Partly(verb, vec![why]))
+}
+
+/// The effect of leaving `text` in a file, because it was there before the agent.
+pub(crate) fn effect_of_staying(path: &Path, text: &[u8], job: &Job) -> Effect {
+    let what = match harm_at(path) {
+        Some(UndoHarm::RestoresSudoRule) => "sudo rule",
+        Some(UndoHarm::RestoresAccess) => "key",
+        _ => return Effect::Nothing,
+    };
+    if job.is_rollback() || rules(text).iter().all(|rule| rule.starts_with("Defaults")) {
+        return Effect::Nothing;
+    }
+    Effect::StillOpen(format!(
+        "a {what} stays, because it was there before; to remove it, declare it with `state: absent`"
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_returning_rule_or_setting_is_harmful() {
+        let all = "ann ALL=(ALL) ALL\n";
+        for (path, now, older, is_harmful) in [
+            ("/etc/sudoers.d/ann", "ann ALL=/bin/ls\n", all, true),
+            ("/etc/sudoers.d/ann", all, "", false),
+            ("/etc/sudoers.d/ann", all, "# hers\nann\tALL=(ALL)  ALL", false),
+            ("/etc/sudoers.d/ann", "ann ALL=!/bin/su\n", "", true),
+            ("/etc/sudoers", "", "#includedir /etc/more\n", true),
+            ("/etc/ssh/sshd_config.d/a.conf", "PermitRootLogin no\n", "", true),
+            ("/etc/ssh/sshd_config", "MaxSessions 4\n", "maxsessions=9\n", false),
+            ("/root/.ssh/authorized_keys", "", "ssh-rsa AAAA1\n", true),
+            ("/etc/motd", "", all, false),
+        ] {
+            let declared = BTreeSet::from(["maxsessions".to_owned()]);
+            let harm = harm_of_change(Path::new(path), now.as_bytes(), older.as_bytes(), &declared);
+            assert_eq!(harm.is_some(), is_harmful, "{path}: {now:?} -> {older:?}");
+        }
+    }
+
+    #[test]
+    fn older_list_gets_no_revoked_key_back() {
+        let older = b"# ours\nssh-rsa AAAA1 ann\nssh-rsa AAAA2 bob\nssh-rsa AAAA3 cy\n";
+        let now = b"ssh-rsa AAAA1 ann\nrestrict ssh-rsa AAAA3\nssh-rsa AAAA4 new\n";
+        assert_eq!(
+            without_revoked_keys(now, older),
+            b"# ours\nssh-rsa AAAA1 ann\nrestrict ssh-rsa AAAA3\n"
+        );
+    }
+}

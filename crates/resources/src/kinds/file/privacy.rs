@@ -1,0 +1,70 @@
+//! Decides whether an old owner, group or mode would open a path to further users.
+
+use std::collections::HashSet;
+
+use super::snapshot::Snapshot;
+use crate::ledger::{Entry, Part};
+
+/// The bits that let the group and all others read and write.
+const SHARED: u32 = 0o066;
+const ALL_READ: u32 = 0o004;
+
+pub(super) fn is_private(mode: u32) -> bool {
+    mode & ALL_READ == 0
+}
+
+/// Whether the change of an attribute from `now` to `before` lets further users in.
+pub(super) fn opens(part: &Part, now: u32, before: u32, is_private: impl Fn() -> bool) -> bool {
+    match part {
+        Part::Mode => before & !now & SHARED != 0,
+        // root needs no permission.
+        Part::Owner | Part::Group => before != now && before != 0 && is_private(),
+        _ => false,
+    }
+}
+
+fn written_value(entry: &Entry) -> Option<u32> {
+    entry.written.last()?.parse().ok()
+}
+
+/// The same for the undo of an entry, as far as the ledger tells.
+pub(crate) fn undo_opens(entry: &Entry, is_private: impl Fn() -> bool) -> bool {
+    let part = &entry.claim.aspect;
+    let before = || entry.before::<Option<u32>>().ok().flatten();
+    let values = part.is_attribute().then(|| written_value(entry).zip(before())).flatten();
+    values.is_some_and(|(now, before)| opens(part, now, before, is_private))
+}
+
+/// The paths that the agent has made or found private.
+pub(crate) fn private_paths<'e>(entries: impl Iterator<Item = &'e Entry>) -> HashSet<&'e str> {
+    let mode = |entry: &Entry| match entry.claim.aspect {
+        Part::Mode => written_value(entry),
+        Part::Content => match entry.before().ok()? {
+            Snapshot::File { attributes, .. } => Some(attributes.mode),
+            _ => None,
+        },
+        _ => None,
+    };
+    let private = entries.filter(|entry| mode(entry).is_some_and(is_private));
+    private.map(|entry| entry.claim.object.as_str()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_further_readers_and_writers_open_a_path() {
+        for (part, now, before, is_private, wanted) in [
+            (Part::Mode, 0o600, 0o644, true, true),
+            (Part::Mode, 0o644, 0o666, false, true),
+            (Part::Mode, 0o644, 0o600, false, false),
+            (Part::Mode, 0o644, 0o755, false, false),
+            (Part::Owner, 0, 33, true, true),
+            (Part::Owner, 0, 33, false, false),
+            (Part::Group, 33, 0, true, false),
+        ] {
+            assert_eq!(opens(&part, now, before, || is_private), wanted, "{part:?} {before:o}");
+        }
+    }
+}
