@@ -25,7 +25,7 @@ fn digest(path: &Path) -> u64 {
 
 fn nature(id: &ResourceId, resource: &dyn Resource) -> Nature {
     let is_compiler = catalog::is_compiler(id);
-    let is_powerful = kind::find(id.kind()).is_some_and(|kind| kind.power == Power::Powerful);
+    let is_powerful = kind::find(id.kind()).is_some_and(|kind| kind.power() == Power::Powerful);
     let reach = match resource.writes_at().or_else(|| resource.adds_to().map(Path::to_owned)) {
         _ if resource.is_border() || is_compiler => Reach::Nothing,
         Some(path) => Reach::Path(path),

@@ -171,7 +171,7 @@ impl Executor {
         if let Some(disks) = self.disk_sync.as_mut().filter(|_| !stays_failed) {
             let hints = ended.resource.hints();
             disks.note(&ended.result, &hints, &self.surroundings.state_dir);
-            let is_powerful = kind::find(id.kind()).is_some_and(|it| it.power == Power::Powerful);
+            let is_powerful = kind::find(id.kind()).is_some_and(|it| it.power() == Power::Powerful);
             if is_powerful && hints.path.is_none() {
                 for system in ["/etc", "/var"] {
                     disks.note(&ended.result, &Hints::default(), Path::new(system));

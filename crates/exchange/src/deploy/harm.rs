@@ -11,11 +11,12 @@ use super::consent::{Demand, UndoCommand};
 use super::directory::digest;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, UndoPolicy, UndoWhen};
-use quorate_resources::kind::{ledger, str_field};
+use quorate_resources::kind::{self, Harm, Stake, ledger};
 
-const SSH_KEY: &str = "ssh:authorized_key";
 /// The kinds whose `state` can do harm.
-pub const KINDS: [&str; 4] = ["svc", "pkg", "user", SSH_KEY];
+pub fn kinds() -> impl Iterator<Item = &'static str> {
+    kind::all().iter().filter(|kind| kind.conduct.harm.stake.is_some()).map(|kind| kind.name())
+}
 
 /// What a harmful change does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -81,20 +82,21 @@ impl Harms {
 #[derive(Clone, Debug)]
 struct Declared {
     id: ResourceId,
+    stake: Stake,
     /// Whether the service runs, or the package, user or key exists.
     is_present: bool,
 }
 
 impl Declared {
     fn grants_access(&self) -> bool {
-        self.is_present && matches!(self.id.kind(), "user" | SSH_KEY)
+        self.is_present && matches!(self.stake, Stake::Account | Stake::Key)
     }
 
     fn effect_of_loss(&self) -> Option<Effect> {
-        match self.id.kind() {
-            "svc" => Some(Effect::StopsService),
-            "pkg" => Some(Effect::RemovesPackage),
-            _ => None,
+        match self.stake {
+            Stake::Service => Some(Effect::StopsService),
+            Stake::Package => Some(Effect::RemovesPackage),
+            Stake::Account | Stake::Key => None,
         }
     }
 }
@@ -104,22 +106,16 @@ impl Declared {
 pub struct Inventory(BTreeMap<String, Declared>);
 
 impl Inventory {
-    /// Adds a resource, if it is one of [`KINDS`] and has a state.
+    /// Adds a resource, if it is one of [`kinds`] and has a state.
     pub fn add(&mut self, id: &ResourceId, fields: &Fields) {
-        if !KINDS.contains(&id.kind()) {
-            return;
-        }
-        let is_present = match (id.kind(), str_field(fields, "state")) {
-            ("svc", None) => return,
-            ("svc", Some(state)) => state != "stopped",
-            _ => !ledger::removes(fields),
-        };
+        let harm = Harm::of(id.kind());
+        let (Some(stake), Some(is_present)) = (harm.stake, harm.is_present(fields)) else { return };
 
         // The first claim of these kinds is the one that `state` controls.
         let claims = ledger::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
         if let Some(claim) = claims.first() {
             let object = format!("{} {:?}", claim.object, claim.aspect);
-            self.0.insert(object, Declared { id: id.clone(), is_present });
+            self.0.insert(object, Declared { id: id.clone(), stake, is_present });
         }
     }
 
@@ -148,7 +144,7 @@ impl Inventory {
             }
             if declared.is_present {
                 effects.extend(declared.effect_of_loss().map(|it| (it, declared.id.clone())));
-            } else if declared.id.kind() == SSH_KEY {
+            } else if declared.stake == Stake::Key {
                 // A rollback puts back the key that `state: absent` has removed.
                 effects.push((Effect::RestoresAccess, declared.id.clone()));
             }
@@ -202,7 +198,7 @@ impl NewAccess {
             }
         }
 
-        let keys = earlier.0.values().filter(|it| it.id.kind() == SSH_KEY);
+        let keys = earlier.0.values().filter(|it| it.stake == Stake::Key);
         self.later_keys.extend(keys.map(|it| it.id.clone()));
         self.later_policy.forget.extend(policy.forget.iter().cloned());
     }
@@ -221,6 +217,8 @@ mod tests {
     use super::*;
     use quorate_base::spec::UndoTerms;
     use quorate_site::yaml;
+
+    const SSH_KEY: &str = "ssh:authorized_key";
 
     /// The inventory of a version, and a policy that gives all its resources the same terms.
     fn version(resources: &str, when: UndoWhen) -> (Inventory, UndoPolicy) {

@@ -205,7 +205,7 @@ impl<'s> Preview<'s> {
         let versions = [(before, &self.before, Duration::ZERO), (after, &self.after, LATER)];
         versions.map(|(program, exports, now)| {
             let mut inventory = Inventory::default();
-            let may_harm = |rule: &CollectRule| harm::KINDS.iter().any(|kind| rule.takes(kind));
+            let may_harm = |rule: &CollectRule| harm::kinds().any(|kind| rule.takes(kind));
             if program.collect.iter().any(may_harm)
                 && let Ok((new, _)) = settled(&mut planner, self.scene, host, program, exports, now)
             {

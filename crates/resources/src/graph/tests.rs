@@ -7,13 +7,13 @@ use async_trait::async_trait;
 use proptest::prelude::*;
 
 use super::*;
-use crate::kind::{Context, FieldError, Hints, Kind, Outcome, Power, Watch};
+use crate::kind::{Conduct, Context, FieldError, Hints, Kind, Outcome, Watch};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::{Export, Value};
 
 /// A kind that treats the resource name as the managed path. It rejects resources with a field
 /// `bad`.
-static THING: Kind = Kind::new("thing", Power::Inert, &[], |id, fields| {
+static THING: Kind = Kind::new("thing", Conduct::IDLE, &[], |id, fields| {
     if fields.contains_key("bad") {
         let one = |field| FieldError { field, message: "is bad".to_owned(), help: None };
         return Err(vec![one(Some("bad")), one(None)]);

@@ -16,16 +16,12 @@ pub enum Pace {
 }
 
 impl Pace {
-    /// Returns `None` for a kind that runs the user's code, recovers by itself, or cannot fail.
+    /// The pace that a kind declares for these fields.
     pub fn of(kind: &str, fields: &Fields) -> Option<Pace> {
-        match kind {
-            "archive" | "gzip" | "pkg" | "repository" | "tar" => Some(Pace::Slow),
-            "file" if fields.contains_key("url") => Some(Pace::Slow),
-            "cron" | "file" | "group" | "hostname" | "kv" | "line" | "mount" | "password"
-            | "setting" | "ssh:authorized_key" | "svc" | "sysctl" | "user" | "validate" => {
-                Some(Pace::Quick)
-            }
-            _ => None,
+        match super::find(kind) {
+            Some(kind) => (kind.conduct.retries)(fields),
+            // The graph makes this resource out of the field `validate` of others.
+            None => (kind == super::VALIDATE).then_some(Pace::Quick),
         }
     }
 
@@ -48,12 +44,5 @@ mod tests {
         let pauses = |pace: Pace| [0, 1, 2, 6, u8::MAX].map(|count| pace.pause(count).as_secs());
         assert_eq!(pauses(Pace::Quick), [1, 2, 4, 60, 60]);
         assert_eq!(pauses(Pace::Slow), [10, 20, 40, 640, 900]);
-    }
-
-    #[test]
-    fn only_the_listed_kinds_go_without_default_retries() {
-        let names = crate::kind::exportable().map(|kind| kind.name());
-        let left: Vec<_> = names.filter(|it| Pace::of(it, &Fields::new()).is_none()).collect();
-        assert_eq!(left.join(" "), "exec msg noop output print probe test timer value puppet");
     }
 }

@@ -23,6 +23,7 @@ mod braces;
 pub mod default_retry;
 pub(crate) mod fields;
 pub(crate) mod free_space;
+mod harm;
 pub mod health;
 pub mod health_ability;
 pub(crate) mod managed_object;
@@ -45,6 +46,8 @@ mod unfilled;
 pub use unfilled::{WAITS, stand_in};
 pub use unfilled::{unfilled, withheld};
 
+pub use self::default_retry::Pace;
+pub use self::harm::{Harm, Stake};
 pub use self::managed_object::{Aspect, Conflict, conflict};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::path_filter::PathFilter;
@@ -82,6 +85,7 @@ pub use crate::machine::obstacle::OTHER_WRITER;
 pub use crate::machine::process;
 pub use crate::machine::staged::{self, Staged};
 pub use crate::machine::systemd::end_waits_for_the_agent;
+pub use quorate_base::facts::Ability;
 
 /// The fields that only an agent with the ability `undo` knows.
 pub const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
@@ -157,6 +161,34 @@ pub enum Power {
     Powerful,
 }
 
+/// What every kind must state about itself. Nothing here has a default, because a forgotten entry
+/// would show only on a real host.
+#[derive(Clone, Copy, Debug)]
+pub struct Conduct {
+    /// Decides whether any host may make this one apply such a resource.
+    pub power: Power,
+    /// What an agent needs for this kind. `None` only if the first agent already had it.
+    pub ability: Option<Ability>,
+    /// How a failed run is repeated without `meta.retry`. `None` for a kind that runs the user's
+    /// code, recovers by itself, or cannot fail.
+    pub retries: fn(&Fields) -> Option<Pace>,
+    pub harm: Harm,
+    /// False if a run would fail in a container, or change the machine around it. `quorate test`
+    /// and `quorate dev` then only check such a resource.
+    pub runs_in_container: bool,
+}
+
+impl Conduct {
+    /// For the kinds that tests make up.
+    pub const IDLE: Conduct = Conduct {
+        power: Power::Inert,
+        ability: None,
+        retries: |_| None,
+        harm: Harm::NONE,
+        runs_in_container: true,
+    };
+}
+
 /// A mistake in the fields of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldError {
@@ -181,7 +213,7 @@ pub struct Kind {
     pub places: &'static [&'static str],
     pub inputs: fn(&Fields) -> &'static [&'static str],
     pub sealable: &'static [&'static str],
-    pub power: Power,
+    pub conduct: Conduct,
     pub inverse: fn(&Fields) -> Option<Fields>,
     pub subject: fn(&ResourceId, &Fields) -> Option<String>,
     pub managed_object: fn(&ResourceId, &Fields) -> Option<String>,
@@ -204,11 +236,10 @@ pub struct Kind {
 }
 
 impl Kind {
-    /// Creates a kind that sends no values and has no undo. `power` has no default, because it
-    /// decides whether any host may make this one apply such a resource.
+    /// Creates a kind that sends no values and has no undo.
     pub const fn new(
         name: &'static str,
-        power: Power,
+        conduct: Conduct,
         fields: &'static [FieldDef],
         build: Build,
     ) -> Self {
@@ -219,7 +250,7 @@ impl Kind {
             places: &[],
             inputs: |_| &[],
             sealable: &[],
-            power,
+            conduct,
             inverse: |_| None,
             subject: |_, _| None,
             managed_object: |_, _| None,
@@ -273,7 +304,7 @@ impl Kind {
 
     /// How much harm a resource of this kind could do to a host that collects it.
     pub fn power(&self) -> Power {
-        self.power
+        self.conduct.power
     }
 
     /// Returns the fields of the opposite resource, for example the same file with `state: absent`.

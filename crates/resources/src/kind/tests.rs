@@ -6,7 +6,7 @@ use super::*;
 #[test]
 fn each_kind_has_its_listed_power() {
     let with = |power| {
-        let kinds = exportable().filter(|kind| kind.power == power);
+        let kinds = exportable().filter(|kind| kind.power() == power);
         Vec::from_iter(kinds.map(Kind::name)).join(" ")
     };
 
@@ -108,7 +108,7 @@ mod declared_fields {
     #[test]
     fn misspelt_read_is_found() {
         const FIELDS: &[FieldDef] = &[FieldDef::text("colour", "")];
-        let kind = Kind::new("paint", Power::Inert, FIELDS, |id, fields| {
+        let kind = Kind::new("paint", Conduct::IDLE, FIELDS, |id, fields| {
             str_field(fields, "color");
             Ok(idle(id))
         });

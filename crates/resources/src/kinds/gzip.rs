@@ -13,7 +13,8 @@ use flate2::{Compression, GzBuilder};
 use super::file::clean;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind, Outcome, Pace,
+    Power, Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, converge, reason};
@@ -37,6 +38,16 @@ const FIELDS: &[FieldDef] = &[
     },
 ];
 
+const CONDUCT: Conduct = Conduct {
+    // Collecting a `gzip` resource from another host is dangerous, because the resource can read
+    // every file that the agent can read.
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Slow),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `gzip`.
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
@@ -44,9 +55,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     undo: Some(&ledger::Stays("an archive stays")),
-    // Collecting a `gzip` resource from another host is dangerous, because the resource can read
-    // every file that the agent can read.
-    ..Kind::new("gzip", Power::Powerful, FIELDS, build)
+    ..Kind::new("gzip", CONDUCT, FIELDS, build)
 };
 
 fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {

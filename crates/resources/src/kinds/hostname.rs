@@ -12,8 +12,8 @@ use super::edit::{self, Edit, Plan};
 use super::setting::{Setting, ini};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Source, Watch,
-    needs_root,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Pace, Power, Resource,
+    Source, Watch, needs_root,
 };
 use crate::ledger::{self, Claim, Effect, Job, PUT_BACK, Part, Undo};
 use crate::machine::atomic_write::blocking;
@@ -45,6 +45,14 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("pretty_hostname", "a descriptive name, stored in `/etc/machine-info`"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: false,
+};
+
 /// The kind `hostname`.
 pub(super) static KIND: Kind = Kind {
     subject: |_, _| Some(String::new()),
@@ -52,7 +60,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("another program, such as a DHCP client, also sets the name"),
     undo: Some(&OldNames),
-    ..Kind::new("hostname", Power::Powerful, FIELDS, build)
+    ..Kind::new("hostname", CONDUCT, FIELDS, build)
 };
 
 static AGENT_HAS_MACHINE_NAME: AtomicBool = AtomicBool::new(false);

@@ -11,8 +11,8 @@ use async_trait::async_trait;
 
 use crate::kind::fields::{Reader, flag, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
-    str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Pace, Power,
+    Resource, Watch, str_field,
 };
 use crate::ledger;
 use quorate_base::ident::{ResourceId, encode_segment};
@@ -47,6 +47,14 @@ const FIELDS: &[FieldDef] = &[
     },
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Content,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `kv`.
 pub(super) static KIND: Kind = Kind {
     inverse,
@@ -56,7 +64,7 @@ pub(super) static KIND: Kind = Kind {
     flapping_cause,
     consents,
     undo: Some(&ledger::Stays("a key in the store stays")),
-    ..Kind::new("kv", Power::Content, FIELDS, build)
+    ..Kind::new("kv", CONDUCT, FIELDS, build)
 };
 
 fn consents(_: &Fields, whole: &Fields) -> crate::kind::Consents {

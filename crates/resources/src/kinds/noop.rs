@@ -5,7 +5,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -16,8 +16,16 @@ const FIELDS: &[FieldDef] = &[FieldDef {
     doc: "a remark for people; it has no effect",
 }];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `noop`.
-pub(super) static KIND: Kind = Kind::new("noop", Power::Inert, FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("noop", CONDUCT, FIELDS, build);
 
 fn build(id: &ResourceId, _: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     Ok(idle(id))

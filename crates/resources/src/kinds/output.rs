@@ -15,7 +15,8 @@ use nix::sys::signal::Signal;
 use super::exec;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource, Watch, led_to,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Relations, Resource, Watch,
+    led_to,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::process::{self, Limits, Line, OUTPUT_MAX};
@@ -40,11 +41,19 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("value", "the value itself, usually received with `recv`"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `output`.
 pub(super) static KIND: Kind = Kind {
     sends: &[FieldDef::text("value", "the text, without its last line break")],
     warnings: |_, fields| exec::command_warnings(fields),
-    ..Kind::new("output", Power::Powerful, FIELDS, build)
+    ..Kind::new("output", CONDUCT, FIELDS, build)
 };
 
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -14,7 +14,8 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Pace, Power, Resource,
+    Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, open, reason, state_file, write_state};
@@ -50,6 +51,14 @@ const FIELDS: &[FieldDef] = &[
 const SENDS: &[FieldDef] =
     &[FieldDef { name: "password", ty: FieldType::Str, doc: "the password" }];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `password`.
 pub(super) static KIND: Kind = Kind {
     sends: SENDS,
@@ -58,7 +67,7 @@ pub(super) static KIND: Kind = Kind {
         "to share one secret, export a `value` with `seal`",
     )),
     undo: Some(&ledger::Stays("a password stays")),
-    ..Kind::new("password", Power::Inert, FIELDS, build)
+    ..Kind::new("password", CONDUCT, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

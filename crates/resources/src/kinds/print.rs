@@ -10,7 +10,8 @@ use async_trait::async_trait;
 
 use crate::kind::fields::flag;
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch, str_field,
+    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
+    str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -25,8 +26,16 @@ const FIELDS: &[FieldDef] = &[
     },
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `print`.
-pub(super) static KIND: Kind = Kind::new("print", Power::Inert, FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("print", CONDUCT, FIELDS, build);
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let message = match str_field(fields, "msg") {

@@ -22,7 +22,8 @@ use super::file::entry::EntryKind;
 use super::file::root::Root;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind, Outcome, Pace,
+    Power, Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, converge, reason};
@@ -57,6 +58,15 @@ const FIELDS: &[FieldDef] = &[
     },
 ];
 
+const CONDUCT: Conduct = Conduct {
+    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Slow),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `tar`.
 pub(super) static KIND: Kind = Kind {
     places: &["path"],
@@ -64,8 +74,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     undo: Some(&ledger::Stays("an archive stays")),
-    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
-    ..Kind::new("tar", Power::Powerful, FIELDS, build)
+    ..Kind::new("tar", CONDUCT, FIELDS, build)
 };
 
 fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {

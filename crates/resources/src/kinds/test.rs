@@ -9,7 +9,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -62,9 +62,17 @@ const RANGES: [(&str, i64, i64); 8] = [
     ("uint64", 0, i64::MAX),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `test`.
 pub(super) static KIND: Kind =
-    Kind { checks_first: false, sends: SENDS, ..Kind::new("test", Power::Inert, FIELDS, build) };
+    Kind { checks_first: false, sends: SENDS, ..Kind::new("test", CONDUCT, FIELDS, build) };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

@@ -11,7 +11,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::{int, mistake};
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -25,8 +25,16 @@ const FIELDS: &[FieldDef] = &[FieldDef {
     doc: "seconds between two refreshes, at least 1",
 }];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `timer`.
-pub(super) static KIND: Kind = Kind::new("timer", Power::Inert, FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("timer", CONDUCT, FIELDS, build);
 
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     match int(fields, "interval") {

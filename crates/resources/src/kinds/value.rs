@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
@@ -36,9 +36,17 @@ const SENDS: &[FieldDef] = &[
     FieldDef { name: "value", ty: FieldType::Str, doc: "the same as `any`" },
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `value`.
 pub(super) static KIND: Kind =
-    Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, Power::Inert, FIELDS, build) };
+    Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, CONDUCT, FIELDS, build) };
 
 /// Marks the fields of a `value` as secret. Other kinds pass on no field, and so need no mark.
 pub fn mark_secret(kind: &Kind, fields: &mut Fields) {

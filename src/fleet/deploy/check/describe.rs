@@ -12,6 +12,7 @@ use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
 use quorate_base::spec::{Fields, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
+use quorate_resources::kind::Harm;
 use quorate_resources::kind::value::SECRET;
 use quorate_site::expand::without_stamps;
 
@@ -45,35 +46,18 @@ pub(super) fn undo_effects(part: &Part, fates: &[ResourceChange]) -> BTreeMap<Re
     let resources = part.program.iter().flat_map(|program| &program.resources);
     let mut harms = BTreeMap::new();
     for spec in resources.filter(|spec| undone.contains(&spec.id)) {
-        let name = shown(spec.id.name());
-        let harm = match (spec.id.kind(), text_of(&spec.fields, "state")) {
-            _ if let Some(command) = text_of(&spec.fields, "undocmd") => {
-                format!("runs `{}`", shown_command(&without_stamps(command)))
-            }
-            (_, Some("absent" | "uninstalled")) => continue,
-            ("svc", Some("running")) => format!("stops {name}, unless it ran before"),
-            ("pkg", _) => format!("uninstalls {name}, unless it was there before"),
-            ("archive", _) => "deletes the files that it has unpacked".to_owned(),
-            ("mount", _) => format!("unmounts {name}, unless it was there before"),
-            ("user", _) => format!("locks the account {name}, unless it was there before"),
-            _ => continue,
+        let harm = match text_of(&spec.fields, "undocmd") {
+            Some(command) => Some(format!("runs `{}`", shown_command(&without_stamps(command)))),
+            None => Harm::of(spec.id.kind()).of_undo(&shown(spec.id.name()), &spec.fields),
         };
-        harms.insert(spec.id.clone(), harm);
+        harms.extend(harm.map(|harm| (spec.id.clone(), harm)));
     }
     harms
 }
 
 /// What a resource with this `state` destroys or stops.
 fn harm_of_state(id: &ResourceId, state: &str) -> Option<String> {
-    let verb = match (id.kind(), state) {
-        ("svc", "stopped") => "stops",
-        ("pkg", "absent" | "uninstalled") => "uninstalls",
-        ("mount", "absent") => "unmounts",
-        ("user", "absent") => "deletes the account",
-        ("file", "absent") => return Some("deletes it".to_owned()),
-        _ => return None,
-    };
-    Some(format!("{verb} {}", shown(id.name())))
+    Harm::of(id.kind()).of_state(&shown(id.name()), state)
 }
 
 impl Checked {

@@ -8,7 +8,8 @@ use super::database::{Database, GROUP};
 use super::{Host, Obstacle, Plan, Step, check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
+    Resource, Watch,
 };
 use crate::ledger;
 use quorate_base::ident::ResourceId;
@@ -20,6 +21,14 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("system", "choose the number of a new group from the range for services"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `group`.
 pub(crate) static KIND: Kind = Kind {
     inverse: super::inverse,
@@ -27,7 +36,7 @@ pub(crate) static KIND: Kind = Kind {
     consents: super::consents,
     unblocks: true,
     undo: Some(&ledger::Stays("a group keeps its ID")),
-    ..Kind::new("group", Power::Powerful, FIELDS, build)
+    ..Kind::new("group", CONDUCT, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

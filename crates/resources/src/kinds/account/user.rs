@@ -9,7 +9,8 @@ use super::database::{Database, GROUP, PASSWD, SHADOW};
 use super::{check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
+    Resource, Stake, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -38,6 +39,19 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("allowduplicateuid", "accept a `uid` that another user has"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm {
+        stake: Some(Stake::Account),
+        removal: Some("deletes the account {name}"),
+        undo: Some("locks the account {name}, unless it was there before"),
+        ..Harm::NONE
+    },
+    runs_in_container: true,
+};
+
 /// The kind `user`.
 pub(crate) static KIND: Kind = Kind {
     sealable: &["password"],
@@ -46,7 +60,7 @@ pub(crate) static KIND: Kind = Kind {
     consents: super::consents,
     unblocks: true,
     undo: Some(&super::undo::Users),
-    ..Kind::new("user", Power::Powerful, FIELDS, build)
+    ..Kind::new("user", CONDUCT, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

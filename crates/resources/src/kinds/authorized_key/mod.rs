@@ -21,8 +21,8 @@ pub(super) use undo::has_key;
 use super::edit;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Name, Outcome, Power, Relations, Resource,
-    Watch, needs_root,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Name, Outcome, Pace, Power,
+    Relations, Resource, Stake, Watch, needs_root,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::confine::ConfinedPath;
@@ -52,6 +52,14 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("mkdir", "creates missing directories in the user's home; default: true"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm { stake: Some(Stake::Key), ..Harm::NONE },
+    runs_in_container: true,
+};
+
 /// The kind `ssh:authorized_key`.
 pub(super) static KIND: Kind = Kind {
     places: &["user", "file"],
@@ -62,7 +70,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Keys),
-    ..Kind::new("ssh:authorized_key", Power::Powerful, FIELDS, build)
+    ..Kind::new("ssh:authorized_key", CONDUCT, FIELDS, build)
 };
 
 fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {

@@ -22,7 +22,8 @@ use super::svc::{Control, Startup, State, Wanted};
 use crate::kind::fields::text;
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Aspect, Context, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+    Aspect, Conduct, Context, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
+    Resource, Watch,
 };
 use crate::machine::atomic_write::{blocking, open, reason, replace};
 use crate::machine::process::{run_tool, tool};
@@ -35,6 +36,14 @@ use quorate_base::spec::{Fields, Value};
 const OFF: Wanted =
     Wanted { state: Some(State::Stopped), startup: Some(Startup::Disabled), refresh: None };
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `cron`.
 pub(super) static KIND: Kind = Kind {
     inverse,
@@ -43,7 +52,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("another program stops the timer or changes its files"),
     undo: Some(&undo::Jobs),
-    ..Kind::new("cron", Power::Powerful, FIELDS, build)
+    ..Kind::new("cron", CONDUCT, FIELDS, build)
 };
 
 fn inverse(fields: &Fields) -> Option<Fields> {

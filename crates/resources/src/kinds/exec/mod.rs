@@ -24,11 +24,21 @@ use guard::{Equals, Times, allows, allows_not, is_newer};
 
 pub(super) use self::fields::{command, timeout};
 pub(super) use self::warnings::command_warnings;
-use crate::kind::{Context, FieldError, Kind, Outcome, Power, Relations, Resource, Watch};
+use crate::kind::{
+    Conduct, Context, FieldError, Harm, Kind, Outcome, Power, Relations, Resource, Watch,
+};
 use crate::machine::atomic_write::{blocking, state_file};
 use crate::machine::process::{self, Ended, Limits, Line};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `exec`.
 pub(super) static KIND: Kind = Kind {
@@ -37,7 +47,7 @@ pub(super) static KIND: Kind = Kind {
     warnings: warnings::all,
     checks_first: false,
     undo: Some(&undo::Commands),
-    ..Kind::new("exec", Power::Powerful, fields::FIELDS, build)
+    ..Kind::new("exec", CONDUCT, fields::FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

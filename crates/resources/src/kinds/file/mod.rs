@@ -53,8 +53,8 @@ use plan::{Body, Wanted};
 use super::pkg::keys;
 use crate::kind::fields::flag;
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
-    led_to,
+    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind, Outcome, Pace,
+    Power, Resource, Watch, led_to,
 };
 use crate::machine::obstacle::OTHER_WRITER;
 use crate::machine::small_file;
@@ -157,6 +157,14 @@ const FIELDS: &[FieldDef] = &[
 /// memory, and exported content passes through the store.
 const CONTENT_MAX: usize = 16 << 20;
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Content,
+    ability: None,
+    retries: |fields| Some(if fields.contains_key("url") { Pace::Slow } else { Pace::Quick }),
+    harm: Harm { removal: Some("deletes it"), ..Harm::NONE },
+    runs_in_container: true,
+};
+
 /// The kind `file`.
 pub(crate) static KIND: Kind = Kind {
     places: &["path", "dirname", "basename"],
@@ -169,7 +177,7 @@ pub(crate) static KIND: Kind = Kind {
     flapping_cause,
     consents: consents::needed,
     undo: Some(&undo::Files),
-    ..Kind::new("file", Power::Content, FIELDS, build)
+    ..Kind::new("file", CONDUCT, FIELDS, build)
 };
 
 /// Returns the fields that hold the paths of input files. If `symlink` is set, `source` is the

@@ -19,8 +19,8 @@ use super::edit;
 use super::file::clean;
 use crate::kind::fields::{Reader, flag, text, with_state_absent};
 use crate::kind::{
-    Aspect, Consents, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power,
-    Resource, Watch, str_field,
+    Aspect, Conduct, Consents, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind,
+    Outcome, Pace, Power, Resource, Watch, str_field,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::obstacle::OTHER_WRITER;
@@ -67,6 +67,15 @@ const FIELDS: &[FieldDef] = &[
     super::validate::FIELD,
 ];
 
+const CONDUCT: Conduct = Conduct {
+    // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `line`.
 pub(crate) static KIND: Kind = Kind {
     places: &["file"],
@@ -78,8 +87,7 @@ pub(crate) static KIND: Kind = Kind {
     aspects,
     flapping_cause,
     undo: Some(&undo::Lines),
-    // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
-    ..Kind::new("line", Power::Powerful, FIELDS, build)
+    ..Kind::new("line", CONDUCT, FIELDS, build)
 };
 
 /// Removes what the resource has written, but no other line that its pattern matches.

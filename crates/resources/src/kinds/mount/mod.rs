@@ -21,8 +21,8 @@ use super::edit;
 use super::file::clean;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource,
-    Source, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Relations, Resource, Source, Watch,
 };
 use crate::machine::kernel_file::Changes;
 use quorate_base::collections::OrderBy as _;
@@ -43,6 +43,18 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::int("freq", "the fifth field in `/etc/fstab`, for `dump`; default: 0"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm {
+        removal: Some("unmounts {name}"),
+        undo: Some("unmounts {name}, unless it was there before"),
+        ..Harm::NONE
+    },
+    runs_in_container: false,
+};
+
 /// The kind `mount`.
 pub(super) static KIND: Kind = Kind {
     places: &["device", "state"],
@@ -52,7 +64,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("another program unmounts this file system or writes to /etc/fstab"),
     undo: Some(&undo::Mounts),
-    ..Kind::new("mount", Power::Powerful, FIELDS, build)
+    ..Kind::new("mount", CONDUCT, FIELDS, build)
 };
 
 fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {

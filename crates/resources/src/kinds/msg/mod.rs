@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
@@ -55,8 +55,16 @@ const PRIORITIES: [(&str, Priority); 8] = [
 /// The default priority.
 const INFO: Priority = Priority(6);
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `msg`.
-pub(super) static KIND: Kind = Kind::new("msg", Power::Inert, FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("msg", CONDUCT, FIELDS, build);
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let mut reader = Reader::new(fields);

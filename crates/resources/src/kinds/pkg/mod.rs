@@ -12,8 +12,8 @@ use self::goal::{Goal, State};
 use self::local::{PackageFile, PackageFileError};
 use crate::kind::fields::{Reader, flag, mistake};
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Source, Watch,
-    configuration_of, needs_root,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
+    Resource, Source, Stake, Watch, configuration_of, needs_root,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::systemd;
@@ -66,6 +66,20 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("allowunsupported", "ignored; exists for compatibility with mgmt"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Slow),
+    harm: Harm {
+        stake: Some(Stake::Package),
+        removing_states: &["absent", "uninstalled"],
+        needs_state: false,
+        removal: Some("uninstalls {name}"),
+        undo: Some("uninstalls {name}, unless it was there before"),
+    },
+    runs_in_container: true,
+};
+
 /// The kind `pkg`.
 pub(super) static KIND: Kind = Kind {
     unblocks: true,
@@ -77,7 +91,7 @@ pub(super) static KIND: Kind = Kind {
     flapping_cause: |_| Some("another program may be changing this package"),
     warnings,
     undo: Some(&undo::Packages),
-    ..Kind::new("pkg", Power::Powerful, FIELDS, build)
+    ..Kind::new("pkg", CONDUCT, FIELDS, build)
 };
 
 fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {

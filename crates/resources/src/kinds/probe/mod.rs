@@ -24,7 +24,8 @@ use self::target::{Target, Unready};
 use crate::kind::fields::Reader;
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Outcome, Power, Reporter, Resource, Source, Watch,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Reporter,
+    Resource, Source, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -66,13 +67,21 @@ const FIELDS: &[FieldDef] = &[
     ),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    // Another host could make this one send requests to services that only it can reach.
+    power: Power::Powerful,
+    ability: Some(Ability::Tasks),
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `probe`.
 pub(super) static KIND: Kind = Kind {
     sealable: &["url", "headers"],
     // A failed probe recovers by itself, and one more run would wait for its whole timeout.
     checks_first: false,
-    // Another host could make this one send requests to services that only it can reach.
-    ..Kind::new(PROBE, Power::Powerful, FIELDS, build)
+    ..Kind::new(PROBE, CONDUCT, FIELDS, build)
 };
 
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -17,7 +17,8 @@ pub(crate) use self::applied::Applied;
 pub(crate) use self::worker::Compiler;
 pub use self::worker::{Exports, Recheck, Worker};
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Outcome, Power, Resource, Watch, str_field,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
+    str_field,
 };
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{NAME_BYTES_MAX, ResourceId, shown_up_to};
@@ -35,11 +36,19 @@ pub const SENSITIVE: &str = "sensitive";
 /// The longest message of Puppet that is passed on, in characters.
 const MESSAGE_MAX: usize = 1_500;
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: Some(Ability::Puppet),
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// Only exports are built from their fields. They go to the compiler, and never run.
 pub static KIND: Kind = Kind {
     sealable: &[DATA],
     flapping_cause: |_| Some("it does not keep its state, or another program changes it"),
-    ..Kind::new(PUPPET, Power::Powerful, &[FieldDef::text(DATA, "the attributes and tags")], build)
+    ..Kind::new(PUPPET, CONDUCT, &[FieldDef::text(DATA, "the attributes and tags")], build)
 };
 
 /// Rules and the policy see only the name of an export, so its data must have no other.

@@ -22,7 +22,8 @@ use super::edit::{self, Edit, Plan};
 use super::file::clean;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch, str_field,
 };
 use crate::machine::line_end;
 use crate::machine::obstacle::OTHER_WRITER;
@@ -46,6 +47,14 @@ const FIELDS: &[FieldDef] = &[
     super::validate::FIELD,
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `setting`.
 pub(crate) static KIND: Kind = Kind {
     places: &["file"],
@@ -56,7 +65,7 @@ pub(crate) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Settings),
-    ..Kind::new("setting", Power::Powerful, FIELDS, build)
+    ..Kind::new("setting", CONDUCT, FIELDS, build)
 };
 
 const ADDED: &str = "setting added";

@@ -25,8 +25,8 @@ pub(super) use self::plan::{Refresh, Startup, State, Wanted};
 use crate::kind::fields::{Reader, flag, text};
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
-    configuration_of,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power,
+    Relations, Resource, Stake, Watch, configuration_of,
 };
 use crate::machine::atomic_write::{blocking, state_file, write_state};
 use crate::machine::systemd::{Error, Scope, Tracker, UnitMonitor, UnitName};
@@ -50,13 +50,27 @@ const FIELDS: &[FieldDef] = &[
     crate::kind::restart_lock::FIELD,
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm {
+        stake: Some(Stake::Service),
+        removing_states: &["stopped"],
+        needs_state: true,
+        removal: Some("stops {name}"),
+        undo: Some("stops {name}, unless it ran before"),
+    },
+    runs_in_container: true,
+};
+
 /// The kind `svc`.
 pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause: |_| Some("the service keeps ending, or another program starts or stops it"),
     undo: Some(&undo::Units),
-    ..Kind::new("svc", Power::Powerful, FIELDS, build)
+    ..Kind::new("svc", CONDUCT, FIELDS, build)
 };
 
 fn unit_name(id: &ResourceId, fields: &Fields) -> Result<UnitName, FieldError> {

@@ -19,8 +19,8 @@ use super::edit;
 use super::setting::{Setting, ini};
 use crate::kind::fields::{Reader, text, with_state_absent};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch,
-    needs_root, str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch, needs_root, str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -36,6 +36,14 @@ const FIELDS: &[FieldDef] = &[
     ),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: false,
+};
+
 /// The kind `sysctl`.
 pub(super) static KIND: Kind = Kind {
     places: &["path", "persist"],
@@ -45,7 +53,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("another program also sets this parameter or writes to its file"),
     undo: Some(&undo::Parameters),
-    ..Kind::new("sysctl", Power::Powerful, FIELDS, build)
+    ..Kind::new("sysctl", CONDUCT, FIELDS, build)
 };
 
 fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {

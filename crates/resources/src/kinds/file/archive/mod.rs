@@ -59,8 +59,8 @@ use super::mode::Mode;
 use super::overrides::Decided;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Hints, Kind, Outcome, PathFilter, Power, Relations, Resource,
-    Watch,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, PathFilter,
+    Power, Relations, Resource, Watch,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
@@ -90,6 +90,14 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::int("max_mb", "the limit for the unpacked size; default: 4096"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: Some(Ability::Tasks),
+    retries: |_| Some(Pace::Slow),
+    harm: Harm { undo: Some("deletes the files that it has unpacked"), ..Harm::NONE },
+    runs_in_container: true,
+};
+
 /// The kind `archive`.
 pub(crate) static KIND: Kind = Kind {
     places: &["path"],
@@ -98,7 +106,7 @@ pub(crate) static KIND: Kind = Kind {
     flapping_cause: |_| Some("another program may be changing an unpacked file; list it in `once`"),
     warnings: patterns::warnings,
     undo: Some(&undo::Archives),
-    ..Kind::new(ARCHIVE, Power::Powerful, FIELDS, build)
+    ..Kind::new(ARCHIVE, CONDUCT, FIELDS, build)
 };
 
 /// The declaration of an `archive` resource.

@@ -28,8 +28,8 @@ use super::dnf::Dnf;
 use super::keys;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Relations, Resource,
-    Source, Watch,
+    Ability, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace,
+    Power, Relations, Resource, Source, Watch,
 };
 use crate::kinds::{edit, file};
 use crate::machine::atomic_write::blocking;
@@ -59,6 +59,14 @@ const FIELDS: &[FieldDef] = &[
 /// Sources change one at a time, so that two of them cannot miss their conflict.
 static TURN: Mutex<()> = Mutex::new(());
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: Some(Ability::Tasks),
+    retries: |_| Some(Pace::Slow),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `repository`.
 pub(crate) static KIND: Kind = Kind {
     inputs: |_| &["key_file"],
@@ -70,7 +78,7 @@ pub(crate) static KIND: Kind = Kind {
     flapping_cause: |_| Some(OTHER_WRITER),
     unblocks: true,
     undo: Some(&undo::Repositories),
-    ..Kind::new("repository", Power::Powerful, FIELDS, build)
+    ..Kind::new("repository", CONDUCT, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -7,7 +7,7 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Receive};
 use quorate_resources::graph::{Compiled, compile_with};
-use quorate_resources::kind::{FieldDef, FieldError, FieldType, Kind, Power, Resource, find};
+use quorate_resources::kind::{Conduct, FieldDef, FieldError, FieldType, Kind, Resource, find};
 
 const TABLE: &[FieldDef] = &[
     FieldDef { name: "text", ty: FieldType::Str, doc: "a text" },
@@ -16,10 +16,10 @@ const TABLE: &[FieldDef] = &[
 
 /// A resource kind with the fields `text` and `number`. It also sends two values with these names,
 /// which other resources can receive with `recv`.
-static THING: Kind = Kind { sends: TABLE, ..Kind::new("thing", Power::Inert, TABLE, build) };
+static THING: Kind = Kind { sends: TABLE, ..Kind::new("thing", Conduct::IDLE, TABLE, build) };
 
 /// Sends nothing.
-static MUTE: Kind = Kind::new("mute", Power::Inert, TABLE, build);
+static MUTE: Kind = Kind::new("mute", Conduct::IDLE, TABLE, build);
 
 const KINDS: &[&Kind] = &[&MUTE, &THING];
 
