@@ -122,6 +122,9 @@ fn check_texts(texts: &[Text], files: &[String], permissions: &Permissions) -> V
         if let Some(order) = source.module.first().and_then(|it| permissions.stages.get(it)) {
             found.extend(stages::check(&source, order));
         }
+        for (folder, modules) in &permissions.must_not_use {
+            found.extend(stages::check_forbidden(&source, folder, modules));
+        }
         if pure.has(&source.path) {
             found.extend(pure::check(&source));
         }

@@ -28,6 +28,17 @@ impl Unit {
         }
     }
 
+    /// What people write in place of the suffix.
+    fn words(self) -> &'static [&'static str] {
+        match self {
+            Unit::Millisecond => &["ms", "msec", "millisecond", "milliseconds"],
+            Unit::Second => &["s", "sec", "secs", "second", "seconds"],
+            Unit::Minute => &["m", "min", "mins", "minute", "minutes"],
+            Unit::Hour => &["h", "hr", "hrs", "hour", "hours"],
+            Unit::Day => &["d", "day", "days"],
+        }
+    }
+
     fn millis(self) -> u64 {
         match self {
             Unit::Millisecond => 1,
@@ -79,6 +90,41 @@ fn read(text: &str, bare: Option<Unit>) -> Result<Duration, DurationError> {
     digits.parse().ok().and_then(|count| unit.times(count)).ok_or(DurationError::TooLong)
 }
 
+/// Rewrites a duration such as `1h30m`, `1.5h` or `5 min` for [`parse`], which is all that older
+/// agents read. `None` if the text needs no rewriting, or is no duration.
+pub fn respell(text: &str) -> Option<String> {
+    if parse(text).is_ok() {
+        return None;
+    }
+
+    // Each unit must be smaller than the one before, so that `1m30m` stays a mistake.
+    let mut units = Unit::LARGEST_FIRST.into_iter();
+    let mut millis: u64 = 0;
+    let mut rest = text.trim();
+    loop {
+        let (number, after) = split_after(rest, |sign| sign.is_ascii_digit() || sign == '.');
+        let (word, after) = split_after(after.trim_start(), |sign| sign.is_ascii_alphabetic());
+        let unit = units.find(|unit| unit.words().contains(&word))?;
+        millis = millis.checked_add(exact_millis(number, unit)?)?;
+        rest = after.trim_start();
+        if rest.is_empty() {
+            return Some(format(Duration::from_millis(millis)));
+        }
+    }
+}
+
+fn split_after(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {
+    text.split_at(text.find(|sign| !belongs(sign)).unwrap_or(text.len()))
+}
+
+/// `None` unless the decimal number makes whole milliseconds.
+fn exact_millis(number: &str, unit: Unit) -> Option<u64> {
+    let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
+    let divisor = 10_u64.checked_pow(fraction.len().try_into().ok()?)?;
+    let scaled = format!("{whole}{fraction}").parse::<u64>().ok()?.checked_mul(unit.millis())?;
+    scaled.is_multiple_of(divisor).then_some(scaled / divisor)
+}
+
 /// Writes a duration in the largest unit that is exact, so that [`parse`] reads it back.
 pub fn format(duration: Duration) -> String {
     let millis = duration.as_millis();
@@ -103,6 +149,22 @@ mod tests {
         ] {
             assert_eq!(parse(text), Ok(Duration::from_millis(millis)));
             assert_eq!(format(Duration::from_millis(millis)), text);
+        }
+    }
+
+    #[test]
+    fn other_spellings_are_rewritten_with_one_unit() {
+        for (text, wanted) in [
+            ("1h30m", "90m"),
+            ("5 min", "5m"),
+            ("1.5h", "90m"),
+            ("2 days 1 hour", "49h"),
+            ("1s 500ms", "1500ms"),
+        ] {
+            assert_eq!(respell(text).as_deref(), Some(wanted), "{text}");
+        }
+        for text in ["", "5m", "5", "m", "1h30", "1m1h", "1m30m", "0.5ms", "1.2.3s", "5M", "-1h"] {
+            assert_eq!(respell(text), None, "{text}");
         }
     }
 

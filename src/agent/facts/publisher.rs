@@ -13,6 +13,7 @@ use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::retry::Backoff;
 use quorate_base::store::{Change, Compare, Entry, Op, Store, StoreError, Txn};
 use quorate_exchange::exchange::Site;
+use quorate_resources::kind;
 
 /// The least time between two attempts to write.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -34,43 +35,44 @@ pub(super) async fn run(
     site.mark_changed();
     loop {
         tokio::select! {
-            changed = facts.changed() => match changed {
-                Ok(()) => is_due = true,
-                Err(_) => return,
-            },
-            Ok(()) = site.changed() => {
-                let before = is_decommissioned;
-                is_decommissioned = site.borrow().is_decommissioned(&host);
-                is_due |= before;
-            }
-            Some(event) = events.recv() => {
-                // A restore during an outage can bring back an older value without any event.
-                let is_lost = matches!(event, FollowEvent::Lost(_));
-                is_due |= concerns(&event, &key) || (was_lost && !is_lost);
-                was_lost = is_lost;
-            }
-            () = sleep_until(not_before), if is_due && !is_decommissioned => {
-                let record = FactsRecord {
-                    language: NEWEST_LANGUAGE,
-                    abilities: Ability::OWN.into(),
-                    facts: (**facts.borrow()).clone(),
-                };
-                let result = write(&*store, &host, record.encode()).await;
-                match &result {
-                    Err(error @ StoreError::Refused(_)) if !has_warned => {
-                        has_warned = true;
-                        tracing::warn!(%error, "cannot store the facts of this host, retrying");
+                    changed = facts.changed() => match changed {
+                        Ok(()) => is_due = true,
+                        Err(_) => return,
+                    },
+                    Ok(()) = site.changed() => {
+                        let before = is_decommissioned;
+                        is_decommissioned = site.borrow().is_decommissioned(&host);
+                        is_due |= before;
                     }
-                    Err(error) => tracing::debug!(%error, "cannot store the facts of this host"),
-                    Ok(_) => has_warned = false,
+                    Some(event) = events.recv() => {
+                        // A restore during an outage can bring back an older value without any event.
+                        let is_lost = matches!(event, FollowEvent::Lost(_));
+                        is_due |= concerns(&event, &key) || (was_lost && !is_lost);
+                        was_lost = is_lost;
+                    }
+                    () = sleep_until(not_before), if is_due && !is_decommissioned => {
+                        let record = FactsRecord {
+                            language: NEWEST_LANGUAGE,
+                            abilities: Ability::OWN.into(),
+        named_abilities: kind::named_abilities(kind::all()),
+                            facts: (**facts.borrow()).clone(),
+                        };
+                        let result = write(&*store, &host, record.encode()).await;
+                        match &result {
+                            Err(error @ StoreError::Refused(_)) if !has_warned => {
+                                has_warned = true;
+                                tracing::warn!(%error, "cannot store the facts of this host, retrying");
+                            }
+                            Err(error) => tracing::debug!(%error, "cannot store the facts of this host"),
+                            Ok(_) => has_warned = false,
+                        }
+                        not_before = match result {
+                            Ok(_) => Instant::now() + PAUSE,
+                            Err(_) => backoff.next_try(),
+                        };
+                        is_due = result != Ok(true);
+                    }
                 }
-                not_before = match result {
-                    Ok(_) => Instant::now() + PAUSE,
-                    Err(_) => backoff.next_try(),
-                };
-                is_due = result != Ok(true);
-            }
-        }
     }
 }
 

@@ -96,9 +96,9 @@ pub(super) fn parse_millis(text: &str) -> Result<u32, DurationError> {
 }
 
 fn parse(text: &str, bare: Unit) -> Result<Duration, DurationError> {
-    // Released versions accept `+5` and `5min` in some flags.
+    // Released versions accept `+5` in some flags.
     let text = text.strip_prefix('+').unwrap_or(text);
-    duration::parse_or(&text.replace("min", "m"), bare)
+    duration::parse_or(duration::respell(text).as_deref().unwrap_or(text), bare)
 }
 
 /// Rounds up. The result is at most 136 years, so it can be added to any instant.

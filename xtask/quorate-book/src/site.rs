@@ -14,7 +14,7 @@ use lab::ui::{Ui, counted};
 use lab::{Debian, Event, Lab, Machines};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use viewer::trial::{self, COMMAND_LIMIT, DEPLOY, NOT_TESTED};
+use viewer::trial::{self, COMMAND_LIMIT, DEPLOY};
 
 /// The resources that have work to do after each boot.
 const AT_EACH_BOOT: [&str; 7] =
@@ -37,6 +37,7 @@ struct Plan {
     hosts: BTreeMap<String, BTreeMap<String, String>>,
     packages: Vec<String>,
     unused_roles: Vec<String>,
+    untested_kinds: Vec<String>,
     has_old: bool,
     online: bool,
     keep: bool,
@@ -159,9 +160,9 @@ impl Test<'_> {
     fn prepare(&self, archive: &[u8]) -> anyhow::Result<String> {
         for (host, labels) in &self.plan.hosts {
             if host == self.first {
-                trial::create_cluster(&self.lab, host, 1)?;
+                trial::create_cluster(&self.lab, host, 1, &self.plan.untested_kinds)?;
             } else {
-                trial::join(&self.lab, host, self.first, "--no-server")?;
+                trial::join(&self.lab, host, self.first, "--no-server", &self.plan.untested_kinds)?;
             }
             trial::label(&self.lab, host, self.first, labels)?;
         }
@@ -208,7 +209,8 @@ impl Test<'_> {
             ensure!(!resources.is_empty(), "{host} has no resources; check its name and labels");
             counts.push(format!("{host} {}", counted(resources.len(), "resource")));
             let is_skipped = |id: &&String| {
-                id.split_once('[').is_some_and(|(kind, _)| NOT_TESTED.contains(&kind))
+                let kind = id.split('[').next().unwrap_or_default();
+                self.plan.untested_kinds.iter().any(|untested| untested == kind)
             };
             let skipped = resources.iter().map(|resource| &resource.id).filter(is_skipped);
             notes.extend(skipped.map(|id| format!("\n{host}: {id} is not tested")));

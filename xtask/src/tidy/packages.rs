@@ -30,6 +30,9 @@ pub(super) struct Permissions {
     /// The top-level modules of a crate in their order, by the folder of the crate.
     #[serde(default)]
     pub(super) stages: BTreeMap<String, Vec<String>>,
+    /// For a folder, the top-level modules of its crate that it must not use.
+    #[serde(default)]
+    pub(super) must_not_use: BTreeMap<String, Vec<String>>,
 }
 
 /// The fields of `cargo metadata` that the checks read.

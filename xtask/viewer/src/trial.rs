@@ -11,8 +11,6 @@ use serde_json::Value;
 
 /// The time limit of one command in a node.
 pub const COMMAND_LIMIT: Duration = Duration::from_secs(660);
-/// The kinds that would change the engine's machine, or fail in a container.
-pub const NOT_TESTED: [&str; 3] = ["sysctl", "mount", "hostname"];
 /// The start of a command that deploys a directory from [`unpack_and_run`].
 pub const DEPLOY: &str = "cd /var/lib/quorate-test; PATH=$PWD/age/usr/bin:$PATH \
     quorate deploy --allow-undo 100000 --age-identity key";
@@ -51,8 +49,13 @@ pub fn sh(lab: &Lab, host: &str, script: &str) -> anyhow::Result<String> {
 }
 
 /// Starts the first agent.
-pub fn create_cluster(lab: &Lab, host: &str, voters: u8) -> anyhow::Result<()> {
-    spare_the_machine(lab, host)?;
+pub fn create_cluster(
+    lab: &Lab,
+    host: &str,
+    voters: u8,
+    untested_kinds: &[String],
+) -> anyhow::Result<()> {
+    spare_the_machine(lab, host, untested_kinds)?;
     let init = format!(
         "quorate init --json --ideal-cluster-size {voters} --address {} {}",
         lab.address(host)?,
@@ -62,8 +65,14 @@ pub fn create_cluster(lab: &Lab, host: &str, voters: u8) -> anyhow::Result<()> {
 }
 
 /// Starts the agent of `host`, with a token from `seed`.
-pub fn join(lab: &Lab, host: &str, seed: &str, flags: &str) -> anyhow::Result<()> {
-    spare_the_machine(lab, host)?;
+pub fn join(
+    lab: &Lab,
+    host: &str,
+    seed: &str,
+    flags: &str,
+    untested_kinds: &[String],
+) -> anyhow::Result<()> {
+    spare_the_machine(lab, host, untested_kinds)?;
     let token = sh(lab, seed, "quorate cluster token --with-seeds")?;
     let name = name_flag(host);
     // With the exit code 6, the host has joined, but an earlier deploy has failed on it.
@@ -76,9 +85,12 @@ fn name_flag(host: &str) -> String {
     format!("--hostname {}", quoted(host))
 }
 
-fn spare_the_machine(lab: &Lab, host: &str) -> anyhow::Result<()> {
+/// Lets the agent only check the kinds that would change the engine's machine, or fail in a
+/// container. The plan of a bundle lists them.
+fn spare_the_machine(lab: &Lab, host: &str, untested_kinds: &[String]) -> anyhow::Result<()> {
     let directory = "/etc/systemd/system/quorate.service.d";
-    let settings = format!("[Service]\nEnvironment=QUORATE_NOOP_KINDS={}", NOT_TESTED.join(","));
+    let settings =
+        format!("[Service]\nEnvironment=QUORATE_NOOP_KINDS={}", untested_kinds.join(","));
     let script = format!("mkdir -p {directory}; echo '{settings}' >{directory}/test.conf");
     sh(lab, host, &script).map(drop)
 }

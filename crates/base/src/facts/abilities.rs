@@ -42,11 +42,20 @@ pub enum Ability {
     Confirm,
     /// The field `headers` of a probe.
     Headers,
+    /// Reading a quoted number, a duration such as `1h30m`, and a text in place of a list.
+    Spellings,
+    /// An ability that a kind names itself. See [`FactsRecord::named_abilities`].
+    #[serde(skip)]
+    Named(AbilityName),
 }
 
+/// The name of a new kind or field, as agents publish it and as a refusal shows it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct AbilityName(pub &'static str);
+
 impl Ability {
-    /// The abilities of this program.
-    pub const OWN: [Ability; 15] = [
+    /// The abilities of this program, apart from those that its kinds name.
+    pub const OWN: [Ability; 16] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -62,10 +71,17 @@ impl Ability {
         Ability::Units,
         Ability::Confirm,
         Ability::Headers,
+        Ability::Spellings,
     ];
 
-    fn features(self) -> &'static str {
-        match self {
+    /// The ability for a new kind such as `firewall`, or a new field such as `firewall.zone`.
+    pub const fn named(name: &'static str) -> Ability {
+        Ability::Named(AbilityName(name))
+    }
+
+    fn features(self) -> String {
+        let features = match self {
+            Ability::Named(AbilityName(name)) => return format!("`{name}`"),
             Ability::Block => "`expect.block`",
             Ability::Confirm => "the key `confirm` of a site",
             Ability::Consent => "the key `undocmd` of a site, so it cannot hold such an undo",
@@ -81,6 +97,10 @@ impl Ability {
             Ability::Puppet => "`puppet`",
             Ability::Removal => "`host remove` and `--etcd`",
             Ability::SecretValues => "a `value` that is sealed or has a secret",
+            Ability::Spellings => {
+                "a number or `true` in quotes, a duration such as `1h30m` or `5 min`, or a text \
+                 in place of a list or of mount options"
+            }
             Ability::Tasks => {
                 "a kind, field or key of this deploy, such as `archive`, `regexp` or `assert`"
             }
@@ -89,7 +109,8 @@ impl Ability {
                 "units such as `5m` in `timeout`, `interval`, `delay` and `poll`, or lists in \
                  `suites`, `components` and `status`"
             }
-        }
+        };
+        features.to_owned()
     }
 }
 
@@ -119,8 +140,8 @@ impl Needs {
         if agent.map_or(0, |agent| agent.language) < self.language {
             return Some(Lack::Language(self.language));
         }
-        let has = |ability| agent.is_some_and(|agent| agent.abilities.contains(ability));
-        self.abilities.iter().find(|ability| !has(*ability)).copied().map(Lack::Ability)
+        let lacks = |ability: &Ability| !agent.is_some_and(|agent| agent.has(*ability));
+        self.abilities.iter().copied().find(lacks).map(Lack::Ability)
     }
 }
 

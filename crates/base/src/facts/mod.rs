@@ -17,7 +17,7 @@ mod abilities;
 mod machine;
 mod network;
 
-pub use abilities::{Ability, Lack, Needs};
+pub use abilities::{Ability, AbilityName, Lack, Needs};
 pub use machine::{Limits, Machine, OsRelease};
 pub use network::{Address, DefaultRoute, Interface, Network};
 
@@ -142,8 +142,11 @@ fn is_plain(text: &str) -> bool {
 pub struct FactsRecord {
     /// The newest language that the agent knows.
     pub language: u32,
-    /// What the agent can do besides. Abilities that this program does not know are left out.
+    /// What the agent can do besides.
     pub abilities: BTreeSet<Ability>,
+    /// The other entries of the same stored list: the abilities that kinds name themselves, and
+    /// those that this program does not know.
+    pub named_abilities: BTreeSet<String>,
     /// The facts of its host.
     pub facts: Facts,
 }
@@ -153,8 +156,11 @@ impl FactsRecord {
     pub fn encode(&self) -> Vec<u8> {
         let facts = self.facts.to_json();
         let mut json = json!({"facts": facts, "language": self.language, "v": VERSION});
-        if !self.abilities.is_empty() {
-            json["abilities"] = json!(self.abilities);
+        let fixed = self.abilities.iter().flat_map(serde_json::to_value);
+        let named = self.named_abilities.iter().map(|name| json!(name));
+        let abilities: Vec<Json> = fixed.chain(named).collect();
+        if !abilities.is_empty() {
+            json["abilities"] = abilities.into();
         }
         json.to_string().into_bytes()
     }
@@ -166,9 +172,23 @@ impl FactsRecord {
         }
         let json = serde_json::from_slice(bytes).ok().filter(|json: &Json| json["v"] == VERSION)?;
         let language = json["language"].as_u64()?.try_into().ok()?;
-        let abilities = json["abilities"].as_array().into_iter().flatten();
-        let abilities = abilities.flat_map(serde::Deserialize::deserialize).collect();
-        Some(FactsRecord { language, abilities, facts: Facts::from_json(&json["facts"]) })
+        let facts = Facts::from_json(&json["facts"]);
+
+        let mut record = FactsRecord { language, facts, ..FactsRecord::default() };
+        for entry in json["abilities"].as_array().into_iter().flatten() {
+            match serde::Deserialize::deserialize(entry) {
+                Ok(ability) => _ = record.abilities.insert(ability),
+                Err(_) => record.named_abilities.extend(entry.as_str().map(str::to_owned)),
+            }
+        }
+        Some(record)
+    }
+
+    fn has(&self, ability: Ability) -> bool {
+        match ability {
+            Ability::Named(AbilityName(name)) => self.named_abilities.contains(name),
+            _ => self.abilities.contains(&ability),
+        }
     }
 }
 
@@ -240,7 +260,12 @@ mod tests {
             "ip": "255.255.255.255", "ip6": "ffff:ffff:ffff:ffff:ffff:ffff:255.255.255.255",
             "addresses": addresses,
         }));
-        let record = FactsRecord { language: u32::MAX, abilities: Ability::OWN.into(), facts };
+        let record = FactsRecord {
+            language: u32::MAX,
+            abilities: Ability::OWN.into(),
+            facts,
+            ..Default::default()
+        };
         assert_eq!(FactsRecord::decode(&record.encode()), Some(record));
     }
 

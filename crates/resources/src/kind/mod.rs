@@ -21,12 +21,13 @@ use quorate_base::store::Store;
 
 mod braces;
 pub mod default_retry;
+mod field_def;
 pub(crate) mod fields;
 pub(crate) mod free_space;
 mod harm;
 pub mod health;
-pub mod health_ability;
 pub(crate) mod managed_object;
+mod needs;
 mod own_moves;
 mod path_filter;
 pub(crate) mod permits;
@@ -36,7 +37,6 @@ pub(crate) mod relations;
 pub(crate) mod replaced;
 pub mod restart_lock;
 mod source;
-pub mod tasks_ability;
 #[cfg(test)]
 pub(crate) mod test_run;
 #[cfg(test)]
@@ -47,8 +47,10 @@ pub use unfilled::{WAITS, stand_in};
 pub use unfilled::{unfilled, withheld};
 
 pub use self::default_retry::Pace;
+pub use self::field_def::{FieldDef, FieldType, Notation};
 pub use self::harm::{Harm, Stake};
 pub use self::managed_object::{Aspect, Conflict, conflict};
+pub use self::needs::{KnownFields, NewValue, named_abilities};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::path_filter::PathFilter;
 pub use self::permits::Permits;
@@ -87,64 +89,10 @@ pub use crate::machine::staged::{self, Staged};
 pub use crate::machine::systemd::end_waits_for_the_agent;
 pub use quorate_base::facts::Ability;
 
-/// The fields that only an agent with the ability `undo` knows.
+/// The fields with commands that judge or undo a change.
 pub const UNDO_FIELDS: [&str; 3] = [VALIDATE, "undocmd", "undoshell"];
 /// The field with the command that judges a change, and the kind of the resource that runs it.
 pub const VALIDATE: &str = "validate";
-
-/// The type of a field. It decides how the field's value in the graph file is parsed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FieldType {
-    /// Any scalar, as its raw text.
-    Str,
-    /// `true`/`false`, `yes`/`no`, `on`/`off`, unquoted.
-    Bool,
-    /// An unquoted whole number, written as in YAML 1.1. Examples: `0x1f`, `0b101`, `0644` (octal)
-    /// and `1_000`.
-    Int,
-    /// A list of scalars.
-    StrList,
-    /// A map of scalars.
-    StrMap,
-}
-
-/// One row of a kind's field table. The parser, the help and the JSON schema all use the table.
-#[derive(Clone, Copy, Debug)]
-pub struct FieldDef {
-    /// The name of the field, as written in the graph file.
-    pub name: &'static str,
-    /// The type of the field's value.
-    pub ty: FieldType,
-    /// The help text: one sentence in lower case.
-    pub doc: &'static str,
-}
-
-impl FieldDef {
-    /// A field of the type [`FieldType::Str`].
-    pub const fn text(name: &'static str, doc: &'static str) -> Self {
-        FieldDef { name, ty: FieldType::Str, doc }
-    }
-
-    /// A field of the type [`FieldType::Bool`].
-    pub const fn flag(name: &'static str, doc: &'static str) -> Self {
-        FieldDef { name, ty: FieldType::Bool, doc }
-    }
-
-    /// A field of the type [`FieldType::Int`].
-    pub const fn int(name: &'static str, doc: &'static str) -> Self {
-        FieldDef { name, ty: FieldType::Int, doc }
-    }
-
-    /// A field of the type [`FieldType::StrList`].
-    pub const fn list(name: &'static str, doc: &'static str) -> Self {
-        FieldDef { name, ty: FieldType::StrList, doc }
-    }
-
-    /// A field of the type [`FieldType::StrMap`].
-    pub const fn map(name: &'static str, doc: &'static str) -> Self {
-        FieldDef { name, ty: FieldType::StrMap, doc }
-    }
-}
 
 /// What a collect rule must list under `allow`, each with the risk for the error message.
 pub(crate) type Consents = Vec<(Consent, String)>;
@@ -167,7 +115,7 @@ pub enum Power {
 pub struct Conduct {
     /// Decides whether any host may make this one apply such a resource.
     pub power: Power,
-    /// What an agent needs for this kind. `None` only if the first agent already had it.
+    /// What an agent needs for this kind. A new kind takes [`Ability::named`], with its own name.
     pub ability: Option<Ability>,
     /// How a failed run is repeated without `meta.retry`. `None` for a kind that runs the user's
     /// code, recovers by itself, or cannot fail.
@@ -214,6 +162,11 @@ pub struct Kind {
     pub inputs: fn(&Fields) -> &'static [&'static str],
     pub sealable: &'static [&'static str],
     pub conduct: Conduct,
+    pub new_values: &'static [NewValue],
+    /// The names of this kind in Ansible, Puppet or Salt, with spaces between them.
+    pub other_names: &'static str,
+    /// The fields of those tools that need more than another name, each with the advice.
+    pub foreign_fields: &'static [(&'static str, &'static str)],
     pub inverse: fn(&Fields) -> Option<Fields>,
     pub subject: fn(&ResourceId, &Fields) -> Option<String>,
     pub managed_object: fn(&ResourceId, &Fields) -> Option<String>,
@@ -251,6 +204,9 @@ impl Kind {
             inputs: |_| &[],
             sealable: &[],
             conduct,
+            new_values: &[],
+            other_names: "",
+            foreign_fields: &[],
             inverse: |_| None,
             subject: |_, _| None,
             managed_object: |_, _| None,
@@ -274,6 +230,11 @@ impl Kind {
     /// All fields that the kind accepts.
     pub fn fields(&self) -> &'static [FieldDef] {
         self.fields
+    }
+
+    /// The field with exactly this name.
+    pub fn field(&self, name: &str) -> Option<&'static FieldDef> {
+        self.fields.iter().find(|field| field.name == name)
     }
 
     /// The values that a resource of this kind can send to other resources.
@@ -832,6 +793,9 @@ pub fn lets_all_read(mode: &str) -> bool {
 
 /// The next step after a warning about a secret in a file that all can read.
 pub const RESTRICT_FILE: &str = "set its `mode` and `owner` with a `file` resource";
+
+/// The next step after an attempt to give one resource several names.
+pub const REPEAT: &str = "for several names, write `- {name: \"{{ item }}\", for_each: [A, B]}`";
 
 /// Reads a field as text.
 pub fn str_field<'a>(fields: &'a Fields, name: &str) -> Option<&'a str> {

@@ -13,8 +13,8 @@ use flate2::{Compression, GzBuilder};
 use super::file::clean;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind, Outcome, Pace,
-    Power, Resource, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, converge, reason};
@@ -23,19 +23,16 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef {
-        name: "path",
-        ty: FieldType::Str,
-        doc: "absolute path of the compressed file; default: the resource's name",
-    },
-    FieldDef { name: "input", ty: FieldType::Str, doc: "path of the file to compress" },
-    FieldDef { name: "content", ty: FieldType::Str, doc: "text to compress, instead of a file" },
-    FieldDef {
-        name: "level",
-        ty: FieldType::Int,
-        doc: "the compression level, from 0 (none) to 9 (best); default: -1, the default level of \
+    FieldDef::text("path", "absolute path of the compressed file; default: the resource's name")
+        .also_called("dest destination"),
+    FieldDef::text("input", "path of the file to compress"),
+    FieldDef::text("content", "text to compress, instead of a file")
+        .also_called("line block text body data"),
+    FieldDef::int(
+        "level",
+        "the compression level, from 0 (none) to 9 (best); default: -1, the default level of \
               gzip",
-    },
+    ),
 ];
 
 const CONDUCT: Conduct = Conduct {

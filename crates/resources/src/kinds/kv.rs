@@ -11,8 +11,8 @@ use async_trait::async_trait;
 
 use crate::kind::fields::{Reader, flag, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Pace, Power,
-    Resource, Watch, str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Pace, Power, Resource,
+    Watch, str_field,
 };
 use crate::ledger;
 use quorate_base::ident::{ResourceId, encode_segment};
@@ -28,23 +28,18 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const TRIES: usize = 5;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef { name: "key", ty: FieldType::Str, doc: "the key; default: the resource's name" },
-    FieldDef {
-        name: "value",
-        ty: FieldType::Str,
-        doc: "the value; without this field, the key is removed",
-    },
-    FieldDef { name: "mapped", ty: FieldType::Bool, doc: "store a separate value for each host" },
-    FieldDef {
-        name: "skiplessthan",
-        ty: FieldType::Bool,
-        doc: "do not overwrite the stored value if it is greater than or equal to `value`",
-    },
-    FieldDef {
-        name: "skipcmpstyle",
-        ty: FieldType::Int,
-        doc: "how `skiplessthan` compares values: as whole numbers (0) or as text (1)",
-    },
+    FieldDef::text("key", "the key; default: the resource's name").also_called("option setting"),
+    FieldDef::text("value", "the value; without this field, the key is removed")
+        .also_called("content val"),
+    FieldDef::flag("mapped", "store a separate value for each host"),
+    FieldDef::flag(
+        "skiplessthan",
+        "do not overwrite the stored value if it is greater than or equal to `value`",
+    ),
+    FieldDef::int(
+        "skipcmpstyle",
+        "how `skiplessthan` compares values: as whole numbers (0) or as text (1)",
+    ),
 ];
 
 const CONDUCT: Conduct = Conduct {

@@ -5,16 +5,13 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
-const FIELDS: &[FieldDef] = &[FieldDef {
-    name: "comment",
-    ty: FieldType::Str,
-    doc: "a remark for people; it has no effect",
-}];
+const FIELDS: &[FieldDef] =
+    &[FieldDef::text("comment", "a remark for people; it has no effect").also_called("fullname")];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,

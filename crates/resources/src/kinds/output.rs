@@ -25,20 +25,25 @@ use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("file", "the absolute path of a regular file to read and watch"),
+    FieldDef::text("file", "the absolute path of a regular file to read and watch")
+        .also_called("dest path target filename"),
     FieldDef::text(
         "cmd",
         "a command whose standard output is the value; it also runs in a dry run, so it must \
          change nothing",
-    ),
-    FieldDef::text("shell", "a shell such as `/bin/sh`; without it, `cmd` is split at white space"),
-    FieldDef::text("user", "run `cmd` as this user (name or ID); needs root"),
-    FieldDef::int("timeout", "seconds after which `cmd` is killed; 0 means no limit"),
+    )
+    .also_called("command job run exec"),
+    FieldDef::text("shell", "a shell such as `/bin/sh`; without it, `cmd` is split at white space")
+        .also_called("executable provider"),
+    FieldDef::text("user", "run `cmd` as this user (name or ID); needs root")
+        .also_called("become_user runas run_as owner"),
+    FieldDef::seconds("timeout", "seconds after which `cmd` is killed; 0 means no limit"),
     FieldDef::list(
         "watchfiles",
         "absolute paths; `cmd` runs again when a path or one of its direct entries changes",
     ),
-    FieldDef::text("value", "the value itself, usually received with `recv`"),
+    FieldDef::text("value", "the value itself, usually received with `recv`")
+        .also_called("content val"),
 ];
 
 const CONDUCT: Conduct = Conduct {

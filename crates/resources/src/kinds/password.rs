@@ -14,8 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Pace, Power, Resource,
-    Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Pace, Power, Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, open, reason, state_file, write_state};
@@ -39,17 +38,15 @@ const LENGTH: i64 = 64;
 const LENGTH_MAX: i64 = 65_535;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef { name: "length", ty: FieldType::Int, doc: "the number of characters; default: 64" },
-    FieldDef {
-        name: "saved",
-        ty: FieldType::Bool,
-        doc: "keep the password across restarts (default: true); if false, each start of the \
+    FieldDef::int("length", "the number of characters; default: 64"),
+    FieldDef::flag(
+        "saved",
+        "keep the password across restarts (default: true); if false, each start of the \
               agent creates a new password",
-    },
+    ),
 ];
 
-const SENDS: &[FieldDef] =
-    &[FieldDef { name: "password", ty: FieldType::Str, doc: "the password" }];
+const SENDS: &[FieldDef] = &[FieldDef::text("password", "the password")];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,

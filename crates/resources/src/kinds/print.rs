@@ -10,20 +10,15 @@ use async_trait::async_trait;
 
 use crate::kind::fields::flag;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
-    str_field,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::task;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef { name: "msg", ty: FieldType::Str, doc: "the message; default: the resource's name" },
-    FieldDef {
-        name: "refresh_only",
-        ty: FieldType::Bool,
-        doc: "print only if an edge with `notify` refreshes the resource",
-    },
+    FieldDef::text("msg", "the message; default: the resource's name").also_called("message"),
+    FieldDef::flag("refresh_only", "print only if an edge with `notify` refreshes the resource"),
 ];
 
 const CONDUCT: Conduct = Conduct {
@@ -35,7 +30,8 @@ const CONDUCT: Conduct = Conduct {
 };
 
 /// The kind `print`.
-pub(super) static KIND: Kind = Kind::new("print", CONDUCT, FIELDS, build);
+pub(super) static KIND: Kind =
+    Kind { other_names: "debug", ..Kind::new("print", CONDUCT, FIELDS, build) };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let message = match str_field(fields, "msg") {

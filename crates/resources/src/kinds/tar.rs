@@ -22,8 +22,8 @@ use super::file::entry::EntryKind;
 use super::file::root::Root;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind, Outcome, Pace,
-    Power, Resource, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, converge, reason};
@@ -40,22 +40,18 @@ const TIME: u64 = 1;
 const NO_ENTRY: &str = "not a regular file, directory or link; move it out of `inputs`";
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef {
-        name: "path",
-        ty: FieldType::Str,
-        doc: "absolute path of the archive; default: the resource's name",
-    },
-    FieldDef {
-        name: "inputs",
-        ty: FieldType::StrList,
-        doc: "paths of the files and directories to archive; each is stored under its base name, \
+    FieldDef::text("path", "absolute path of the archive; default: the resource's name")
+        .also_called("dest destination"),
+    FieldDef::list(
+        "inputs",
+        "paths of the files and directories to archive; each is stored under its base name, \
               and directories include their content",
-    },
-    FieldDef {
-        name: "format",
-        ty: FieldType::Str,
-        doc: "`gnu` (the default) or `ustar`, which limits names to 255 bytes",
-    },
+    ),
+    FieldDef::choice(
+        "format",
+        &["gnu", "ustar"],
+        "`gnu` (the default) or `ustar`, which limits names to 255 bytes",
+    ),
 ];
 
 const CONDUCT: Conduct = Conduct {

@@ -9,7 +9,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
@@ -17,38 +17,32 @@ use quorate_base::spec::{Fields, Value};
 /// The value that the resource sends under the key `answer`.
 const ANSWER: i64 = 42;
 
-const fn field(name: &'static str, ty: FieldType, doc: &'static str) -> FieldDef {
-    FieldDef { name, ty, doc }
-}
-
 const FIELDS: &[FieldDef] = &[
-    field("bool", FieldType::Bool, "a boolean"),
-    field("str", FieldType::Str, "a text"),
-    field("anotherstr", FieldType::Str, "another text"),
-    field("int", FieldType::Int, "a whole number of 64 bits"),
-    field("int8", FieldType::Int, "a whole number of 8 bits"),
-    field("int16", FieldType::Int, "a whole number of 16 bits"),
-    field("int32", FieldType::Int, "a whole number of 32 bits"),
-    field("int64", FieldType::Int, "a whole number of 64 bits"),
-    field("uint", FieldType::Int, "a whole number that is not negative"),
-    field("uint8", FieldType::Int, "a whole number of 8 bits that is not negative"),
-    field("uint16", FieldType::Int, "a whole number of 16 bits that is not negative"),
-    field("uint32", FieldType::Int, "a whole number of 32 bits that is not negative"),
-    field("uint64", FieldType::Int, "a whole number that is not negative"),
-    field("slicestring", FieldType::StrList, "a list of strings"),
-    field("mapstring", FieldType::StrMap, "a map of strings"),
-    field("validate_bool", FieldType::Bool, "true makes the resource invalid"),
-    field("validate_error", FieldType::Str, "makes the resource invalid, with this error"),
-    field("send_value", FieldType::Str, "the value to send as `hello`"),
-    field("expect_recv", FieldType::StrList, "fields that have to be set when the resource runs"),
-    field("only_show", FieldType::StrList, "the fields to show in the log; default: all"),
-    field("comment", FieldType::Str, "a remark for people; it has no effect"),
+    FieldDef::flag("bool", "a boolean"),
+    FieldDef::text("str", "a text"),
+    FieldDef::text("anotherstr", "another text"),
+    FieldDef::int("int", "a whole number of 64 bits"),
+    FieldDef::int("int8", "a whole number of 8 bits"),
+    FieldDef::int("int16", "a whole number of 16 bits"),
+    FieldDef::int("int32", "a whole number of 32 bits"),
+    FieldDef::int("int64", "a whole number of 64 bits"),
+    FieldDef::int("uint", "a whole number that is not negative"),
+    FieldDef::int("uint8", "a whole number of 8 bits that is not negative"),
+    FieldDef::int("uint16", "a whole number of 16 bits that is not negative"),
+    FieldDef::int("uint32", "a whole number of 32 bits that is not negative"),
+    FieldDef::int("uint64", "a whole number that is not negative"),
+    FieldDef::list("slicestring", "a list of strings"),
+    FieldDef::map("mapstring", "a map of strings"),
+    FieldDef::flag("validate_bool", "true makes the resource invalid"),
+    FieldDef::text("validate_error", "makes the resource invalid, with this error"),
+    FieldDef::text("send_value", "the value to send as `hello`"),
+    FieldDef::list("expect_recv", "fields that have to be set when the resource runs"),
+    FieldDef::list("only_show", "the fields to show in the log; default: all"),
+    FieldDef::text("comment", "a remark for people; it has no effect"),
 ];
 
-const SENDS: &[FieldDef] = &[
-    field("hello", FieldType::Str, "the value of `send_value`"),
-    field("answer", FieldType::Int, "always 42"),
-];
+const SENDS: &[FieldDef] =
+    &[FieldDef::text("hello", "the value of `send_value`"), FieldDef::int("answer", "always 42")];
 
 /// The allowed range of each integer field that has fewer than 64 bits.
 const RANGES: [(&str, i64, i64); 8] = [

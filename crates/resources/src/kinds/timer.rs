@@ -11,7 +11,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::{int, mistake};
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -19,11 +19,8 @@ use quorate_base::spec::Fields;
 /// The longest interval in seconds, about 136 years. As in mgmt, it must fit in 32 bits.
 const INTERVAL_MAX: i64 = u32::MAX as i64;
 
-const FIELDS: &[FieldDef] = &[FieldDef {
-    name: "interval",
-    ty: FieldType::Int,
-    doc: "seconds between two refreshes, at least 1",
-}];
+const FIELDS: &[FieldDef] =
+    &[FieldDef::seconds("interval", "seconds between two refreshes, at least 1")];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,

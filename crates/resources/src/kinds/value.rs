@@ -14,7 +14,8 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, NewValue, Outcome, Power,
+    Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
@@ -28,13 +29,16 @@ pub const ANY: &str = "any";
 /// export can set it.
 pub const SECRET: &str = "(secret)";
 
-const FIELDS: &[FieldDef] =
-    &[FieldDef { name: ANY, ty: FieldType::Str, doc: "the string to hold" }];
+const FIELDS: &[FieldDef] = &[FieldDef::text(ANY, "the string to hold").also_called("value")];
 
-const SENDS: &[FieldDef] = &[
-    FieldDef { name: "any", ty: FieldType::Str, doc: "the value" },
-    FieldDef { name: "value", ty: FieldType::Str, doc: "the same as `any`" },
-];
+const SENDS: &[FieldDef] =
+    &[FieldDef::text("any", "the value"), FieldDef::text("value", "the same as `any`")];
+
+const NEW_VALUES: &[NewValue] = &[NewValue {
+    ability: Ability::SecretValues,
+    is_in: |fields| fields.contains_key(SECRET),
+    spoils_site: false,
+}];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,
@@ -45,8 +49,12 @@ const CONDUCT: Conduct = Conduct {
 };
 
 /// The kind `value`.
-pub(super) static KIND: Kind =
-    Kind { sends: SENDS, sealable: &[ANY], ..Kind::new(VALUE, CONDUCT, FIELDS, build) };
+pub(super) static KIND: Kind = Kind {
+    sends: SENDS,
+    sealable: &[ANY],
+    new_values: NEW_VALUES,
+    ..Kind::new(VALUE, CONDUCT, FIELDS, build)
+};
 
 /// Marks the fields of a `value` as secret. Other kinds pass on no field, and so need no mark.
 pub fn mark_secret(kind: &Kind, fields: &mut Fields) {

@@ -22,7 +22,7 @@ use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::spec::UndoWhen;
 use quorate_base::spec::rule::Lifetime;
 use quorate_resources::kind::puppet::PUPPET;
-use quorate_resources::kind::{self, Kind, health_ability, tasks_ability};
+use quorate_resources::kind::{self, Ability, Kind, KnownFields};
 use quorate_template::{Origin, Read, Scope, Value};
 
 /// The keys of the use of a role, besides those of every declaration.
@@ -115,8 +115,8 @@ pub(super) fn field_of<'f>(map: &'f Form, key: &str) -> Option<&'f Form> {
     fields.iter().find(|field| field.key == key).map(|field| &field.form)
 }
 
-/// Whether a resource has a key that only an agent with the ability `health` knows.
-fn has_health_key(kind: &Kind, entries: &[Entry]) -> bool {
+/// Whether a resource has an export that only an agent with the ability `health` knows.
+fn has_health_term(entries: &[Entry]) -> bool {
     let is_new_term = |term: &Entry| match (&*term.key.text, &term.value.data) {
         ("while", _) => true,
         ("lifetime", Data::Scalar { text, .. }) => {
@@ -126,7 +126,7 @@ fn has_health_key(kind: &Kind, entries: &[Entry]) -> bool {
     };
     entries.iter().any(|entry| match (&*entry.key.text, &entry.value.data) {
         ("export", Data::Map(terms)) => terms.iter().any(is_new_term),
-        (key, _) => health_ability::fields(kind.name()).contains(&key),
+        _ => false,
     })
 }
 
@@ -212,7 +212,7 @@ impl Reader<'_> {
 
         let span = find(entries, "name").map_or(item.span, |name| name.span);
         let what = What::Resource(kind);
-        self.note_task_fields(kind, entries);
+        self.note_needs(kind, entries);
         if let Some(Data::Scalar { text, .. }) = find(entries, "state").map(|state| &state.data) {
             self.needs_defaults |= fill::own_state(kind, text).is_some();
         }
@@ -230,7 +230,7 @@ impl Reader<'_> {
             let spec = fill::read_resource(kind, item, &mut self.sink);
             let (files, folder, sink) = (self.files, &self.frame.folder, &mut self.sink);
             let (mut spec, is_damaged) = spec?;
-            self.needs_tasks |= tasks_ability::covers(kind.name(), &spec.fields);
+            kind.add_needs(KnownFields::Read(&spec.fields), &mut self.needs);
             fill::build(kind, &mut spec, is_damaged, (files, folder)).for_each(|it| sink.add(it));
             spec.unsent_inputs(kind).into_iter().for_each(|it| sink.add(it));
             let expanded = Expanded::of(vec![Item::new(Made::Resource(spec))]);
@@ -247,12 +247,10 @@ impl Reader<'_> {
     }
 
     /// An older agent rejects the whole site for such a declaration, even if it is for other hosts.
-    fn note_task_fields(&mut self, kind: &Kind, entries: &[Entry]) {
-        let is_new = |entry: &Entry| tasks_ability::covers_field(kind.name(), &entry.key.text);
-        self.needs_tasks |= tasks_ability::covers_kind(kind.name()) || entries.iter().any(is_new);
-        self.needs_health |= has_health_key(kind, entries);
-        self.needs_headers |=
-            entries.iter().any(|entry| health_ability::is_headers(kind.name(), &entry.key.text));
+    fn note_needs(&mut self, kind: &Kind, entries: &[Entry]) {
+        let is_set = |name: &str| entries.iter().any(|entry| &*entry.key.text == name);
+        kind.add_needs(KnownFields::Names(&is_set), &mut self.needs);
+        self.needs.extend(has_health_term(entries).then_some(Ability::Health));
 
         let is_input =
             |entry: &&Entry| INPUTS.contains(&&*entry.key.text) && &*entry.key.text != "template";
@@ -262,8 +260,11 @@ impl Reader<'_> {
             } else {
                 std::slice::from_ref(value)
             };
-            self.needs_tasks |= find(entries, "symlink").is_none()
-                && paths.iter().any(|path| self.is_below_files(path));
+            if find(entries, "symlink").is_none()
+                && paths.iter().any(|path| self.is_below_files(path))
+            {
+                self.needs.insert(Ability::Tasks);
+            }
         }
     }
 
@@ -312,7 +313,7 @@ impl Reader<'_> {
         };
         let (files, folder) = (self.files, &self.frame.folder);
         if !own(entries).any(|entry| is_open(&entry.key.text, &entry.value)) {
-            self.needs_tasks |= tasks_ability::covers(kind.name(), &spec.fields);
+            kind.add_needs(KnownFields::Read(&spec.fields), &mut self.needs);
             let found = fill::build(kind, &mut spec, is_damaged, (files, folder));
             return found.for_each(|found| self.sink.add(found));
         }
@@ -368,7 +369,7 @@ impl Reader<'_> {
         let Data::Map(entries) = &value.data else { return self.form(value, &structure("set")) };
         self.note_undo_fields(entries);
         if let Some(kind) = kind {
-            self.note_task_fields(kind, entries);
+            self.note_needs(kind, entries);
         }
         let gathers = consumer == Consumer::Rule(Scope::Gather);
         let form = self.map(value.span, entries, |it, Entry { key, value }| {
@@ -485,7 +486,7 @@ impl Reader<'_> {
         let value = find(entries, "kind").filter(|value| self.is_literal("kind", value))?;
         let first = if let Data::List(items) = &value.data { items.first()? } else { value };
         let Data::Scalar { text, .. } = &first.data else { return None };
-        self.needs_tasks |= tasks_ability::covers_kind(text);
+        self.needs.extend(kind::find(text).and_then(|kind| kind.conduct.ability));
         if text == PUPPET {
             self.puppet.is_used = true;
             return kind::find(text);

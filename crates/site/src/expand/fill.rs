@@ -24,6 +24,7 @@ use crate::yaml::rules::rule;
 use crate::yaml::tree::node::{Data, Node};
 use crate::yaml::{habits, traps};
 use quorate_base::diag::{Diagnostic, Sources, Span, without_details};
+use quorate_base::facts::Ability;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, FullRule};
 use quorate_resources::graph::{Built, EdgeSpec, ResourceSpec};
@@ -46,8 +47,8 @@ pub(super) struct Expanded {
     pub(super) findings: Vec<Diagnostic>,
     /// Whether `if` has left out an item.
     pub(super) is_partial: bool,
-    /// See [`Findings::needs_units`].
-    pub(super) needs_units: bool,
+    /// See [`Findings::needs`].
+    pub(super) needs: BTreeSet<Ability>,
     /// The secrets that the fields contain.
     pub(super) secrets: BTreeSet<String>,
     /// The resources and rules with these secrets. `None` means all items.
@@ -150,15 +151,7 @@ pub(super) fn own_state(kind: &Kind, state: &str) -> Option<&'static str> {
 
 /// The values of `state` that a site takes from Ansible, each with quorate's word.
 pub(crate) fn ansible_states(kind: &Kind) -> &'static [(&'static str, &'static str)] {
-    match kind.name() {
-        "svc" => &[("started", "running")],
-        "pkg" => &[("present", "installed"), ("absent", "uninstalled"), ("latest", "newest")],
-        "probe" => &[("present", "exists"), ("started", "exists"), ("stopped", "absent")],
-        "file" | "line" | "setting" | "user" | "group" | "repository" | "ssh:authorized_key" => {
-            &[("present", "exists")]
-        }
-        _ => &[],
-    }
+    kind.field("state").map_or(&[], |field| field.ansible_values)
 }
 
 /// Builds a resource, and resolves the paths of its input files. Returns the errors and warnings.
@@ -280,7 +273,7 @@ pub(super) fn expand(
         let mut filler = Filler::new(Context { scope, ..context }, work);
         let made = filler.item(declaration, open);
         let Filler { mut sink, links, taint, .. } = filler;
-        all.needs_units |= sink.needs_units;
+        all.needs.extend(&sink.needs);
         work.warnings.drain(earlier..).for_each(|found| sink.add(found));
         let error = sink.found.iter().find(|found| found.is_error());
         let (made, links) = match (made, error) {
@@ -592,7 +585,7 @@ impl<'a> Filler<'a> {
         let filled = self.node(&open.form)?;
         let (has_failed, mut read) = (self.sink.errors > 0, Findings::expanded());
         let spec = read_resource(kind, &filled, &mut read);
-        self.sink.needs_units |= read.needs_units;
+        self.sink.needs.extend(&read.needs);
         // A field whose template has failed is missing, which would cause further errors.
         self.add_about_fields(read.found.into_iter().filter(|_| !has_failed), open);
         let (mut spec, is_damaged) = spec?;
@@ -658,7 +651,7 @@ impl<'a> Filler<'a> {
         let filled = self.node(&open.form).filter(|_| self.sink.errors == 0)?;
         let mut read = Findings::expanded();
         let found = rule::read(kind::all(), at, &filled, &mut read);
-        self.sink.needs_units |= read.needs_units;
+        self.sink.needs.extend(&read.needs);
         self.add_about_fields(read.found.into_iter(), open);
         let mut rule = found?;
         self.bindings.is_hidden = !self.taint.is_empty();

@@ -455,8 +455,9 @@ impl Reader<'_> {
                 && (read.is_optional
                     || matches!(purpose.usage, Usage::Value)
                     || self.variables.contains("ansible_facts"));
-            self.needs_tasks |=
-                read.root == "me" && read.keys == ["facts", facts::CODENAME] && !is_tolerated;
+            if read.root == "me" && read.keys == ["facts", facts::CODENAME] && !is_tolerated {
+                self.needs.insert(facts::Ability::Tasks);
+            }
 
             match (read.root.as_str(), read.keys.first(), purpose.usage) {
                 ("vars", Some(name), _) => drop(self.read_variables.insert(name.clone())),

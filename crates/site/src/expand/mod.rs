@@ -135,14 +135,8 @@ pub struct Source {
     host_terms: hosts::HostTerms,
     /// Whether only an agent with [`Ability::Defaults`] can read the site.
     needs_defaults: bool,
-    /// The same for [`Ability::Tasks`].
-    needs_tasks: bool,
-    /// The same for [`Ability::Health`].
-    needs_health: bool,
-    /// The same for [`Ability::Headers`].
-    needs_headers: bool,
-    /// The same for [`Ability::Units`]. A template can add that need: see [`Memo::needs_units`].
-    needs_units: bool,
+    /// What its declarations need of an agent. A template can add more: see [`Memo::needs`].
+    needs: BTreeSet<Ability>,
     undo: undo_keys::SiteUndo,
     puppet: classes::SitePuppet,
     /// The first entry is the site itself.
@@ -281,11 +275,8 @@ impl Source {
                 .chain(self.puppet.is_used.then_some(Ability::Puppet))
                 .chain(self.uses_mcl().then_some(Ability::Mcl))
                 .chain((self.needs_defaults || self.has_wildcard()).then_some(Ability::Defaults))
-                .chain(self.needs_tasks.then_some(Ability::Tasks))
                 .chain(self.has_blocking_rule().then_some(Ability::Block))
-                .chain(self.needs_health.then_some(Ability::Health))
-                .chain(self.needs_headers.then_some(Ability::Headers))
-                .chain(self.needs_units.then_some(Ability::Units))
+                .chain(self.needs.iter().copied())
                 .collect(),
         }
     }

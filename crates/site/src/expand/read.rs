@@ -17,6 +17,7 @@ use crate::yaml::program::graph_name;
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, habits, scalar};
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
+use quorate_base::facts::Ability;
 use quorate_base::facts::NEWEST_LANGUAGE;
 use quorate_base::spec::UndoWhen;
 use quorate_resources::kind::file::clean;
@@ -90,10 +91,8 @@ pub(super) struct Reader<'a> {
     pub(super) host_terms: super::hosts::HostTerms,
     /// Whether the site needs an agent with the ability `defaults`.
     pub(super) needs_defaults: bool,
-    /// The same for the ability `tasks`.
-    pub(super) needs_tasks: bool,
-    pub(super) needs_health: bool,
-    pub(super) needs_headers: bool,
+    /// The other abilities that its keys and declarations need.
+    pub(super) needs: BTreeSet<Ability>,
     pub(super) undo: SiteUndo,
     pub(super) puppet: super::classes::SitePuppet,
     pub(super) roles: Vec<Role>,
@@ -134,9 +133,7 @@ impl<'a> Reader<'a> {
             reads_sources: false,
             host_terms: Default::default(),
             needs_defaults: false,
-            needs_tasks: false,
-            needs_health: false,
-            needs_headers: false,
+            needs: BTreeSet::new(),
             undo: SiteUndo::default(),
             puppet: Default::default(),
             roles: vec![Role::default()],
@@ -153,15 +150,7 @@ impl<'a> Reader<'a> {
         site: Option<(String, Variables, Vec<Override>)>,
         files: Arc<dyn Files>,
     ) -> Reading {
-        let Reader {
-            host_terms,
-            needs_defaults,
-            needs_tasks,
-            needs_health,
-            needs_headers,
-            export_mistakes,
-            ..
-        } = self;
+        let Reader { host_terms, needs_defaults, needs, export_mistakes, .. } = self;
         let Reader { dialect, sources, mut sink, groups, undo, puppet, roles, paths, .. } = self;
         let (sources, roles) = (Arc::new(sources), Arc::<[Role]>::from(roles));
         let mut source = site.filter(|_| sink.errors == 0).map(|(name, variables, overrides)| {
@@ -178,12 +167,9 @@ impl<'a> Reader<'a> {
                 variables,
                 overrides,
                 groups,
-                needs_units: sink.needs_units,
+                needs: &needs | &sink.needs,
                 host_terms,
                 needs_defaults,
-                needs_tasks,
-                needs_health,
-                needs_headers,
                 undo,
                 puppet,
                 roles,
@@ -258,7 +244,7 @@ impl Reader<'_> {
         if root.is_none()
             && let Some(indented) = yaml::tree::margin::indented(text)
         {
-            self.needs_tasks = true;
+            self.needs.insert(Ability::Tasks);
             let name = self.sources.locate(file).0.to_owned();
             let length = indented.len();
             let start = self.sources.add(&name, indented);
@@ -551,7 +537,7 @@ impl Reader<'_> {
             self.resources(kind, &mut role.declarations);
         }
         role.outputs = self.frame.outputs.clone().unwrap_or_default();
-        self.needs_tasks |= entries.iter().any(|entry| &*entry.key.text == ASSERT);
+        self.needs.extend(find(entries, ASSERT).map(|_| Ability::Tasks));
         for key in [ASSERT, "edges", "collect", "roles"] {
             let Some(list) = find(entries, key) else { continue };
             let shape = if key == "roles" { "of roles" } else { "of maps" };

@@ -14,6 +14,7 @@ use super::values::{HostValues, with_defaults};
 use super::{Expansion, Host, OUTPUT, Source, assemble, undo_keys};
 use crate::yaml::program::checks::Passed;
 use quorate_base::diag::{self, Diagnostic, Span};
+use quorate_base::facts::Ability;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
 use quorate_resources::graph::ResourceSpec;
@@ -38,9 +39,9 @@ pub struct Memo {
     /// Terms of `groups` and `hosts` that count as matches, to see what a typo has caused.
     #[doc(hidden)]
     pub assumed_terms: Vec<String>,
-    /// Whether the last expansion needs an agent with the ability `units`.
+    /// What an agent needs to read the values that the last expansion has filled in.
     #[doc(hidden)]
-    pub needs_units: bool,
+    pub needs: BTreeSet<Ability>,
     /// The roles that the site itself has given the host in the last expansion, in their order.
     #[doc(hidden)]
     pub roles: Vec<String>,
@@ -135,7 +136,10 @@ impl Source {
             Ok(walk) => walk,
             Err(found) => return Expansion { findings: vec![found], ..Expansion::default() },
         };
-        memo.needs_units = walk.placed.iter().any(|placed| placed.expanded.needs_units);
+        memo.needs.clear();
+        for placed in &walk.placed {
+            memo.needs.extend(&placed.expanded.needs);
+        }
         memo.roles = walk.outer_roles();
         memo.groups = walk.values.groups.iter().map(|group| (*group).to_owned()).collect();
         let failures = super::assertions::failures(&walk);

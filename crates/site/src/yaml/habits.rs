@@ -3,35 +3,17 @@
 
 use super::program::{export, meta, resource};
 use crate::expand::SITE_KEYS;
+pub(crate) use quorate_resources::kind::REPEAT;
 use quorate_resources::kind::{self, Kind};
 
 type Table = &'static [(&'static str, &'static str)];
 
-pub(crate) const REPEAT: &str =
-    "for several names, write `- {name: \"{{ item }}\", for_each: [A, B]}`";
 pub(crate) const BY_KIND: &str =
     "write each kind as a key without a dash, as in `resources: {pkg: [{name: nginx}]}`";
 const HANDLER: &str = "declare a `svc`, or an `exec` with `refreshonly: true`, under `resources`, \
                        and name it in `notify`, as in `notify: \"svc[nginx]\"`";
 const AS_ROOT: &str = "remove it; the agent runs as root, and an `exec` can have a `user`";
 const USE_ROLE: &str = "put the resources into roles/NAME/role.yaml, and list NAME under `roles`";
-
-/// Other names for a kind.
-const KIND_NAMES: Table = &[
-    ("package apt yum dnf apk zypper", "pkg"),
-    ("service systemd systemd_service unit", "svc"),
-    ("command cmd shell script raw run execute bash", "exec"),
-    ("copy", "file"),
-    ("lineinfile blockinfile file_line replace", "line"),
-    ("ini_file ini_setting ini", "setting"),
-    ("unarchive extract", "archive"),
-    ("wait_for uri healthcheck health_check", "probe"),
-    ("apt_repository yum_repository deb822_repository apt_key yumrepo pkgrepo repo", "repository"),
-    ("authorized_key ssh_authorized_key ssh_auth ssh_key sshkey", "ssh:authorized_key"),
-    ("debug", "print"),
-    ("crontab cronjob", "cron"),
-    ("account", "user"),
-];
 
 /// Kinds of other tools that need more than another name.
 const KIND_ADVICE: Table = &[
@@ -48,79 +30,6 @@ const KIND_ADVICE: Table = &[
     (
         "git pip npm gem ufw iptables firewall docker docker_container timezone vcsrepo",
         "run the command with `exec`, and guard it with `creates` or `nifcmd`",
-    ),
-];
-
-/// Other names for a field. The first row whose field the kind has wins.
-const FIELD_NAMES: Table = &[
-    ("dest destination", "path"),
-    ("dest path target filename", "file"),
-    ("src from deb", "source"),
-    ("src source", "device"),
-    ("command job run exec", "cmd"),
-    ("ensure status action", "state"),
-    ("onlyif only_if", "ifcmd"),
-    ("unless not_if", "nifcmd"),
-    ("chdir dir directory workdir working_dir", "cwd"),
-    ("environment", "env"),
-    ("executable provider", "shell"),
-    ("become_user runas run_as owner", "user"),
-    ("user", "owner"),
-    ("line block text body data", "content"),
-    ("content val", "value"),
-    ("value", "any"),
-    ("option setting", "key"),
-    ("match pattern", "regexp"),
-    ("permissions permission perms chmod", "mode"),
-    ("makedirs mkdir create_dirs create_parents", "parents"),
-    ("recursive", "recurse"),
-    ("checksum source_hash", "sha256"),
-    ("home", "homedir"),
-    ("create_home createhome", "managehome"),
-    ("fullname", "comment"),
-    ("fstype", "type"),
-    ("opts", "options"),
-    ("baseurl uri uris repo", "url"),
-    ("gpgkey signed_by", "key_url"),
-    ("status_code", "status"),
-    ("interval", "every"),
-    ("schedule special_time at every", "time"),
-    ("validate_cmd check_cmd", "validate"),
-    ("message", "msg"),
-];
-
-/// Fields of other tools that need more than another name, each after its kind.
-const FIELD_ADVICE: &[(&str, &str, &str)] = &[
-    ("file", "src", "write `source` to copy a file, or `template` to fill in its `{{ … }}`"),
-    ("file", "target link", "for a link, write `symlink: true`, and put the target in `source`"),
-    ("file", "type directory", "for a directory, write `state: exists`, and end the name with `/`"),
-    ("file", "line regexp", "to edit single lines, use the kind `line`"),
-    ("file", "backup", "remove it; `quorate copy` shows the content that the agent has replaced"),
-    ("file", "remote_src", "remove it; an absolute `source` is a file on the host"),
-    ("archive", "remote_src creates", "remove it, and name the archive in `source` or `url`"),
-    ("svc", "enabled enable", "write `startup: enabled` or `startup: disabled`"),
-    ("svc", "running started", "write `state: running`"),
-    ("svc", "restart reload", "set `refresh: restart` or `reload`, and `notify` the service"),
-    ("svc", "daemon_reload", "remove it; the agent reloads systemd when a unit has changed"),
-    ("pkg", "version", "put the version in `state`, as in `state: \"1.24.*\"`"),
-    ("pkg", "update_cache cache_valid_time refresh", "remove it; the agent updates its lists"),
-    ("pkg", "names pkgs packages", REPEAT),
-    ("exec", "path", "write `env: {PATH: …}`, or the program's full path in `cmd`"),
-    ("user", "append", "remove it; `groups` only adds groups, unless `membership` is `inclusive`"),
-    ("user", "ssh_key ssh_keys authorized_keys", "use the kind `ssh:authorized_key`"),
-    ("user", "sudo", "add the user to that group, as in `groups: [sudo]`"),
-    ("group", "members users", "list the group under `groups` of each `user`"),
-    (
-        "probe",
-        "cmd command script exec args",
-        "a probe runs no command; check the service's `port` or `url`, or wait for the command \
-         with an `exec` that has `meta: {retry: 10, delay: 2s}`",
-    ),
-    ("mount", "path", "put the mount point in `name`"),
-    (
-        "cron",
-        "minute hour day monthday weekday month",
-        "put the whole schedule in `time`, as in `time: \"Mon..Fri 02:30\"` or `time: daily`",
     ),
 ];
 
@@ -186,7 +95,7 @@ const KEYS_IN_ROLE: Table = &[
 ];
 
 fn has(words: &str, word: &str) -> bool {
-    words.split(' ').any(|known| known.eq_ignore_ascii_case(word))
+    words.split_whitespace().any(|known| known.eq_ignore_ascii_case(word))
 }
 
 fn look_up(table: Table, word: &str) -> Option<String> {
@@ -204,9 +113,10 @@ fn stems(typed: &str) -> impl Iterator<Item = &str> {
 
 /// The kind that a word such as `Service`, `files` or `ansible.builtin.apt` stands for.
 pub(crate) fn meant_kind(typed: &str) -> Option<String> {
-    let mut names = kind::all().iter().map(|kind| kind.name());
-    let own = names.find(|name| stems(typed).any(|stem| has(name, stem)));
-    own.map(str::to_owned).or_else(|| look_up_kind(KIND_NAMES, typed))
+    let kinds = || kind::all().iter();
+    let own = kinds().find(|kind| stems(typed).any(|stem| has(kind.name(), stem)));
+    let other = || stems(typed).find_map(|stem| kinds().find(|kind| has(kind.other_names, stem)));
+    own.or_else(other).map(|kind| kind.name().to_owned())
 }
 
 /// The help for an unknown kind.
@@ -240,13 +150,10 @@ pub(crate) fn is_common_key(key: &str) -> bool {
 
 /// The help for a field that this kind has under another name.
 pub(crate) fn for_field(kind: &Kind, key: &str) -> Option<String> {
-    let advice = FIELD_ADVICE.iter().find(|(of, keys, _)| *of == kind.name() && has(keys, key));
-    if let Some((.., help)) = advice {
-        return Some((*help).to_owned());
-    }
-    let exists = |name: &str| kind.fields().iter().any(|field| field.name == name);
-    let (_, own) = FIELD_NAMES.iter().find(|(keys, own)| has(keys, key) && exists(own))?;
-    Some(format!("did you mean `{own}`?"))
+    look_up(kind.foreign_fields, key).or_else(|| {
+        let field = kind.fields().iter().find(|field| has(field.other_names, key))?;
+        Some(format!("did you mean `{}`?", field.name))
+    })
 }
 
 /// The help for an unknown key of a resource, an override or the use of a role in a site.
@@ -316,17 +223,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hints_name_only_kinds_and_fields_that_exist() {
-        for (_, name) in KIND_NAMES {
-            assert!(kind::find(name).is_some(), "{name}");
-        }
-        for (_, name) in FIELD_NAMES {
-            let mut fields = kind::all().iter().flat_map(|kind| kind.fields());
-            assert!(fields.any(|field| field.name == *name), "{name}");
-        }
-        for (name, keys, _) in FIELD_ADVICE {
-            let fields = kind::find(name).unwrap().fields();
-            assert!(!fields.iter().any(|field| has(keys, field.name)), "{name}: {keys}");
+    fn no_hint_is_for_a_field_that_exists() {
+        for kind in kind::all() {
+            for (keys, _) in kind.foreign_fields {
+                let exists = kind.fields().iter().any(|field| has(keys, field.name));
+                assert!(!exists, "{}: {keys}", kind.name());
+            }
         }
     }
 }

@@ -3,9 +3,12 @@
 //! Unknown content is always an error. The file format comes from the configuration tool mgmt, but
 //! mgmt is less strict. It silently ignores misspelt keys, extra YAML documents and the key `meta`.
 
+use std::collections::BTreeSet;
+
 use std::rc::Rc;
 
 use quorate_base::diag::{self, Diagnostic};
+use quorate_base::facts::Ability;
 use quorate_base::spec::CollectRule;
 use quorate_resources::graph::Program;
 use quorate_resources::kind::{self, Kind};
@@ -63,11 +66,11 @@ pub fn parse_with(kinds: &[&Kind], text: &str) -> (Option<Program>, Vec<Diagnost
     (program, found)
 }
 
-/// Like [`parse`], but also says whether only an agent with the ability `units` can read the text.
-pub fn parse_for_deploy(text: &str) -> ((Option<Program>, Vec<Diagnostic>), bool) {
+/// Like [`parse`], but also says what an agent needs to read the notation of the values.
+pub fn parse_for_deploy(text: &str) -> ((Option<Program>, Vec<Diagnostic>), BTreeSet<Ability>) {
     let mut sink = Findings::default();
     let (program, found, _) = read_with(kind::all(), text, &mut sink, |_| ());
-    ((program, found), sink.needs_units)
+    ((program, found), sink.needs)
 }
 
 /// Like [`parse`], but a part of a template that can only fail is an error, not a warning.

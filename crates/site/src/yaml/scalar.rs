@@ -1,17 +1,17 @@
 //! Converts the raw text of a YAML scalar to the type that its field requires.
 //!
-//! Numbers are neither rounded nor truncated. A quoted number is read as a string.
+//! Numbers are neither rounded nor truncated. A number may be in quotes, unless it starts with a
+//! zero that could mean octal.
 
 use std::collections::BTreeMap;
 
-use super::notation::{self, Counts};
 use super::tree::node::{Data, Node};
 use super::tree::syntax_errors::{self, brief};
-use super::{expect, habits};
+use super::{habits, notation};
 use crate::yaml::findings::Findings;
 use quorate_base::diag::Diagnostic;
 use quorate_base::spec::Value;
-use quorate_resources::kind::{FieldDef, FieldType, Kind};
+use quorate_resources::kind::{Ability, FieldDef, FieldType};
 
 /// Reads the value of the field `name`. Returns `None` if the value is null, so that the field gets
 /// its default. For an invalid value, reports an error and also returns `None`.
@@ -29,26 +29,12 @@ pub(crate) fn value(ty: FieldType, name: &str, node: &Node, sink: &mut Findings)
 }
 
 /// Like [`value`], for a field of a resource. Some fields have a second [`notation`].
-pub(crate) fn field(
-    kind: &Kind,
-    field: &FieldDef,
-    node: &Node,
-    sink: &mut Findings,
-) -> Option<Value> {
+pub(crate) fn field(field: &FieldDef, node: &Node, sink: &mut Findings) -> Option<Value> {
     if node.is_null() {
         return None;
     }
-    if notation::counts_seconds(field) {
-        return notation::time(field.name, node, Counts::Seconds, sink).map(Value::Int);
-    }
-    if let Data::List(_) = node.data
-        && let Some(separator) = notation::separator(kind, field.name)
-    {
-        sink.needs_units = true;
-        return Some(Value::Str(expect::texts(field.name, node, sink)?.join(separator)));
-    }
 
-    let read = value(field.ty, field.name, node, sink);
+    let read = notation::field(field, node, sink);
     if read.is_none()
         && let Some(help) = habits::for_type(field.name)
     {
@@ -108,9 +94,15 @@ pub(crate) fn boolean(name: &str, node: &Node, sink: &mut Findings) -> Option<bo
     };
     match (&node.data, found) {
         (Data::Scalar { plain: true, .. }, Some(found)) => Some(found),
-        (_, Some(_)) => refuse(name, "true or false", node, Some("remove the quotes"), sink),
+        (_, Some(found)) => quoted(found, sink),
         (_, None) => refuse(name, "true or false", node, None, sink),
     }
+}
+
+/// Accepts a number or a boolean in quotes, which older agents refuse.
+fn quoted<T>(value: T, sink: &mut Findings) -> Option<T> {
+    sink.needs.insert(Ability::Spellings);
+    Some(value)
 }
 
 fn truth(text: &str) -> Option<bool> {
@@ -125,7 +117,7 @@ fn truth(text: &str) -> Option<bool> {
     }
 }
 
-/// Reads a whole number. A number in quotes is an error.
+/// Reads a whole number.
 pub(crate) fn integer(name: &str, node: &Node, sink: &mut Findings) -> Option<i64> {
     integer_or(name, node, None, sink)
 }
@@ -142,6 +134,7 @@ pub(crate) fn integer_or(
     match &node.data {
         Data::Scalar { text, plain } => match (whole(text), plain) {
             (Ok(number), true) => Some(number),
+            (Ok(number), false) if number.to_string() == *text => quoted(number, sink),
             (Ok(_), false) => refuse(name, wanted, node, Some("remove the quotes"), sink),
             (Err(help), _) => refuse(name, wanted, node, help.or(otherwise), sink),
         },
@@ -190,9 +183,7 @@ pub(crate) fn rate(name: &str, node: &Node, sink: &mut Findings) -> Option<f64> 
     match &node.data {
         Data::Scalar { text, plain } => match (real(text), plain) {
             (Some(number), true) if number > 0.0 => Some(number),
-            (Some(number), false) if number > 0.0 => {
-                refuse(name, wanted, node, Some("remove the quotes"), sink)
-            }
+            (Some(number), false) if number > 0.0 => quoted(number, sink),
             _ => refuse(name, wanted, node, None, sink),
         },
         _ => refuse(name, wanted, node, None, sink),

@@ -13,13 +13,13 @@ use crate::fleet::known::Known;
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts::{Ability, Needs};
 use quorate_base::ident::{HostName, ResourceId};
-use quorate_base::spec::{CollectRule, FullRule, HostSelector, UndoPolicy, UndoWhen, Value};
+use quorate_base::spec::{FullRule, HostSelector, UndoPolicy, UndoWhen, Value};
 use quorate_exchange::deploy::preview::Inputs;
 use quorate_exchange::deploy::{DeployedFiles, Directory, Input};
 use quorate_resources::graph::{Program, ResourceSpec};
 use quorate_resources::kind::file::template;
-use quorate_resources::kind::value::{SECRET, VALUE};
-use quorate_resources::kind::{UNDO_FIELDS, health_ability, tasks_ability};
+use quorate_resources::kind::value::VALUE;
+use quorate_resources::kind::{self, KnownFields};
 use quorate_site::expand::mcl::Mode;
 use quorate_site::expand::{Expansion, Files, Memo, Roles, Source, is_site};
 use quorate_site::yaml;
@@ -40,8 +40,8 @@ pub(super) struct Part {
     pub(super) program: Option<Arc<Program>>,
     pub(super) findings: Vec<Diagnostic>,
     pub(super) undo: Arc<UndoPolicy>,
-    /// Whether the text needs [`Ability::Units`]. The program has only the converted values.
-    needs_units: bool,
+    /// What the notation of the values needs. The program has only the converted values.
+    notation_needs: BTreeSet<Ability>,
 }
 
 /// The graph files of a directory, and the input files that they refer to.
@@ -140,57 +140,28 @@ fn too_old_recipients(resource: &ResourceSpec, known: &Known) -> Option<Diagnost
 
 /// What an agent needs for the fields of a program.
 fn needs_of(program: &Program) -> Needs {
-    let is_set = |name: &str| {
-        program.collect.iter().any(|rule| match rule {
-            CollectRule::Full(rule) => {
-                rule.gather.as_ref().map_or(&rule.set, |it| &it.fields).contains_key(name)
-            }
-            CollectRule::Legacy { .. } => false,
-        })
-    };
-    let has =
-        |name| is_set(name) || program.resources.iter().any(|it| it.fields.contains_key(name));
-    let undo = UNDO_FIELDS.into_iter().any(has).then_some(Ability::Undo);
-    let secret_values = has(SECRET).then_some(Ability::SecretValues);
-    let tasks = needs_tasks(program).then_some(Ability::Tasks);
-    let has_block = program.full_rules().any(|rule| rule.set.contains_key(FullRule::BLOCK));
-    let block = has_block.then_some(Ability::Block);
-    let health = needs_health(program).then_some(Ability::Health);
-    let headers = has("headers").then_some(Ability::Headers);
-    Needs {
-        abilities: [undo, secret_values, tasks, block, health, headers]
-            .into_iter()
-            .flatten()
-            .collect(),
-        ..Needs::default()
+    let mut abilities = BTreeSet::new();
+    for resource in &program.resources {
+        if let Some(kind) = kind::find(resource.id.kind()) {
+            kind.add_needs(KnownFields::Used(&resource.fields), &mut abilities);
+        }
+        let terms = resource.export.as_ref().map(|export| &export.terms);
+        if terms.is_some_and(|terms| terms.health().is_some() || terms.lifetime.is_short()) {
+            abilities.insert(Ability::Health);
+        }
     }
-}
 
-fn needs_health(program: &Program) -> bool {
-    let sets_new = |kind: &str, fields: &BTreeMap<String, Value>| {
-        health_ability::fields(kind).iter().any(|field| fields.contains_key(*field))
-    };
-    let has_new_rule = program.full_rules().any(|rule| {
-        rule.kinds.iter().any(|kind| sets_new(kind, &rule.set))
-            || rule.gather.as_ref().is_some_and(|it| sets_new(it.id.kind(), &it.fields))
-    });
-    has_new_rule || program.resources.iter().any(health_ability::covers)
-}
-
-fn needs_tasks(program: &Program) -> bool {
-    // The values of a rule are templates, so only its names count.
-    let sets_new = |kind: &str, fields: &BTreeMap<String, Value>| {
-        tasks_ability::covers_kind(kind)
-            || fields.keys().any(|field| tasks_ability::covers_field(kind, field))
-    };
-    let is_new_rule = |rule: &CollectRule| {
-        let CollectRule::Full(rule) = rule else { return false };
-        rule.kinds.iter().any(|kind| sets_new(kind, &rule.set))
-            || rule.gather.as_ref().is_some_and(|it| sets_new(it.id.kind(), &it.fields))
-    };
-
-    program.collect.iter().any(is_new_rule)
-        || program.resources.iter().any(|it| tasks_ability::covers(it.id.kind(), &it.fields))
+    for rule in program.full_rules() {
+        let collected = rule.kinds.iter().map(|kind| (kind.as_str(), &rule.set));
+        let gathered = rule.gather.as_ref().map(|gather| (gather.id.kind(), &gather.fields));
+        for (kind, fields) in collected.chain(gathered) {
+            let Some(kind) = kind::find(kind) else { continue };
+            // The values of a rule are templates, so only its names count.
+            kind.add_needs(KnownFields::Names(&|name| fields.contains_key(name)), &mut abilities);
+        }
+        abilities.extend(rule.set.contains_key(FullRule::BLOCK).then_some(Ability::Block));
+    }
+    Needs { abilities, ..Needs::default() }
 }
 
 /// Expands a site for a host. Without facts, the result would be a guess.
@@ -241,7 +212,7 @@ impl Parts {
             hosts.iter().filter_map(|host| directory.graph_file(host)).collect();
         for name in names {
             let bytes = directory.read(name).unwrap_or_default().to_vec();
-            let mut needs_units = false;
+            let mut notation_needs = BTreeSet::new();
             let (sources, program, findings) = match read::text(Path::new(name), bytes) {
                 Ok(text) if is_site(&text) => {
                     let reading = Source::read(name, text, site_files.clone(), Roles::Used);
@@ -250,7 +221,7 @@ impl Parts {
                 }
                 Ok(text) => {
                     let parsed;
-                    (parsed, needs_units) = yaml::parse_for_deploy(&text);
+                    (parsed, notation_needs) = yaml::parse_for_deploy(&text);
                     let (program, found) = read::locate(parsed, &|it| deployed.locate(it));
                     (Arc::new(Sources::of(name, text)), program.map(Arc::new), found)
                 }
@@ -269,7 +240,7 @@ impl Parts {
                     program,
                     findings,
                     undo: Arc::default(),
-                    needs_units,
+                    notation_needs,
                 },
             );
         }
@@ -283,9 +254,10 @@ impl Parts {
                 let Expansion { program, findings, .. } = expand(source, memo, host, known);
                 let (name, sources) = (name.clone(), source.sources().clone());
                 let findings = [&files[&name].findings[..], &findings].concat();
-                let needs_units = program.is_some() && memo.needs_units;
+                let notation_needs =
+                    if program.is_some() { memo.needs.clone() } else { BTreeSet::new() };
                 let undo = memo.undo.clone();
-                (host.clone(), Part { name, sources, program, findings, undo, needs_units })
+                (host.clone(), Part { name, sources, program, findings, undo, notation_needs })
             }));
         }
         let (inputs, origins) =
@@ -321,7 +293,7 @@ impl Parts {
     pub(super) fn review(&self, part: &Part, me: &ThisHost, known: &Known) -> Vec<Diagnostic> {
         let resources = part.program.iter().flat_map(|program| &program.resources);
         let mut needs = part.program.as_deref().map(needs_of).unwrap_or_default();
-        needs.abilities.extend(part.needs_units.then_some(Ability::Units));
+        needs.abilities.extend(&part.notation_needs);
         let mut found = Vec::from_iter(too_old(&needs, &me.host, known));
         for resource in resources.filter(|one| one.exists_on(me)) {
             found.extend(self.wrong_type(resource));

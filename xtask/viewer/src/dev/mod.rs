@@ -138,7 +138,8 @@ pub fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow::Result
         ..lab::Machines::default()
     };
     let forwarder = Forwarder::new(directory, screen.ports.clone());
-    let cluster = Cluster::start(name, machines, &agent, inbox.clone(), forwarder, &mut screen)?;
+    let cluster =
+        Cluster::start(name, machines, &site.plan, &agent, inbox.clone(), forwarder, &mut screen)?;
     let newest = Newest::Waiting { site, tried: None };
     let mut session = Session { screen, cluster, newest, deployed: None, stored: None };
     loop {

@@ -25,6 +25,8 @@ pub(super) struct Plan {
     pub(super) hosts: BTreeMap<String, BTreeMap<String, String>>,
     /// Each package, with the file and the line that name it.
     pub(super) package_places: BTreeMap<String, String>,
+    /// The kinds that cannot run in a container.
+    pub(super) untested_kinds: Vec<String>,
     /// One line for each host name that is probably misspelt.
     #[serde(default)]
     pub(super) warnings: Vec<String>,

@@ -16,10 +16,13 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("state", "`exists` (the default) or `absent`"),
+    FieldDef::state("`exists` (the default) or `absent`").in_ansible(&[("present", "exists")]),
     FieldDef::int("gid", "the group's number; default: the system chooses one"),
     FieldDef::flag("system", "choose the number of a new group from the range for services"),
 ];
+
+const FOREIGN_FIELDS: &[(&str, &str)] =
+    &[("members users", "list the group under `groups` of each `user`")];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
@@ -36,6 +39,7 @@ pub(crate) static KIND: Kind = Kind {
     consents: super::consents,
     unblocks: true,
     undo: Some(&ledger::Stays("a group keeps its ID")),
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("group", CONDUCT, FIELDS, build)
 };
 

@@ -9,25 +9,27 @@ use super::database::{Database, GROUP, PASSWD, SHADOW};
 use super::{check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
-    Resource, Stake, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace, Power,
+    Relations, Resource, Stake, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("state", "`exists` (the default) or `absent`, which keeps the home directory"),
-    FieldDef::list("groups", "the user's supplementary groups"),
-    FieldDef::text("shell", "absolute path of the login shell"),
-    FieldDef::text("homedir", "absolute path of the home directory"),
+    FieldDef::state("`exists` (the default) or `absent`, which keeps the home directory")
+        .in_ansible(&[("present", "exists")]),
+    FieldDef::list("groups", "the user's supplementary groups").written_as(Notation::Names),
+    FieldDef::text("shell", "absolute path of the login shell").also_called("executable provider"),
+    FieldDef::text("homedir", "absolute path of the home directory").also_called("home"),
     FieldDef::flag("system", "create an account for a service: a low uid, and no home directory"),
     FieldDef::text("password", "a hash from `openssl passwd -6`, or `!` for no password login"),
-    FieldDef::text("comment", "the full name or purpose of the user"),
+    FieldDef::text("comment", "the full name or purpose of the user").also_called("fullname"),
     FieldDef::int("uid", "the user's number; default: the system chooses one"),
     FieldDef::text("group", "the primary group; default for a new user: one with the user's name"),
     FieldDef::int("gid", "the number of the primary group, instead of `group`"),
-    FieldDef::text(
+    FieldDef::choice(
         "membership",
+        &["minimum", "inclusive"],
         "`minimum` (the default) adds the user to `groups`; `inclusive` also removes the user \
          from other groups",
     ),
@@ -35,8 +37,15 @@ const FIELDS: &[FieldDef] = &[
         "managehome",
         "create a new user's home directory; default: true, except with `system`. An explicit \
          `true` also moves or creates the home of an existing user",
-    ),
+    )
+    .also_called("create_home createhome"),
     FieldDef::flag("allowduplicateuid", "accept a `uid` that another user has"),
+];
+
+const FOREIGN_FIELDS: &[(&str, &str)] = &[
+    ("append", "remove it; `groups` only adds groups, unless `membership` is `inclusive`"),
+    ("ssh_key ssh_keys authorized_keys", "use the kind `ssh:authorized_key`"),
+    ("sudo", "add the user to that group, as in `groups: [sudo]`"),
 ];
 
 const CONDUCT: Conduct = Conduct {
@@ -60,6 +69,8 @@ pub(crate) static KIND: Kind = Kind {
     consents: super::consents,
     unblocks: true,
     undo: Some(&super::undo::Users),
+    other_names: "account",
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("user", CONDUCT, FIELDS, build)
 };
 

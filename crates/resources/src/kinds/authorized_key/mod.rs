@@ -38,17 +38,23 @@ const KEYS: &str = ".ssh/authorized_keys";
 const OLD_KEYS: &str = ".ssh/authorized_keys2";
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("user", "the name of the user who may log in with the key"),
-    FieldDef::text("content", "the whole line, as in a `.pub` file; it may start with options"),
-    FieldDef::text("state", "`exists` (the default) or `absent`, which removes the key"),
-    FieldDef::text("key", "the public key in base64, instead of `content`"),
-    FieldDef::text("type", "the type of `key`, such as `ssh-ed25519`; default: the key's own type"),
-    FieldDef::text("comment", "the comment at the end of the line"),
-    FieldDef::list("options", "the options before the key, such as `restrict`"),
+    FieldDef::text("user", "the name of the user who may log in with the key")
+        .also_called("become_user runas run_as owner"),
+    FieldDef::text("content", "the whole line, as in a `.pub` file; it may start with options")
+        .also_called("line block text body data"),
+    FieldDef::state("`exists` (the default) or `absent`, which removes the key")
+        .in_ansible(&[("present", "exists")]),
+    FieldDef::text("key", "the public key in base64, instead of `content`")
+        .also_called("option setting"),
+    FieldDef::text("type", "the type of `key`, such as `ssh-ed25519`; default: the key's own type")
+        .also_called("fstype"),
+    FieldDef::text("comment", "the comment at the end of the line").also_called("fullname"),
+    FieldDef::list("options", "the options before the key, such as `restrict`").also_called("opts"),
     FieldDef::text(
         "file",
         "absolute path of the file; default: `.ssh/authorized_keys` in the home",
-    ),
+    )
+    .also_called("dest path target filename"),
     FieldDef::flag("mkdir", "creates missing directories in the user's home; default: true"),
 ];
 
@@ -70,6 +76,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Keys),
+    other_names: "authorized_key ssh_authorized_key ssh_auth ssh_key sshkey",
     ..Kind::new("ssh:authorized_key", CONDUCT, FIELDS, build)
 };
 

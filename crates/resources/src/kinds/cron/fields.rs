@@ -21,21 +21,25 @@ pub(super) const FIELDS: &[FieldDef] = &[
         "time",
         "when the job runs, such as `daily` or `Mon..Fri 02:30`; with another `trigger`, a time \
          span such as `15min`",
-    ),
-    FieldDef::text("cmd", "the command; `/bin/sh` runs it"),
-    FieldDef::text("user", "the user that runs `cmd`; default: root"),
+    )
+    .also_called("schedule special_time at every"),
+    FieldDef::text("cmd", "the command; `/bin/sh` runs it").also_called("command job run exec"),
+    FieldDef::text("user", "the user that runs `cmd`; default: root")
+        .also_called("become_user runas run_as owner"),
     FieldDef::text("unit", "a unit to start instead of `cmd`; default: `NAME.service`"),
-    FieldDef::text("state", "`exists` (the default) or `absent`"),
+    FieldDef::state("`exists` (the default) or `absent`"),
     FieldDef::flag("persistent", "catch up on a run that was missed while the host was off"),
     FieldDef::text("randomizeddelaysec", "delay each run by a random part of this time span"),
     FieldDef::text("accuracysec", "how late systemd may start the job; default: `1min`"),
-    FieldDef::text(
+    FieldDef::choice(
         "trigger",
+        &TRIGGERS,
         "the systemd timer setting that `time` is written to; default: `OnCalendar`",
     ),
     FieldDef::text("description", "the text that `systemctl status` shows"),
-    FieldDef::text(
+    FieldDef::choice(
         "startup",
+        &["enabled", "disabled"],
         "`enabled` (the default) or `disabled`: whether the timer starts at boot",
     ),
     FieldDef::flag("session", "manage a timer of the agent's own user, as `systemctl --user` does"),

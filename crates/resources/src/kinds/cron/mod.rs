@@ -36,6 +36,11 @@ use quorate_base::spec::{Fields, Value};
 const OFF: Wanted =
     Wanted { state: Some(State::Stopped), startup: Some(Startup::Disabled), refresh: None };
 
+const FOREIGN_FIELDS: &[(&str, &str)] = &[(
+    "minute hour day monthday weekday month",
+    "put the whole schedule in `time`, as in `time: \"Mon..Fri 02:30\"` or `time: daily`",
+)];
+
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     ability: None,
@@ -52,6 +57,8 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("another program stops the timer or changes its files"),
     undo: Some(&undo::Jobs),
+    other_names: "crontab cronjob",
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("cron", CONDUCT, FIELDS, build)
 };
 

@@ -10,7 +10,7 @@ use nix::sys::signal::Signal;
 use super::guard::Equals;
 use super::{Fallback, Settings};
 use crate::kind::fields::Reader;
-use crate::kind::{FieldDef, FieldError, FieldType, restart_lock};
+use crate::kind::{Ability, FieldDef, FieldError, FieldType, restart_lock};
 use crate::machine::process::{Limits, Line, OUTPUT_MAX};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -18,101 +18,102 @@ use quorate_base::spec::Fields;
 /// The longest `timeout` in seconds: about 136 years.
 const TIMEOUT_MAX: i64 = u32::MAX as i64;
 
-const fn text(name: &'static str, doc: &'static str) -> FieldDef {
-    FieldDef { name, ty: FieldType::Str, doc }
-}
-
-const fn list(name: &'static str, doc: &'static str) -> FieldDef {
-    FieldDef { name, ty: FieldType::StrList, doc }
-}
-
 /// All fields.
 pub(super) const FIELDS: &[FieldDef] = &[
-    text(
+    FieldDef::text(
         "cmd",
         "the command to run; it is split at white space unless `args` or `shell` is set; default: \
          the resource name",
-    ),
-    text(
+    )
+    .also_called("command job run exec"),
+    FieldDef::text(
         "script",
         "a file to run instead of `cmd`; a relative path starts in the directory of the graph file",
     ),
-    list("args", "arguments, passed unchanged; `cmd` is then only the program"),
-    text(
+    FieldDef::list("args", "arguments, passed unchanged; `cmd` is then only the program"),
+    FieldDef::text(
         "shell",
         "a shell such as `/bin/sh`; the command then runs as `SHELL -c CMD` or `SHELL SCRIPT`",
-    ),
-    text("cwd", "the working directory, as an absolute path"),
-    FieldDef {
-        name: "env",
-        ty: FieldType::StrMap,
-        doc: "environment variables, in addition to those of the agent",
-    },
-    FieldDef {
-        name: "timeout",
-        ty: FieldType::Int,
-        doc: "seconds after which a command or guard and its child processes are killed; 0 means \
+    )
+    .also_called("executable provider"),
+    FieldDef::text("cwd", "the working directory, as an absolute path")
+        .also_called("chdir dir directory workdir working_dir"),
+    FieldDef::map("env", "environment variables, in addition to those of the agent")
+        .also_called("environment"),
+    FieldDef::seconds(
+        "timeout",
+        "seconds after which a command or guard and its child processes are killed; 0 means \
              no limit",
-    },
-    text("sig", "the signal that a command gets before it is killed; default: `SIGTERM`"),
-    text("user", "run all commands as this user (name or ID); needs root"),
-    FieldDef::flag("supplementary_groups", "also give the commands the other groups of `user`"),
-    text("group", "run all commands with this group (name or ID); needs root"),
-    FieldDef {
-        name: "refreshonly",
-        ty: FieldType::Bool,
-        doc: "run only if an edge with `notify` refreshes the resource",
-    },
-    text("ifcmd", "a guard command; `cmd` runs only if the guard exits with 0"),
-    text("ifshell", "like `shell`, for `ifcmd`"),
-    text("ifcwd", "like `cwd`, for `ifcmd`"),
-    text(
+    ),
+    FieldDef::text("sig", "the signal that a command gets before it is killed; default: `SIGTERM`"),
+    FieldDef::text("user", "run all commands as this user (name or ID); needs root")
+        .also_called("become_user runas run_as owner"),
+    FieldDef::flag("supplementary_groups", "also give the commands the other groups of `user`")
+        .since(Ability::Tasks),
+    FieldDef::text("group", "run all commands with this group (name or ID); needs root"),
+    FieldDef::flag("refreshonly", "run only if an edge with `notify` refreshes the resource"),
+    FieldDef::text("ifcmd", "a guard command; `cmd` runs only if the guard exits with 0")
+        .also_called("onlyif only_if"),
+    FieldDef::text("ifshell", "like `shell`, for `ifcmd`"),
+    FieldDef::text("ifcwd", "like `cwd`, for `ifcmd`"),
+    FieldDef::text(
         "ifequals",
         "`cmd` does not run if `ifcmd` prints this text; a final line break is ignored",
     ),
-    text("ifequals_stdout", "like `ifequals`, but only for standard output"),
-    text("nifcmd", "a guard command; `cmd` does not run if the guard exits with 0"),
-    text("nifshell", "like `shell`, for `nifcmd`"),
-    text("nifcwd", "like `cwd`, for `nifcmd`"),
-    text(
+    FieldDef::text("ifequals_stdout", "like `ifequals`, but only for standard output"),
+    FieldDef::text("nifcmd", "a guard command; `cmd` does not run if the guard exits with 0")
+        .also_called("unless not_if"),
+    FieldDef::text("nifshell", "like `shell`, for `nifcmd`"),
+    FieldDef::text("nifcwd", "like `cwd`, for `nifcmd`"),
+    FieldDef::text(
         "creates",
         "absolute path; the command runs only if the path is missing, and runs again if the path \
          is removed",
     ),
-    list(
+    FieldDef::list(
         "mtimes",
         "absolute paths of files; the command runs if a file's modification time has increased \
          since the command last ran",
     ),
-    text(
+    FieldDef::text(
         "donecmd",
         "a command to run after `cmd` has succeeded; if `donecmd` fails, the resource fails",
     ),
-    text("doneshell", "like `shell`, for `donecmd`"),
-    text("donecwd", "like `cwd`, for `donecmd`"),
-    text("undocmd", "a command that reverses `cmd`, for `gone: remove` and `rollback: undo`"),
-    text("undoshell", "like `shell`, for `undocmd`"),
-    text(
+    FieldDef::text("doneshell", "like `shell`, for `donecmd`"),
+    FieldDef::text("donecwd", "like `cwd`, for `donecmd`"),
+    FieldDef::text(
+        "undocmd",
+        "a command that reverses `cmd`, for `gone: remove` and `rollback: undo`",
+    )
+    .since(Ability::Undo),
+    FieldDef::text("undoshell", "like `shell`, for `undocmd`").since(Ability::Undo),
+    FieldDef::text(
         "watchcmd",
         "a long-running command; whenever it prints a line or exits with 0, the resource runs",
     ),
-    text("watchshell", "like `shell`, for `watchcmd`"),
-    text("watchcwd", "like `cwd`, for `watchcmd`"),
-    list(
+    FieldDef::text("watchshell", "like `shell`, for `watchcmd`"),
+    FieldDef::text("watchcwd", "like `cwd`, for `watchcmd`"),
+    FieldDef::list(
         "watchfiles",
         "absolute paths; the resource runs when a path or one of its direct entries changes",
     ),
-    text("send_output", "the `output` that `recv` delivers until the command has run once"),
-    text("send_stdout", "like `send_output`, for `stdout`"),
-    text("send_stderr", "like `send_output`, for `stderr`"),
+    FieldDef::text(
+        "send_output",
+        "the `output` that `recv` delivers until the command has run once",
+    ),
+    FieldDef::text("send_stdout", "like `send_output`, for `stdout`"),
+    FieldDef::text("send_stderr", "like `send_output`, for `stderr`"),
     restart_lock::FIELD,
 ];
 
 /// The values that an `exec` can send to other resources.
 pub(super) const SENDS: &[FieldDef] = &[
-    text("output", "standard output and standard error of the command, in the order of arrival"),
-    text("stdout", "standard output of the command"),
-    text("stderr", "standard error of the command"),
+    FieldDef::text(
+        "output",
+        "standard output and standard error of the command, in the order of arrival",
+    ),
+    FieldDef::text("stdout", "standard output of the command"),
+    FieldDef::text("stderr", "standard error of the command"),
 ];
 
 /// The names of the fields that configure a secondary command, such as `ifcmd`.

@@ -32,6 +32,9 @@ use crate::machine::process::{self, Ended, Limits, Line};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
+const FOREIGN_FIELDS: &[(&str, &str)] =
+    &[("path", "write `env: {PATH: …}`, or the program's full path in `cmd`")];
+
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
     ability: None,
@@ -47,6 +50,8 @@ pub(super) static KIND: Kind = Kind {
     warnings: warnings::all,
     checks_first: false,
     undo: Some(&undo::Commands),
+    other_names: "command cmd shell script raw run execute bash",
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("exec", CONDUCT, fields::FIELDS, build)
 };
 

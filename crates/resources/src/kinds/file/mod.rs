@@ -45,7 +45,6 @@ use std::sync::Arc;
 
 pub use crate::machine::path::clean;
 use async_trait::async_trait;
-pub(crate) use fields::sets_tree_rights;
 pub(crate) use mode::Mode;
 pub use path::result_path;
 use plan::{Body, Wanted};
@@ -53,8 +52,8 @@ use plan::{Body, Wanted};
 use super::pkg::keys;
 use crate::kind::fields::flag;
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind, Outcome, Pace,
-    Power, Resource, Watch, led_to,
+    Ability, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, NewValue, Outcome,
+    Pace, Power, Resource, Watch, led_to,
 };
 use crate::machine::obstacle::OTHER_WRITER;
 use crate::machine::small_file;
@@ -62,100 +61,97 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef {
-        name: "path",
-        ty: FieldType::Str,
-        doc: "absolute path, with a trailing slash for a directory; default: the resource name",
-    },
-    FieldDef {
-        name: "dirname",
-        ty: FieldType::Str,
-        doc: "replaces the directory part of the path; must end in a slash",
-    },
-    FieldDef {
-        name: "basename",
-        ty: FieldType::Str,
-        doc: "replaces the last part of the path; must not start with a slash",
-    },
-    FieldDef {
-        name: "state",
-        ty: FieldType::Str,
-        doc: "`exists` creates the path and `absent` deletes it; by default, a file is created \
+    FieldDef::text(
+        "path",
+        "absolute path, with a trailing slash for a directory; default: the resource name",
+    )
+    .also_called("dest destination"),
+    FieldDef::text("dirname", "replaces the directory part of the path; must end in a slash"),
+    FieldDef::text("basename", "replaces the last part of the path; must not start with a slash"),
+    FieldDef::choice(
+        "state",
+        &["exists", "absent", "undefined"],
+        "`exists` creates the path and `absent` deletes it; by default, a file is created \
               only if you give its content",
-    },
-    FieldDef {
-        name: "content",
-        ty: FieldType::Str,
-        doc: "the whole content; without this field, the content is not changed",
-    },
-    FieldDef {
-        name: "source",
-        ty: FieldType::Str,
-        doc: "the local file or directory to copy (a directory must end in a slash); with \
+    )
+    .also_called("ensure status action")
+    .in_ansible(&[("present", "exists")]),
+    FieldDef::text("content", "the whole content; without this field, the content is not changed")
+        .also_called("block text body data"),
+    FieldDef::text(
+        "source",
+        "the local file or directory to copy (a directory must end in a slash); with \
              `symlink`, the target of the link",
-    },
-    FieldDef {
-        name: "template",
-        ty: FieldType::Str,
-        doc: "the path of a Jinja template file that produces the content",
-    },
-    FieldDef {
-        name: "fragments",
-        ty: FieldType::StrList,
-        doc: "local files to concatenate, each starting on a new line; a path with a trailing \
+    )
+    .also_called("from deb"),
+    FieldDef::text("template", "the path of a Jinja template file that produces the content"),
+    FieldDef::list(
+        "fragments",
+        "local files to concatenate, each starting on a new line; a path with a trailing \
               slash adds all files in that directory, sorted by name",
-    },
-    FieldDef {
-        name: "recurse",
-        ty: FieldType::Bool,
-        doc: "apply the resource to everything inside the directory too",
-    },
-    FieldDef {
-        name: "purge",
-        ty: FieldType::Bool,
-        doc: "removes everything in the directory that is not in `source` and that no other \
+    ),
+    FieldDef::flag("recurse", "apply the resource to everything inside the directory too")
+        .also_called("recursive"),
+    FieldDef::flag(
+        "purge",
+        "removes everything in the directory that is not in `source` and that no other \
               resource manages; needs `recurse`",
-    },
-    FieldDef {
-        name: "force",
-        ty: FieldType::Bool,
-        doc: "allows replacing a directory with a file, or a file with a directory; to replace a \
+    ),
+    FieldDef::flag(
+        "force",
+        "allows replacing a directory with a file, or a file with a directory; to replace a \
              non-empty directory, also set `recurse`",
-    },
-    FieldDef {
-        name: "symlink",
-        ty: FieldType::Bool,
-        doc: "makes the path a symbolic link to `source`",
-    },
-    FieldDef {
-        name: "parents",
-        ty: FieldType::Bool,
-        doc: "creates missing parent directories with mode 0755",
-    },
-    FieldDef { name: "owner", ty: FieldType::Str, doc: "user name or numeric id" },
-    FieldDef { name: "group", ty: FieldType::Str, doc: "group name or numeric id" },
-    FieldDef {
-        name: "mode",
-        ty: FieldType::Str,
-        doc: "permissions such as `0644`, `4755` or `u=rwX,go-w`; default for a new file: 0644, \
+    ),
+    FieldDef::flag("symlink", "makes the path a symbolic link to `source`"),
+    FieldDef::flag("parents", "creates missing parent directories with mode 0755")
+        .also_called("makedirs mkdir create_dirs create_parents"),
+    FieldDef::text("owner", "user name or numeric id").also_called("user"),
+    FieldDef::text("group", "group name or numeric id"),
+    FieldDef::text(
+        "mode",
+        "permissions such as `0644`, `4755` or `u=rwX,go-w`; default for a new file: 0644, \
               for a new directory: 0755",
-    },
+    )
+    .also_called("permissions permission perms chmod"),
     FieldDef::text(
         "dirmode",
         "with `recurse`: the mode of directories; default: `mode`, plus `x` for everyone who may \
          read",
-    ),
-    FieldDef::text("url", "an HTTP or HTTPS URL to download the content from; needs `sha256`"),
+    )
+    .since(Ability::Tasks),
+    FieldDef::text("url", "an HTTP or HTTPS URL to download the content from; needs `sha256`")
+        .also_called("baseurl uri uris repo"),
     FieldDef::text(
         "sha256",
         "the checksum of the download; a file that already matches is not downloaded again",
-    ),
+    )
+    .also_called("checksum source_hash"),
     super::validate::FIELD,
 ];
 
 /// The maximum size of the content, in bytes. The size is limited because content is held in
 /// memory, and exported content passes through the store.
 const CONTENT_MAX: usize = 16 << 20;
+
+const FOREIGN_FIELDS: &[(&str, &str)] = &[
+    ("src", "write `source` to copy a file, or `template` to fill in its `{{ … }}`"),
+    ("target link", "for a link, write `symlink: true`, and put the target in `source`"),
+    ("type directory", "for a directory, write `state: exists`, and end the name with `/`"),
+    ("line regexp", "to edit single lines, use the kind `line`"),
+    ("backup", "remove it; `quorate copy` shows the content that the agent has replaced"),
+    ("remote_src", "remove it; an absolute `source` is a file on the host"),
+];
+
+const NEW_VALUES: &[NewValue] = &[NewValue {
+    ability: Ability::Tasks,
+    is_in: has_symbolic_mode_or_tree_rights,
+    spoils_site: true,
+}];
+
+fn has_symbolic_mode_or_tree_rights(fields: &Fields) -> bool {
+    let mode = crate::kind::str_field(fields, "mode").and_then(Mode::parse);
+    matches!(mode, Some(Mode::Symbolic(_))) || fields::sets_tree_rights(fields)
+}
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Content,
@@ -177,6 +173,9 @@ pub(crate) static KIND: Kind = Kind {
     flapping_cause,
     consents: consents::needed,
     undo: Some(&undo::Files),
+    other_names: "copy",
+    foreign_fields: FOREIGN_FIELDS,
+    new_values: NEW_VALUES,
     ..Kind::new("file", CONDUCT, FIELDS, build)
 };
 

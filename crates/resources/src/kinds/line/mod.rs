@@ -19,7 +19,7 @@ use super::edit;
 use super::file::clean;
 use crate::kind::fields::{Reader, flag, text, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Consents, Context, FieldDef, FieldError, FieldType, Harm, Hints, Kind,
+    Ability, Aspect, Conduct, Consents, Context, FieldDef, FieldError, Harm, Hints, Kind, NewValue,
     Outcome, Pace, Power, Resource, Watch, str_field,
 };
 use crate::machine::atomic_write::blocking;
@@ -29,43 +29,45 @@ use quorate_base::spec::Fields;
 use quorate_base::spec::rule::Consent;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef {
-        name: "file",
-        ty: FieldType::Str,
-        doc: "absolute path of the file; default: the resource's name",
-    },
-    FieldDef {
-        name: "state",
-        ty: FieldType::Str,
-        doc: "`exists` (the default) or `absent`, which removes every matching line",
-    },
-    FieldDef {
-        name: "content",
-        ty: FieldType::Str,
-        doc: "the line or lines; a final line break is ignored",
-    },
-    FieldDef {
-        name: "trim",
-        ty: FieldType::Bool,
-        doc: "ignore white space at the start and end of lines",
-    },
-    FieldDef::text("regexp", "a pattern; `content` replaces the last matching line"),
+    FieldDef::text("file", "absolute path of the file; default: the resource's name")
+        .also_called("dest path target filename"),
+    FieldDef::state("`exists` (the default) or `absent`, which removes every matching line")
+        .in_ansible(&[("present", "exists")]),
+    FieldDef::text("content", "the line or lines; a final line break is ignored")
+        .also_called("line block text body data"),
+    FieldDef::flag("trim", "ignore white space at the start and end of lines"),
+    FieldDef::text("regexp", "a pattern; `content` replaces the last matching line")
+        .since(Ability::Tasks)
+        .also_called("match pattern"),
     FieldDef::flag(
         "backrefs",
         r"let `content` use groups of `regexp`, such as `\1`; if no line matches, nothing is added",
-    ),
-    FieldDef::text("insertafter", "add new lines below the last line that matches this pattern"),
+    )
+    .since(Ability::Tasks),
+    FieldDef::text("insertafter", "add new lines below the last line that matches this pattern")
+        .since(Ability::Tasks),
     FieldDef::text(
         "insertbefore",
         "like `insertafter`, but above that line; `BOF` means the start of the file",
-    ),
-    FieldDef::flag("firstmatch", "use the first line that matches a pattern, instead of the last"),
+    )
+    .since(Ability::Tasks),
+    FieldDef::flag("firstmatch", "use the first line that matches a pattern, instead of the last")
+        .since(Ability::Tasks),
     FieldDef::text(
         "marker",
         "a comment line to write above and below `content`; `{mark}` becomes `BEGIN` and `END`",
-    ),
+    )
+    .since(Ability::Tasks),
     super::validate::FIELD,
 ];
+
+const NEW_VALUES: &[NewValue] =
+    &[NewValue { ability: Ability::Tasks, is_in: has_several_lines, spoils_site: true }];
+
+fn has_several_lines(fields: &Fields) -> bool {
+    crate::kind::str_field(fields, "content")
+        .is_some_and(|text| text.lines().count() > 1 || text.contains('\r'))
+}
 
 const CONDUCT: Conduct = Conduct {
     // A `line` resource from another host is dangerous: it can edit any file, even `/etc/passwd`.
@@ -87,6 +89,8 @@ pub(crate) static KIND: Kind = Kind {
     aspects,
     flapping_cause,
     undo: Some(&undo::Lines),
+    other_names: "lineinfile blockinfile file_line replace",
+    new_values: NEW_VALUES,
     ..Kind::new("line", CONDUCT, FIELDS, build)
 };
 

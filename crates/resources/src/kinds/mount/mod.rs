@@ -21,8 +21,8 @@ use super::edit;
 use super::file::clean;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
-    Relations, Resource, Source, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Notation, Outcome, Pace,
+    Power, Relations, Resource, Source, Watch,
 };
 use crate::machine::kernel_file::Changes;
 use quorate_base::collections::OrderBy as _;
@@ -35,13 +35,19 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text(
         "device",
         "the device to mount, such as `/dev/sdb1`, `UUID=…` or `server:/export`",
-    ),
-    FieldDef::text("type", "the type of the file system; default: `auto`, or `none` with `bind`"),
-    FieldDef::map("options", "the mount options; write a flag as `nodev: true`"),
-    FieldDef::text("state", "`exists` (the default) or `absent`, which unmounts"),
+    )
+    .also_called("src source"),
+    FieldDef::text("type", "the type of the file system; default: `auto`, or `none` with `bind`")
+        .also_called("fstype"),
+    FieldDef::map("options", "the mount options; write a flag as `nodev: true`")
+        .written_as(Notation::Options)
+        .also_called("opts"),
+    FieldDef::state("`exists` (the default) or `absent`, which unmounts"),
     FieldDef::int("passno", "the `fsck` order at boot; default: 0, for no check"),
     FieldDef::int("freq", "the fifth field in `/etc/fstab`, for `dump`; default: 0"),
 ];
+
+const FOREIGN_FIELDS: &[(&str, &str)] = &[("path", "put the mount point in `name`")];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
@@ -64,6 +70,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("another program unmounts this file system or writes to /etc/fstab"),
     undo: Some(&undo::Mounts),
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("mount", CONDUCT, FIELDS, build)
 };
 

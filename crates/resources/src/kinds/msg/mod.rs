@@ -14,27 +14,26 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, FieldType, Harm, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef { name: "body", ty: FieldType::Str, doc: "the message" },
-    FieldDef { name: "priority", ty: FieldType::Str, doc: "the severity; default: `Info`" },
-    FieldDef {
-        name: "fields",
-        ty: FieldType::StrMap,
-        doc: "additional fields; names consist of letters, digits and `_`, and start with a \
+    FieldDef::text("body", "the message"),
+    FieldDef::choice(
+        "priority",
+        &["Emerg", "Alert", "Crit", "Err", "Warning", "Notice", "Info", "Debug"],
+        "the severity; default: `Info`",
+    ),
+    FieldDef::map(
+        "fields",
+        "additional fields; names consist of letters, digits and `_`, and start with a \
               letter",
-    },
-    FieldDef {
-        name: "journal",
-        ty: FieldType::Bool,
-        doc: "also send the message to systemd's journal",
-    },
-    FieldDef { name: "syslog", ty: FieldType::Bool, doc: "also send the message to syslog" },
+    ),
+    FieldDef::flag("journal", "also send the message to systemd's journal"),
+    FieldDef::flag("syslog", "also send the message to syslog"),
 ];
 
 /// The priority of a message, as a syslog number.

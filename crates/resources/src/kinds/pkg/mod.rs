@@ -12,8 +12,8 @@ use self::goal::{Goal, State};
 use self::local::{PackageFile, PackageFileError};
 use crate::kind::fields::{Reader, flag, mistake};
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
-    Resource, Source, Stake, Watch, configuration_of, needs_root,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace,
+    Power, REPEAT, Relations, Resource, Source, Stake, Watch, configuration_of, needs_root,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::systemd;
@@ -50,13 +50,18 @@ const FIELDS: &[FieldDef] = &[
         "state",
         "`installed` (the default), `uninstalled`, `newest`, a version, or the start of a version \
          such as `1.24.*`",
-    ),
+    )
+    .written_as(Notation::ChoiceOrVersion(&["installed", "uninstalled", "newest"]))
+    .also_called("ensure status action")
+    .in_ansible(&[("present", "installed"), ("absent", "uninstalled"), ("latest", "newest")]),
     FieldDef::flag(
         "hold",
         "`true` keeps other programs from upgrading the package, and `false` removes a hold; \
          apt only",
     ),
-    FieldDef::text("source", "a local `.deb` or `.rpm` file with this package"),
+    FieldDef::text("source", "a local `.deb` or `.rpm` file with this package")
+        .since(Ability::Tasks)
+        .also_called("src from deb"),
     FieldDef::flag(
         "allowdowngrade",
         "allow an older version to replace the installed one; default: true only with `source`",
@@ -64,6 +69,12 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
     FieldDef::flag("allownonfree", "ignored; exists for compatibility with mgmt"),
     FieldDef::flag("allowunsupported", "ignored; exists for compatibility with mgmt"),
+];
+
+const FOREIGN_FIELDS: &[(&str, &str)] = &[
+    ("version", "put the version in `state`, as in `state: \"1.24.*\"`"),
+    ("update_cache cache_valid_time refresh", "remove it; the agent updates its lists"),
+    ("names pkgs packages", REPEAT),
 ];
 
 const CONDUCT: Conduct = Conduct {
@@ -91,6 +102,8 @@ pub(super) static KIND: Kind = Kind {
     flapping_cause: |_| Some("another program may be changing this package"),
     warnings,
     undo: Some(&undo::Packages),
+    other_names: "package apt yum dnf apk zypper",
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("pkg", CONDUCT, FIELDS, build)
 };
 

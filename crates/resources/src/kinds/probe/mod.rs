@@ -24,8 +24,8 @@ use self::target::{Target, Unready};
 use crate::kind::fields::Reader;
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Reporter,
-    Resource, Source, Watch,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Notation, Outcome, Power,
+    Reporter, Resource, Source, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
@@ -44,28 +44,43 @@ const RECOVERY_INTERVAL: Duration = Duration::from_secs(3);
 const FIELDS: &[FieldDef] = &[
     FieldDef::int("port", "a TCP port that must accept a connection"),
     FieldDef::text("host", "with `port`: the address to connect to; default: `127.0.0.1`"),
-    FieldDef::text("url", "a URL that must answer a GET"),
-    FieldDef::map("headers", "HTTP headers for the server in `url`, such as `Host`"),
-    FieldDef::text("status", "the accepted HTTP status codes; default: 200 to 299"),
+    FieldDef::text("url", "a URL that must answer a GET").also_called("baseurl uri uris repo"),
+    FieldDef::map("headers", "HTTP headers for the server in `url`, such as `Host`")
+        .since(Ability::Headers),
+    FieldDef::text("status", "the accepted HTTP status codes; default: 200 to 299")
+        .written_as(Notation::Joined(","))
+        .also_called("status_code"),
     FieldDef::text("contains", "a string that the first MiB of the response must contain"),
-    FieldDef::text("path", "a file or socket that must exist"),
-    FieldDef::text(
-        "state",
-        "`absent` waits until the port, URL or path is unavailable; default: `exists`",
-    ),
-    FieldDef::int("timeout", "seconds to wait for the first successful check; default: 60"),
-    FieldDef::text("certificate", "a PEM file with the server's certificate or its authority"),
-    FieldDef::text("every", "keep checking at this interval, such as `2s`"),
-    FieldDef::int("fall", "how many consecutive failures make the probe unhealthy; default: 3"),
+    FieldDef::text("path", "a file or socket that must exist").also_called("dest destination"),
+    FieldDef::state("`absent` waits until the port, URL or path is unavailable; default: `exists`")
+        .in_ansible(&[("present", "exists"), ("started", "exists"), ("stopped", "absent")]),
+    FieldDef::seconds("timeout", "seconds to wait for the first successful check; default: 60"),
+    FieldDef::text("certificate", "a PEM file with the server's certificate or its authority")
+        .since(Ability::Health),
+    FieldDef::text("every", "keep checking at this interval, such as `2s`")
+        .written_as(Notation::Duration)
+        .since(Ability::Health)
+        .also_called("interval"),
+    FieldDef::int("fall", "how many consecutive failures make the probe unhealthy; default: 3")
+        .since(Ability::Health),
     FieldDef::int(
         "rise",
         "how many consecutive successes make the probe healthy again; default: 1",
-    ),
+    )
+    .since(Ability::Health),
     FieldDef::text(
         "check_timeout",
         "the time limit for one check; default: the value of `every`, but between 2s and 10s",
-    ),
+    )
+    .written_as(Notation::Duration)
+    .since(Ability::Health),
 ];
+
+const FOREIGN_FIELDS: &[(&str, &str)] = &[(
+    "cmd command script exec args",
+    "a probe runs no command; check the service's `port` or `url`, or wait for the command \
+         with an `exec` that has `meta: {retry: 10, delay: 2s}`",
+)];
 
 const CONDUCT: Conduct = Conduct {
     // Another host could make this one send requests to services that only it can reach.
@@ -81,6 +96,8 @@ pub(super) static KIND: Kind = Kind {
     sealable: &["url", "headers"],
     // A failed probe recovers by itself, and one more run would wait for its whole timeout.
     checks_first: false,
+    other_names: "wait_for uri healthcheck health_check",
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new(PROBE, CONDUCT, FIELDS, build)
 };
 

@@ -31,19 +31,36 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("file", "absolute path of the file"),
-    FieldDef::text("key", "the name of the setting; default: the resource's name"),
-    FieldDef::text("value", "the value; a final line break is ignored"),
+    FieldDef::text("file", "absolute path of the file").also_called("dest path target filename"),
+    FieldDef::text("key", "the name of the setting; default: the resource's name")
+        .also_called("option setting"),
+    FieldDef::text("value", "the value; a final line break is ignored").also_called("content val"),
     FieldDef::text(
         "section",
         "the section of an INI file, or the path to a JSON object or TOML table, such as `a.b`",
     ),
-    FieldDef::text(
+    FieldDef::choice(
         "format",
+        &[
+            "ini",
+            "json",
+            "toml",
+            "sshd",
+            "shell",
+            "systemd",
+            "postgresql",
+            "mysql",
+            "redis",
+            "php",
+            "postfix",
+            "dnsmasq",
+            "general",
+        ],
         "the syntax of the file; default: `json` or `toml` for files with that suffix, and \
          otherwise `ini`, which detects the dialect",
     ),
-    FieldDef::text("state", "`exists` (the default) or `absent`, which removes the setting"),
+    FieldDef::state("`exists` (the default) or `absent`, which removes the setting")
+        .in_ansible(&[("present", "exists")]),
     super::validate::FIELD,
 ];
 
@@ -65,6 +82,7 @@ pub(crate) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Settings),
+    other_names: "ini_file ini_setting ini",
     ..Kind::new("setting", CONDUCT, FIELDS, build)
 };
 

@@ -34,10 +34,21 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("state", "`running` or `stopped`; default: leave it as it is"),
-    FieldDef::text("startup", "whether the unit starts at boot; default: leave it as it is"),
-    FieldDef::text(
+    FieldDef::choice(
+        "state",
+        &["running", "stopped"],
+        "`running` or `stopped`; default: leave it as it is",
+    )
+    .also_called("ensure status action")
+    .in_ansible(&[("started", "running")]),
+    FieldDef::choice(
+        "startup",
+        &["enabled", "disabled"],
+        "whether the unit starts at boot; default: leave it as it is",
+    ),
+    FieldDef::choice(
         "refresh",
+        &["reload", "restart", "none"],
         "what a refresh does: `reload` (the default; restarts a unit that cannot reload), \
          `restart` or `none`",
     ),
@@ -48,6 +59,13 @@ const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::flag("session", "manage a unit of the agent's own user, as `systemctl --user` does"),
     crate::kind::restart_lock::FIELD,
+];
+
+const FOREIGN_FIELDS: &[(&str, &str)] = &[
+    ("enabled enable", "write `startup: enabled` or `startup: disabled`"),
+    ("running started", "write `state: running`"),
+    ("restart reload", "set `refresh: restart` or `reload`, and `notify` the service"),
+    ("daemon_reload", "remove it; the agent reloads systemd when a unit has changed"),
 ];
 
 const CONDUCT: Conduct = Conduct {
@@ -70,6 +88,8 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("the service keeps ending, or another program starts or stops it"),
     undo: Some(&undo::Units),
+    other_names: "service systemd systemd_service unit",
+    foreign_fields: FOREIGN_FIELDS,
     ..Kind::new("svc", CONDUCT, FIELDS, build)
 };
 

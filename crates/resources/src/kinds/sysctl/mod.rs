@@ -26,12 +26,12 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("value", "the value, written as `sysctl` prints it"),
+    FieldDef::text("value", "the value, written as `sysctl` prints it").also_called("content val"),
     FieldDef::flag("runtime", "sets the value in the running kernel; default: true"),
     FieldDef::flag("persist", "writes the value to a file for the next boot; default: true"),
-    FieldDef::text("path", "the file that `persist` writes; default: `/etc/sysctl.d/99-NAME.conf`"),
-    FieldDef::text(
-        "state",
+    FieldDef::text("path", "the file that `persist` writes; default: `/etc/sysctl.d/99-NAME.conf`")
+        .also_called("dest destination"),
+    FieldDef::state(
         "`exists` (the default) or `absent`, which removes the value only from the file",
     ),
 ];

@@ -134,7 +134,9 @@ impl Reader<'_> {
             let checked = match input {
                 Input::Labels => Ok(()),
                 Input::Fact(name) => {
-                    self.needs_tasks |= name == quorate_base::facts::CODENAME && !has_default;
+                    if name == quorate_base::facts::CODENAME && !has_default {
+                        self.needs.insert(quorate_base::facts::Ability::Tasks);
+                    }
                     known("fact", name, quorate_base::facts::NAMES)
                 }
                 Input::Variable(name) => {

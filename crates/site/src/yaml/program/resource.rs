@@ -192,7 +192,7 @@ impl Draft {
     fn take(&mut self, kinds: &[&Kind], kind: &Kind, key: &Key, value: &Node, sink: &mut Findings) {
         let name = &*key.text;
         if let Some(field) = kind.fields().iter().find(|field| field.name == name) {
-            if let Some(read) = scalar::field(kind, field, value, sink) {
+            if let Some(read) = scalar::field(field, value, sink) {
                 self.fields.insert(field.name, read);
                 self.field_spans.push((field.name, value.span));
             }

@@ -51,7 +51,7 @@ pub(crate) fn field(
         {
             Value::Str(text.clone())
         }
-        _ => scalar::field(kind, field, value, sink)?,
+        _ => scalar::field(field, value, sink)?,
     };
     if sink.is_expanded {
         return Some(made);

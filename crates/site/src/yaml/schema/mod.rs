@@ -8,14 +8,12 @@ use serde_json::{Map, Value, json};
 
 use self::rules::{hosts, labels, matcher, rule_of_any_form, term, texts, where_key};
 pub use self::site::{editor_schema, role_schema, site_schema};
-use super::notation;
 use super::program::{self, edges, export, meta, resource};
 use super::rules::select;
-use quorate_resources::kind::{self, FieldDef, FieldType, Kind};
+use quorate_resources::kind::{self, FieldDef, FieldType, Kind, Notation};
 
 mod rules;
 mod site;
-mod values;
 
 /// The supported meta parameters: name, type and description.
 const META: [(&str, &str, &str); 12] = [
@@ -150,7 +148,7 @@ fn object(
 
 fn resource(kind: &Kind) -> Value {
     let mut properties: Map<String, Value> =
-        kind.fields().iter().map(|it| (it.name.to_owned(), field(kind, it))).collect();
+        kind.fields().iter().map(|it| (it.name.to_owned(), field(it))).collect();
     for key in resource::COMMON_KEYS {
         properties.insert(key.to_owned(), common_key(key));
     }
@@ -164,16 +162,16 @@ fn resource(kind: &Kind) -> Value {
         "additionalProperties": false})
 }
 
-fn field(kind: &Kind, field: &FieldDef) -> Value {
-    let words = values::words(kind, field.name);
+fn field(field: &FieldDef) -> Value {
+    let words = field.words();
     if !words.is_empty() {
         let mut forms = vec![json!({"enum": words}), json!({"type": "null"})];
-        if (kind.name(), field.name) == ("pkg", "state") {
+        if matches!(field.notation, Notation::ChoiceOrVersion(_)) {
             forms.push(json!({"type": ["string", "number"], "pattern": "^[0-9]"}));
         }
         return json!({"anyOf": forms, "description": field.doc});
     }
-    if notation::separator(kind, field.name).is_some() {
+    if matches!(field.notation, Notation::Joined(_)) {
         let forms = json!([{"$ref": "#/$defs/text"}, {"$ref": "#/$defs/list"}]);
         return json!({"anyOf": forms, "description": field.doc});
     }
@@ -181,7 +179,7 @@ fn field(kind: &Kind, field: &FieldDef) -> Value {
     let ty = match field.ty {
         FieldType::Str => "text",
         FieldType::Bool => "bool",
-        FieldType::Int if notation::counts_seconds(field) => "duration",
+        FieldType::Int if field.notation == Notation::Seconds => "duration",
         FieldType::Int => "int",
         FieldType::StrList => "list",
         FieldType::StrMap => "map",

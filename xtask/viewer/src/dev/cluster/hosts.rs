@@ -136,9 +136,9 @@ impl Cluster {
         for name in names {
             self.send_all_packages(name)?;
             let started = if name == first {
-                trial::create_cluster(&self.lab, name, VOTERS)
+                trial::create_cluster(&self.lab, name, VOTERS, &self.untested_kinds)
             } else {
-                trial::join(&self.lab, name, first, "")
+                trial::join(&self.lab, name, first, "", &self.untested_kinds)
             };
             started.with_context(|| format!("cannot start the host {name}"))?;
             self.follow(name, screen)?;
@@ -194,7 +194,9 @@ impl Cluster {
 
         // The host applies the previous deploy as soon as it has joined.
         self.send_all_packages(name)?;
-        let join = |wait: &str| trial::join(&self.lab, name, seed, &format!("--wait {wait}"));
+        let join = |wait: &str| {
+            trial::join(&self.lab, name, seed, &format!("--wait {wait}"), &self.untested_kinds)
+        };
         join(SHORT_WAIT).or_else(|_| join(LONG_WAIT))
     }
 

@@ -47,6 +47,7 @@ pub(super) struct Cluster {
     packages: BTreeSet<String>,
     /// The downloads since the start.
     archives: Vec<PathBuf>,
+    untested_kinds: Vec<String>,
 }
 
 impl Cluster {
@@ -55,6 +56,7 @@ impl Cluster {
     pub(super) fn start(
         name: String,
         machines: Machines,
+        plan: &Plan,
         agent: &Path,
         inbox: Arc<Inbox>,
         forwarder: Forwarder,
@@ -71,6 +73,7 @@ impl Cluster {
             barred: BTreeMap::new(),
             packages: debian.offered().into_iter().map(str::to_owned).collect(),
             archives: Vec::new(),
+            untested_kinds: plan.untested_kinds.clone(),
         };
 
         cluster.form(&names, screen)?;

@@ -59,8 +59,8 @@ use super::mode::Mode;
 use super::overrides::Decided;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Ability, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, PathFilter,
-    Power, Relations, Resource, Watch,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, NewValue, Outcome, Pace,
+    PathFilter, Power, Relations, Resource, Watch, str_field,
 };
 use crate::machine::atomic_write::blocking;
 use quorate_base::ident::ResourceId;
@@ -72,23 +72,40 @@ pub(crate) const ARCHIVE: &str = "archive";
 const DEFAULT_MAX_MB: i64 = 4096;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("path", "the directory to unpack into; default: the resource's name"),
-    FieldDef::text("source", "a local archive"),
-    FieldDef::text("url", "an archive to download; needs `sha256` or `sha512`"),
-    FieldDef::text("sha256", "the checksum of the archive"),
-    FieldDef::text("sha512", "an alternative to `sha256`"),
+    FieldDef::text("path", "the directory to unpack into; default: the resource's name")
+        .also_called("dest destination"),
+    FieldDef::text("source", "a local archive").also_called("src from deb"),
+    FieldDef::text("url", "an archive to download; needs `sha256` or `sha512`")
+        .also_called("baseurl uri uris repo"),
+    FieldDef::text("sha256", "the checksum of the archive").also_called("checksum source_hash"),
+    FieldDef::text("sha512", "an alternative to `sha256`").since(Ability::Health),
     FieldDef::int("strip_components", "how many leading directories to remove from each path"),
     FieldDef::list("include", "unpack only these paths or patterns"),
     FieldDef::list(
         "exclude",
         "paths or patterns to skip, and to delete if they were unpacked earlier",
     ),
-    FieldDef::list("once", "paths or patterns to unpack once, and never repair or upgrade"),
-    FieldDef::text("owner", "user name or numeric id"),
+    FieldDef::list("once", "paths or patterns to unpack once, and never repair or upgrade")
+        .since(Ability::Health),
+    FieldDef::text("owner", "user name or numeric id").also_called("user"),
     FieldDef::text("group", "group name or numeric id"),
-    FieldDef::text("mode", "the mode of the files; default: as stored in the archive"),
+    FieldDef::text("mode", "the mode of the files; default: as stored in the archive")
+        .also_called("permissions permission perms chmod"),
     FieldDef::int("max_mb", "the limit for the unpacked size; default: 4096"),
 ];
+
+const FOREIGN_FIELDS: &[(&str, &str)] =
+    &[("remote_src creates", "remove it, and name the archive in `source` or `url`")];
+
+const NEW_VALUES: &[NewValue] =
+    &[NewValue { ability: Ability::Health, is_in: names_new_compression, spoils_site: false }];
+
+/// Only the host sees the content of an archive, so its name has to tell bzip2 and zstd.
+fn names_new_compression(fields: &Fields) -> bool {
+    let origin = str_field(fields, "url").or(str_field(fields, "source"));
+    let name = origin.unwrap_or_default().split(['?', '#']).next().unwrap_or_default();
+    [".bz2", ".tbz", ".tbz2", ".zst", ".tzst"].iter().any(|suffix| name.ends_with(suffix))
+}
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,
@@ -106,6 +123,9 @@ pub(crate) static KIND: Kind = Kind {
     flapping_cause: |_| Some("another program may be changing an unpacked file; list it in `once`"),
     warnings: patterns::warnings,
     undo: Some(&undo::Archives),
+    other_names: "unarchive extract",
+    foreign_fields: FOREIGN_FIELDS,
+    new_values: NEW_VALUES,
     ..Kind::new(ARCHIVE, CONDUCT, FIELDS, build)
 };
 

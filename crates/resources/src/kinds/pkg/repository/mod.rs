@@ -28,8 +28,8 @@ use super::dnf::Dnf;
 use super::keys;
 use crate::kind::fields::{Reader, with_state_absent};
 use crate::kind::{
-    Ability, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace,
-    Power, Relations, Resource, Source, Watch,
+    Ability, Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Notation, Outcome,
+    Pace, Power, Relations, Resource, Source, Watch,
 };
 use crate::kinds::{edit, file};
 use crate::machine::atomic_write::blocking;
@@ -38,22 +38,26 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("url", "the base URL of the repository"),
-    FieldDef::text("suites", "apt's suites, such as `stable` or `./`; omit this field for dnf"),
-    FieldDef::text("components", "apt's components, such as `main contrib`"),
+    FieldDef::text("url", "the base URL of the repository").also_called("baseurl uri uris repo"),
+    FieldDef::text("suites", "apt's suites, such as `stable` or `./`; omit this field for dnf")
+        .written_as(Notation::Joined(" ")),
+    FieldDef::text("components", "apt's components, such as `main contrib`")
+        .written_as(Notation::Joined(" ")),
     FieldDef::map(
         "options",
         "other settings of the repository, such as `Architectures` or `priority`",
-    ),
-    FieldDef::text("key", "the text of the public signing key"),
+    )
+    .also_called("opts"),
+    FieldDef::text("key", "the text of the public signing key").also_called("option setting"),
     FieldDef::text("key_file", "a local file with the key"),
-    FieldDef::text("key_url", "a key to download; needs `fingerprint` or `sha256`"),
+    FieldDef::text("key_url", "a key to download; needs `fingerprint` or `sha256`")
+        .also_called("gpgkey signed_by"),
     FieldDef::text(
         "fingerprint",
         "the expected fingerprint of each signing key, separated by commas",
     ),
-    FieldDef::text("sha256", "the checksum of the key file"),
-    FieldDef::text("state", "`exists` (the default) or `absent`"),
+    FieldDef::text("sha256", "the checksum of the key file").also_called("checksum source_hash"),
+    FieldDef::state("`exists` (the default) or `absent`").in_ansible(&[("present", "exists")]),
 ];
 
 /// Sources change one at a time, so that two of them cannot miss their conflict.
@@ -78,6 +82,7 @@ pub(crate) static KIND: Kind = Kind {
     flapping_cause: |_| Some(OTHER_WRITER),
     unblocks: true,
     undo: Some(&undo::Repositories),
+    other_names: "apt_repository yum_repository deb822_repository apt_key yumrepo pkgrepo repo",
     ..Kind::new("repository", CONDUCT, FIELDS, build)
 };
 

@@ -7,12 +7,9 @@ use quorate_base::diag::Diagnostic;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Receive};
 use quorate_resources::graph::{Compiled, compile_with};
-use quorate_resources::kind::{Conduct, FieldDef, FieldError, FieldType, Kind, Resource, find};
+use quorate_resources::kind::{Conduct, FieldDef, FieldError, Kind, Resource, find};
 
-const TABLE: &[FieldDef] = &[
-    FieldDef { name: "text", ty: FieldType::Str, doc: "a text" },
-    FieldDef { name: "number", ty: FieldType::Int, doc: "a number" },
-];
+const TABLE: &[FieldDef] = &[FieldDef::text("text", "a text"), FieldDef::int("number", "a number")];
 
 /// A resource kind with the fields `text` and `number`. It also sends two values with these names,
 /// which other resources can receive with `recv`.
