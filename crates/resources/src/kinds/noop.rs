@@ -5,19 +5,24 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
-const FIELDS: &[FieldDef] = &[FieldDef {
-    name: "comment",
-    ty: FieldType::Str,
-    doc: "a remark for people; it has no effect",
-}];
+const FIELDS: &[FieldDef] =
+    &[FieldDef::text("comment", "a remark for people; it has no effect").also_called("fullname")];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `noop`.
-pub(super) static KIND: Kind = Kind::new("noop", Power::Inert, FIELDS, build);
+pub(super) static KIND: Kind = Kind::new("noop", CONDUCT, FIELDS, build);
 
 fn build(id: &ResourceId, _: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     Ok(idle(id))

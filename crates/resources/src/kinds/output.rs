@@ -15,7 +15,8 @@ use nix::sys::signal::Signal;
 use super::exec;
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Outcome, Power, Relations, Resource, Watch, led_to,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Relations, Resource, Watch,
+    led_to,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::process::{self, Limits, Line, OUTPUT_MAX};
@@ -24,27 +25,40 @@ use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("file", "the absolute path of a regular file to read and watch"),
+    FieldDef::text("file", "the absolute path of a regular file to read and watch")
+        .also_called("dest path target filename"),
     FieldDef::text(
         "cmd",
         "a command whose standard output is the value; it also runs in a dry run, so it must \
          change nothing",
-    ),
-    FieldDef::text("shell", "a shell such as `/bin/sh`; without it, `cmd` is split at white space"),
-    FieldDef::text("user", "run `cmd` as this user (name or ID); needs root"),
-    FieldDef::int("timeout", "seconds after which `cmd` is killed; 0 means no limit"),
+    )
+    .also_called("command job run exec"),
+    FieldDef::text("shell", "a shell such as `/bin/sh`; without it, `cmd` is split at white space")
+        .also_called("executable provider"),
+    FieldDef::text("user", "run `cmd` as this user (name or ID); needs root")
+        .also_called("become_user runas run_as owner"),
+    FieldDef::seconds("timeout", "seconds after which `cmd` is killed; 0 means no limit"),
     FieldDef::list(
         "watchfiles",
         "absolute paths; `cmd` runs again when a path or one of its direct entries changes",
     ),
-    FieldDef::text("value", "the value itself, usually received with `recv`"),
+    FieldDef::text("value", "the value itself, usually received with `recv`")
+        .also_called("content val"),
 ];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `output`.
 pub(super) static KIND: Kind = Kind {
     sends: &[FieldDef::text("value", "the text, without its last line break")],
     warnings: |_, fields| exec::command_warnings(fields),
-    ..Kind::new("output", Power::Powerful, FIELDS, build)
+    ..Kind::new("output", CONDUCT, FIELDS, build)
 };
 
 fn build(_: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -10,23 +10,28 @@ use async_trait::async_trait;
 
 use crate::kind::fields::flag;
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch, str_field,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Power, Resource, Watch, str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::task;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef { name: "msg", ty: FieldType::Str, doc: "the message; default: the resource's name" },
-    FieldDef {
-        name: "refresh_only",
-        ty: FieldType::Bool,
-        doc: "print only if an edge with `notify` refreshes the resource",
-    },
+    FieldDef::text("msg", "the message; default: the resource's name").also_called("message"),
+    FieldDef::flag("refresh_only", "print only if an edge with `notify` refreshes the resource"),
 ];
 
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| None,
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
+
 /// The kind `print`.
-pub(super) static KIND: Kind = Kind::new("print", Power::Inert, FIELDS, build);
+pub(super) static KIND: Kind =
+    Kind { other_names: "debug", ..Kind::new("print", CONDUCT, FIELDS, build) };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
     let message = match str_field(fields, "msg") {

@@ -8,17 +8,29 @@ use super::database::{Database, GROUP};
 use super::{Host, Obstacle, Plan, Step, check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power, Relations,
+    Resource, Watch,
 };
 use crate::ledger;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("state", "`exists` (the default) or `absent`"),
+    FieldDef::state("`exists` (the default) or `absent`").in_ansible(&[("present", "exists")]),
     FieldDef::int("gid", "the group's number; default: the system chooses one"),
     FieldDef::flag("system", "choose the number of a new group from the range for services"),
 ];
+
+const FOREIGN_FIELDS: &[(&str, &str)] =
+    &[("members users", "list the group under `groups` of each `user`")];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `group`.
 pub(crate) static KIND: Kind = Kind {
@@ -27,7 +39,8 @@ pub(crate) static KIND: Kind = Kind {
     consents: super::consents,
     unblocks: true,
     undo: Some(&ledger::Stays("a group keeps its ID")),
-    ..Kind::new("group", Power::Powerful, FIELDS, build)
+    foreign_fields: FOREIGN_FIELDS,
+    ..Kind::new("group", CONDUCT, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -21,8 +21,8 @@ pub(super) use undo::has_key;
 use super::edit;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Name, Outcome, Power, Relations, Resource,
-    Watch, needs_root,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Name, Outcome, Pace, Power,
+    Relations, Resource, Stake, Watch, needs_root,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::confine::ConfinedPath;
@@ -38,19 +38,33 @@ const KEYS: &str = ".ssh/authorized_keys";
 const OLD_KEYS: &str = ".ssh/authorized_keys2";
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("user", "the name of the user who may log in with the key"),
-    FieldDef::text("content", "the whole line, as in a `.pub` file; it may start with options"),
-    FieldDef::text("state", "`exists` (the default) or `absent`, which removes the key"),
-    FieldDef::text("key", "the public key in base64, instead of `content`"),
-    FieldDef::text("type", "the type of `key`, such as `ssh-ed25519`; default: the key's own type"),
-    FieldDef::text("comment", "the comment at the end of the line"),
-    FieldDef::list("options", "the options before the key, such as `restrict`"),
+    FieldDef::text("user", "the name of the user who may log in with the key")
+        .also_called("become_user runas run_as owner"),
+    FieldDef::text("content", "the whole line, as in a `.pub` file; it may start with options")
+        .also_called("line block text body data"),
+    FieldDef::state("`exists` (the default) or `absent`, which removes the key")
+        .in_ansible(&[("present", "exists")]),
+    FieldDef::text("key", "the public key in base64, instead of `content`")
+        .also_called("option setting"),
+    FieldDef::text("type", "the type of `key`, such as `ssh-ed25519`; default: the key's own type")
+        .also_called("fstype"),
+    FieldDef::text("comment", "the comment at the end of the line").also_called("fullname"),
+    FieldDef::list("options", "the options before the key, such as `restrict`").also_called("opts"),
     FieldDef::text(
         "file",
         "absolute path of the file; default: `.ssh/authorized_keys` in the home",
-    ),
+    )
+    .also_called("dest path target filename"),
     FieldDef::flag("mkdir", "creates missing directories in the user's home; default: true"),
 ];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm { stake: Some(Stake::Key), ..Harm::NONE },
+    runs_in_container: true,
+};
 
 /// The kind `ssh:authorized_key`.
 pub(super) static KIND: Kind = Kind {
@@ -62,7 +76,8 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Keys),
-    ..Kind::new("ssh:authorized_key", Power::Powerful, FIELDS, build)
+    other_names: "authorized_key ssh_authorized_key ssh_auth ssh_key sshkey",
+    ..Kind::new("ssh:authorized_key", CONDUCT, FIELDS, build)
 };
 
 fn subject(_: &ResourceId, fields: &Fields) -> Option<String> {

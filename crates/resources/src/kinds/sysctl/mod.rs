@@ -19,22 +19,30 @@ use super::edit;
 use super::setting::{Setting, ini};
 use crate::kind::fields::{Reader, text, with_state_absent};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch,
-    needs_root, str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch, needs_root, str_field,
 };
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("value", "the value, written as `sysctl` prints it"),
+    FieldDef::text("value", "the value, written as `sysctl` prints it").also_called("content val"),
     FieldDef::flag("runtime", "sets the value in the running kernel; default: true"),
     FieldDef::flag("persist", "writes the value to a file for the next boot; default: true"),
-    FieldDef::text("path", "the file that `persist` writes; default: `/etc/sysctl.d/99-NAME.conf`"),
-    FieldDef::text(
-        "state",
+    FieldDef::text("path", "the file that `persist` writes; default: `/etc/sysctl.d/99-NAME.conf`")
+        .also_called("dest destination"),
+    FieldDef::state(
         "`exists` (the default) or `absent`, which removes the value only from the file",
     ),
 ];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: false,
+};
 
 /// The kind `sysctl`.
 pub(super) static KIND: Kind = Kind {
@@ -45,7 +53,7 @@ pub(super) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some("another program also sets this parameter or writes to its file"),
     undo: Some(&undo::Parameters),
-    ..Kind::new("sysctl", Power::Powerful, FIELDS, build)
+    ..Kind::new("sysctl", CONDUCT, FIELDS, build)
 };
 
 fn aspects(id: &ResourceId, fields: &Fields) -> Vec<Aspect> {
