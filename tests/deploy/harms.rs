@@ -136,3 +136,42 @@ fn site_with_another_name_announces_held_undos() {
     assert!(!said.all().contains("undoes"), "{said:?}");
     cluster.all_have("f", "x");
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn hosts_correct_the_guess_and_keep_its_code_valid() {
+    let mut cluster = pair();
+    std::fs::create_dir_all(cluster.path("h2", "db")).unwrap();
+    let database =
+        "exec: [{name: db, cmd: mkdir HOME/db, creates: HOME/db, undocmd: rm -r HOME/db}]";
+    deploy(&cluster, CONFIRMS, database, &[]).exits(0);
+
+    cluster.stop("h2");
+    let guess = deploy(&cluster, CONFIRMS, "", &[]).exits(1).says("to undo exec[db] on h2\n");
+    let guess = guess.says("on h2: what is undone there is a guess from the site: it is offline");
+
+    cluster.start(&["h2"]);
+    cluster.all_converge();
+    cluster.deploy(&["--dry-run"]).exits(0).says("left in place; nothing to undo");
+    cluster.deploy(&[&advised_flag(&guess)]).exits(0).says("undoes    exec[db] on h1\n");
+    assert_eq!(["h1", "h2"].map(|host| cluster.path(host, "db").exists()), [false, true]);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn only_a_rollback_reopens_a_file_and_asks_first() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let cluster = pair();
+    let file = cluster.path("h1", "f");
+    let mode = || file.metadata().unwrap().permissions().mode() & 0o777;
+    deploy(&cluster, CONFIRMS, FILE, &[]).exits(0);
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).unwrap();
+    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "y, mode: '0600'}"), &[]).exits(0);
+    deploy(&cluster, CONFIRMS, &FILE.replace("x}", "z}"), &[]).exits(0).says("it stays private");
+    assert_eq!(mode(), 0o600);
+
+    let refused = cluster.ask(&["rollback", "1"]).exits(1).says("restores  earlier access: file[");
+    cluster.ask(&["rollback", "1", &advised_flag(&refused)]).exits(0);
+    assert_eq!(mode(), 0o644);
+}

@@ -276,3 +276,25 @@ fn private_original_does_not_come_back_readable() {
     apply(&site, "");
     assert_eq!(disk(&site)["conf"], (0o100_600, "password".to_owned()));
 }
+
+#[test]
+fn file_stays_private_while_the_site_fills_it() {
+    let site = with(&[("a.ini", "")]);
+    set_mode(&site, "a.ini", 0o644);
+    let setting = "setting: [{name: password, file: DIR/o/a.ini, value: x}]";
+    apply(&site, &format!("file: [{{name: DIR/o/a.ini, mode: '0600'}}], {setting}"));
+    apply(&site, setting);
+    assert_eq!(disk(&site)["a.ini"].0 & 0o777, 0o600);
+
+    apply(&site, "");
+    assert_eq!(disk(&site)["a.ini"], (0o100_644, String::new()));
+}
+
+#[test]
+fn old_list_of_keys_returns_without_the_revoked_ones() {
+    let site = with(&[("authorized_keys", "ssh-rsa AAAA1 ann\nssh-rsa AAAA2 bob\n")]);
+    let keys = r#""ssh-rsa AAAA1 ann\nssh-rsa AAAA3 new\n""#;
+    apply(&site, &format!("file: [{{name: DIR/o/authorized_keys, content: {keys}}}]"));
+    has(&apply(&site, ""), "its revoked keys do not come back");
+    assert_eq!(site.read("o/authorized_keys").unwrap(), "ssh-rsa AAAA1 ann\n");
+}

@@ -121,9 +121,23 @@ pub enum Query {
         #[serde(default)]
         diff: bool,
     },
+    /// Say what the host would undo for a change, as a list of
+    /// [`quorate_resources::ledger::UndoForecast`]. Unlike a dry run, this executes no command of
+    /// the site.
+    ForecastUndos(PlannedChange),
     /// Check the files of the running graph, and return a list of [`Difference`] with their lines.
     /// Only the socket takes this.
     Lines,
+}
+
+/// A deploy or a rollback that is not stored yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum PlannedChange {
+    /// The directory with this SHA-256 comes with the question.
+    Deploy { sha256: String },
+    /// The numbers of all deploys that count as rolled back afterwards.
+    Rollback { taken_back: Vec<u64> },
 }
 
 /// What an operator follows on other hosts.

@@ -3,6 +3,8 @@
 //! The resources run one after the other, and change nothing. Guards and outputs are executed. A
 //! resource that would get a refresh runs with one.
 
+mod forecast;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -29,21 +31,23 @@ use quorate_base::spec::{Fields, Value};
 use quorate_base::task;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::desired::{Input, Overrides, Planner};
-use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::collector::KnownExports;
+use quorate_exchange::exchange::{Exports, Site};
 use quorate_exchange::questions::{Difference, WaitingUndo};
 use quorate_resources::engine::{RunId, VertexId, timeout_message};
 use quorate_resources::graph::{Graph, Vertex, ranks};
 use quorate_resources::kind::ledger::{Entry, Ledger, UNDO};
 use quorate_resources::kind::puppet::PUPPET;
 use quorate_resources::kind::{self, Context, Outcome, PathsInGraph, Previews, SentValues};
-use quorate_resources::undo::{Conditions, History, Inputs, Supply, Undoer};
+use quorate_resources::undo::{Conditions, History, Inputs, Plan, Supply, Undoer};
 use quorate_site::expand::OUTPUT;
 use quorate_site::expand::mcl::{Answers, Mode};
 use quorate_template::matching::ThisHost;
 
 /// How often the site is expanded, at most. An output can read the value of another one.
 const EXPANSIONS: usize = 8;
+/// The directory for the files of a dry run, in the state directory.
+const SCRATCH: &str = "dry-run";
 
 /// What a dry run needs to know about its host.
 pub(in crate::agent) struct DryRun {
@@ -58,6 +62,8 @@ pub(in crate::agent) struct DryRun {
     pub(in crate::agent) answers: Arc<Answers>,
     pub(in crate::agent) site: Arc<Site>,
     pub(in crate::agent) running: Arc<Graph>,
+    /// The values of the outputs of `running`.
+    pub(in crate::agent) outputs: BTreeMap<ResourceId, String>,
     /// The resources of `running` that are not known to be applied.
     pub(in crate::agent) unsettled: BTreeSet<ResourceId>,
     pub(in crate::agent) around: RunSurroundings,
@@ -75,6 +81,24 @@ impl Drop for Scratch {
     }
 }
 
+/// A site as this host would run it.
+struct ExpandedSite {
+    source: ParsedFile,
+    graph: Arc<Graph>,
+    exports: Exports,
+    outputs: BTreeMap<ResourceId, String>,
+    /// Why Puppet's catalog is missing.
+    uncompiled: Vec<Difference>,
+}
+
+/// Where an expansion gets the values of outputs from.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OutputValues {
+    Executed,
+    /// The running graph has the values of the unchanged outputs. The others stay unknown.
+    Remembered,
+}
+
 impl DryRun {
     /// Returns the differences. Of the resources that the host has applied already, only those run
     /// whose state it cannot watch.
@@ -83,13 +107,18 @@ impl DryRun {
         directory: Directory,
         diff: bool,
     ) -> Result<Vec<Difference>, String> {
+        let (reader, folder) = self.scratch_reader().await?;
+        self.check(reader, directory, diff.then_some(&folder.0)).await
+    }
+
+    /// A reader that unpacks into a directory of its own.
+    async fn scratch_reader(&self) -> Result<(Reader, Scratch), String> {
         let reader =
             self.reader.clone().ok_or("it runs its own graph file, so it makes no dry run")?;
-        let folder = Scratch(self.around.state_dir.join("dry-run"));
+        let folder = Scratch(self.around.state_dir.join(SCRATCH));
         // Only one dry run is under way at a time, so this is the leftover of a killed agent.
         drop(tokio::fs::remove_dir_all(&folder.0).await);
-        let reader = Reader { storage: Storage::new(&folder.0), ..reader };
-        self.check(reader, directory, diff.then_some(&folder.0)).await
+        Ok((Reader { storage: Storage::new(&folder.0), ..reader }, folder))
     }
 
     /// Returns the differences of the files that the running graph manages, with their lines.
@@ -103,15 +132,14 @@ impl DryRun {
         differences
     }
 
-    /// `diff` is the directory with the files of the site, if the asker wants to see lines.
-    async fn check(
+    /// Without a directory, the site is empty.
+    async fn expand(
         &self,
-        reader: Reader,
-        directory: Directory,
-        diff: Option<&PathBuf>,
-    ) -> Result<Vec<Difference>, String> {
-        let sha256 = directory.sha256().to_owned();
-        let prepared = reader.load(None, Some(directory)).await?;
+        reader: &Reader,
+        directory: Option<Directory>,
+        values: OutputValues,
+    ) -> Result<ExpandedSite, String> {
+        let prepared = reader.load(None, directory).await?;
         let (mut source, _) = prepared.loaded.map_err(|refused| refused.summary)?;
         let exports = read_all(&*self.around.store).await.map_err(|error| error.to_string())?;
         let first_error = |findings: Vec<Diagnostic>| {
@@ -145,16 +173,67 @@ impl DryRun {
                 continue;
             }
             let is_open = |it: &Vertex| it.id.kind() == OUTPUT && !outputs.contains_key(&it.id);
-            let (_, sent) = self.run(&graph, is_open, None).await;
+            let found = match values {
+                OutputValues::Executed => self.execute_outputs(&graph, is_open).await,
+                OutputValues::Remembered => self.remembered_outputs(&graph),
+            };
             let before = outputs.len();
-            outputs.extend(sent.into_iter().filter_map(|(id, sent)| match sent.get("value")? {
-                Value::Str(value) if id.kind() == OUTPUT => Some((id, value.clone())),
-                _ => None,
-            }));
+            outputs.extend(found);
             if outputs.len() == before {
                 break;
             }
         }
+        Ok(ExpandedSite { source, graph, exports, outputs, uncompiled })
+    }
+
+    async fn execute_outputs(
+        &self,
+        graph: &Arc<Graph>,
+        is_open: impl Fn(&Vertex) -> bool,
+    ) -> Vec<(ResourceId, String)> {
+        let (_, sent) = self.run(graph, is_open, None).await;
+        let values = sent.into_iter().filter_map(|(id, sent)| match sent.get("value")? {
+            Value::Str(value) if id.kind() == OUTPUT => Some((id, value.clone())),
+            _ => None,
+        });
+        values.collect()
+    }
+
+    fn remembered_outputs(&self, graph: &Graph) -> Vec<(ResourceId, String)> {
+        let mut values = Vec::new();
+        for (id, value) in &self.outputs {
+            if graph.vertices.get(id).is_some_and(|vertex| !self.has_other_fields(vertex)) {
+                values.push((id.clone(), value.clone()));
+            }
+        }
+        values
+    }
+
+    fn has_other_fields(&self, vertex: &Vertex) -> bool {
+        // A deployed file has the same name in both directories if its content is the same.
+        let state_dir = self.around.state_dir.to_string_lossy();
+        let scratch = format!("{state_dir}/{SCRATCH}");
+        let text = |fields: &Fields| {
+            let pairs = fields.iter().map(|(name, value)| format!("{name}={}", value.to_json()));
+            Vec::from_iter(pairs).join("\n").replace(&scratch, &state_dir)
+        };
+        let running = self.running.vertices.get(&vertex.id);
+        running.is_none_or(|old| {
+            old.fields != vertex.fields && text(&old.fields) != text(&vertex.fields)
+        })
+    }
+
+    /// `diff` is the directory with the files of the site, if the asker wants to see lines.
+    async fn check(
+        &self,
+        reader: Reader,
+        directory: Directory,
+        diff: Option<&PathBuf>,
+    ) -> Result<Vec<Difference>, String> {
+        let sha256 = directory.sha256().to_owned();
+        let ExpandedSite { source, graph, exports, outputs, uncompiled } =
+            self.expand(&reader, Some(directory), OutputValues::Executed).await?;
+        let compiler = quorate_resources::graph::catalog::compiler();
         let is_due = |it: &Vertex| {
             let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
             let has_guard =
@@ -226,20 +305,31 @@ impl DryRun {
         (found, sent)
     }
 
-    /// What the undos would do if the site with this digest were the next deploy.
-    async fn undos(&self, graph: Arc<Graph>, source: &ParsedFile, sha256: &str) -> Vec<Difference> {
+    /// What the site with this digest would mean for the ledger, after this history.
+    fn plan_undos(
+        &self,
+        graph: &Arc<Graph>,
+        source: &ParsedFile,
+        sha256: &str,
+        history: History,
+    ) -> Plan {
         let site = HostSite { source, me: &self.me, state_dir: &self.around.state_dir };
         let last = self.ledger.basis();
         let conditions = Conditions {
             supply: Supply::Deploys,
             site: sha256.into(),
-            history: Arc::new(self.history.after_deploy(sha256, &self.running, last.as_ref())),
+            history: Arc::new(history),
             ..site.conditions()
         };
         let next = Inputs { owners: Arc::new(owners(graph.clone(), source)), conditions };
-        let plan = self.ledger.with(|all| Undoer::preview(all, last.as_ref(), &next, &site));
+        self.ledger.with(|all| Undoer::preview(all, last.as_ref(), &next, &site))
+    }
 
-        let mut entries = plan.revision.changed;
+    /// What the undos would do if the site with this digest were the next deploy.
+    async fn undos(&self, graph: Arc<Graph>, source: &ParsedFile, sha256: &str) -> Vec<Difference> {
+        let last = self.ledger.basis();
+        let history = self.history.after_deploy(sha256, &self.running, last.as_ref());
+        let mut entries = self.plan_undos(&graph, source, sha256, history).revision.changed;
         entries.retain(Entry::is_waiting);
         let preview =
             Preview { entries, ledger: self.ledger.clone(), graph, around: self.around.clone() };

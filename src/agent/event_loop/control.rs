@@ -93,6 +93,7 @@ impl Agent {
             puppet: self.settings.puppet.clone(),
             ledger: self.executor.safeguards.ledger.clone(),
             history: self.desired.source().history.clone(),
+            outputs: self.desired.inputs().outputs.clone(),
             facts: self.facts.borrow().clone(),
             answers: self.live.answers(),
             site: self.desired.inputs().site.clone(),

@@ -56,7 +56,7 @@ pub(in crate::agent) struct Answerer {
 }
 
 impl Answerer {
-    /// Answers a query. Only a dry run needs `directory`.
+    /// Answers a query. Only a dry run or a forecast needs `directory`.
     pub(super) async fn answer(&self, query: Query, directory: Option<Directory>) -> Reply {
         let drain = matches!(query, Query::PauseAndDrain { .. });
         match query {
@@ -107,6 +107,10 @@ impl Answerer {
                 Ok(json!(
                     run.of(directory.ok_or("the directory has not arrived whole")?, diff).await?
                 ))
+            }
+            Query::ForecastUndos(change) => {
+                let run = self.control(Control::DryRun).await?;
+                Ok(json!(run.forecast(&change, directory).await?))
             }
             Query::Lines => {
                 Ok(json!(self.control(Control::DryRun).await?.of_running_files().await))

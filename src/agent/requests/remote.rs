@@ -28,7 +28,7 @@ use quorate_cluster::requests as cluster;
 use quorate_cluster::runtime::Operator;
 use quorate_exchange::deploy::Directory;
 use quorate_exchange::exchange::requests::{Answer, Request};
-use quorate_exchange::questions::{self, Query, Question, Reply};
+use quorate_exchange::questions::{self, PlannedChange, Query, Question, Reply};
 
 /// An answer stays in the store for this time. The asker watches, so it needs much less.
 pub(super) const LEASE: Duration = Duration::from_secs(10);
@@ -219,7 +219,12 @@ impl Remote {
             return Err("it runs its own graph file; run this command on that host".to_owned());
         }
         let sha256 = match &query {
-            Query::DryRun { sha256, .. } => sha256,
+            Query::DryRun { sha256, .. }
+            | Query::ForecastUndos(PlannedChange::Deploy { sha256 }) => sha256,
+            Query::ForecastUndos(PlannedChange::Rollback { .. }) => {
+                let _alone = self.dry_run.acquire().await;
+                return self.answerer.answer(query, None).await;
+            }
             Query::Drain(questions::DrainQuery::Maintenance) => {
                 return self.answerer.answer(query, None).await;
             }

@@ -8,8 +8,8 @@ use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_exchange::questions::WaitingUndo;
 use quorate_resources::graph::Graph;
-use quorate_resources::kind::PathsInGraph;
-use quorate_resources::kind::ledger::{Entry, Fate, Ledger, Reason, UNDO};
+use quorate_resources::kind::ledger::{Entry, Fate, Ledger, Reason, Step, UNDO, UndoForecast};
+use quorate_resources::kind::{Context, PathsInGraph};
 use quorate_resources::undo;
 
 /// Entries, and what a dry run of their undos needs.
@@ -20,10 +20,41 @@ pub(in crate::agent) struct Preview {
     pub(in crate::agent) around: RunSurroundings,
 }
 
+/// The undo of one resource, ready for a dry run.
+struct TrialStep {
+    step: Step,
+    /// The held ones count as confirmed.
+    entries: Vec<Entry>,
+    held: Option<String>,
+    cx: Context,
+}
+
 impl Preview {
     /// Starts no dry run after `limit`, because the asker would give up.
     pub(in crate::agent) async fn run(&self, limit: Duration) -> Vec<WaitingUndo> {
         let start = Instant::now();
+        let mut all = Vec::new();
+        for TrialStep { step, entries, held, cx } in self.steps() {
+            let mut plan = "undo (not tried)".to_owned();
+            if start.elapsed() < limit {
+                plan = secrets::hide(&step.preview(entries, &cx).await).into_owned();
+            }
+            all.push(WaitingUndo { resource: step.resource, held, plan });
+        }
+        all
+    }
+
+    /// `site_changes` says that other resources change before the undos.
+    pub(in crate::agent) async fn forecasts(&self, site_changes: bool) -> Vec<UndoForecast> {
+        let mut all = Vec::new();
+        for TrialStep { step, entries, held, cx } in self.steps() {
+            let forecast = step.forecast(entries, site_changes, &cx).await;
+            all.push(UndoForecast { held: held.or(forecast.held.clone()), ..forecast });
+        }
+        all
+    }
+
+    fn steps(&self) -> Vec<TrialStep> {
         let graph = self.graph.clone();
         let managed = PathsInGraph::new(move || graph.managed_paths());
         let mut all = Vec::new();
@@ -36,11 +67,7 @@ impl Preview {
             for entry in entries.iter_mut().filter(|it| matches!(it.fate, Fate::Held(_))) {
                 entry.fate = Fate::Due(Reason::Confirmed);
             }
-            let mut plan = "undo (not tried)".to_owned();
-            if start.elapsed() < limit {
-                plan = secrets::hide(&step.preview(entries, &cx).await).into_owned();
-            }
-            all.push(WaitingUndo { resource: step.resource, held, plan });
+            all.push(TrialStep { step, entries, held, cx });
         }
         all
     }

@@ -5,11 +5,11 @@ use std::io::IsTerminal as _;
 
 use serde_json::{Value as Json, json};
 
-use super::{Output, show};
+use super::{Output, forecast, show};
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::request::CommandError;
 use crate::colour::{Palette, Tone};
-use crate::fleet::deploy::check::shown_command;
+use crate::fleet::deploy::check::{Checked, shown_command};
 use crate::fleet::deploy::failed;
 use crate::fleet::deploy::source::{paths, shown_path};
 use crate::stderr::tell;
@@ -40,12 +40,14 @@ impl Consent {
     /// consent.
     pub(super) async fn obtain(
         &self,
-        harms: &Harms,
+        checked: &Checked,
         mut seen: ShownCommands,
         output: &Output,
     ) -> Result<ShownCommands, CommandError> {
+        let harms = &checked.harms;
         let palette = Palette::stderr();
         tell(change_lines(harms, palette) + &command_lines(harms, palette) + &warnings(harms));
+        tell(forecast::lines(checked));
         let is_allowed = harms.demanding().next().is_none()
             && harms.commands.iter().all(|command| seen.allows(command));
         if is_allowed && harms.changes.is_empty() {
@@ -65,7 +67,7 @@ impl Consent {
         let is_terminal = std::io::stdin().is_terminal() && std::io::stderr().is_terminal();
         let refusal = |why| Err(refuse(why, harms, output));
         match &self.confirm {
-            Some(given) if given == "all" || *given == harms.code() => {}
+            Some(given) if given == "all" || harms.are_allowed_by(given) => {}
             Some(_) => return refusal("your code is for other commands, changes or hosts"),
             None if self.yes => return refusal("--yes does not confirm a harmful change"),
             None if is_terminal && !output.json => ask(harms).await?,
@@ -107,6 +109,10 @@ pub(super) fn change_lines(harms: &Harms, palette: Palette) -> String {
             Effect::StopsService => "stops    ",
             Effect::RemovesPackage => "removes  ",
             Effect::RestoresAccess => "restores  the removed",
+            Effect::Reopens => "restores  earlier access:",
+            Effect::RestoresSudoRule => "restores  an older sudo rule:",
+            Effect::RestoresSshSetting => "restores  an older ssh setting:",
+            Effect::RestoresRelease => "restores  an older release:",
             Effect::RevertsCommit => "reverts  ",
             // These are listed with their cause, in `warnings`.
             Effect::Undoes => continue,
@@ -161,7 +167,7 @@ pub(super) fn add_to(document: &mut Json, harms: &Harms) {
     let change = |it: &HarmfulChange| {
         json!({
             "host": it.host.as_str(), "effect": it.effect, "subject": it.subject,
-            "needs_consent": it.demand.is_some(),
+            "needs_consent": it.demand.is_some(), "guess": harms.guessed.contains(it),
         })
     };
     if !harms.changes.is_empty() {

@@ -93,7 +93,7 @@ impl RolloutConsole for DeployConsole<'_, '_> {
     ) -> Result<ShownCommands, CommandError> {
         let output = self.output;
         let Some(deploy) = &mut self.deploy else {
-            return self.consent.obtain(&checked.harms, seen, output).await;
+            return self.consent.obtain(checked, seen, output).await;
         };
 
         let store = &*self.connected.store;
@@ -105,7 +105,7 @@ impl RolloutConsole for DeployConsole<'_, '_> {
         output.progress(format_args!("checked   {}, no errors for {hosts}\n", deploy.directory));
         output.progress(show::undone(checked));
 
-        let seen = self.consent.obtain(&checked.harms, seen, output).await?;
+        let seen = self.consent.obtain(checked, seen, output).await?;
         deploy.undone.clone_from(&checked.undone);
         deploy.harms.clone_from(&checked.harms);
         deploy.secrets.remember_keys(known, store).await?;

@@ -4,6 +4,7 @@
 
 mod consent;
 mod console;
+mod forecast;
 mod get;
 mod healthy;
 mod live;

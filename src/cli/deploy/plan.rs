@@ -12,7 +12,9 @@ use crate::cli::flags::{self, Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
 use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{Change, Checked, Depth, check, returning_changes};
+use crate::fleet::deploy::check::{
+    ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check, returning_changes,
+};
 use crate::fleet::deploy::secrets::Secrets;
 use crate::fleet::deploy::{names, source};
 use crate::fleet::known::Known;
@@ -105,7 +107,7 @@ impl Plan {
 
         let (id, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
         let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Changes };
-        let checked = check(store, &known, change).await?;
+        let mut checked = check(store, &known, change).await?;
         accept(&checked, &source.directory, self.json)?;
         tell(&checked.warnings);
         tell(returning_changes(store, &known, &source.directory, &checked.hosts).await?);
@@ -118,6 +120,13 @@ impl Plan {
             tell(format_args!(
                 "warning: the key of {hosts} has changed; the deploy needs --accept-new-key\n"
             ));
+        }
+        if checked.has_questions() {
+            // Only the secrets that the hosts have already go with this question.
+            let sealed = secrets.seal(&source.directory, None, &[]).await;
+            let change = (&after, Some(sealed.as_ref().unwrap_or(&source.directory)));
+            let answers = HostAnswers::ask(store, &known, &checked, change, ANSWER_LIMIT).await;
+            checked.take_answers(&answers);
         }
         let readers = secrets.new_readers();
         let mut advised = self.advised_flags(on.as_deref(), &checked);

@@ -3,7 +3,7 @@
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use super::{Output, consent, outcome, show};
+use super::{Output, consent, forecast, outcome, show};
 use crate::colour::Palette;
 use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
@@ -56,7 +56,9 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
              `quorate host upgrade`\n",
             names(&hosts)
         )),
-        RolloutProgress::TurningBack(harms) => tell(consent::change_lines(&harms, palette)),
+        RolloutProgress::TurningBack(harms) => {
+            tell(consent::change_lines(&harms, palette) + &forecast::lines(checked));
+        }
         RolloutProgress::MarkedRolledBack(ids) => {
             output.progress(format_args!("deploy {}  rolled back\n", show::numbers(&ids)));
             output.progress(show::dropped(checked));

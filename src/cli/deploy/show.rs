@@ -1,12 +1,12 @@
 //! Prints deploys, host states, and planned changes.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io::IsTerminal as _;
 use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use super::{consent, now_seconds};
+use super::{consent, forecast, now_seconds};
 use crate::cli::request::table;
 use crate::colour::{Palette, Tone};
 use crate::fleet::ask::plain;
@@ -296,9 +296,10 @@ pub(super) fn undone(checked: &Checked) -> String {
 
     let mut holds = Vec::new();
     for (host, held) in &checked.held {
-        // All undos of one host are held for the same reason.
-        let Some(why) = held.values().next() else { continue };
-        holds.push((host.to_string(), format!("{}, because {why}", first_names(held.keys()))));
+        for why in BTreeSet::from_iter(held.values()) {
+            let resources = held.iter().filter(|(_, own)| *own == why).map(|(id, _)| id);
+            holds.push((host.to_string(), format!("{}, because {why}", first_names(resources))));
+        }
     }
     for (hosts, what) in grouped(holds) {
         text += &format!("holds     on {hosts}: the undo of {what}\n");
@@ -306,7 +307,7 @@ pub(super) fn undone(checked: &Checked) -> String {
     text
 }
 
-fn first_names<'r>(mut resources: impl Iterator<Item = &'r ResourceId>) -> String {
+pub(super) fn first_names<'r>(mut resources: impl Iterator<Item = &'r ResourceId>) -> String {
     const NAMED: usize = 20;
     let mut names = Vec::from_iter(resources.by_ref().take(NAMED).map(|id| shown(&id.to_string())));
     let more = resources.count();
@@ -360,6 +361,7 @@ fn plan_document(mut document: Json, checked: &Checked, diff: bool) -> String {
         document["guards"] = guards.into();
     }
     consent::add_to(&mut document, &checked.harms);
+    forecast::add_to(&mut document, checked);
     let keys = document.as_object().into_iter().flatten();
     let mut members: Vec<String> = keys.map(|(key, value)| format!(r#""{key}":{value}"#)).collect();
     members.push(format!(r#""hosts":[{hosts}]"#));
@@ -399,6 +401,7 @@ pub(super) fn rollback_plan(
         change_lines(&groups, Palette::stdout())
     };
     lines += &consent::change_lines(&checked.harms, Palette::stdout());
+    lines += &forecast::lines(checked);
     lines.extend((0..steps.len()).map(|at| rollback_step(steps, at)));
     let flags = consent::flag(&checked.harms) + &steps_flag(&options.steps);
     let from = ids.last().copied().unwrap_or_default();
@@ -442,6 +445,7 @@ pub(super) fn plan(
         false => change_lines(&groups, Palette::stdout()),
     });
     text += &consent::change_lines(&checked.harms, Palette::stdout());
+    text += &forecast::lines(checked);
     text.extend(readers.iter().map(NewReaders::to_string));
     let own = known.hosts.iter().filter(|(_, host)| !host.follows());
     let own: Vec<&str> = own.map(|(name, _)| name.as_str()).collect();

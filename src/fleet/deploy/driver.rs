@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tokio::time::{Instant, timeout};
 
-use super::check::{Change, Checked, Depth, check};
+use super::check::{ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check};
 use super::source::Source;
 use super::watch::{OPTIONAL_REQUEST_LIMIT, RolloutWatch};
 use super::writer::{self, Upload, Writer};
@@ -62,6 +62,8 @@ pub(crate) struct RolloutDriver<'a> {
     pub(crate) known: Known,
     /// The last check.
     pub(crate) checked: Checked,
+    /// What the hosts have said about the undos of the deploy. Its later checks use that again.
+    answers: Option<HostAnswers>,
     writer: Option<Writer>,
     watch: Option<RolloutWatch>,
     due: Instant,
@@ -78,6 +80,7 @@ impl<'a> RolloutDriver<'a> {
             source,
             known,
             checked: Checked::default(),
+            answers: None,
             writer: None,
             watch: None,
             due: start,
@@ -249,6 +252,7 @@ impl<'a> RolloutDriver<'a> {
         let change = Change { after: &request.after, new: request.new.zip(self.source), depth };
         self.checked = check(store, &self.known, change).await?;
         console.review(request.purpose, &self.checked)?;
+        self.ask_about_undos(&request).await;
         if request.new.is_none() {
             // A failure to warn must not prevent a rollback.
             drop(secrets::warn_about_old_keys(&self.known, &request.after, store).await);
@@ -264,6 +268,25 @@ impl<'a> RolloutDriver<'a> {
             may_undo: checked.records,
             harms: checked.harms.clone(),
         })))
+    }
+
+    /// Corrects the last check with the answers of the hosts.
+    async fn ask_about_undos(&mut self, request: &CheckRequest) {
+        let is_rollback = request.new.is_none();
+        let answers = match self.answers.take() {
+            Some(answers) if !is_rollback => answers,
+            _ => {
+                // Nobody is asked about the rollback of a failed step, and the hosts wait for it.
+                let is_automatic = is_rollback && self.source.is_some();
+                let limit = if is_automatic { inquiry::ANSWER_LIMIT } else { ANSWER_LIMIT };
+                let new = self.source.filter(|_| !is_rollback).map(|source| &source.directory);
+                let store = &*self.connected.store;
+                HostAnswers::ask(store, &self.known, &self.checked, (&request.after, new), limit)
+                    .await
+            }
+        };
+        self.checked.take_answers(&answers);
+        self.answers = Some(answers);
     }
 
     fn upload(&self, upload: DeployUpload) -> Upload<'a> {

@@ -16,7 +16,7 @@ use quorate_exchange::deploy::rollout::RollbackResult;
 use quorate_exchange::questions::Query;
 
 /// How long to wait for the answers. They delay a rollback, or the end of the command.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 
 /// The status of each of these hosts that answers.
 pub(super) async fn statuses(

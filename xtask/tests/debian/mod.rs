@@ -23,6 +23,7 @@ mod ssh;
 mod support;
 mod svc;
 mod system;
+mod takeover;
 mod undo;
 mod vendor;
 mod web_farm;

@@ -2,6 +2,9 @@
 //!
 //! The comparison goes by the service, package, user or key that a resource manages. So a renamed
 //! resource does no harm, and a key cannot return unnoticed under another name.
+//!
+//! The site only tells what an undo may do. [`Harms::correct`] replaces that guess with the answer
+//! of the host.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,6 +15,16 @@ use super::directory::digest;
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::{Fields, UndoPolicy, UndoWhen};
 use quorate_resources::kind::{self, Harm, Stake, ledger};
+use quorate_resources::ledger::{UndoForecast, UndoHarm};
+
+/// The length of the part of a code that stands for what the site tells.
+const SITE_DIGITS: usize = 12;
+/// The length of each further part, which stands for one correction by a host.
+const CORRECTION_DIGITS: usize = 4;
+/// Beyond this number, the corrections share one part, so that the code fits on a line.
+const CORRECTIONS_MAX: usize = 10;
+/// The length of that part. No list of single parts has it.
+const SHARED_DIGITS: usize = 11;
 
 /// The kinds whose `state` can do harm.
 pub fn kinds() -> impl Iterator<Item = &'static str> {
@@ -26,9 +39,28 @@ pub enum Effect {
     RemovesPackage,
     /// A removed user or ssh key returns.
     RestoresAccess,
+    /// An older password, shell, group, key or mode returns.
+    #[serde(rename = "restores-access")]
+    Reopens,
+    RestoresSudoRule,
+    RestoresSshSetting,
+    RestoresRelease,
     RevertsCommit,
     /// Any undo that follows from a selector that matches no host.
     Undoes,
+}
+
+impl From<UndoHarm> for Effect {
+    fn from(harm: UndoHarm) -> Effect {
+        match harm {
+            UndoHarm::StopsService => Effect::StopsService,
+            UndoHarm::RemovesPackage => Effect::RemovesPackage,
+            UndoHarm::RestoresAccess => Effect::Reopens,
+            UndoHarm::RestoresSudoRule => Effect::RestoresSudoRule,
+            UndoHarm::RestoresSshSetting => Effect::RestoresSshSetting,
+            UndoHarm::RestoresRelease => Effect::RestoresRelease,
+        }
+    }
 }
 
 /// A harmful change on one host, other than an `undocmd`.
@@ -42,12 +74,41 @@ pub struct HarmfulChange {
     pub demand: Option<Demand>,
 }
 
+impl HarmfulChange {
+    fn line(&self) -> String {
+        format!("{} {:?} {:?}\n", self.host, self.effect, self.subject)
+    }
+
+    /// Whether a forecast of the same host has this change.
+    fn is_in(&self, forecast: &UndoForecast) -> bool {
+        let effect =
+            if self.effect == Effect::RestoresAccess { Effect::Reopens } else { self.effect };
+        self.subject == forecast.resource
+            && forecast.held.is_none()
+            && forecast.harms.iter().any(|harm| Effect::from(*harm) == effect)
+    }
+}
+
+fn command_line(UndoCommand { host, fingerprint, text, .. }: &UndoCommand) -> String {
+    format!("{host} {fingerprint} {text:?}\n")
+}
+
+fn digits(text: &str, length: usize) -> String {
+    format!("{:.length$}", digest(text.as_bytes()))
+}
+
 /// All harmful changes of a deploy or a rollback.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Harms {
     /// The `undocmd`s, sorted by host. Each host checks the consent for these itself.
     pub commands: Vec<UndoCommand>,
     pub changes: BTreeSet<HarmfulChange>,
+    /// Those of the `changes` that depend on a host's past, and that it has not confirmed.
+    pub guessed: BTreeSet<HarmfulChange>,
+    /// The lines of the code that a host has taken out of the guess, or has added to it.
+    corrections: BTreeSet<String>,
+    /// The lines of the commands and changes that the hosts have confirmed or added.
+    reported: BTreeSet<String>,
 }
 
 impl Harms {
@@ -65,17 +126,93 @@ impl Harms {
         self.demanding().next().is_some() || self.commands.iter().any(|it| it.demand.is_some())
     }
 
+    /// Replaces the guesses for a host with its answer. A guess stays where the host is uncertain.
+    /// `demand` applies to the changes that only the host knows.
+    pub fn correct(&mut self, host: &HostName, answer: &[UndoForecast], demand: Option<&Demand>) {
+        let forecast_of = |resource: &str| answer.iter().find(|own| own.resource == resource);
+
+        let guesses = Vec::from_iter(self.guessed.iter().filter(|own| own.host == *host).cloned());
+        for change in guesses {
+            let forecast = forecast_of(&change.subject);
+            let is_confirmed = forecast.is_some_and(|forecast| change.is_in(forecast));
+            if !is_confirmed && forecast.is_some_and(|forecast| forecast.is_uncertain) {
+                continue;
+            }
+            self.guessed.remove(&change);
+            if !is_confirmed {
+                self.changes.remove(&change);
+            }
+            if change.demand.is_some() {
+                let lines = if is_confirmed { &mut self.reported } else { &mut self.corrections };
+                lines.insert(change.line());
+            }
+        }
+
+        // A held command stays in the list, because only a listed one may ever run.
+        for command in std::mem::take(&mut self.commands) {
+            if command.host != *host {
+                self.commands.push(command);
+            } else if forecast_of(&command.resource.to_string()).is_some() {
+                self.reported.insert(command_line(&command));
+                self.commands.push(command);
+            } else {
+                self.corrections.insert(command_line(&command));
+            }
+        }
+
+        for forecast in answer.iter().filter(|forecast| forecast.held.is_none()) {
+            for harm in &forecast.harms {
+                let subject = forecast.resource.clone();
+                let effect = Effect::from(*harm);
+                let change =
+                    HarmfulChange { effect, subject, host: host.clone(), demand: demand.cloned() };
+                let as_return = HarmfulChange { effect: Effect::RestoresAccess, ..change.clone() };
+                let is_listed = self.changes.contains(&change)
+                    || (effect == Effect::Reopens && self.changes.contains(&as_return));
+                if !is_listed && demand.is_some() {
+                    self.corrections.insert(change.line());
+                    self.reported.insert(change.line());
+                }
+                if !is_listed {
+                    self.changes.insert(change);
+                }
+            }
+        }
+    }
+
     /// The value of `--confirm` that stands for exactly these changes on these hosts. A change
     /// that only gets a warning does not count, so the codes of older versions stay valid.
+    ///
+    /// The code starts with the same digits whichever hosts have answered. Their corrections follow.
     pub fn code(&self) -> String {
-        let mut lines = BTreeSet::new();
-        for UndoCommand { host, fingerprint, text, .. } in &self.commands {
-            lines.insert(format!("{host} {fingerprint} {text:?}\n"));
+        let listed = self.commands.iter().map(command_line);
+        let listed: BTreeSet<String> =
+            listed.chain(self.demanding().map(HarmfulChange::line)).collect();
+        let of_site = listed.symmetric_difference(&self.corrections).map(String::as_str);
+        let mut code = digits(&String::from_iter(of_site), SITE_DIGITS);
+        if self.corrections.len() > CORRECTIONS_MAX {
+            let all = String::from_iter(self.corrections.iter().map(String::as_str));
+            return code + &digits(&all, SHARED_DIGITS);
         }
-        for HarmfulChange { host, effect, subject, .. } in self.demanding() {
-            lines.insert(format!("{host} {effect:?} {subject:?}\n"));
+        code.extend(self.corrections.iter().map(|line| digits(line, CORRECTION_DIGITS)));
+        code
+    }
+
+    /// Whether the plan with this code has listed all that the hosts report now. Other hosts may
+    /// have answered for that plan.
+    pub fn are_allowed_by(&self, given: &str) -> bool {
+        let own = self.code();
+        let Some(rest) = given.strip_prefix(&own[..SITE_DIGITS]) else { return false };
+        if given == own || rest.len() % CORRECTION_DIGITS != 0 {
+            return given == own;
         }
-        format!("{:.12}", digest(String::from_iter(lines).as_bytes()))
+
+        // The plan had what a host adds only as a correction, and a guess only without one.
+        let corrected = Vec::from_iter(rest.as_bytes().chunks(CORRECTION_DIGITS));
+        self.reported.iter().all(|line| {
+            let part = digits(line, CORRECTION_DIGITS);
+            corrected.contains(&part.as_bytes()) == self.corrections.contains(line)
+        })
     }
 }
 
@@ -85,11 +222,13 @@ struct Declared {
     stake: Stake,
     /// Whether the service runs, or the package, user or key exists.
     is_present: bool,
+    /// False for the account of a service.
+    is_for_people: bool,
 }
 
 impl Declared {
     fn grants_access(&self) -> bool {
-        self.is_present && matches!(self.stake, Stake::Account | Stake::Key)
+        self.is_present && self.is_for_people && matches!(self.stake, Stake::Account | Stake::Key)
     }
 
     fn effect_of_loss(&self) -> Option<Effect> {
@@ -115,8 +254,15 @@ impl Inventory {
         let claims = ledger::of(id.kind()).map(|it| it.claims(id, fields)).unwrap_or_default();
         if let Some(claim) = claims.first() {
             let object = format!("{} {:?}", claim.object, claim.aspect);
-            self.0.insert(object, Declared { id: id.clone(), stake, is_present });
+            let is_for_people =
+                ledger::of(id.kind()).is_none_or(|undo| undo.is_for_people(id, fields));
+            self.0.insert(object, Declared { id: id.clone(), stake, is_present, is_for_people });
         }
+    }
+
+    /// Whether this resource stops or removes its object.
+    pub fn removes(&self, id: &ResourceId) -> bool {
+        self.0.values().any(|declared| declared.id == *id && !declared.is_present)
     }
 
     /// Whether these declarations can be harmful after a site that undoes nothing.
@@ -269,12 +415,14 @@ mod tests {
     fn access_returns_only_after_a_removal() {
         use UndoWhen::{Gone, Never};
         let user = "user: [{name: bob, state: exists}]";
+        let service = "user: [{name: shop, system: true}]";
         let old_key = &*key("bob", 'g', "exists");
         for (history, when, returns) in [
             (["", "", user], Gone, false),
             ([user, user, user], Gone, false),
             ([user, "", user], Gone, true),
             ([user, "", user], Never, false),
+            ([service, "", service], Gone, false),
             (["", "user: [{name: bob, state: absent}]", user], Never, true),
             ([old_key, "", &key("robert", 'g', "exists")], Gone, true),
             ([old_key, "", &key("bob", 'h', "exists")], Gone, false),
@@ -285,6 +433,56 @@ mod tests {
             access.compare(&earlier.0, &earlier.1);
             assert_eq!(access.returning(false).len(), usize::from(returns), "{history:?}");
         }
+    }
+
+    /// The guess that h1 stops `svc[a]`, corrected by an answer with these harms.
+    fn answered(harms: Option<&[(&str, UndoHarm)]>) -> Harms {
+        let host = HostName::parse("h1").unwrap();
+        let change = HarmfulChange {
+            effect: Effect::StopsService,
+            subject: "svc[a]".to_owned(),
+            host: host.clone(),
+            demand: Some(Demand::Site),
+        };
+        let changes = BTreeSet::from([change]);
+        let mut all = Harms { guessed: changes.clone(), changes, ..Harms::default() };
+        if let Some(harms) = harms {
+            let forecast = |(resource, harm): &(&str, UndoHarm)| UndoForecast {
+                resource: (*resource).to_owned(),
+                harms: vec![*harm],
+                ..UndoForecast::default()
+            };
+            all.correct(&host, &Vec::from_iter(harms.iter().map(forecast)), Some(&Demand::Site));
+        }
+        all
+    }
+
+    #[test]
+    fn code_of_a_plan_fails_only_for_a_further_harm() {
+        let stop = ("svc[a]", UndoHarm::StopsService);
+        let rule = ("file[/etc/sudoers]", UndoHarm::RestoresSudoRule);
+        let guess = answered(None);
+        let [nothing, same, other, both] =
+            [&[][..], &[stop], &[rule], &[stop, rule]].map(|harms| answered(Some(harms)));
+        assert!(nothing.is_empty());
+        assert_eq!(same.code(), guess.code());
+
+        for (row, (plan, deploy, is_allowed)) in [
+            (&guess, &nothing, true),
+            (&guess, &same, true),
+            (&guess, &both, false),
+            (&both, &guess, true),
+            (&both, &same, true),
+            (&both, &other, true),
+            (&other, &both, false),
+            (&same, &other, false),
+        ]
+        .into_iter()
+        .enumerate()
+        {
+            assert_eq!(deploy.are_allowed_by(&plan.code()), is_allowed, "row {row}");
+        }
+        assert!(!same.are_allowed_by("0123456789ab"));
     }
 
     #[test]

@@ -38,8 +38,8 @@ pub(crate) use self::recorder::{Notes, record, record_lasting};
 pub use self::replacement::Replacement;
 pub(crate) use self::replacement::{Hindrance, Obstacles};
 pub use self::shared_owner::SharedOwner;
-pub(crate) use self::step::{Refusal, Step};
-pub use self::step::{Report, SECRET, UNDO, Verdict};
+pub(crate) use self::step::Refusal;
+pub use self::step::{Report, SECRET, Step, UNDO, Verdict};
 pub(crate) use self::swap::Swapped;
 pub use self::swap::{OldEdits, Predecessors, Swap};
 use crate::kind::{Context, Kind, Outcome, Replaced, str_field};
@@ -324,8 +324,11 @@ pub(crate) fn profile_of_edit(entry: &Entry) -> Profile {
 
 /// [`Undo::may_restore`] for a kind whose resources write into files.
 pub(crate) fn may_restore_rules(claims: &[Claim]) -> Option<UndoHarm> {
-    let writes = |claim: &&Claim| claim.aspect == Part::Content || claim.aspect.is_edit();
-    claims.iter().filter(writes).find_map(|claim| rules::harm_at(claim.path()?))
+    claims.iter().find_map(|claim| match &claim.aspect {
+        Part::Tree(_) => rules::harm_in(claim.path()?),
+        part if *part == Part::Content || part.is_edit() => rules::harm_at(claim.path()?),
+        _ => None,
+    })
 }
 
 /// Whether a resource removes its object. Such a resource brings nothing back when it leaves.

@@ -8,7 +8,8 @@ use async_trait::async_trait;
 
 use super::effects::Effects;
 use super::{
-    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, Part, Reason, UndoForecast, replacement,
+    BlockingUndo, Claim, Effect, Entry, Fate, Job, Ledger, Needs, Part, Reason, UndoForecast,
+    replacement,
 };
 use crate::kind::{Context, InGraph, Outcome, Resource, Watch};
 use crate::kinds::account::access::ONE_AT_A_TIME;

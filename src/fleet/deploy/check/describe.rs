@@ -7,6 +7,7 @@ use similar::TextDiff;
 
 use super::Checked;
 use super::parts::{PLACE, Part};
+use crate::fleet::ask::plain;
 use crate::fleet::deploy::source::shown_path;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
@@ -14,6 +15,7 @@ use quorate_base::spec::{Fields, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_resources::kind::Harm;
 use quorate_resources::kind::value::SECRET;
+use quorate_resources::ledger::UndoForecast;
 use quorate_site::expand::without_stamps;
 
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
@@ -67,6 +69,18 @@ impl Checked {
         Some(&added[at].1)
     }
 
+    /// If the host has said that an undo changes nothing: its reason after a semicolon, or the
+    /// empty text.
+    fn why_left(&self, host: &HostName, id: &ResourceId) -> Option<String> {
+        match self.forecasts.get(host)?.get(id) {
+            Some(forecast) if forecast.changes || forecast.is_uncertain => None,
+            // The warnings below the list have the reason.
+            Some(forecast) if !forecast.warnings.is_empty() => Some(String::new()),
+            Some(UndoForecast { plan: Some(plan), .. }) => Some(format!("; {}", plain(plan))),
+            _ => Some("; nothing to undo".to_owned()),
+        }
+    }
+
     /// What a change destroys or stops, in plain words.
     fn harm(
         &self,
@@ -74,6 +88,19 @@ impl Checked {
         ResourceChange { id, what }: &ResourceChange,
     ) -> Option<String> {
         match what {
+            Difference::Undone { .. } if let Some(answer) = self.forecasts.get(host) => {
+                let forecast = answer.get(id).filter(|own| own.changes || own.is_uncertain)?;
+                let guess = self.undo_effects.get(host).and_then(|all| all.get(id));
+                if self.harms.commands.iter().any(|own| own.host == *host && own.resource == *id) {
+                    return guess.cloned();
+                }
+                let plan = plain(forecast.plan.as_deref()?);
+                Some(if forecast.is_uncertain {
+                    format!("as the host is now: {plan}")
+                } else {
+                    plan
+                })
+            }
             // A command has only one part, so its undo is always whole.
             Difference::Undone { is_partial } if !is_partial || id.kind() == "exec" => {
                 self.undo_effects.get(host)?.get(id).cloned()
@@ -111,6 +138,16 @@ impl Checked {
             Difference::Dropped => ("-", "no longer managed, but left in place".to_owned()),
             Difference::Undone { .. } if let Some(why) = self.hold(host, &change.id) => {
                 ("-", format!("its undo will be held, because {why}"))
+            }
+            Difference::Undone { is_partial }
+                if let Some(why) = self.why_left(host, &change.id) =>
+            {
+                let subject = if *is_partial {
+                    "what it no longer declares is"
+                } else {
+                    "no longer managed, but"
+                };
+                ("-", format!("{subject} left in place{why}"))
             }
             Difference::Undone { is_partial: false } => ("-", "will be undone".to_owned()),
             Difference::Undone { is_partial: true } => {

@@ -9,10 +9,13 @@ use crate::fleet::CommandError;
 use crate::fleet::deploy::source;
 use crate::fleet::known::{Known, read_directory};
 use quorate_base::ident::{HostName, ResourceId, shown};
+use quorate_base::spec::{Fields, UndoWhen};
 use quorate_base::store::Store;
 use quorate_exchange::deploy::consent::Demand;
 use quorate_exchange::deploy::harm::{Effect, HarmfulChange, Inventory, NewAccess};
 use quorate_exchange::deploy::preview::{Difference, Preview, ResourceChange};
+use quorate_resources::kind::{Harm, Stake, str_field};
+use quorate_resources::ledger::{self, Passage, UndoHarm};
 
 /// The search for removed users and keys ends after this many expansions of earlier deploys.
 const EXPANSIONS_MAX: usize = 3000;
@@ -53,9 +56,77 @@ impl Checked {
         }
     }
 
-    fn add_harm(&mut self, host: &HostName, effect: Effect, subject: String) {
-        let demand = self.confirming.contains(host).then_some(Demand::Site);
-        self.harms.changes.insert(HarmfulChange { effect, subject, host: host.clone(), demand });
+    pub(super) fn demand(&self, host: &HostName) -> Option<Demand> {
+        self.confirming.contains(host).then_some(Demand::Site)
+    }
+
+    /// `is_guess` says that the answer of the host decides.
+    fn add_harm(&mut self, host: &HostName, effect: Effect, subject: String, is_guess: bool) {
+        let change =
+            HarmfulChange { effect, subject, host: host.clone(), demand: self.demand(host) };
+        if is_guess {
+            self.harms.guessed.insert(change.clone());
+        }
+        self.harms.changes.insert(change);
+    }
+
+    /// Notes the resources of `old` whose undo or rollback may give access back. In a rollback,
+    /// the host must also say whether it can get the earlier versions.
+    pub(super) fn note_reopenings(
+        &mut self,
+        host: &HostName,
+        old: &Part,
+        new: Option<&Part>,
+        is_rollback: bool,
+    ) {
+        if !is_rollback && old.undo.resources.is_empty() {
+            return;
+        }
+        let next = new.and_then(|part| part.program.as_ref());
+        let next = next.iter().flat_map(|program| &program.resources);
+        let mut changing: BTreeMap<&ResourceId, &Fields> =
+            next.map(|spec| (&spec.id, &spec.fields)).collect();
+        let undone = BTreeSet::from_iter(self.undone.get(host).cloned().unwrap_or_default());
+
+        for spec in old.program.iter().flat_map(|program| &program.resources) {
+            let is_changed = changing.get(&spec.id).is_some_and(|fields| **fields != spec.fields);
+            if !is_changed {
+                changing.remove(&spec.id);
+            }
+            // A file that leaves a copied directory is undone, although its resource stays.
+            let is_copy = str_field(&spec.fields, "source").is_some_and(|path| path.ends_with('/'));
+            let may_lose_files = is_copy && old.undo.when(&spec.id) == UndoWhen::Gone;
+            let goes_back =
+                undone.contains(&spec.id) || (is_changed && (is_rollback || may_lose_files));
+            let undo = ledger::of(spec.id.kind()).filter(|_| goes_back);
+            let harm =
+                undo.and_then(|undo| undo.may_restore(&spec.id, &spec.fields, Passage::Leaves));
+            match harm {
+                // [`Inventory::effects`] has the keys that return.
+                Some(UndoHarm::RestoresAccess)
+                    if Harm::of(spec.id.kind()).stake == Some(Stake::Key) => {}
+                Some(harm) if is_rollback => {
+                    self.questioned.insert(host.clone());
+                    self.add_harm(host, harm.into(), spec.id.to_string(), true);
+                }
+                // Most such files are new, and their removal ends an access. It must not wait for
+                // a question about a host that is offline.
+                Some(UndoHarm::RestoresSudoRule | UndoHarm::RestoresSshSetting) => {
+                    self.questioned.insert(host.clone());
+                    self.doubtful.entry(host.clone()).or_default().push(spec.id.clone());
+                }
+                _ => {}
+            }
+        }
+
+        for (id, fields) in changing.into_iter().filter(|_| is_rollback) {
+            let Some(undo) = ledger::of(id.kind()) else { continue };
+            if undo.pins_version(fields) || undo.may_restore(id, fields, Passage::Returns).is_some()
+            {
+                self.questioned.insert(host.clone());
+                self.judged_by_hosts.insert((host.clone(), id.clone()));
+            }
+        }
     }
 
     /// Notes the harm to a host that changes from `old` to `new`, with these `fates`.
@@ -75,7 +146,8 @@ impl Checked {
         let undone: BTreeSet<&ResourceId> =
             undone.map(|fate| &fate.id).filter(|id| self.hold(host, id).is_none()).collect();
         for (effect, id) in before.effects(&after, &undone) {
-            self.add_harm(host, effect, id.to_string());
+            let is_guess = undone.contains(&id) && !after.removes(&id);
+            self.add_harm(host, effect, id.to_string(), is_guess);
         }
 
         let policy = old.map(|old| old.undo.clone()).unwrap_or_default();
@@ -121,7 +193,9 @@ impl Checked {
 
         for (host, search) in searches {
             for id in search.returning(is_rollback) {
-                self.add_harm(&host, Effect::RestoresAccess, id.to_string());
+                // The host knows whether the user or the key has really gone.
+                let is_guess = self.judged_by_hosts.contains(&(host.clone(), id.clone()));
+                self.add_harm(&host, Effect::RestoresAccess, id.to_string(), is_guess);
             }
         }
         Ok(())
@@ -170,7 +244,12 @@ impl Checked {
                 );
             }
             for host in hosts {
-                self.add_harm(host, Effect::RevertsCommit, format!("commit {}", deployed.title()));
+                self.add_harm(
+                    host,
+                    Effect::RevertsCommit,
+                    format!("commit {}", deployed.title()),
+                    false,
+                );
             }
         }
     }

@@ -1,6 +1,7 @@
 //! Checks a deploy or a rollback before it is stored. The check covers the hosts that get their
 //! graph from deploys. It compiles the graph of each such host, and computes what would change.
 
+mod answers;
 mod commands;
 mod describe;
 mod gather;
@@ -16,6 +17,7 @@ mod warnings;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+pub(crate) use self::answers::{ANSWER_LIMIT, HostAnswers};
 pub(crate) use self::describe::shown_command;
 use self::parts::{Part, Parts};
 pub(crate) use self::returns::returning_changes;
@@ -39,6 +41,7 @@ use quorate_exchange::deploy::preview::{
 use quorate_exchange::deploy::progress::grouped;
 use quorate_exchange::deploy::rollout::OldFailures;
 use quorate_exchange::deploy::{Changes, Deploys};
+use quorate_resources::ledger::UndoForecast;
 use quorate_template::matching::ThisHost;
 
 /// The maximum length of a problem with an export, in characters. It can quote another host.
@@ -73,7 +76,7 @@ pub(crate) struct Checked {
     /// The resources of which each host undoes at least a part.
     pub(crate) undone: BTreeMap<HostName, Vec<ResourceId>>,
     /// The resources whose undo each host will hold instead, with the reason.
-    pub(crate) held: BTreeMap<HostName, BTreeMap<ResourceId, &'static str>>,
+    pub(crate) held: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
     /// Whether a host gets a site with the keys for undoing, or with `confirm`.
     pub(crate) records: bool,
     /// Whether a host leaves a site that undoes anything.
@@ -89,6 +92,16 @@ pub(crate) struct Checked {
     unguarded: BTreeMap<HostName, &'static str>,
     /// What the undo of a resource destroys or stops, in plain words.
     undo_effects: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
+    /// The hosts whose past decides what the change does to them.
+    questioned: BTreeSet<HostName>,
+    /// The resources that a rollback applies again, and whose hosts say what that does.
+    judged_by_hosts: BTreeSet<(HostName, ResourceId)>,
+    /// What those hosts have answered, by resource.
+    pub(crate) forecasts: BTreeMap<HostName, BTreeMap<ResourceId, UndoForecast>>,
+    /// Why the others have not answered.
+    pub(crate) unanswered: BTreeMap<HostName, String>,
+    /// The resources whose undo may bring back an older rule, on the hosts without an answer.
+    pub(crate) doubtful: BTreeMap<HostName, Vec<ResourceId>>,
     inputs: Inputs,
 }
 
@@ -120,7 +133,7 @@ impl Checked {
             // If it is unclear whether an agent holds an undo, the user must expect the worst.
             let new = new.filter(|_| !is_rollback && !is_older);
             if let Some(why) = new.and_then(|new| undos::hold(old, new, &fate.id)) {
-                self.held.entry(host.clone()).or_default().insert(fate.id.clone(), why);
+                self.held.entry(host.clone()).or_default().insert(fate.id.clone(), why.to_owned());
             } else {
                 due.push(fate.clone());
             }
@@ -132,6 +145,7 @@ impl Checked {
         if due.len() > self.most_undone.as_ref().map_or(0, |(count, _)| *count) {
             self.most_undone = Some((due.len(), host.clone()));
         }
+        self.questioned.insert(host.clone());
         self.undone.insert(host.clone(), due.iter().map(|it| it.id.clone()).collect());
         self.harms.commands.extend(commands::of(host, old, new, &due));
         self.undo_effects.insert(host.clone(), describe::undo_effects(old, &due));
@@ -139,8 +153,8 @@ impl Checked {
     }
 
     /// Why the host will hold the undo of this resource.
-    fn hold(&self, host: &HostName, id: &ResourceId) -> Option<&'static str> {
-        self.held.get(host)?.get(id).copied()
+    fn hold(&self, host: &HostName, id: &ResourceId) -> Option<&str> {
+        self.held.get(host)?.get(id).map(String::as_str)
     }
 
     fn warn_about_consent(&mut self) {
@@ -358,6 +372,9 @@ fn compare(
         // A host that keeps its deploy can be harmed only by what it collects.
         let own = if is_target { [old, new] } else { [None, None] };
         checked.note_harms(&host, own, &fates, &preview, known);
+        if let [Some(old), new] = own {
+            checked.note_reopenings(&host, old, new, change.new.is_none());
+        }
         match (result, new) {
             (Ok(HostPreview { mut changes, problems: texts, added, .. }), part) => {
                 let part = part.filter(|_| is_target && change.new.is_some());

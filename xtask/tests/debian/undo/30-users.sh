@@ -1,7 +1,7 @@
 # shellcheck shell=sh
 # A new user expires, and an old one gets its fields back.
 ssh-keygen -q -t ed25519 -N '' -f k
-useradd -m -G audio bob
+useradd -m bob
 grep ^bob /etc/shadow >bob
 was() {
     id bob

@@ -35,6 +35,11 @@ pub(crate) fn harm_at(path: &Path) -> Option<UndoHarm> {
     }
 }
 
+/// The same for the files of a directory.
+pub(crate) fn harm_in(directory: &Path) -> Option<UndoHarm> {
+    ["sshd_config", "any"].into_iter().find_map(|name| harm_at(&directory.join(name)))
+}
+
 /// A line with single spaces, unless it is empty or a comment.
 fn rule(line: &str) -> Option<String> {
     let line = Vec::from_iter(line.split_whitespace()).join(" ");

@@ -11,7 +11,9 @@ use super::database::Database;
 use super::user::{Membership, Primary, Wanted};
 use super::{Plan, Step, TURN, run_all};
 use crate::kind::{Context, needs_root};
-use crate::ledger::{self, Claim, Effect, Entry, Job, PUT_BACK, Part, Passage, Profile, Undo, UndoHarm};
+use crate::ledger::{
+    self, Claim, Effect, Entry, Job, PUT_BACK, Part, Passage, Profile, Undo, UndoHarm,
+};
 use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::Fields;
 
@@ -220,6 +222,9 @@ impl Undo for Users {
                     return Ok(Effect::Kept(format!("others have changed its {field}")));
                 }
                 if let Some(what) = withheld_access(name, field, &job.entry.before, &database) {
+                    if job.cx.in_graph.graph.fields_of(&id).is_some_and(ledger::removes) {
+                        return Ok(Effect::Nothing);
+                    }
                     if !job.is_rollback() {
                         return Ok(Effect::Withheld(what));
                     }

@@ -14,7 +14,10 @@ use crate::kind::fields::{Reader, text};
 use crate::kind::{Context, Name};
 use crate::kinds::account::access::{Loss, closes_last_way};
 use crate::kinds::edit;
-use crate::ledger::{self, Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Passage, Profile, REMOVE, Undo, UndoHarm};
+use crate::ledger::{
+    self, Claim, Effect, Entry, Fate, Hold, Job, PUT_BACK, Part, Passage, Profile, REMOVE, Undo,
+    UndoHarm,
+};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 

@@ -367,7 +367,9 @@ fn undo_creation(path: &Path, job: &Job) -> io::Result<Effect> {
 fn is_older_release(path: &Path, before: &Snapshot, job: &Job) -> bool {
     let owner = &job.entry.owner;
     match before {
-        Snapshot::File { .. } => owner.id().kind() == ARCHIVE || owner.fields.contains_key(CHECKSUM),
+        Snapshot::File { .. } => {
+            owner.id().kind() == ARCHIVE || owner.fields.contains_key(CHECKSUM)
+        }
         // Such as `current`, which leads to the directory of one release.
         Snapshot::Link { target, .. } => {
             path.is_symlink() && path.with_file_name(OsStr::from_bytes(&target.0)).is_dir()
@@ -394,9 +396,9 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
             return Ok(job.cannot_return("only a file, a link or an empty directory can come back"));
         }
         (Snapshot::File { sha256, .. }, _) if !is_large && *sha256 != digest(&content) => {
-            return Ok(job.cannot_return(
-                "the original had more than 16 MiB, or others had replaced it",
-            ));
+            return Ok(
+                job.cannot_return("the original had more than 16 MiB, or others had replaced it")
+            );
         }
         // The owner and the mode have their own entries. But no further user may read the original.
         (Snapshot::File { attributes, .. }, Snapshot::File { attributes: current, .. }) => {
@@ -407,7 +409,8 @@ fn undo_content(path: &Path, job: &Job) -> io::Result<Effect> {
         _ => {}
     }
     let verb = if before == Snapshot::Missing { DELETE } else { PUT_BACK };
-    let (content, mut effect) = rules::review(path, &present.unwrap_or_default(), content, verb, job);
+    let (content, mut effect) =
+        rules::review(path, &present.unwrap_or_default(), content, verb, job);
     if !job.is_rollback() && is_older_release(path, &before, job) {
         effect = effect.with_harm(Some(UndoHarm::RestoresRelease));
     }

@@ -14,8 +14,8 @@ use crate::kinds::edit;
 use crate::kinds::lines::{self, Removed};
 use crate::kinds::setting::split_mark;
 use crate::ledger::{
-    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted, TextUndo, Undo,
-    UndoHarm, digest, may_restore_rules, profile_of_edit,
+    Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted, TextUndo,
+    Undo, UndoHarm, digest, may_restore_rules, profile_of_edit,
 };
 use crate::machine::line_end;
 use quorate_base::ident::ResourceId;

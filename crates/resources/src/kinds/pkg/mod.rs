@@ -32,7 +32,7 @@ mod local;
 mod locks;
 mod manager;
 mod queue;
-pub(super) mod repository;
+pub(crate) mod repository;
 mod review;
 #[cfg(test)]
 mod tests;

@@ -12,8 +12,8 @@ use crate::kind::fields::Reader;
 use crate::kinds::edit;
 use crate::kinds::lines::{self, Removed};
 use crate::ledger::{
-    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted, TextUndo,
-    Undo, UndoHarm, digest, may_restore_rules, profile_of_edit,
+    Bytes, Claim, Effect, Entry, Job, Notes, PUT_BACK, Part, Passage, Profile, REMOVE, Reverted,
+    TextUndo, Undo, UndoHarm, digest, may_restore_rules, profile_of_edit,
 };
 use crate::machine::line_end;
 use quorate_base::ident::ResourceId;

@@ -8,7 +8,8 @@ use crate::kind::fields::text;
 use crate::kinds::account::access::{Loss, is_server};
 use crate::kinds::pkg;
 use crate::ledger::{
-    self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo, UndoHarm,
+    self, Claim, Effect, Entry, Fate, Job, Owner, Part, Patience, Profile, Room, Stage, Undo,
+    UndoHarm,
 };
 use crate::machine::systemd::{
     Error, FileState, Load, Phase, Scope, Unit, UnitName, unit_with_alias,

@@ -1,0 +1,169 @@
+//! Says what this host would undo for a deploy or a rollback, and what harm that would do.
+//!
+//! The answer comes from the same plan and the same undos as the real run. It fails if the host
+//! cannot know, and the operator then gets a guess from the site.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::{DryRun, ExpandedSite, OutputValues};
+use crate::agent::undo::Preview;
+use quorate_base::ident::ResourceId;
+use quorate_base::spec::Fields;
+use quorate_base::{secrets, task};
+use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy};
+use quorate_exchange::questions::PlannedChange;
+use quorate_resources::graph::{Graph, Vertex};
+use quorate_resources::ledger::{self, Deploy, Entry, Passage, UndoForecast, UndoHarm};
+use quorate_resources::undo::History;
+
+const STAYS_PRIVATE: &str = "it stays private, because the site still fills it";
+
+/// The forecasts by the names of their resources.
+#[derive(Default)]
+struct Forecasts(BTreeMap<String, UndoForecast>);
+
+impl Forecasts {
+    fn of(&mut self, resource: String) -> &mut UndoForecast {
+        let empty = UndoForecast { resource: resource.clone(), ..UndoForecast::default() };
+        self.0.entry(resource).or_insert(empty)
+    }
+}
+
+impl DryRun {
+    /// Only a deploy needs `directory`.
+    pub(in crate::agent) async fn forecast(
+        &self,
+        change: &PlannedChange,
+        directory: Option<Directory>,
+    ) -> Result<Vec<UndoForecast>, String> {
+        let (directory, history) = match change {
+            PlannedChange::Deploy { sha256 } => {
+                let last = self.ledger.basis();
+                let history = self.history.after_deploy(sha256, &self.running, last.as_ref());
+                (Some(directory.ok_or("the directory has not arrived whole")?), history)
+            }
+            PlannedChange::Rollback { taken_back } => self.earlier_deploy(taken_back).await?,
+        };
+        let sha256 = directory.as_ref().map(|found| found.sha256().to_owned()).unwrap_or_default();
+        let (reader, _folder) = self.scratch_reader().await?;
+        let ExpandedSite { source, graph, .. } =
+            self.expand(&reader, directory, OutputValues::Remembered).await?;
+        if !source.is_whole() {
+            return Err("the site needs an output or a secret that it does not have yet".to_owned());
+        }
+
+        let plan = self.plan_undos(&graph, &source, &sha256, history);
+        let mut entries = plan.revision.changed;
+        entries.retain(Entry::is_waiting);
+        let site_changes = graph.vertices.values().any(|vertex| self.has_other_fields(vertex));
+        let ledger = self.ledger.clone();
+        let preview =
+            Preview { entries, ledger, graph: graph.clone(), around: self.around.clone() };
+
+        let mut all = Forecasts::default();
+        for forecast in preview.forecasts(site_changes).await {
+            all.0.insert(forecast.resource.clone(), forecast);
+        }
+        self.note_private_files(&plan.private, &graph, &mut all);
+        if matches!(change, PlannedChange::Rollback { .. }) {
+            self.note_returning_access(&graph, &mut all).await;
+            self.note_dead_ends(&graph, &mut all).await;
+        }
+
+        let mut all = Vec::from_iter(all.0.into_values());
+        for text in all.iter_mut().flat_map(|own| own.plan.iter_mut().chain(&mut own.warnings)) {
+            *text = secrets::hide(text).into_owned();
+        }
+        Ok(all)
+    }
+
+    /// The files and the history that the host has after a rollback.
+    async fn earlier_deploy(
+        &self,
+        taken_back: &[u64],
+    ) -> Result<(Option<Directory>, History), String> {
+        let store = &*self.around.store;
+        let records = store.range(&deploy::prefix()).await.map_err(|error| error.to_string())?;
+        let deploys = Deploys::new(&records.entries);
+
+        let mut directory = None;
+        let mut earlier = None;
+        if let Some((id, record)) = deploys.without(taken_back).of_host(&self.me.host) {
+            let wanted = RunningDeploy { id, sha256: record.sha256.clone() };
+            let fetched = deploy::fetch(store, &wanted, record).await;
+            directory = Some(fetched.map_err(|error| error.to_string())??);
+            earlier = Some(Deploy::new(id, &record.sha256));
+        }
+
+        let rolled_back = deploys.iter().filter(|(id, _)| taken_back.contains(id));
+        let rolled_back = rolled_back.map(|(id, record)| Deploy::new(id, &record.sha256));
+        let last = self.ledger.basis();
+        let history =
+            self.history.after_rollback(earlier, rolled_back, &self.running, last.as_ref());
+        Ok((directory, history))
+    }
+
+    /// Names the resources that stop declaring an owner or a mode, which stays nevertheless.
+    fn note_private_files(&self, numbers: &[u64], graph: &Graph, all: &mut Forecasts) {
+        let owners: BTreeSet<ResourceId> = self.ledger.with(|entries| {
+            numbers.iter().filter_map(|n| Some(entries.get(n)?.owner.id())).collect()
+        });
+        for id in owners {
+            if graph.vertices.get(&id).is_none_or(|vertex| self.has_other_fields(vertex)) {
+                all.of(id.to_string()).warnings.push(STAYS_PRIVATE.to_owned());
+            }
+        }
+    }
+
+    /// A resource that both deploys have is not undone. Its earlier fields give the access back.
+    async fn note_returning_access(&self, graph: &Arc<Graph>, all: &mut Forecasts) {
+        let at_stake = |vertex: &Vertex| -> Option<UndoHarm> {
+            let undo = ledger::of(vertex.id.kind()).filter(|_| self.has_other_fields(vertex))?;
+            undo.may_restore(&vertex.id, &vertex.fields, Passage::Returns)
+        };
+        for vertex in graph.vertices.values() {
+            let Some(harm) = at_stake(vertex) else { continue };
+            let undo = ledger::of(vertex.id.kind());
+            let gives_access = self.would_change(graph, vertex).await
+                && undo.is_some_and(|undo| undo.lets_in(&vertex.id, &vertex.fields));
+            let forecast = all.of(vertex.id.to_string());
+            if gives_access && !forecast.harms.contains(&harm) {
+                forecast.harms.push(harm);
+            }
+        }
+    }
+
+    /// Checks one resource alone. If that fails, it may change anything.
+    async fn would_change(&self, graph: &Arc<Graph>, vertex: &Arc<Vertex>) -> bool {
+        let managing = graph.clone();
+        let managed = super::PathsInGraph::new(move || managing.managed_paths());
+        let mut context = self.around.dry_context(graph, &vertex.id, managed);
+        context.within = vertex.origin.within();
+        let mut sent = BTreeMap::new();
+        let (result, _) = super::run_one(vertex, context, &mut super::Runs::new(), &mut sent).await;
+        result != Ok(super::Outcome::Unchanged)
+    }
+
+    /// Warns about the earlier versions that the host cannot get.
+    async fn note_dead_ends(&self, graph: &Graph, all: &mut Forecasts) {
+        let mut by_kind: BTreeMap<&str, Vec<(ResourceId, Fields)>> = BTreeMap::new();
+        for vertex in graph.vertices.values() {
+            let undo = ledger::of(vertex.id.kind());
+            if undo.is_some_and(|undo| undo.pins_version(&vertex.fields))
+                && self.has_other_fields(vertex)
+            {
+                let pinned = (vertex.id.clone(), vertex.fields.clone());
+                by_kind.entry(vertex.id.kind()).or_default().push(pinned);
+            }
+        }
+
+        for (kind, pinned) in by_kind {
+            let Some(undo) = ledger::of(kind) else { continue };
+            let dead_ends = task::spawn_blocking(move || undo.dead_ends(&pinned)).await;
+            for (id, why) in dead_ends.unwrap_or_default() {
+                all.of(id.to_string()).warnings.push(format!("there is no way back: {why}"));
+            }
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Prints what the hosts warn about before an undo, and which lines are only a guess.
+
+use serde_json::{Value as Json, json};
+
+use super::show::first_names;
+use crate::fleet::ask::plain;
+use crate::fleet::deploy::check::Checked;
+use crate::fleet::deploy::source::shown_path;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_exchange::deploy::progress::grouped;
+
+/// What stays although the change seems to end it or to bring it back.
+fn warnings(checked: &Checked) -> Vec<(&HostName, &ResourceId, &str)> {
+    let mut all = Vec::new();
+    for (host, forecasts) in &checked.forecasts {
+        for (id, forecast) in forecasts {
+            all.extend(forecast.warnings.iter().map(|text| (host, id, text.as_str())));
+        }
+    }
+    all
+}
+
+/// The lines that follow the list of harmful changes.
+pub(super) fn lines(checked: &Checked) -> String {
+    let mut rows = Vec::new();
+    for (host, id, text) in warnings(checked) {
+        rows.push((host.to_string(), format!("{}: {}", shown_path(&id.to_string()), plain(text))));
+    }
+    for change in &checked.harms.guessed {
+        if checked.forecasts.contains_key(&change.host) {
+            let resource = shown_path(&change.subject);
+            let text =
+                format!("the line for {resource} is a guess, because other changes come first");
+            rows.push((change.host.to_string(), text));
+        }
+    }
+    for (host, why) in &checked.unanswered {
+        rows.push((
+            host.to_string(),
+            format!("what is undone there is a guess from the site: {why}"),
+        ));
+        if let Some(resources) = checked.doubtful.get(host) {
+            let resources = first_names(resources.iter());
+            let text =
+                format!("the undo of {resources} may restore an older sudo rule or ssh setting");
+            rows.push((host.to_string(), text));
+        }
+    }
+    let line = |(hosts, text)| format!("warning: on {hosts}: {text}\n");
+    grouped(rows).into_iter().map(line).collect()
+}
+
+/// Adds the same to the document of a plan.
+pub(super) fn add_to(document: &mut Json, checked: &Checked) {
+    let mut stays = Vec::new();
+    for (host, id, text) in warnings(checked) {
+        stays.push(json!({"host": host.as_str(), "resource": id.to_string(), "text": text}));
+    }
+    if !stays.is_empty() {
+        document["stays"] = stays.into();
+    }
+
+    let mut guesses = Vec::new();
+    for (host, why) in &checked.unanswered {
+        guesses.push(json!({"host": host.as_str(), "reason": why}));
+    }
+    if !guesses.is_empty() {
+        document["guesses"] = guesses.into();
+    }
+}
