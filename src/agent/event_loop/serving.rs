@@ -32,7 +32,7 @@ impl Agent {
                 gaps.push(gap(check, check));
             }
         }
-        for (export, backend) in backends {
+        for (export, backend) in backends.iter().filter(|(_, backend)| backend.content.is_some()) {
             if !self.desired.is_published(export) {
                 gaps.push(gap(&export.id(), &backend.terms.check));
             }

@@ -98,7 +98,7 @@ impl RolloutConsole for DeployConsole<'_, '_> {
             let others = advice::beside_the_commit(&checked.harms);
             let is_meant = self.names_its_deploy && !self.consent.has_code();
             let harms = if is_meant && !others.need_consent() { &others } else { &checked.harms };
-            return self.consent.obtain(harms, seen, output).await;
+            return self.consent.obtain(checked, harms, seen, output).await;
         };
 
         let store = &*self.connected.store;
@@ -111,7 +111,7 @@ impl RolloutConsole for DeployConsole<'_, '_> {
         output.progress(format_args!("checked   {}, no errors for {hosts}\n", deploy.directory));
         output.progress(show::undone(checked));
 
-        let seen = self.consent.obtain(&checked.harms, seen, output).await?;
+        let seen = self.consent.obtain(checked, &checked.harms, seen, output).await?;
         deploy.undone.clone_from(&checked.undone);
         deploy.harms.clone_from(&checked.harms);
         deploy.secrets.remember_keys(known, store).await?;

@@ -5,6 +5,7 @@
 mod advice;
 mod consent;
 mod console;
+mod forecast;
 mod get;
 mod live;
 mod outcome;

@@ -23,6 +23,7 @@ mod ssh;
 mod support;
 mod svc;
 mod system;
+mod takeover;
 mod turns;
 mod undo;
 mod vendor;

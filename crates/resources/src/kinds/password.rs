@@ -14,7 +14,7 @@ use async_trait::async_trait;
 
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Context, FieldDef, FieldError, FieldType, Kind, Outcome, Power, Resource, Watch,
+    Conduct, Context, FieldDef, FieldError, Harm, Kind, Outcome, Pace, Power, Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, open, reason, state_file, write_state};
@@ -38,17 +38,23 @@ const LENGTH: i64 = 64;
 const LENGTH_MAX: i64 = 65_535;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef { name: "length", ty: FieldType::Int, doc: "the number of characters; default: 64" },
-    FieldDef {
-        name: "saved",
-        ty: FieldType::Bool,
-        doc: "keep the password across restarts (default: true); if false, each start of the \
+    FieldDef::int("length", "the number of characters; default: 64"),
+    FieldDef::flag(
+        "saved",
+        "keep the password across restarts (default: true); if false, each start of the \
               agent creates a new password",
-    },
+    ),
 ];
 
-const SENDS: &[FieldDef] =
-    &[FieldDef { name: "password", ty: FieldType::Str, doc: "the password" }];
+const SENDS: &[FieldDef] = &[FieldDef::text("password", "the password")];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Inert,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `password`.
 pub(super) static KIND: Kind = Kind {
@@ -58,7 +64,7 @@ pub(super) static KIND: Kind = Kind {
         "to share one secret, export a `value` with `seal`",
     )),
     undo: Some(&ledger::Stays("a password stays")),
-    ..Kind::new("password", Power::Inert, FIELDS, build)
+    ..Kind::new("password", CONDUCT, FIELDS, build)
 };
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {

@@ -22,7 +22,8 @@ use super::file::entry::EntryKind;
 use super::file::root::Root;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, FieldType, Hints, Kind, Outcome, Power, Resource, Watch,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch,
 };
 use crate::ledger;
 use crate::machine::atomic_write::{blocking, converge, reason};
@@ -39,23 +40,28 @@ const TIME: u64 = 1;
 const NO_ENTRY: &str = "not a regular file, directory or link; move it out of `inputs`";
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef {
-        name: "path",
-        ty: FieldType::Str,
-        doc: "absolute path of the archive; default: the resource's name",
-    },
-    FieldDef {
-        name: "inputs",
-        ty: FieldType::StrList,
-        doc: "paths of the files and directories to archive; each is stored under its base name, \
+    FieldDef::text("path", "absolute path of the archive; default: the resource's name")
+        .also_called("dest destination"),
+    FieldDef::list(
+        "inputs",
+        "paths of the files and directories to archive; each is stored under its base name, \
               and directories include their content",
-    },
-    FieldDef {
-        name: "format",
-        ty: FieldType::Str,
-        doc: "`gnu` (the default) or `ustar`, which limits names to 255 bytes",
-    },
+    ),
+    FieldDef::choice(
+        "format",
+        &["gnu", "ustar"],
+        "`gnu` (the default) or `ustar`, which limits names to 255 bytes",
+    ),
 ];
+
+const CONDUCT: Conduct = Conduct {
+    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Slow),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `tar`.
 pub(super) static KIND: Kind = Kind {
@@ -64,8 +70,7 @@ pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     undo: Some(&ledger::Stays("an archive stays")),
-    // A `tar` resource from another host is dangerous: it can read any file the agent can read.
-    ..Kind::new("tar", Power::Powerful, FIELDS, build)
+    ..Kind::new("tar", CONDUCT, FIELDS, build)
 };
 
 fn managed_object(id: &ResourceId, fields: &Fields) -> Option<String> {

@@ -7,12 +7,15 @@ use similar::TextDiff;
 
 use super::Checked;
 use super::parts::{PLACE, Part};
+use crate::fleet::ask::plain;
 use crate::fleet::deploy::source::shown_path;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, ResourceId, shown, shown_up_to};
 use quorate_base::spec::{Fields, Value};
 use quorate_exchange::deploy::preview::{Difference, ResourceChange};
+use quorate_resources::kind::Harm;
 use quorate_resources::kind::value::SECRET;
+use quorate_resources::ledger::UndoForecast;
 use quorate_site::expand::without_stamps;
 
 /// The maximum number of changed files that a plan lists for one directory. Removed files come
@@ -45,35 +48,18 @@ pub(super) fn undo_effects(part: &Part, fates: &[ResourceChange]) -> BTreeMap<Re
     let resources = part.program.iter().flat_map(|program| &program.resources);
     let mut harms = BTreeMap::new();
     for spec in resources.filter(|spec| undone.contains(&spec.id)) {
-        let name = shown(spec.id.name());
-        let harm = match (spec.id.kind(), text_of(&spec.fields, "state")) {
-            _ if let Some(command) = text_of(&spec.fields, "undocmd") => {
-                format!("runs `{}`", shown_command(&without_stamps(command)))
-            }
-            (_, Some("absent" | "uninstalled")) => continue,
-            ("svc", Some("running")) => format!("stops {name}, unless it ran before"),
-            ("pkg", _) => format!("uninstalls {name}, unless it was there before"),
-            ("archive", _) => "deletes the files that it has unpacked".to_owned(),
-            ("mount", _) => format!("unmounts {name}, unless it was there before"),
-            ("user", _) => format!("locks the account {name}, unless it was there before"),
-            _ => continue,
+        let harm = match text_of(&spec.fields, "undocmd") {
+            Some(command) => Some(format!("runs `{}`", shown_command(&without_stamps(command)))),
+            None => Harm::of(spec.id.kind()).of_undo(&shown(spec.id.name()), &spec.fields),
         };
-        harms.insert(spec.id.clone(), harm);
+        harms.extend(harm.map(|harm| (spec.id.clone(), harm)));
     }
     harms
 }
 
 /// What a resource with this `state` destroys or stops.
 fn harm_of_state(id: &ResourceId, state: &str) -> Option<String> {
-    let verb = match (id.kind(), state) {
-        ("svc", "stopped") => "stops",
-        ("pkg", "absent" | "uninstalled") => "uninstalls",
-        ("mount", "absent") => "unmounts",
-        ("user", "absent") => "deletes the account",
-        ("file", "absent") => return Some("deletes it".to_owned()),
-        _ => return None,
-    };
-    Some(format!("{verb} {}", shown(id.name())))
+    Harm::of(id.kind()).of_state(&shown(id.name()), state)
 }
 
 impl Checked {
@@ -83,6 +69,18 @@ impl Checked {
         Some(&added[at].1)
     }
 
+    /// If the host has said that an undo changes nothing: its reason after a semicolon, or the
+    /// empty text.
+    fn why_left(&self, host: &HostName, id: &ResourceId) -> Option<String> {
+        match self.forecasts.get(host)?.get(id) {
+            Some(forecast) if forecast.changes || forecast.is_uncertain => None,
+            // The warnings below the list have the reason.
+            Some(forecast) if !forecast.warnings.is_empty() => Some(String::new()),
+            Some(UndoForecast { plan: Some(plan), .. }) => Some(format!("; {}", plain(plan))),
+            _ => Some("; nothing to undo".to_owned()),
+        }
+    }
+
     /// What a change destroys or stops, in plain words.
     fn harm(
         &self,
@@ -90,6 +88,19 @@ impl Checked {
         ResourceChange { id, what }: &ResourceChange,
     ) -> Option<String> {
         match what {
+            Difference::Undone { .. } if let Some(answer) = self.forecasts.get(host) => {
+                let forecast = answer.get(id).filter(|own| own.changes || own.is_uncertain)?;
+                let guess = self.undo_effects.get(host).and_then(|all| all.get(id));
+                if self.harms.commands.iter().any(|own| own.host == *host && own.resource == *id) {
+                    return guess.cloned();
+                }
+                let plan = plain(forecast.plan.as_deref()?);
+                Some(if forecast.is_uncertain {
+                    format!("as the host is now: {plan}")
+                } else {
+                    plan
+                })
+            }
             // A command has only one part, so its undo is always whole.
             Difference::Undone { is_partial } if !is_partial || id.kind() == "exec" => {
                 self.undo_effects.get(host)?.get(id).cloned()
@@ -127,6 +138,16 @@ impl Checked {
             Difference::Dropped => ("-", "no longer managed, but left in place".to_owned()),
             Difference::Undone { .. } if let Some(why) = self.hold(host, &change.id) => {
                 ("-", format!("its undo will be held, because {why}"))
+            }
+            Difference::Undone { is_partial }
+                if let Some(why) = self.why_left(host, &change.id) =>
+            {
+                let subject = if *is_partial {
+                    "what it no longer declares is"
+                } else {
+                    "no longer managed, but"
+                };
+                ("-", format!("{subject} left in place{why}"))
             }
             Difference::Undone { is_partial: false } => ("-", "will be undone".to_owned()),
             Difference::Undone { is_partial: true } => {

@@ -12,8 +12,8 @@ use self::goal::{Goal, State};
 use self::local::{PackageFile, PackageFileError};
 use crate::kind::fields::{Reader, flag, mistake};
 use crate::kind::{
-    Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Source, Watch,
-    configuration_of, needs_root,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace,
+    Power, REPEAT, Relations, Resource, Source, Stake, Watch, configuration_of, needs_root,
 };
 use crate::machine::atomic_write::blocking;
 use crate::machine::systemd;
@@ -32,14 +32,14 @@ mod local;
 mod locks;
 mod manager;
 mod queue;
-pub(super) mod repository;
+pub(crate) mod repository;
 mod review;
 #[cfg(test)]
 mod tests;
 mod transaction;
 mod undo;
 
-pub(crate) use self::undo::{object, owners};
+pub(crate) use self::undo::{depends_on_other_undos, object, owners};
 
 /// Where package managers have their settings, sources and keys.
 const SOURCE_DIRECTORIES: [&str; 5] =
@@ -50,21 +50,47 @@ const FIELDS: &[FieldDef] = &[
         "state",
         "`installed` (the default), `uninstalled`, `newest`, a version, or the start of a version \
          such as `1.24.*`",
-    ),
+    )
+    .written_as(Notation::ChoiceOrVersion(&["installed", "uninstalled", "newest"]))
+    .also_called("ensure status action")
+    .in_ansible(&[("present", "installed"), ("absent", "uninstalled"), ("latest", "newest")]),
     FieldDef::flag(
         "hold",
         "`true` keeps other programs from upgrading the package, and `false` removes a hold; \
          apt only",
     ),
-    FieldDef::text("source", "a local `.deb` or `.rpm` file with this package"),
+    FieldDef::text("source", "a local `.deb` or `.rpm` file with this package")
+        .since(Ability::Tasks)
+        .also_called("src from deb"),
     FieldDef::flag(
         "allowdowngrade",
-        "allow an older version to replace the installed one; default: true only with `source`",
+        "allow an older version to replace the installed one; default: true only with `source`, and \
+         in a rollback",
     ),
     FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
     FieldDef::flag("allownonfree", "ignored; exists for compatibility with mgmt"),
     FieldDef::flag("allowunsupported", "ignored; exists for compatibility with mgmt"),
 ];
+
+const FOREIGN_FIELDS: &[(&str, &str)] = &[
+    ("version", "put the version in `state`, as in `state: \"1.24.*\"`"),
+    ("update_cache cache_valid_time refresh", "remove it; the agent updates its lists"),
+    ("names pkgs packages", REPEAT),
+];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Slow),
+    harm: Harm {
+        stake: Some(Stake::Package),
+        removing_states: &["absent", "uninstalled"],
+        needs_state: false,
+        removal: Some("uninstalls {name}"),
+        undo: Some("uninstalls {name}, unless it was there before"),
+    },
+    runs_in_container: true,
+};
 
 /// The kind `pkg`.
 pub(super) static KIND: Kind = Kind {
@@ -77,7 +103,9 @@ pub(super) static KIND: Kind = Kind {
     flapping_cause: |_| Some("another program may be changing this package"),
     warnings,
     undo: Some(&undo::Packages),
-    ..Kind::new("pkg", Power::Powerful, FIELDS, build)
+    other_names: "package apt yum dnf apk zypper",
+    foreign_fields: FOREIGN_FIELDS,
+    ..Kind::new("pkg", CONDUCT, FIELDS, build)
 };
 
 fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {
@@ -90,7 +118,8 @@ fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {
 }
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
-    Ok(Arc::new(Pkg::new(read(id, fields)?)))
+    let downgrades_in_rollback = undo::may_downgrade(fields);
+    Ok(Arc::new(Pkg { downgrades_in_rollback, ..Pkg::new(read(id, fields)?) }))
 }
 
 fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
@@ -187,13 +216,14 @@ pub(super) fn installed_files(is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, 
 #[derive(Debug)]
 struct Pkg {
     goal: Goal,
+    downgrades_in_rollback: bool,
     /// The digest of the host's packages and lists when `state: newest` was last confirmed.
     newest_at: Mutex<Option<u64>>,
 }
 
 impl Pkg {
     fn new(goal: Goal) -> Self {
-        Pkg { goal, newest_at: Mutex::new(None) }
+        Pkg { goal, downgrades_in_rollback: false, newest_at: Mutex::new(None) }
     }
 
     fn file(&self) -> Option<PathBuf> {
@@ -232,7 +262,8 @@ impl Resource for Pkg {
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
-        Some(Arc::new(Pkg::new(self.goal.clone())))
+        let downgrades_in_rollback = self.downgrades_in_rollback;
+        Some(Arc::new(Pkg { downgrades_in_rollback, ..Pkg::new(self.goal.clone()) }))
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
@@ -328,7 +359,10 @@ impl Pkg {
         if apply {
             cx.prepare_change().await?;
         }
-        let goal = self.with_companions(apply, cx).await?;
+        let mut goal = self.with_companions(apply, cx).await?;
+        goal.allow_downgrade |= self.downgrades_in_rollback
+            && matches!(goal.state, State::Version(_))
+            && cx.in_graph.notes.has_returned();
         let failed_changes = transaction::failed_changes();
         let outcome = queue::submit(manager, &goal, apply, cx).await;
         // The transaction of a cancelled run goes on, so its scripts may still fail.

@@ -22,7 +22,8 @@ use super::edit::{self, Edit, Plan};
 use super::file::clean;
 use crate::kind::fields::{Reader, text};
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Hints, Kind, Outcome, Power, Resource, Watch, str_field,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Hints, Kind, Outcome, Pace, Power,
+    Resource, Watch, str_field,
 };
 use crate::machine::line_end;
 use crate::machine::obstacle::OTHER_WRITER;
@@ -30,21 +31,46 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("file", "absolute path of the file"),
-    FieldDef::text("key", "the name of the setting; default: the resource's name"),
-    FieldDef::text("value", "the value; a final line break is ignored"),
+    FieldDef::text("file", "absolute path of the file").also_called("dest path target filename"),
+    FieldDef::text("key", "the name of the setting; default: the resource's name")
+        .also_called("option setting"),
+    FieldDef::text("value", "the value; a final line break is ignored").also_called("content val"),
     FieldDef::text(
         "section",
         "the section of an INI file, or the path to a JSON object or TOML table, such as `a.b`",
     ),
-    FieldDef::text(
+    FieldDef::choice(
         "format",
+        &[
+            "ini",
+            "json",
+            "toml",
+            "sshd",
+            "shell",
+            "systemd",
+            "postgresql",
+            "mysql",
+            "redis",
+            "php",
+            "postfix",
+            "dnsmasq",
+            "general",
+        ],
         "the syntax of the file; default: `json` or `toml` for files with that suffix, and \
          otherwise `ini`, which detects the dialect",
     ),
-    FieldDef::text("state", "`exists` (the default) or `absent`, which removes the setting"),
+    FieldDef::state("`exists` (the default) or `absent`, which removes the setting")
+        .in_ansible(&[("present", "exists")]),
     super::validate::FIELD,
 ];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm::NONE,
+    runs_in_container: true,
+};
 
 /// The kind `setting`.
 pub(crate) static KIND: Kind = Kind {
@@ -56,7 +82,8 @@ pub(crate) static KIND: Kind = Kind {
     aspects,
     flapping_cause: |_| Some(OTHER_WRITER),
     undo: Some(&undo::Settings),
-    ..Kind::new("setting", Power::Powerful, FIELDS, build)
+    other_names: "ini_file ini_setting ini",
+    ..Kind::new("setting", CONDUCT, FIELDS, build)
 };
 
 const ADDED: &str = "setting added";

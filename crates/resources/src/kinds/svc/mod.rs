@@ -25,8 +25,8 @@ pub(super) use self::plan::{Refresh, Startup, State, Wanted};
 use crate::kind::fields::{Reader, flag, text};
 use crate::kind::health::Monitor;
 use crate::kind::{
-    Aspect, Context, FieldDef, FieldError, Kind, Name, Outcome, Power, Relations, Resource, Watch,
-    configuration_of,
+    Aspect, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Outcome, Pace, Power,
+    Relations, Resource, Stake, Watch, configuration_of,
 };
 use crate::machine::atomic_write::{blocking, state_file, write_state};
 use crate::machine::systemd::{Error, Scope, Tracker, UnitMonitor, UnitName};
@@ -34,10 +34,21 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
-    FieldDef::text("state", "`running` or `stopped`; default: leave it as it is"),
-    FieldDef::text("startup", "whether the unit starts at boot; default: leave it as it is"),
-    FieldDef::text(
+    FieldDef::choice(
+        "state",
+        &["running", "stopped"],
+        "`running` or `stopped`; default: leave it as it is",
+    )
+    .also_called("ensure status action")
+    .in_ansible(&[("started", "running")]),
+    FieldDef::choice(
+        "startup",
+        &["enabled", "disabled"],
+        "whether the unit starts at boot; default: leave it as it is",
+    ),
+    FieldDef::choice(
         "refresh",
+        &["reload", "restart", "none"],
         "what a refresh does: `reload` (the default; restarts a unit that cannot reload), \
          `restart` or `none`",
     ),
@@ -50,13 +61,36 @@ const FIELDS: &[FieldDef] = &[
     crate::kind::restart_lock::FIELD,
 ];
 
+const FOREIGN_FIELDS: &[(&str, &str)] = &[
+    ("enabled enable", "write `startup: enabled` or `startup: disabled`"),
+    ("running started", "write `state: running`"),
+    ("restart reload", "set `refresh: restart` or `reload`, and `notify` the service"),
+    ("daemon_reload", "remove it; the agent reloads systemd when a unit has changed"),
+];
+
+const CONDUCT: Conduct = Conduct {
+    power: Power::Powerful,
+    ability: None,
+    retries: |_| Some(Pace::Quick),
+    harm: Harm {
+        stake: Some(Stake::Service),
+        removing_states: &["stopped"],
+        needs_state: true,
+        removal: Some("stops {name}"),
+        undo: Some("stops {name}, unless it ran before"),
+    },
+    runs_in_container: true,
+};
+
 /// The kind `svc`.
 pub(super) static KIND: Kind = Kind {
     managed_object,
     aspects,
     flapping_cause: |_| Some("the service keeps ending, or another program starts or stops it"),
     undo: Some(&undo::Units),
-    ..Kind::new("svc", Power::Powerful, FIELDS, build)
+    other_names: "service systemd systemd_service unit",
+    foreign_fields: FOREIGN_FIELDS,
+    ..Kind::new("svc", CONDUCT, FIELDS, build)
 };
 
 fn unit_name(id: &ResourceId, fields: &Fields) -> Result<UnitName, FieldError> {
