@@ -34,3 +34,25 @@ fn units_are_not_stored_for_an_older_agent() {
     site(&cluster, &computed.replace("5m", "300"));
     cluster.deploy(&[]).exits(0);
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn new_spellings_are_not_stored_for_an_older_agent() {
+    let mut cluster = pair();
+    cluster.stop("h2");
+    let abilities =
+        Ability::OWN.into_iter().filter(|ability| *ability != Ability::Spellings).collect();
+    store_facts(&cluster, "h2", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
+
+    let refusal = "the agent on h2 does not know a number or `true` in quotes";
+    for text in [
+        "resources: {user: [{name: a, groups: sudo, if: false}]}",
+        "resources: {noop: [{name: a, export: {lifetime: 1h30m}, hosts: [h1]}]}",
+        "collect: [{kind: noop, wait: {quiet: 1 sec}}]",
+        "vars: {n: '60'}\nresources: {timer: [{name: t, interval: '{{ vars.n }}'}]}",
+    ] {
+        site(&cluster, text);
+        cluster.deploy(&[]).exits(1).says(refusal);
+    }
+    assert!(cluster.stored()[0].is_empty());
+}

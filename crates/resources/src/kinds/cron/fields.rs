@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::unit_text::Timer;
-use super::{Cron, crontab};
+use super::{Cron, crontab, schedule};
 use crate::kind::fields::{Reader, flag};
 use crate::kind::{FieldDef, FieldError};
 use crate::kinds::svc::Startup;
@@ -126,7 +126,22 @@ fn read_time(reader: &mut Reader<'_>, trigger: &str, is_needed: bool) -> String 
         let message = "a `cron` resource needs `time`".to_owned();
         reader.refuse("time", message, "add the time, for instance `time: daily`");
     }
+    if let Some(time) = time.as_deref().filter(|_| is_needed) {
+        check_time(reader, trigger, time);
+    }
     time.unwrap_or_default()
+}
+
+fn check_time(reader: &mut Reader<'_>, trigger: &str, time: &str) {
+    let help = if trigger == CALENDAR {
+        schedule::calendar_advice(time)
+    } else {
+        let help = format!("with the trigger `{trigger}`, write a time span such as `15min`");
+        (!schedule::is_span(time)).then_some(help)
+    };
+    if let Some(help) = help {
+        reader.refuse("time", format!("`time` is `{time}`, which systemd cannot read"), &help);
+    }
 }
 
 fn read_unit(reader: &mut Reader<'_>, timer: &UnitName) -> UnitName {

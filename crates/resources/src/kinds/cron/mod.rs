@@ -4,6 +4,7 @@
 
 mod crontab;
 mod fields;
+mod schedule;
 mod undo;
 mod unit_text;
 

@@ -106,18 +106,34 @@ enum Admission {
     Prevented(&'static str),
 }
 
+/// Why it is unknown whether a command is due.
+enum GuardError {
+    /// The user, the program or the directory of a guard may be missing.
+    NotStarted(String),
+    Failed(String),
+}
+
+impl From<String> for GuardError {
+    fn from(why: String) -> Self {
+        GuardError::Failed(why)
+    }
+}
+
 impl Settings {
     async fn start(&self, line: &Line, cx: &Context) -> Result<Ended, String> {
         process::run(line, self.limits, &cx.cancel).await
     }
 
-    async fn start_guard(&self, line: &Line, cx: &Context) -> Result<Ended, String> {
-        self.start(line, cx).await.map_err(|why| format!("cannot check the condition: {why}"))
+    async fn run_guard(&self, line: &Line, cx: &Context) -> Result<Ended, GuardError> {
+        let explain = |why| format!("cannot check the condition: {why}");
+        let started = process::Running::start(line).await;
+        let running = started.map_err(|why| GuardError::NotStarted(explain(why)))?;
+        Ok(process::finish(running, line, self.limits, &cx.cancel).await.map_err(explain)?)
     }
 
     /// Whether conditions such as `creates` and `ifcmd` allow the command to run. The parameter
     /// `times` says when each file listed in `mtimes` was last modified.
-    async fn admission(&self, cx: &Context, times: &Times) -> Result<Admission, String> {
+    async fn admission(&self, cx: &Context, times: &Times) -> Result<Admission, GuardError> {
         if self.refresh_only && !cx.refresh {
             return Ok(Admission::NotDue);
         }
@@ -138,12 +154,12 @@ impl Settings {
             return Ok(Admission::NotDue);
         }
         if let Some(guard) = &self.guard
-            && !allows(guard, &self.start_guard(guard, cx).await?, &self.equals)?
+            && !allows(guard, &self.run_guard(guard, cx).await?, &self.equals)?
         {
             return Ok(Admission::Prevented("ifcmd"));
         }
         if let Some(guard) = &self.nif
-            && !allows_not(guard, &self.start_guard(guard, cx).await?)?
+            && !allows_not(guard, &self.run_guard(guard, cx).await?)?
         {
             return Ok(Admission::Prevented("nifcmd"));
         }
@@ -285,7 +301,15 @@ impl Resource for Exec {
             Err(_) if !cx.apply => return Ok(settings.would_run()),
             times => times?,
         };
-        let admission = settings.admission(cx, &times).await?;
+        let admission = match settings.admission(cx, &times).await {
+            Ok(admission) => admission,
+            // A real run may first install the package that brings what the guard needs.
+            Err(GuardError::NotStarted(why)) if !cx.apply => {
+                self.send_fallback(cx);
+                return Ok(Outcome::NotYet(why));
+            }
+            Err(GuardError::NotStarted(why) | GuardError::Failed(why)) => return Err(why),
+        };
         // After a run, a condition usually says that the work is done, which needs no explanation.
         let is_owed = cx.refresh || !self.ran.load(Ordering::Relaxed);
         match admission {

@@ -199,6 +199,20 @@ async fn guard_failure_skips_the_command_unless_it_cannot_start() {
 }
 
 #[tokio::test]
+async fn dry_run_tolerates_a_guard_that_cannot_start_yet() {
+    for guard in [
+        [("ifcmd", "true"), ("user", "no-such-user")],
+        [("nifcmd", "true"), ("nifcwd", "/no/such/directory")],
+        [("ifcmd", "/no/such/guard"), ("cmd", "true")],
+    ] {
+        let exec = build("exec", "true", &guard).unwrap();
+        let outcome = exec.run(&Context { apply: false, ..context() }).await;
+        assert!(matches!(outcome, Ok(Outcome::NotYet(_))), "{outcome:?}");
+        assert!(exec.run(&context()).await.is_err());
+    }
+}
+
+#[tokio::test]
 async fn noop_runs_the_guard_but_not_the_command() {
     let dir = tempfile::tempdir().unwrap();
     let path = |name: &str| dir.path().join(name).display().to_string();

@@ -42,9 +42,9 @@ pub(crate) fn field(
     let mut first = None;
     for kind in kinds {
         let found = expect::field(kind, &format!("{lead}: "), name, at, sink)?;
-        first = first.or(Some((kind, found)));
+        first = first.or(Some(found));
     }
-    let (kind, field) = first?;
+    let field = first?;
     let made = match (&value.data, field.ty) {
         (Data::Scalar { text, .. }, FieldType::Bool | FieldType::Int | FieldType::StrList)
             if text.contains("{{") =>
