@@ -1,7 +1,9 @@
 //! Tests the retries that a running agent makes without `meta.retry`.
 
-use std::sync::Arc;
-use std::time::Duration;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::sync::{Arc, mpsc};
+use std::time::{Duration, UNIX_EPOCH};
 
 use quorate::engine::{Command, Engine, Event, Options, Timestamp};
 use quorate::kind::Outcome;
@@ -87,6 +89,37 @@ fn commands_and_rejected_content_are_not_retried() {
         assert_eq!(status.resource(id).unwrap().next_retry_ms, None, "{id}");
     }
     await_failure(&agent, "file[unwritten]", true);
+}
+
+#[test]
+fn wrong_checksum_waits_long_unless_an_operator_asks() {
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}/a", server.local_addr().unwrap());
+    let (served, downloads) = mpsc::channel();
+    std::thread::spawn(move || {
+        for mut stream in server.incoming().flatten() {
+            BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+            served.send(()).unwrap();
+            drop(stream.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 1\r\n\r\nx"));
+        }
+    });
+
+    for (kind, name) in [("file", "DIR/f"), ("archive", "DIR/d/")] {
+        let site = Site::new();
+        let fields = format!("path: {name}, url: '{url}', sha256: {}", "a".repeat(64));
+        let graph = format!("graph: g\nresources: {{{kind}: [{{name: a, {fields}}}]}}");
+        let started_ms = UNIX_EPOCH.elapsed().unwrap().as_millis();
+        let agent = start(&site, &graph, &[]);
+        let status = agent.until(|status| {
+            status.resources.iter().any(|resource| resource.next_retry_ms.is_some())
+        });
+
+        let due_ms = status.resources[0].next_retry_ms.unwrap();
+        assert!(u128::from(due_ms) >= started_ms + 59_000, "{kind}");
+        assert_eq!(downloads.try_iter().count(), 1, "{kind}");
+        site.ask(&["retry"]).exits(0);
+        downloads.recv_timeout(Duration::from_secs(50)).expect("the agent tries at once");
+    }
 }
 
 /// Ends the run that `commands` start.

@@ -15,6 +15,7 @@ pub(crate) mod outcome;
 mod pending_refreshes;
 mod prerequisites;
 pub(crate) mod received;
+mod retries;
 mod run_queue;
 pub(crate) mod runs;
 mod safeguards;
@@ -80,6 +81,7 @@ pub(super) struct Executor {
     pub(super) notes: Notes,
     monitors: Monitors,
     failed_changes: FailedChanges,
+    failures: retries::Failures,
     reviews: ChangeReviews,
     prerequisites: Prerequisites,
     pub(super) causes: Causes,
@@ -264,6 +266,7 @@ impl Executor {
             monitors: Monitors::new(notes.health()),
             notes,
             failed_changes: FailedChanges::default(),
+            failures: retries::Failures::default(),
             reviews: ChangeReviews::default(),
             prerequisites: Prerequisites::default(),
             sources,
@@ -408,6 +411,7 @@ impl Executor {
         if matches!(event, Event::Revive) {
             self.brake.revive(self.now(), |_| true);
             self.monitors.retry();
+            self.failures.revive();
         }
         let mut first = Some(event);
         let mut events = VecDeque::new();
@@ -610,6 +614,7 @@ impl Executor {
                 if !self.running.graph.vertices.contains_key(&vertex.resource) {
                     self.logged.forget(&vertex.resource);
                     self.notes.forget(&vertex.resource);
+                    self.failures.forget(&vertex.resource);
                     self.causes.take(&vertex.resource);
                     self.held_refreshes.remove(&vertex.resource);
                 }
@@ -646,6 +651,9 @@ impl Executor {
     /// `Event::Watching`. That event clears the old error or reports the new one.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
         let QueuedRun { vertex, run, mut refresh, received } = queued;
+        if let Err(why) = self.begin_attempt(&vertex) {
+            return Some(Event::Finished { vertex, run, result: Err(why), sent: Fields::new() });
+        }
         let found = self.engine.vertex(&vertex)?;
         let mut apply = !found.meta.noop && !self.is_paused;
         let polled = found.meta.poll.is_some();

@@ -12,7 +12,6 @@ use quorate_base::secrets;
 use quorate_base::spec::Fields;
 use quorate_resources::engine::{self, Event, State, VertexId};
 use quorate_resources::graph::Origin;
-use quorate_resources::kind::default_retry::Pace;
 use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::{
     self, GraphView, Hints, Outcome, Power, Replaced, Resource, Withheld, str_field,
@@ -202,10 +201,7 @@ impl Executor {
         self.note_withheld(&vertex.resource, &sent, withheld);
         self.note_removal(&vertex, &result);
         let refreshed = ended.refreshed.then(|| (vertex.resource.clone(), result.is_err()));
-        let is_repeatable = !self.notes.take_retry_ban(&vertex.resource);
-        if result.is_err() && is_repeatable {
-            self.allow_default_retry(&vertex);
-        }
+        self.end_attempt(&vertex, result.as_ref().err());
         self.feed(Event::Finished { vertex, run, result, sent }).await;
         if let Some((id, has_failed)) = refreshed {
             self.end_refresh(&id, has_failed);
@@ -215,18 +211,6 @@ impl Executor {
         }
         if let Some(changed) = unblocker {
             self.try_failed_again(changed.kind()).await;
-        }
-    }
-
-    /// Lets the engine retry a failed run, if its kind is safe to repeat.
-    fn allow_default_retry(&mut self, vertex: &VertexId) {
-        // A resource runs again anyway after a pause, and when its prerequisite arrives.
-        if self.is_single_run || self.is_paused || self.prerequisites.refused.contains(vertex) {
-            return;
-        }
-        let found = self.engine.vertex(vertex).filter(|it| !it.is_of_catalog());
-        if let Some(pace) = found.and_then(|it| Pace::of(it.id.kind(), &it.fields)) {
-            self.engine.allow_default_retry(vertex, pace);
         }
     }
 

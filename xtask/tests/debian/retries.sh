@@ -1,29 +1,60 @@
-# shellcheck shell=sh
-# Only failures that are safe to repeat get a retry.
-row() { quorate status --wide | grep '^failed' | grep -F " $1 "; }
-has_retry() { row "$1" | grep -E '^failed +[0-9]+ ?[a-z]+ +[0-9]'; }
-has_no_retry() { row "$1" | grep -E ' - +local '; }
+#!/bin/sh
+# Makes a disk too small and a service crash, and counts the attempts of a running agent.
+set -eux
 
-touch log
-mkdir -p broken/DEBIAN
-printf '#!/bin/sh\nexit 1\n' >broken/DEBIAN/preinst
-deb broken 1
-serve 'pkg: [{name: broken}]'
-has_no_retry 'pkg[broken]'
-systemctl stop quorate
-serve 'pkg: [{name: not-yet-published}]'
-soon has_retry 'pkg[not-yet-published]'
-systemctl stop quorate
+soon() { timeout 100 sh -c "until $1; do sleep 0.2; done" || { quorate status --wide; exit 1; }; }
+serve() {
+    printf 'graph: g\nresources:\n' >/root/next.yaml
+    printf '  %s\n' "$@" >>/root/next.yaml
+    mv /root/next.yaml /etc/quorate/site.yaml
+    systemctl start quorate
+}
+# Waits until the agent has scheduled a retry for this many different times.
+retries() {
+    : >/root/due
+    soon "quorate status --json | grep -o 'next_retry_ms\": *[0-9][0-9]*' >>/root/due
+        test \$(sort -u /root/due | wc -l) -ge $1"
+}
+starts() { wc -l </run/starts; }
 
-unit app.service '[Service]' 'ExecStart=/bin/sh -c "test -e /run/database && exec sleep infinity"'
-unit migration.service '[Service]' Type=oneshot RemainAfterExit=yes ExecStart=/bin/false
-unit works.service '[Service]' 'ExecStart=/bin/sleep infinity' ExecReload=/bin/false
-systemctl start works
-serve 'svc: [{name: app, state: running}, {name: migration, state: running}, {name: works, state: running}]' \
-    'file: [{name: /etc/works/conf, content: x, parents: true}]'
-soon has_retry 'svc[app]'
-has_no_retry 'svc[migration]'
-has_no_retry 'svc[works]'
+# Each write of this size creates a temporary file, which changes the time of the directory.
+mkdir -p /srv/data
+mount -t tmpfs -o size=1M tmpfs /srv/data
+head -c 900K /dev/urandom >/srv/data/ballast
+head -c 500K /dev/urandom >/root/copy
+serve 'file: [{name: /srv/data/copy, source: /root/copy}]'
+retries 1
+written=$(stat -c %y /srv/data)
+retries 3
+test "$(stat -c %y /srv/data)" = "$written"
+rm /srv/data/ballast
+soon 'cmp /root/copy /srv/data/copy'
 
-touch /run/database
-soon sh -c 'journalctl --unit quorate | grep -F "svc[app]: works again"'
+cat >/etc/systemd/system/app.service <<'END'
+[Unit]
+StartLimitIntervalSec=1h
+StartLimitBurst=2
+[Service]
+ExecStart=/bin/sh -c 'echo >>/run/starts; grep good /etc/app.conf && exec sleep infinity'
+END
+app() {
+    serve "file: [{name: /etc/app.conf, content: $1}]" \
+        "svc: [{name: app, state: running, config: /etc/app.conf, $2}]"
+}
+is_limited() { soon 'quorate status --wide | grep "started too often"'; }
+
+app bad ''
+is_limited
+test "$(starts)" = 2
+due=$(quorate status --json | sed -n 's/.*next_retry_ms": *\([0-9][0-9]*\).*/\1/p')
+test "$((due / 1000 - $(date +%s)))" -gt 600
+
+# An operator, a changed declaration and a new configuration each get another start.
+quorate retry
+soon "test \$(wc -l </run/starts) = 4"
+is_limited
+app bad 'refresh: restart'
+soon "test \$(wc -l </run/starts) -ge 5"
+is_limited
+app good 'refresh: restart'
+soon 'systemctl is-active app && quorate status'

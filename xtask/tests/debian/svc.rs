@@ -140,6 +140,13 @@ fn engine_crash_loop_and_failed_job_are_reported() {
     Nodes::one().sh(include_str!("crashes.sh"));
 }
 
+// tier: long
+#[test]
+#[ignore = "needs a container engine"]
+fn engine_retry_waits_for_room_and_for_the_start_limit() {
+    Nodes::one().sh(include_str!("retries.sh"));
+}
+
 fn unusable_services_fail_with_the_reason(node: &Nodes) {
     add_service(node, "exits", "ExecStart=/bin/sh -c 'echo >>/run/starts; exit 3'");
     add_service(node, "loops", "ExecStart=/bin/false\nRestart=always");
@@ -173,11 +180,11 @@ fn cron_runs_a_job_and_removes_it(node: &Nodes) {
     cmd: |
       word='100% "a\b"'
       printf '%s %s' "${word}" $(id -un) >/tmp/job
-  - {name: late, time: "25:00", cmd: "true"}
+  - {name: late, time: "02:00 No/Zone", cmd: "true"}
   - {name: quorate, time: daily, cmd: "true"}"#,
     );
     let log = run(node, "", &jobs, &["cron[job]: service written, timer written"]);
-    assert!(log.contains("systemd cannot read `time: 25:00`"), "{log}");
+    assert!(log.contains("systemd cannot read `time: 02:00 No/Zone`"), "{log}");
     assert!(log.contains("quorate.service already exists"), "{log}");
     node.until(r#"grep -Fx '100% "a\b" nobody' /tmp/job && systemctl is-enabled job.timer"#);
     assert!(!run(node, "", &jobs, &[]).contains("cron[job]"));

@@ -8,6 +8,7 @@ use async_trait::async_trait;
 use tokio_util::sync::CancellationToken;
 
 use super::Refreshes;
+use super::default_retry::{Attempt, FailureCause};
 use super::health::HealthBoard;
 use crate::kinds::authorized_key::KeyEntry;
 use quorate_base::ident::ResourceId;
@@ -140,14 +141,16 @@ struct SharedNotes {
     warnings: Mutex<BTreeMap<ResourceId, Vec<String>>>,
     /// The files that an edit creates for their owner alone, because they get a secret.
     private_files: Mutex<BTreeSet<PathBuf>>,
-    /// The resources whose current run is not safe to repeat.
-    unrepeatable: Mutex<BTreeSet<ResourceId>>,
+    /// The current runs that follow a failure or have failed themselves, with the cause.
+    attempts: Mutex<Attempts>,
     stopping: CancellationToken,
     health: HealthBoard,
     permits: super::Permits,
     own_restart: OnceLock<Arc<dyn OwnRestart>>,
     refreshes: OnceLock<Arc<Refreshes>>,
 }
+
+type Attempts = BTreeMap<ResourceId, (Attempt, Option<FailureCause>)>;
 
 /// How many warnings of a resource are remembered.
 const WARNINGS_KEPT: usize = 8;
@@ -213,9 +216,18 @@ impl Notes {
         self.0.warnings.lock().unwrap_or_else(PoisonError::into_inner).remove(id);
     }
 
-    /// Whether the run that has just ended has called [`InGraph::forbid_retry`].
-    pub fn take_retry_ban(&self, id: &ResourceId) -> bool {
-        self.0.unrepeatable.lock().unwrap_or_else(PoisonError::into_inner).remove(id)
+    /// Prepares a run that follows a failure.
+    pub fn begin_attempt(&self, id: &ResourceId, attempt: Attempt) {
+        self.attempts().insert(id.clone(), (attempt, None));
+    }
+
+    /// The cause that the run which has just ended has noted.
+    pub fn end_attempt(&self, id: &ResourceId) -> Option<FailureCause> {
+        self.attempts().remove(id)?.1
+    }
+
+    fn attempts(&self) -> MutexGuard<'_, Attempts> {
+        self.0.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Tells the runs that the agent waits for them in order to stop.
@@ -301,8 +313,27 @@ impl InGraph {
 
     /// Says that the agent must not repeat this run if it fails, unless `meta.retry` asks for that.
     pub fn forbid_retry(&self) {
-        let all = &self.notes.0.unrepeatable;
-        all.lock().unwrap_or_else(PoisonError::into_inner).insert(self.id.clone());
+        self.note_cause(FailureCause::Unrepeatable);
+    }
+
+    /// Says why this run fails, which decides about its retry. A ban on retries stays.
+    pub(crate) fn note_cause(&self, cause: FailureCause) {
+        let mut attempts = self.notes.attempts();
+        let (_, noted) = attempts.entry(self.id.clone()).or_default();
+        if *noted != Some(FailureCause::Unrepeatable) {
+            *noted = Some(cause);
+        }
+    }
+
+    /// Notes the cause that the error of a write to `path` carries, if any.
+    pub(crate) fn note_failed_write(&self, path: &Path, error: &std::io::Error) {
+        if let Some(cause) = FailureCause::of_write(path, error) {
+            self.note_cause(cause);
+        }
+    }
+
+    pub(crate) fn attempt(&self) -> Attempt {
+        self.notes.attempts().get(&self.id).map(|(attempt, _)| *attempt).unwrap_or_default()
     }
 
     /// Says that the run no longer waits.

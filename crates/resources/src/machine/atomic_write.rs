@@ -21,6 +21,7 @@ use super::confine::ConfinedPath;
 use super::directory::{OpenDirectory, reading, umask};
 use super::obstacle::remedy;
 use super::selinux;
+use crate::kind::free_space::DiskFull;
 use crate::kind::{Context, Outcome};
 use quorate_base::disk::{CHANGES, Temporary};
 use quorate_base::ident::ResourceId;
@@ -230,9 +231,11 @@ pub(crate) fn converge(
     }
     cx.before_change()?;
     replace(at, 0o600, |file| {
-        let mut to = Guarded { to: BufWriter::new(file), cancel };
-        fill(&mut to)?;
-        to.flush()
+        let mut to = Guarded { to: BufWriter::new(&*file), cancel };
+        let written = fill(&mut to).and_then(|()| to.flush());
+        written
+            .map_err(|error| DiskFull::measured(file, error))
+            .inspect_err(|error| cx.in_graph.note_failed_write(path, error))
     })?;
     Ok(Outcome::Changed(words))
 }

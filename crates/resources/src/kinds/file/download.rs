@@ -5,6 +5,7 @@
 use std::fmt;
 use std::fs::File;
 use std::io::{self, Read, Write};
+use std::sync::{Arc, OnceLock};
 
 use sha2::{Digest, Sha256};
 use tokio::runtime::Handle;
@@ -16,7 +17,9 @@ use super::request;
 use super::root::go_on;
 use super::tls_failure::Trust;
 use crate::kind::FieldError;
+use crate::kind::default_retry::WrongChecksum;
 use crate::kind::fields::{mistake, text};
+use crate::kind::free_space::DiskFull;
 use quorate_base::spec::Fields;
 
 /// The number of bytes that are read at a time.
@@ -74,9 +77,9 @@ impl Download {
         let found = receive(&self.url, file, cancel)?;
         if found != self.sha256 {
             let server = server_of(&self.url);
-            return Err(io::Error::other(format!(
+            return Err(io::Error::other(WrongChecksum(format!(
                 "the download from {server} has the digest {found}; check `url` and `sha256`"
-            )));
+            ))));
         }
         Ok(())
     }
@@ -110,9 +113,12 @@ pub(crate) fn receive(
     // it finds the queue closed.
     let (queue, mut chunks) = mpsc::channel(QUEUE);
     let url = url.clone();
+    let length = Arc::new(OnceLock::new());
+    let announced = length.clone();
     let reader = std::thread::Builder::new().name("download".to_owned());
     reader.spawn(move || {
-        if let Err(error) = fetch(&url, |chunk| queue.blocking_send(Ok(chunk)).is_ok()) {
+        if let Err(error) = fetch(&url, &announced, |chunk| queue.blocking_send(Ok(chunk)).is_ok())
+        {
             drop(queue.blocking_send(Err(error)));
         }
     })?;
@@ -125,7 +131,8 @@ pub(crate) fn receive(
             io::Error::other(format!("the download from {server} failed: {error}"))
         })?;
         hasher.update(&chunk);
-        file.write_all(&chunk)?;
+        let whole = length.get().copied().unwrap_or(0);
+        file.write_all(&chunk).map_err(|error| DiskFull::needing(whole, error))?;
     }
     go_on(cancel)?;
     Ok(hex::encode(hasher.finalize()))
@@ -173,9 +180,15 @@ pub(super) fn parse_digest_of(algorithm: &str, length: usize, text: &str) -> Opt
         .then(|| digits.to_owned())
 }
 
-/// Passes the body to `take` in chunks, until `take` returns false.
-fn fetch(url: &Uri, take: impl Fn(Vec<u8>) -> bool) -> Result<(), String> {
+/// Passes the body to `take` in chunks, until `take` returns false. `announced` gets the length
+/// that the server has stated.
+fn fetch(
+    url: &Uri,
+    announced: &OnceLock<u64>,
+    take: impl Fn(Vec<u8>) -> bool,
+) -> Result<(), String> {
     let (response, hop) = request::download(url)?;
+    announced.get_or_init(|| response.body().content_length().unwrap_or(0));
     let mut body = response.into_body().into_reader();
     let broken = |error: io::Error| hop.locate(&request::explain(&error.into(), Trust::Download));
     loop {
@@ -194,7 +207,6 @@ mod tests {
     use std::io::{BufRead, BufReader};
     use std::net::{TcpListener, TcpStream};
     use std::path::Path;
-    use std::sync::Arc;
 
     use super::*;
     use crate::kind::test_run::{build, changed, context, would_change};

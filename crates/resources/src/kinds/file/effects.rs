@@ -151,6 +151,7 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
             }
             continue;
         };
+        job.in_graph.note_failed_write(path, &error);
         let unsteady = Unsteady::is(&error);
         let busy = error.raw_os_error() == Some(Errno::EBUSY as i32);
         let blamed = room.filter(|_| busy).unwrap_or(action);

@@ -25,6 +25,7 @@ use super::download::Download;
 use super::plan::{Attributes, Ids, MODE_MASK, Rights};
 use super::root::go_on;
 use crate::kind::MoveAnnouncer;
+use crate::kind::free_space::DiskFull;
 use crate::machine::attributes::carry_from;
 use crate::machine::directory::{self, OTHERS_WRITE, OpenDirectory, passage, reading, umask};
 use crate::machine::selinux;
@@ -312,13 +313,20 @@ impl<'a> DirEntry<'a> {
         } else {
             carry_from(self.dir, self.name, &file)?;
         }
-        match filling {
-            Filling::Bytes(content) => file.write_all(content)?,
-            Filling::Download(download, cancel) => download.write_to(&mut file, cancel)?,
+        let filled = match filling {
+            Filling::Bytes(content) => file
+                .write_all(content)
+                .map_err(|error| DiskFull::needing(content.len() as u64, error)),
+            Filling::Download(download, cancel) => download.write_to(&mut file, cancel),
             Filling::File { file: source, bytes, cancel } => {
-                pour(source, &mut file, bytes, cancel)?
+                pour(source, &mut file, bytes, cancel).map_err(|error| {
+                    // The copy has the holes of its source.
+                    let space = source.metadata().map_or(0, |found| found.blocks() * BLOCK);
+                    DiskFull::needing(space.min(bytes), error)
+                })
             }
-        }
+        };
+        filled.map_err(|error| DiskFull::measured(&file, error))?;
         finish(&file, rights, first)?;
         Ok((temporary.map_or_else(|| Temporary::of(self.dir, &file), Ok)?, file))
     }

@@ -133,7 +133,7 @@ impl Mirror<'_> {
             }
             if let (true, Some(root), Some(source)) = (job.apply, &mut root, &mut self.source)
                 && let Some(staged) = stage(root, source, (step, &whole), job)
-                    .map_err(|error| explain(self.path, step, &error))?
+                    .map_err(|error| explain(self.path, step, &error, job))?
             {
                 batch.push(staged);
                 continue;
@@ -146,7 +146,7 @@ impl Mirror<'_> {
             let old = root.as_mut().and_then(|root| old_file(root, self.source.as_ref(), step));
             if let (true, Some(root)) = (job.apply, &mut root) {
                 perform(root, self.source.as_mut(), step, job)
-                    .map_err(|error| explain(self.path, step, &error))?;
+                    .map_err(|error| explain(self.path, step, &error, job))?;
                 log_removal(self.path, step, "removed");
             } else {
                 log_removal(self.path, step, "would remove");
@@ -493,7 +493,8 @@ fn log_removal(base: &Path, step: &Step, verb: &str) {
     tracing::debug!("{verb} {}{extent}", base.join(path).display());
 }
 
-fn explain(base: &Path, step: &Step, error: &io::Error) -> Trouble {
+fn explain(base: &Path, step: &Step, error: &io::Error, job: &Job<'_>) -> Trouble {
+    job.in_graph.note_failed_write(&base.join(step.path()), error);
     let doing = match step {
         Step::RemoveTree(_) if error.raw_os_error() == Some(Errno::EBUSY as i32) => {
             let path = base.join(step.path());

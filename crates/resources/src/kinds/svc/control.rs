@@ -313,11 +313,12 @@ async fn act(
             Ok(())
         }
         Action::Run(job) => {
-            // systemd limits the starts to end a crash loop. A new configuration gets a new chance.
-            if wanted.refresh.is_some() && matches!(job, Job::Start | Job::Restart) {
+            if retry::may_reset_limit(wanted, cx.in_graph.attempt())
+                && matches!(job, Job::Start | Job::Restart)
+            {
                 unit.reset_failed().await?;
             }
-            jobs::run(unit, job, status).await?;
+            jobs::run(unit, job, status, cx).await?;
             if status.init_script.is_some()
                 && init_script::is_dead(&unit.status().await?, cx).await?
             {

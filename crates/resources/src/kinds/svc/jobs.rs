@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout_at};
 
+use super::retry;
+use crate::kind::Context;
 use crate::machine::systemd::{Error, Job, JobResult, PROBATION, Phase, Service, Status, Unit};
 
 /// A run waits for a restart by systemd only if `RestartSec` is at most this long. Otherwise it
@@ -27,7 +29,7 @@ pub(super) async fn is_the_agent(unit: &Unit) -> Result<bool, Error> {
 }
 
 /// Runs a job. `before` is the status of the unit before the job.
-pub(super) async fn run(unit: &Unit, job: Job, before: &Status) -> Result<(), Error> {
+pub(super) async fn run(unit: &Unit, job: Job, before: &Status, cx: &Context) -> Result<(), Error> {
     let name = &unit.name;
     let log = name.journalctl();
     if job == Job::Stop && is_the_agent(unit).await? {
@@ -62,6 +64,7 @@ pub(super) async fn run(unit: &Unit, job: Job, before: &Status) -> Result<(), Er
             if has_tried {
                 ended(unit, &service).await
             } else {
+                retry::await_start_limit(before, cx);
                 format!(
                     "{name} has started too often, so systemd rejects another start for now; {}",
                     unit.explain_start(service.exit).await

@@ -139,6 +139,8 @@ pub(crate) struct Status {
     pub(crate) needs_daemon_reload: bool,
     /// The beginning of the last start.
     pub(crate) started: Option<SystemTime>,
+    /// The time within which systemd counts the starts against its limit.
+    pub(crate) start_limit_interval: Duration,
     pub(crate) has_failed: bool,
     /// Whether the unit counts as active without a process.
     pub(crate) has_exited: bool,
@@ -177,6 +179,9 @@ impl Status {
             can_reload: properties.flag("CanReload"),
             needs_daemon_reload: properties.flag("NeedDaemonReload"),
             started: properties.time("InactiveExitTimestamp"),
+            start_limit_interval: Duration::from_micros(
+                properties.number("StartLimitIntervalUSec").unwrap_or(0),
+            ),
             has_failed: properties.text("ActiveState") == "failed",
             has_exited: properties.has_exited() == Some(true),
             init_script: Some(properties.text("SourcePath"))

@@ -19,6 +19,7 @@ use super::error::ArchiveError;
 use super::origin::{declared_digest, digest_of};
 use super::{ARCHIVE, stored};
 use crate::kind::Context;
+use crate::kind::free_space::DiskFull;
 use crate::kinds::file::download::{Capped, receive, server_of};
 use crate::machine::atomic_write::write_state;
 use quorate_base::disk::{CHANGES, Temporary, remove_leftovers};
@@ -57,7 +58,10 @@ pub(super) fn open(
         Temporary::file(directory.as_fd(), Mode::S_IRUSR | Mode::S_IWUSR).map_err(&in_folder)?;
 
     let refusal = "the download is larger than `max_mb`; check `url`";
-    let mut found = receive(url, &mut Capped { to, room: bytes_max, refusal }, &cx.cancel)?;
+    let mut download = Capped { to, room: bytes_max, refusal };
+    let mut found = receive(url, &mut download, &cx.cancel)
+        .map_err(|error| DiskFull::measured(&download.to, error))
+        .inspect_err(|error| cx.in_graph.note_failed_write(&path, error))?;
     let file = File::open(folder.join(&temporary.name)).map_err(&in_folder)?;
     if found.len() != digest.len() {
         found = digest_of(&file, Some(digest))?;

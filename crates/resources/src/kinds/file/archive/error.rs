@@ -8,6 +8,7 @@ use thiserror::Error;
 
 use super::formats::ENTRIES_MAX;
 use super::origin::field_of;
+use crate::kind::default_retry::FailureCause;
 use crate::kind::free_space::DiskNeed;
 use crate::machine::atomic_write::reason;
 use quorate_base::ident::{shown, shown_up_to};
@@ -80,6 +81,17 @@ pub(super) enum ArchiveError {
 }
 
 impl ArchiveError {
+    /// `None` if the usual retries of an archive fit.
+    pub(super) fn cause(&self) -> Option<FailureCause> {
+        match self {
+            ArchiveError::NoRoom { need, .. } => Some(FailureCause::NoRoom(need.clone())),
+            ArchiveError::Digest(_) | ArchiveError::DownloadDigest { .. } => {
+                Some(FailureCause::WrongChecksum)
+            }
+            _ => None,
+        }
+    }
+
     /// The message of a library can quote the archive.
     pub(super) fn damaged(cause: impl Display) -> Self {
         ArchiveError::Damaged(shown(&cause.to_string()))

@@ -66,6 +66,9 @@ pub(super) fn run(
         Err(ArchiveError::NotDownloaded) => Ok(Outcome::WouldChange("downloaded, unpacked".into())),
         Err(ArchiveError::Lacking(what)) if !cx.apply => Ok(Outcome::NotYet(what)),
         Err(error) => {
+            if let Some(cause) = error.cause() {
+                cx.in_graph.note_cause(cause);
+            }
             Err(format!("cannot unpack the archive into {}/: {error}", declared.path.display()))
         }
     }

@@ -12,6 +12,7 @@ use super::key::{Key, KeyError};
 use super::record::{self, Record};
 use super::trial::{self, SourceFile, TrialError};
 use super::{Repository, TURN};
+use crate::kind::default_retry::FailureCause;
 use crate::kind::{Context, Outcome};
 use crate::kinds::file;
 use crate::kinds::pkg::apt::Apt;
@@ -115,7 +116,12 @@ impl Run<'_> {
         let key = match self.repository.key.as_ref().and_then(|key| key.download(self.cx)) {
             None => known,
             Some(Ok(key)) => Some(key),
-            Some(Err(error)) if known.is_none() || self.cx.refresh => return Err(error.to_string()),
+            Some(Err(error)) if known.is_none() || self.cx.refresh => {
+                if matches!(error, KeyError::Digest(_) | KeyError::Fingerprint(_)) {
+                    self.cx.in_graph.note_cause(FailureCause::WrongChecksum);
+                }
+                return Err(error.to_string());
+            }
             Some(Err(error)) => {
                 remarks.push(error.to_string());
                 known
