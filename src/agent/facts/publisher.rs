@@ -35,44 +35,44 @@ pub(super) async fn run(
     site.mark_changed();
     loop {
         tokio::select! {
-                    changed = facts.changed() => match changed {
-                        Ok(()) => is_due = true,
-                        Err(_) => return,
-                    },
-                    Ok(()) = site.changed() => {
-                        let before = is_decommissioned;
-                        is_decommissioned = site.borrow().is_decommissioned(&host);
-                        is_due |= before;
+            changed = facts.changed() => match changed {
+                Ok(()) => is_due = true,
+                Err(_) => return,
+            },
+            Ok(()) = site.changed() => {
+                let before = is_decommissioned;
+                is_decommissioned = site.borrow().is_decommissioned(&host);
+                is_due |= before;
+            }
+            Some(event) = events.recv() => {
+                // A restore during an outage can bring back an older value without any event.
+                let is_lost = matches!(event, FollowEvent::Lost(_));
+                is_due |= concerns(&event, &key) || (was_lost && !is_lost);
+                was_lost = is_lost;
+            }
+            () = sleep_until(not_before), if is_due && !is_decommissioned => {
+                let record = FactsRecord {
+                    language: NEWEST_LANGUAGE,
+                    abilities: Ability::OWN.into(),
+                    named_abilities: kind::named_abilities(kind::all()),
+                    facts: (**facts.borrow()).clone(),
+                };
+                let result = write(&*store, &host, record.encode()).await;
+                match &result {
+                    Err(error @ StoreError::Refused(_)) if !has_warned => {
+                        has_warned = true;
+                        tracing::warn!(%error, "cannot store the facts of this host, retrying");
                     }
-                    Some(event) = events.recv() => {
-                        // A restore during an outage can bring back an older value without any event.
-                        let is_lost = matches!(event, FollowEvent::Lost(_));
-                        is_due |= concerns(&event, &key) || (was_lost && !is_lost);
-                        was_lost = is_lost;
-                    }
-                    () = sleep_until(not_before), if is_due && !is_decommissioned => {
-                        let record = FactsRecord {
-                            language: NEWEST_LANGUAGE,
-                            abilities: Ability::OWN.into(),
-        named_abilities: kind::named_abilities(kind::all()),
-                            facts: (**facts.borrow()).clone(),
-                        };
-                        let result = write(&*store, &host, record.encode()).await;
-                        match &result {
-                            Err(error @ StoreError::Refused(_)) if !has_warned => {
-                                has_warned = true;
-                                tracing::warn!(%error, "cannot store the facts of this host, retrying");
-                            }
-                            Err(error) => tracing::debug!(%error, "cannot store the facts of this host"),
-                            Ok(_) => has_warned = false,
-                        }
-                        not_before = match result {
-                            Ok(_) => Instant::now() + PAUSE,
-                            Err(_) => backoff.next_try(),
-                        };
-                        is_due = result != Ok(true);
-                    }
+                    Err(error) => tracing::debug!(%error, "cannot store the facts of this host"),
+                    Ok(_) => has_warned = false,
                 }
+                not_before = match result {
+                    Ok(_) => Instant::now() + PAUSE,
+                    Err(_) => backoff.next_try(),
+                };
+                is_due = result != Ok(true);
+            }
+        }
     }
 }
 

@@ -9,8 +9,8 @@ const SHORTHANDS: &str = "minutely hourly daily weekly monthly quarterly semiann
                           semi-annually biannually bi-annually yearly annually anually";
 const WEEKDAYS: &str =
     "mon tue wed thu fri sat sun monday tuesday wednesday thursday friday saturday sunday";
-const SPAN_UNITS: &str = "us usec µs μs ms msec s sec second seconds m min minute minutes h hr hour \
-                          hours d day days w week weeks M month months y year years";
+const SPAN_UNITS: &str = "us usec µs μs ms msec s sec second seconds m min minute minutes h hr \
+                          hour hours d day days w week weeks M month months y year years";
 
 fn has(words: &str, word: &str) -> bool {
     words.split(' ').any(|known| known.eq_ignore_ascii_case(word))
