@@ -215,6 +215,44 @@ fn export_returns_if_a_reboot_fails_after_its_drain() {
     loads(&cluster, "h2;h3;");
 }
 
+#[test]
+#[ignore = "needs etcd"]
+fn last_backend_waits_until_an_operator_lets_it_restart() {
+    let site = SITE.replace("name: restart,", "name: restart, lock: web,");
+    let mut cluster = farm(&site);
+    cluster.stop("h3");
+    cluster.write("site.yaml", &site.replace("content: one", "content: two"));
+    cluster.deploy(&["--wait", "0"]);
+    let reason =
+        explains(&cluster, "h2", WaitCause::Lock, "no other host with the lock `web` serves");
+    assert!(reason.to_string().contains("quorate lock release h2"), "{reason}");
+    assert_eq!(cluster.file("h2", "conf").unwrap(), "one");
+
+    on(&cluster, "h1", &["lock", "release", "h2"]).exits(0);
+    cluster.gets("h2", "conf", "two");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn renamed_export_stays_until_its_service_restarts() {
+    let site = SITE
+        .replace("name: restart,", "name: restart, lock: web,")
+        .replace("where: {name: backend}, ", "");
+    let cluster = farm(&site);
+    on(&cluster, "h3", &["pause", "1h", "--drain"]).exits(0);
+    let renamed = site.replace("name: backend", "name: moved").replace("any: ''", "any: ':81'");
+    cluster.write("site.yaml", &renamed.replace("content: one", "content: two"));
+    cluster.deploy(&["--wait", "0"]);
+    h2_shows(&cluster, "status", "which h3 holds");
+
+    break_service(&cluster, "h2");
+    loads(&cluster, "");
+    put(&cluster, "h2", "ok", "");
+    loads(&cluster, "h2;");
+    on(&cluster, "h3", &["resume"]).exits(0);
+    loads(&cluster, "h2:81;h3:81;");
+}
+
 // tier: long
 #[test]
 #[ignore = "needs etcd"]

@@ -80,7 +80,7 @@ pub(super) enum Deed {
     Writes {
         release: Release,
         has_lock: bool,
-        was_healthy: bool,
+        was_serving: bool,
     },
     Restarts {
         has_lock: bool,
@@ -135,8 +135,10 @@ struct Agent {
     inbox: Option<Vec<Batch>>,
     guarded: BTreeSet<ResourceId>,
     may_restart: bool,
-    /// Whether the service was restarted under the lock that the host holds.
+    /// Whether the service was restarted since its last turn or drain began.
     has_restarted: bool,
+    /// Whether the host served until the drain of its present turn.
+    has_unlisted: bool,
     /// When the run of the probe gives up. `None` while it waits for the restart.
     probe_deadline: Option<u64>,
 }
@@ -291,6 +293,7 @@ impl Agent {
             guarded: BTreeSet::new(),
             may_restart: false,
             has_restarted: false,
+            has_unlisted: false,
             probe_deadline: None,
         }
     }
@@ -361,7 +364,10 @@ impl Agent {
 
         for effect in effects {
             match effect {
-                TurnEffect::Open { .. } => self.may_restart = true,
+                TurnEffect::Open { .. } => {
+                    self.may_restart = true;
+                    self.has_restarted = false;
+                }
                 TurnEffect::Prove { .. } => {
                     self.may_restart = false;
                     self.view.start_monitor(self.view.monitored_port, true);
@@ -537,6 +543,8 @@ impl Backend {
             let is_healthy = agent.view.tally.health() == Health::Healthy && self.works(cluster);
             if was_offered && is_withdrawn && is_healthy && !self.is_in_maintenance {
                 deeds.push(Deed::Unlists);
+                agent.has_restarted = false;
+                agent.has_unlisted = true;
             }
             if let Some(records) = agent.turns.unsaved() {
                 self.saved = records.unwrap_or_default();
@@ -565,6 +573,9 @@ impl Backend {
     fn run_resources(&mut self, agent: &mut Agent, cluster: &Cluster, deeds: &mut Vec<Deed>) {
         let key = locks::held_key(&self.name);
         let has_lock = cluster.store.range(&key).get(&key).is_some();
+        let is_listed = agent.has_unlisted || cluster.exports.contains_key(&self.name);
+        let was_serving =
+            is_listed && self.works(cluster) && agent.view.tally.health() == Health::Healthy;
         let view = &mut agent.view;
         let wanted = view.deploy.as_ref().expect("a deploy is loaded").release;
         if view.file == RunState::Busy {
@@ -581,8 +592,7 @@ impl Backend {
             } else {
                 // Taking back files that no restart has loaded is a repair, and needs no turn.
                 if Some(wanted) != self.started {
-                    let was_healthy = view.tally.health() == Health::Healthy && self.works(cluster);
-                    deeds.push(Deed::Writes { release: wanted, has_lock, was_healthy });
+                    deeds.push(Deed::Writes { release: wanted, has_lock, was_serving });
                 }
                 self.on_disk = wanted;
                 self.owes_restart = true;
@@ -604,13 +614,13 @@ impl Backend {
                 RunState::Busy
             }
             _ => {
-                let was_serving = self.works(cluster) && view.tally.health() == Health::Healthy;
                 let is_drained =
                     agent.gate.offers().values().all(|offer| *offer == Offer::Withdraw);
                 deeds.push(Deed::Restarts { has_lock, was_serving, is_drained });
                 self.start_service(cluster);
                 self.owes_restart = false;
                 agent.has_restarted = true;
+                agent.has_unlisted = false;
                 RunState::Done
             }
         };
@@ -652,6 +662,7 @@ impl Backend {
                 let number = port.expect("an export names a port");
                 let quality = self.started.map_or(Quality::Good, |release| release.quality);
                 let release = Release { number, quality };
+                agent.has_unlisted = false;
                 if cluster.exports.insert(self.name.clone(), release) != Some(release) {
                     deeds.push(Deed::Publishes(release));
                 }

@@ -41,11 +41,14 @@ impl Judge {
         deed: Deed,
         backend: &Backend,
         all: &[Backend],
+        cluster: &Cluster,
     ) -> Result<(), String> {
         let name = &backend.name;
         let mut others = all.iter().filter(|other| other.name != *name);
-        let has_cover = others
-            .any(|other| self.absent_for.get(&other.name).is_some_and(|time| *time <= NEWS_DELAY));
+        let has_cover = others.any(|other| {
+            let serves = other.works(cluster) && cluster.exports.contains_key(&other.name);
+            serves || self.absent_for.get(&other.name).is_some_and(|time| *time <= NEWS_DELAY)
+        });
         let violation = match deed {
             Deed::Unlists if !has_cover => "unlists the last backend",
             Deed::Writes { has_lock: false, .. } => "changes its files outside its turn",
@@ -58,11 +61,11 @@ impl Judge {
                 "publishes the port of a release that it has not started"
             }
             Deed::ReleasesLock { is_back: false } => "releases its lock before its export is back",
-            Deed::Writes { release, was_healthy, .. } if release.quality == Quality::Bad => {
+            Deed::Writes { release, was_serving, .. } if release.quality == Quality::Bad => {
                 let hosts = self.started.entry(release).or_default();
-                hosts.entry(name.clone()).or_insert(was_healthy);
+                hosts.entry(name.clone()).or_insert(was_serving);
                 if hosts.len() <= 2
-                    && hosts.values().filter(|was_healthy| **was_healthy).count() <= 1
+                    && hosts.values().filter(|was_serving| **was_serving).count() <= 1
                 {
                     return Ok(());
                 }

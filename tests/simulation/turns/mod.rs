@@ -131,7 +131,7 @@ impl Shop {
                 for deed in deeds {
                     let name = &self.backends[at].name;
                     self.cluster.note(format_args!("{name}: {deed:?}"));
-                    self.judge.review(deed, &self.backends[at], &self.backends)?;
+                    self.judge.review(deed, &self.backends[at], &self.backends, &self.cluster)?;
                 }
                 self.backends[at].explains_its_waits()?;
             }

@@ -366,6 +366,12 @@ impl TrackedService {
             }
         }
         turn.covers_wanted |= has_change;
+        if has_change && let Some(running) = &mut self.record.running {
+            // These parts may now be in either version, so even the way back needs a turn.
+            for part in &self.changed {
+                running.parts.insert(part.to_string(), String::new());
+            }
+        }
         self.record.turn = Some(turn);
         self.is_revised = true;
         self.note_change(host);
