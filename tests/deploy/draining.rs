@@ -197,6 +197,7 @@ fn maintenance_lasts_until_the_pause_ends() {
     said.says("drained value[backend] for maintenance: dropped by h1");
     assert_eq!(cluster.file("h1", "loaded").unwrap(), "h3;");
     on(&cluster, "h2", &["pause", "2h"]).exits(0);
+    on(&cluster, "h1", &["host", "reboot", "--on", "h2", "--allow-gap", "--dry-run"]).exits(0);
     cluster.kill("h2");
     cluster.start(&["h2"]);
     h2_shows(&cluster, "status", "value[backend] is withdrawn for maintenance");

@@ -172,7 +172,7 @@ fn restarts_for_ever(
 mod tests {
     use super::*;
 
-    const GATHER: &str = "gather: {kind: file, name: list, path: /list, content: x}";
+    const GATHER: &str = "gather: {kind: file, name: list, path: /srv/list, content: x}";
 
     fn warnings(rule: &str) -> Vec<String> {
         let (program, found) = quorate_site::yaml::parse(&format!(
@@ -201,8 +201,8 @@ collect: [{{rule: r, kind: file, {rule}}}]
             ("into: /pool/", "without `gone: remove` or `purge`"),
             ("into: /purged/, gone: freeze", "`gone: freeze` keeps the entry"),
             (&format!("wait: {{quiet: 15s}}, {GATHER}"), "outlasts the `drain`"),
-            (&format!("notify: 'exec[restart]', {GATHER}"), "restarts exec[restart] for ever"),
-            (&format!("self: exclude, notify: 'exec[restart]', {GATHER}"), "for ever"),
+            (&format!("notify: ['exec[restart]'], {GATHER}"), "restarts exec[restart] for ever"),
+            (&format!("self: exclude, notify: ['exec[restart]'], {GATHER}"), "for ever"),
         ] {
             let found = warnings(rule);
             assert!(found.len() == 1 && found[0].contains(wanted), "{rule}: {found:?}");
@@ -215,7 +215,7 @@ collect: [{{rule: r, kind: file, {rule}}}]
             "into: /purged/",
             "into: /pool/, gone: remove, allow: [remove]",
             "into: /pool/, where: {name: other}",
-            &format!("wait: {{quiet: 2s}}, notify: 'svc[proxy]', {GATHER}"),
+            &format!("wait: {{quiet: 2s}}, notify: ['svc[proxy]'], {GATHER}"),
         ] {
             assert_eq!(warnings(rule), [""; 0], "{rule}");
         }
