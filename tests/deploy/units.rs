@@ -47,7 +47,7 @@ fn new_spellings_are_not_stored_for_an_older_agent() {
     let refusal = "the agent on h2 does not know a number or `true` in quotes";
     for text in [
         "resources: {user: [{name: a, groups: sudo, if: false}]}",
-        "resources: {noop: [{name: a, export: {lifetime: 1h30m}, hosts: [h1]}]}",
+        "resources: {noop: [{name: a, export: {lifetime: 1h30m}, hosts: [h2]}]}",
         "collect: [{kind: noop, wait: {quiet: 1 sec}}]",
         "vars: {n: '60'}\nresources: {timer: [{name: t, interval: '{{ vars.n }}'}]}",
     ] {

@@ -8,7 +8,7 @@ resources:
   - name: fraction
     interval: 2.9
   - name: quoted
-    interval: "3"
+    interval: "03"
   - name: octal
     interval: 08
   - name: huge
