@@ -142,8 +142,8 @@ fn site_with_another_name_announces_held_undos() {
 fn hosts_correct_the_guess_and_keep_its_code_valid() {
     let mut cluster = pair();
     std::fs::create_dir_all(cluster.path("h2", "db")).unwrap();
-    let database =
-        "exec: [{name: db, cmd: mkdir HOME/db, creates: HOME/db, undocmd: rm -r HOME/db}]";
+    let database = "exec: [{name: db, cmd: 'mkdir HOME/db', creates: 'HOME/db', \
+                    undocmd: 'rm -r HOME/db'}]";
     deploy(&cluster, CONFIRMS, database, &[]).exits(0);
 
     cluster.stop("h2");

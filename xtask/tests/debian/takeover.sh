@@ -6,7 +6,7 @@ hand=/etc/apt/sources.list.d/hand.list
 # Prints all that works on the server.
 judge() {
     for user in root ann carl dora eve; do
-        if login k $user; then echo "$user logs in"; fi
+        if login k $user >/dev/null; then echo "$user logs in"; fi
         if [ $user != root ] && runuser -u $user -- sudo -n id >/dev/null; then echo "$user has sudo"; fi
     done
     if apt-get -qq update --error-on=any >/dev/null; then echo 'apt works'; fi
@@ -42,7 +42,7 @@ deploy() {
         echo "  $kind:"
         cat parts/"$kind"-*
     done >>site/site.yaml
-    step "$1" "$2" site/
+    step "$1" "$2" --again site/
 }
 drop() {
     rm "parts/$1"
@@ -118,12 +118,19 @@ upgrade() {
     test -e $hand
     deploy '' "$newer"
 
+    declare_as pkg-tool "name: tool, state: '2', allowdowngrade: false"
+    deploy '' ''
+    quorate deploy rollback 3 --dry-run >log 2>&1
+    grep 'pkg.tool.: there is no way back.*would downgrade' log
+    declare_as pkg-tool "name: tool, state: '2', allowdowngrade: true"
+    deploy '' ''
+
     # The vendor withdraws the old version.
     rm /srv/vendor/index/tool_1_all
     REPOSITORY=/srv/vendor repo-add /srv/vendor/tool2.deb
     apt-get -qq update
-    quorate deploy rollback --dry-run >log 2>&1
-    grep -F 'pkg[tool]: there is no way back' log
+    quorate deploy rollback 3 --dry-run >log 2>&1
+    grep 'pkg.tool.: there is no way back: no package source' log
 }
 
 drop_access() {
@@ -145,5 +152,5 @@ drop_the_rest() {
 
     # The ledger still has what dora had before the deploy that has locked her account.
     quorate deploy rollback 1 --dry-run >log 2>&1
-    grep 'restores  earlier access: user.dora' log
+    grep '^restores .*user.dora' log
 }

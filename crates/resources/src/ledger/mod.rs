@@ -124,7 +124,11 @@ pub trait Undo: Debug + Sync {
     }
 
     /// Those of the returning versions that the host cannot get, each with the reason. This blocks.
-    fn dead_ends(&self, _pinned: &[(ResourceId, Fields)]) -> Vec<(ResourceId, String)> {
+    fn dead_ends(
+        &self,
+        _pinned: &[(ResourceId, Fields)],
+        _state_dir: &Path,
+    ) -> Vec<(ResourceId, String)> {
         Vec::new()
     }
 

@@ -160,7 +160,8 @@ impl DryRun {
 
         for (kind, pinned) in by_kind {
             let Some(undo) = ledger::of(kind) else { continue };
-            let dead_ends = task::spawn_blocking(move || undo.dead_ends(&pinned)).await;
+            let state_dir = self.around.state_dir.clone();
+            let dead_ends = task::spawn_blocking(move || undo.dead_ends(&pinned, &state_dir)).await;
             for (id, why) in dead_ends.unwrap_or_default() {
                 all.of(id.to_string()).warnings.push(format!("there is no way back: {why}"));
             }

@@ -7,8 +7,9 @@ use std::time::Duration;
 use super::Checked;
 use crate::fleet::ask::{Asking, NoAnswer, obstacle, plain, try_right};
 use crate::fleet::known::Known;
-use quorate_base::ident::HostName;
+use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::store::{Rejection, Store, StoreError};
+use quorate_exchange::deploy::preview::{Difference, ResourceChange};
 use quorate_exchange::deploy::{Deploys, Directory};
 use quorate_exchange::questions::{PlannedChange, Query};
 use quorate_resources::ledger::{Owner, UndoForecast};
@@ -116,8 +117,29 @@ impl Checked {
             } else if forecast.changes || forecast.is_uncertain {
                 self.undone.entry(host.clone()).or_default().push(id.clone());
             }
+            if forecast.changes {
+                self.list_undo(host, &id);
+            }
             forecasts.insert(id, forecast.clone());
         }
         self.forecasts.insert(host.clone(), forecasts);
+    }
+
+    /// Gives an undo its line in the plan, if the site has not told of it.
+    fn list_undo(&mut self, host: &HostName, id: &ResourceId) {
+        let Some(changes) = self.changes.get_mut(host) else { return };
+        let start = changes.partition_point(|change| change.id < *id);
+        let end = changes.partition_point(|change| change.id <= *id);
+        let own = &mut changes[start..end];
+        if own.iter().any(|change| matches!(change.what, Difference::Undone { .. })) {
+            return;
+        }
+        match own.iter_mut().find(|change| matches!(change.what, Difference::Dropped)) {
+            Some(change) => change.what = Difference::Undone { is_partial: false },
+            None => {
+                let what = Difference::Undone { is_partial: start < end };
+                changes.insert(end, ResourceChange { id: id.clone(), what });
+            }
+        }
     }
 }

@@ -259,6 +259,14 @@ pub(crate) async fn check(
     checked.warnings.insert_str(0, &unreadable);
     checked.warn_about_consent();
     checked.note_returning_access(store, known, &switches, change.new.is_none()).await?;
+    // Only the ledgers know what the deploys between the two compared ones have left behind.
+    for (id, record) in known.deploys.active().filter(|(_, record)| record.allow_undo.is_some()) {
+        if change.new.is_none() && change.after.get(id).is_none() {
+            let reached =
+                switches.iter().filter(|(host, own)| own.is_target && record.is_for(host));
+            checked.questioned.extend(reached.map(|(host, _)| HostName::clone(host)));
+        }
+    }
     checked.note_reverted_commits(known, &change, &switches);
     if let Some((id, _)) = change.new.filter(|_| !checked.undone.is_empty()) {
         let before = |host: &HostName| deploys.get(&switches[host].before?);

@@ -25,6 +25,7 @@ mod command;
 mod companions;
 mod database;
 mod dnf;
+mod downgrade;
 mod goal;
 pub(super) mod keys;
 mod lists;
@@ -118,8 +119,10 @@ fn warnings(_: &ResourceId, fields: &Fields) -> Vec<FieldError> {
 }
 
 fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<FieldError>> {
-    let downgrades_in_rollback = undo::may_downgrade(fields);
-    Ok(Arc::new(Pkg { downgrades_in_rollback, ..Pkg::new(read(id, fields)?) }))
+    Ok(Arc::new(Pkg {
+        declared_downgrade: downgrade::declared(fields),
+        ..Pkg::new(read(id, fields)?)
+    }))
 }
 
 fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
@@ -216,14 +219,15 @@ pub(super) fn installed_files(is_wanted: &dyn Fn(&str) -> bool) -> Vec<(String, 
 #[derive(Debug)]
 struct Pkg {
     goal: Goal,
-    downgrades_in_rollback: bool,
+    /// The field `allowdowngrade`. Without it, a rollback differs from a deploy.
+    declared_downgrade: Option<bool>,
     /// The digest of the host's packages and lists when `state: newest` was last confirmed.
     newest_at: Mutex<Option<u64>>,
 }
 
 impl Pkg {
     fn new(goal: Goal) -> Self {
-        Pkg { goal, downgrades_in_rollback: false, newest_at: Mutex::new(None) }
+        Pkg { goal, declared_downgrade: None, newest_at: Mutex::new(None) }
     }
 
     fn file(&self) -> Option<PathBuf> {
@@ -262,11 +266,12 @@ impl Resource for Pkg {
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {
-        let downgrades_in_rollback = self.downgrades_in_rollback;
-        Some(Arc::new(Pkg { downgrades_in_rollback, ..Pkg::new(self.goal.clone()) }))
+        let declared_downgrade = self.declared_downgrade;
+        Some(Arc::new(Pkg { declared_downgrade, ..Pkg::new(self.goal.clone()) }))
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
+        downgrade::note(&self.goal.name, self.declared_downgrade, cx).await?;
         let Some(path) = &self.goal.file else { return self.converge(cx).await };
 
         let name = self.goal.name.clone();
@@ -283,7 +288,8 @@ impl Resource for Pkg {
 
 impl Pkg {
     async fn install_file(&self, file: &PackageFile, cx: &Context) -> Result<Outcome, String> {
-        let pkg = Pkg::new(file.with_version(self.goal.clone()));
+        let goal = file.with_version(self.goal.clone());
+        let pkg = Pkg { declared_downgrade: self.declared_downgrade, ..Pkg::new(goal) };
         if !cx.apply {
             return pkg.converge(cx).await;
         }
@@ -360,9 +366,10 @@ impl Pkg {
             cx.prepare_change().await?;
         }
         let mut goal = self.with_companions(apply, cx).await?;
-        goal.allow_downgrade |= self.downgrades_in_rollback
-            && matches!(goal.state, State::Version(_))
-            && cx.in_graph.notes.has_returned();
+        if matches!(goal.state, State::Version(_)) && cx.in_graph.notes.has_returned() {
+            goal.allow_downgrade =
+                downgrade::is_allowed_in_rollback(name, self.declared_downgrade, &cx.state_dir);
+        }
         let failed_changes = transaction::failed_changes();
         let outcome = queue::submit(manager, &goal, apply, cx).await;
         // The transaction of a cancelled run goes on, so its scripts may still fail.

@@ -2,6 +2,7 @@
 //! returns to the earlier version.
 
 use std::collections::{BTreeMap, HashMap};
+use std::path::Path;
 
 use async_trait::async_trait;
 use serde_json::json;
@@ -12,7 +13,7 @@ use super::keys::is_source_list;
 use super::local::PackageFile;
 use super::manager::{self, Manager};
 use super::review::{Rejection, review};
-use super::{KIND, Pkg, repository};
+use super::{KIND, Pkg, downgrade, repository};
 use crate::kind::{Context, Resource};
 use crate::kinds::account::access::{Loss, is_server};
 use crate::ledger::{
@@ -31,7 +32,6 @@ const SSH_SERVERS: [&str; 3] = ["openssh-server", "dropbear", "dropbear-bin"];
 const SUDO: [&str; 3] = ["sudo", "sudo-ldap", "sudo-rs"];
 
 const VERSION: &str = "version";
-const ALLOW_DOWNGRADE: &str = "allowdowngrade";
 
 /// No package has files below these directories, so the search can be saved.
 const WITHOUT_PACKAGES: [&str; 4] = ["/tmp/", "/home/", "/root/", "/run/"];
@@ -69,11 +69,6 @@ pub(crate) fn depends_on_other_undos(entry: &Entry) -> bool {
     }
 }
 
-/// Whether a rollback may install an older version of a package with these fields.
-pub(super) fn may_downgrade(fields: &Fields) -> bool {
-    fields.get(ALLOW_DOWNGRADE) != Some(&Value::Bool(false))
-}
-
 fn is_there(name: &str, database: &Database) -> bool {
     database.present(name).is_some() || database.provider(name, "*").is_some()
 }
@@ -102,7 +97,7 @@ impl Undo for Packages {
     }
 
     fn fields(&self) -> &'static [&'static str] {
-        &[ALLOW_DOWNGRADE]
+        &[downgrade::FIELD]
     }
 
     fn pins_version(&self, fields: &Fields) -> bool {
@@ -110,7 +105,11 @@ impl Undo for Packages {
             || crate::kind::str_field(fields, "state").is_some_and(|it| !it.ends_with("installed"))
     }
 
-    fn dead_ends(&self, pinned: &[(ResourceId, Fields)]) -> Vec<(ResourceId, String)> {
+    fn dead_ends(
+        &self,
+        pinned: &[(ResourceId, Fields)],
+        state_dir: &Path,
+    ) -> Vec<(ResourceId, String)> {
         let mut goals = Vec::new();
         for (id, fields) in pinned {
             let Ok(mut goal) = super::read(id, fields) else { continue };
@@ -118,7 +117,10 @@ impl Undo for Packages {
                 let Ok(file) = PackageFile::read(&goal.name, &path) else { continue };
                 goal = file.with_version(goal);
             }
-            goals.push(Goal { allow_downgrade: may_downgrade(fields), ..goal });
+            let declared = downgrade::declared(fields);
+            goal.allow_downgrade =
+                downgrade::is_allowed_in_rollback(&goal.name, declared, state_dir);
+            goals.push(goal);
         }
         let rejected = rejections(&goals, true).unwrap_or_default().into_iter();
         rejected.map(|(name, why)| (ResourceId::new(KIND.name, name.as_str()), why)).collect()
@@ -196,11 +198,11 @@ fn earlier_version(entry: &Entry, database: &Database, cx: &Context) -> Option<G
     let id = entry.owner.id();
     let version = entry.before.as_str().filter(|_| entry.claim.aspect == Part::field(VERSION))?;
     let package = database.present(id.name())?;
+    let earlier = cx.in_graph.graph.fields_of(&id).and_then(downgrade::declared);
     Some(Goal {
         state: State::Version(version.to_owned()),
         hold: package.held.then_some(true),
-        allow_downgrade: may_downgrade(&entry.owner.fields())
-            && cx.in_graph.graph.fields_of(&id).is_none_or(may_downgrade),
+        allow_downgrade: earlier.or(downgrade::declared(&entry.owner.fields())).unwrap_or(true),
         ..removal(id.name())
     })
 }
@@ -225,7 +227,9 @@ async fn return_to_version(database: &Database, job: &Job) -> Result<Effect, Str
     }
     if job.cx.apply {
         goals.retain(|other| other.name != goal.name && !rejected.contains_key(&other.name));
-        job.effect(Pkg::new(Goal { companions: goals, ..goal }).run(&job.cx).await?, PUT_BACK)?;
+        let declared_downgrade = Some(true);
+        let pkg = Pkg { declared_downgrade, ..Pkg::new(Goal { companions: goals, ..goal }) };
+        job.effect(pkg.run(&job.cx).await?, PUT_BACK)?;
     }
     Ok(Effect::Undone(["install the earlier version", "earlier version installed"]))
 }
