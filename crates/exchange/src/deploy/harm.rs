@@ -183,7 +183,7 @@ impl Harms {
     /// The value of `--confirm` that stands for exactly these changes on these hosts. A change
     /// that only gets a warning does not count, so the codes of older versions stay valid.
     ///
-    /// The code starts with the same digits whichever hosts have answered. Their corrections follow.
+    /// Its first digits are the same whichever hosts have answered. Their corrections follow.
     pub fn code(&self) -> String {
         let listed = self.commands.iter().map(command_line);
         let listed: BTreeSet<String> =

@@ -162,7 +162,7 @@ mod tests {
             ("/etc/sudoers", "", "#includedir /etc/more\n", true),
             ("/etc/ssh/sshd_config.d/a.conf", "PermitRootLogin no\n", "", true),
             ("/etc/ssh/sshd_config", "MaxSessions 4\n", "maxsessions=9\n", false),
-            ("/root/.ssh/authorized_keys", "", "ssh-rsa AAAA1\n", true),
+            ("/etc/ssh/authorized_keys/ann", "", "ssh-rsa AAAA1\n", true),
             ("/etc/motd", "", all, false),
         ] {
             let declared = BTreeSet::from(["maxsessions".to_owned()]);

@@ -65,8 +65,8 @@ const FIELDS: &[FieldDef] = &[
         .also_called("src from deb"),
     FieldDef::flag(
         "allowdowngrade",
-        "allow an older version to replace the installed one; default: true only with `source`, and \
-         in a rollback",
+        "allow an older version to replace the installed one; default: true only with `source`, \
+         and in a rollback",
     ),
     FieldDef::flag("allowuntrusted", "allow packages without a valid signature"),
     FieldDef::flag("allownonfree", "ignored; exists for compatibility with mgmt"),
