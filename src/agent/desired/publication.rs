@@ -14,7 +14,7 @@ use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::publish::plan::WantedExport;
 use quorate_exchange::gate::Offer;
 use quorate_exchange::gate::backends::{self, Backends};
-use quorate_resources::engine::Engine;
+use quorate_resources::engine::{Engine, State};
 use quorate_resources::kind::WAITS;
 
 #[derive(Default)]
@@ -59,6 +59,10 @@ impl Publication {
             match (offer, content) {
                 (Offer::Withdraw, _) => continue,
                 (Offer::Publish, Some(content)) => {
+                    // A recorded version has been published before, and waits for nothing new.
+                    if export.name != declared.name || export.fields != content.fields {
+                        export.awaits = None;
+                    }
                     export.fields = content.fields;
                     export.labels = content.labels;
                 }
@@ -109,15 +113,23 @@ impl Desired {
         let mut wanted = self.publication.wanted.iter().flatten();
         match wanted.find(|export| export.address(&self.inputs.me.host) == *address) {
             Some(export) if export.awaits.is_some() => self.publication.published.stays > 0,
-            Some(_) => self.has_published() && !self.is_refused(address),
+            Some(_) => {
+                self.has_published() && !self.publication.published.refused.contains(address)
+            }
             None => false,
         }
     }
 
-    /// Whether an export cannot be published, and no retry will change that.
-    pub fn is_refused(&self, address: &Address) -> bool {
-        let published = &self.publication.published;
-        !published.retrying && published.refused.contains(address)
+    /// Whether an export cannot be published, or waits for a resource that cannot run.
+    pub fn is_refused(&self, address: &Address, engine: &Engine) -> bool {
+        let Publication { published, delayed, wanted, .. } = &self.publication;
+        let is_stuck = |(id, index): (&ResourceId, &usize)| {
+            let export = wanted.as_ref().and_then(|wanted| wanted.get(*index));
+            engine.state_of(id) == Some(State::Blocked)
+                && export.is_some_and(|export| export.address(&self.inputs.me.host) == *address)
+        };
+        (!published.retrying && published.refused.contains(address))
+            || (engine.bad() > 0 && delayed.iter().any(is_stuck))
     }
 
     pub(super) fn publish(&mut self, engine: &Engine) {

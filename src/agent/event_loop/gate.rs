@@ -1,4 +1,4 @@
-//! Tells the [`Turns`] and their [`Gate`] what happens on this host, and carries out their decisions.
+//! Tells the [`Turns`] and the [`Gate`] what happens on this host, and carries out their decisions.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -157,7 +157,8 @@ impl Agent {
         for (id, _) in asking.extract_if(.., |id, _| !self.executor.engine.has_run_ahead(id)) {
             permits.end(&id);
         }
-        // The interruption of a service belongs to its turn. That of a removed one ends with its undo.
+        // The interruption of a service belongs to its turn. That of a removed one ends with its
+        // undo.
         let is_undo = |id: &ResourceId| !self.gate.turns.has_service(id);
         let mut ended: Vec<_> =
             permits.take_ended().into_iter().filter(is_undo).map(Subject::Resource).collect();

@@ -1,4 +1,5 @@
-//! Takes and releases the restart locks that the turns demand, and explains why the host keeps them.
+//! Takes and releases the restart locks that the turns demand, and explains why the host keeps
+//! them.
 
 use std::path::Path;
 use std::time::Duration;

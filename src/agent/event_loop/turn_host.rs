@@ -73,7 +73,7 @@ impl TurnHost for Agent {
     }
 
     fn is_refused(&self, export: &Address) -> bool {
-        self.desired.is_refused(export)
+        self.desired.is_refused(export, &self.executor.engine)
     }
 
     fn locker(&self) -> Option<&Locker> {

@@ -1,8 +1,8 @@
 //! Keeps the parts of a service unchanged until the host's turn.
 //!
-//! Such a part only checks, and so finds out whether the turn is needed at all. It does not block the
-//! resources after it, because a stopped service must be able to start from the files that it has.
-//! Only their new versions wait with it, since they may rely on the change.
+//! Such a part only checks, and so finds out whether the turn is needed at all. It does not block
+//! the resources after it, because a stopped service must be able to start from the files that it
+//! has. Only their new versions wait with it, since they may rely on the change.
 
 use std::collections::BTreeSet;
 
@@ -76,8 +76,8 @@ impl WaitingChanges {
 }
 
 impl Executor {
-    /// Notes the end of a run. Returns whether it has found a change that must wait. An error counts
-    /// as one, because the check may lack what an earlier part would have brought.
+    /// Notes the end of a run. Returns whether it has found a change that must wait. An error
+    /// counts as one, because the check may lack what an earlier part would have brought.
     pub(super) fn hold_change(&mut self, ended: &mut RunEnd) -> bool {
         let waiting = &mut self.waiting;
         if waiting.checking.is_empty() && waiting.held.is_empty() {

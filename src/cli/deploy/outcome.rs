@@ -88,7 +88,8 @@ fn cause(cause: StopCause) -> CommandError {
         StopCause::NoSteps(why) => failed(why),
         StopCause::StepsNeedWait => steps_need_wait(),
         StopCause::NoTurn(hosts) => failed(format!(
-            "the turn of {} has not come; nothing was rolled back, and the same command goes on later",
+            "the turn of {} has not come; nothing was rolled back, so repeat the command \
+             later",
             names(&hosts)
         )),
         StopCause::Offline(hosts) => failed(format!(

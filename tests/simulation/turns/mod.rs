@@ -1,5 +1,5 @@
-//! Simulates a service with several backends, its database and a balancer, on a bad day. It runs the
-//! real rollout, turns, gate, locks, guard and verdict. Only the machines are models.
+//! Simulates a service with several backends, its database and a balancer, on a bad day. It runs
+//! the real rollout, turns, gate, locks, guard and verdict. Only the machines are models.
 //!
 //! One step is a second. `faults` lists what happens, and `judge` what must hold at every moment.
 

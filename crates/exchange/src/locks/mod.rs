@@ -12,9 +12,10 @@
 //! no earlier place, and no holder. Of two hosts, the one with the later place therefore sees one
 //! key of the other until that one has finished, however old its view is. No clock is involved.
 //!
-//! Two further keys serve [`crate::turns`]. `s/HOST/services` has the [`HostStanding`], which a host
-//! writes no later than it releases a lock. `s/HOST/lock-pass` tells it that an operator has released
-//! it: from waiting for the locks that the key lists, or with an empty list from its failures.
+//! Two further keys serve [`crate::turns`]. `s/HOST/services` has the [`HostStanding`], which a
+//! host writes no later than it releases a lock. `s/HOST/lock-pass` tells it that an operator has
+//! released it: from waiting for the locks that the key lists, or with an empty list from its
+//! failures.
 //!
 //! [`Table`] is the content of these keys, and [`Locker`] decides what one host writes.
 

@@ -139,7 +139,8 @@ pub struct LockRow {
     pub holder: Option<String>,
     /// The next host comes first.
     pub waiting: Vec<String>,
-    /// Why the holder keeps the lock, or else why the first host waits. An older agent does not say.
+    /// Why the holder keeps the lock, or else why the first host waits. An older agent does not
+    /// say.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
 }
@@ -279,8 +280,8 @@ impl Table {
         Some(self.obstacle(ahead).unwrap_or_else(behind))
     }
 
-    /// The locks that are held or awaited, sorted by name. A host that a rule holds back comes after
-    /// those in the queue, unless it `is_offline`.
+    /// The locks that are held or awaited, sorted by name. A host that a rule holds back comes
+    /// after those in the queue, unless it `is_offline`.
     pub fn rows(&self, is_offline: impl Fn(&HostName) -> bool) -> Vec<LockRow> {
         let mut queue = BTreeMap::new();
         for (host, claim) in &self.waiting {

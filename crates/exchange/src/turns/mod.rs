@@ -11,8 +11,8 @@
 //! 6. Nothing blocks the cure. A host whose turn has failed takes a new one for new definitions,
 //!    one that is cut off needs none, and rules 4 and 5 apply only where the service has worked.
 //!
-//! After each event, the agent calls [`Turns::settle`] and then [`Turns::step`], and carries out the
-//! effects of each before it goes on.
+//! After each event, the agent calls [`Turns::settle`] and then [`Turns::step`], and carries out
+//! the effects of each before it goes on.
 
 mod record;
 mod report;
@@ -141,7 +141,8 @@ pub struct Turns {
     /// The exports with `while` as the site declares them, and the addresses of all others.
     declared: Backends,
     other_exports: BTreeSet<Address>,
-    /// The locks of an earlier agent that no service has taken over yet. `None` until they are read.
+    /// The locks of an earlier agent that no service has taken over yet. `None` until they are
+    /// read.
     inherited: Option<Names>,
     /// The locks under which an operator has allowed one turn despite rules 4 and 5.
     overrides: Names,
@@ -161,7 +162,8 @@ impl Turns {
         Turns { unmatched: record::decode(saved), ..Turns::default() }
     }
 
-    /// The records, if they have changed since the last call. `Some(None)` means that there are none.
+    /// The records, if they have changed since the last call. `Some(None)` means that there are
+    /// none.
     pub fn unsaved(&mut self) -> Option<Option<Vec<u8>>> {
         if !std::mem::take(&mut self.is_unsaved) {
             return None;
@@ -500,7 +502,8 @@ impl Turns {
         self.demand = demand;
     }
 
-    /// What the host's [`Locker`] must pursue. `None` until the locks of an earlier agent are known.
+    /// What the host's [`Locker`] must pursue. `None` until the locks of an earlier agent are
+    /// known.
     pub fn demand(&self) -> Option<&Demand> {
         self.inherited.is_some().then_some(&self.demand)
     }

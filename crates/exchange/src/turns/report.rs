@@ -78,7 +78,8 @@ pub fn expected_waits(
             if !waiting.is_empty() {
                 let waiting = listed(waiting);
                 sentences.push(format!(
-                    "a restart on {waiting} would wait for {holder}, which holds the lock `{lock}`{why}"
+                    "a restart on {waiting} would wait for {holder}, which holds the lock \
+                     `{lock}`{why}"
                 ));
             }
             continue;

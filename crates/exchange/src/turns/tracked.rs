@@ -1,4 +1,5 @@
-//! One service of this host: compares the site with the record, and takes a turn through its stages.
+//! One service of this host: compares the site with the record, and takes a turn through its
+//! stages.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -182,8 +183,8 @@ impl TrackedService {
         }
     }
 
-    /// While a restart is owed, the monitors use the recorded probes. `None` stands for a new probe,
-    /// which has nothing to check yet.
+    /// While a restart is owed, the monitors use the recorded probes. `None` stands for a new
+    /// probe, which has nothing to check yet.
     pub(super) fn recorded_probes(&self) -> BTreeMap<ResourceId, Option<Fields>> {
         let mut probes = BTreeMap::new();
         let Some(running) = self.record.running.as_ref().filter(|_| self.is_outdated) else {
@@ -238,8 +239,8 @@ impl TrackedService {
             && (follows || self.changed.binary_search(id).is_ok())
     }
 
-    /// Whether the service can be restarted for a repair or a collected value, while its change goes
-    /// on waiting.
+    /// Whether the service can be restarted for a repair or a collected value, while its change
+    /// goes on waiting.
     pub(super) fn can_restart_without_change(&self, host: &dyn TurnHost) -> bool {
         let name = self.id.to_string();
         let own = self.service.definitions.parts.get(&name);

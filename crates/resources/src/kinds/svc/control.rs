@@ -15,7 +15,7 @@ use crate::kind::{Context, Outcome, needs_root};
 use crate::kinds::pkg;
 use crate::machine::systemd::{
     Ending, Error, Exit, FileState, Job, Load, Phase, SHUTS_DOWN, Scope, Service, Status, Tracker,
-    Unit, ending, unit_with_alias,
+    Unit, UnitName, ending, unit_with_alias,
 };
 
 /// How often a run starts, if systemd keeps closing the connection.
@@ -271,7 +271,7 @@ impl<'a> Control<'a> {
 }
 
 /// The usual files with the variables of a service. A reload does not apply them.
-pub(super) fn environment_files(name: &crate::machine::systemd::UnitName) -> [PathBuf; 2] {
+pub(super) fn environment_files(name: &UnitName) -> [PathBuf; 2] {
     ["/etc/default", "/etc/sysconfig"]
         .map(|directory| PathBuf::from(directory).join(name.program()))
 }
