@@ -22,11 +22,12 @@ pub(in crate::chaos) enum Breach {
     BrokeGuard,
     NotReloaded,
     SkippedStep,
+    RestartedTogether,
     WrongExitCode,
 }
 
 impl Breach {
-    pub(in crate::chaos) const ALL: [Breach; 12] = [
+    pub(in crate::chaos) const ALL: [Breach; 13] = [
         Breach::WentBack,
         Breach::LostRunningHost,
         Breach::LostUnusableEntry,
@@ -38,6 +39,7 @@ impl Breach {
         Breach::BrokeGuard,
         Breach::NotReloaded,
         Breach::SkippedStep,
+        Breach::RestartedTogether,
         Breach::WrongExitCode,
     ];
 
@@ -54,6 +56,7 @@ impl Breach {
             Breach::BrokeGuard => "broke-guard",
             Breach::NotReloaded => "not-reloaded",
             Breach::SkippedStep => "skipped-step",
+            Breach::RestartedTogether => "restarted-together",
             Breach::WrongExitCode => "wrong-exit-code",
         }
     }
@@ -74,6 +77,7 @@ impl Breach {
             }
             Breach::NotReloaded => "a reload follows each change, including a removal",
             Breach::SkippedStep => "a step waits for the restarts and reloads of the step before",
+            Breach::RestartedTogether => "hosts with a lock restart one at a time",
             Breach::WrongExitCode => "a deploy or a rollback fails exactly if a host is broken",
         }
     }

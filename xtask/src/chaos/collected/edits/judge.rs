@@ -30,6 +30,8 @@ pub(super) struct Judge {
     restarting: Vec<u8>,
     /// Those of them that are up again.
     restarted: BTreeSet<u8>,
+    /// The hosts whose application is down now, with any release.
+    down: BTreeSet<u8>,
     pub(super) reloads: usize,
     pub(super) findings: Vec<(Breach, String)>,
 }
@@ -44,6 +46,7 @@ impl Judge {
             loaded: Lists::new(),
             restarting: Vec::new(),
             restarted: BTreeSet::new(),
+            down: BTreeSet::new(),
             reloads: 0,
             findings: Vec::new(),
         }
@@ -55,6 +58,9 @@ impl Judge {
         self.action = Some(action.clone());
         self.restarting.clear();
         self.restarted.clear();
+        if let Action::Kill(host) = action {
+            self.down.remove(host);
+        }
     }
 
     pub(super) fn report(&mut self, breach: Breach, detail: &str) {
@@ -69,6 +75,7 @@ impl Judge {
     }
 
     fn try_line(&mut self, line: &str) -> Option<()> {
+        self.check_lock(line);
         match line.split_once(' ')? {
             ("#", _) => {}
             ("down" | "up", entry) if parse_entry(entry)?.1 != self.intent.site.release => {}
@@ -88,6 +95,21 @@ impl Judge {
                 self.loaded.insert((host, service), entries);
                 self.reloads += 1;
             }
+        }
+        Some(())
+    }
+
+    /// The first deploy does not count, because an older agent needs no lock for a sick service.
+    fn check_lock(&mut self, line: &str) -> Option<()> {
+        let (word, entry) = line.split_once(' ')?;
+        let (host, _) = parse_entry(entry)?;
+        self.down.remove(&host);
+        if word == "down" && self.action.is_some() {
+            if let Some(other) = self.down.first() {
+                let detail = format!("h{host} restarts while h{other} is down");
+                self.report(Breach::RestartedTogether, &detail);
+            }
+            self.down.insert(host);
         }
         Some(())
     }
@@ -247,14 +269,22 @@ mod tests {
         for skipped in 1..=3 {
             let mut journal = journal.to_vec();
             journal.remove(skipped);
-            assert_eq!(breaches(&release, &journal), [Breach::SkippedStep]);
+            assert_eq!(breaches(&release, &journal).last(), Some(&Breach::SkippedStep));
         }
     }
 
     #[test]
     fn broken_host_goes_back_first() {
         let failure = [Action::FailRollout(3)];
-        assert_eq!(breaches(&failure, &["down h1:1", "down h3:0", "up h3:0", "down h1:0"]), []);
-        assert_eq!(breaches(&failure, &["down h3:0", "down h1:0"]), [Breach::SkippedStep]);
+        let journal = ["down h1:1", "up h1:1", "down h3:0", "up h3:0", "down h1:0"];
+        assert_eq!(breaches(&failure, &journal), []);
+        assert_eq!(breaches(&failure, &["down h1:0"]), [Breach::SkippedStep]);
+    }
+
+    #[test]
+    fn hosts_restart_one_at_a_time() {
+        let release = [Action::Deploy(Edit::Release, Pace::AtOnce)];
+        assert_eq!(breaches(&release, &["down h1:1", "up h1:1", "down h3:1"]), []);
+        assert_eq!(breaches(&release, &["down h1:1", "down h3:1"]), [Breach::RestartedTogether]);
     }
 }

@@ -20,12 +20,15 @@ resources:
     export: {lifetime: 1h}
   value:
   - {name: backend-$EXPORT, any: "{{ entry }}", after: "exec[restart]", export: {lifetime: 1h}}
+  probe:
+  - {name: up, path: "{{ home }}/release", every: 1s, after: "exec[restart]"}
   exec:
   - name: restart
     shell: /bin/sh
     cwd: "{{ home }}"
     cmd: entry=$(cat release); echo down $entry >>../journal; sleep 0.3; echo up $entry >>../journal
     refreshonly: true
+    lock: app
   - name: health
     shell: /bin/sh
     cwd: "{{ home }}"
