@@ -141,7 +141,7 @@ fn each_wait_of_a_rule_has_its_reason() {
     assert!(!explanation.out.contains("conflict"), "{explanation:?}");
 
     deploy_to_exporters(&cluster, &rules("b", "h1"));
-    explained(WaitCause::Guard, "rule `guarded` holds its result back because of `expect`");
+    explained(WaitCause::Guard, "rule `guarded` keeps the entries of h2 and h3");
     explained(WaitCause::Freeze, "rule `frozen` keeps file[h2]");
     explained(WaitCause::Forget, "file[h3] is no longer managed");
     run(&cluster, "status").says("`quorate collect accept guarded` would leave the list empty");
