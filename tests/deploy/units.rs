@@ -48,7 +48,7 @@ fn new_spellings_are_not_stored_for_an_older_agent() {
     for text in [
         "resources: {user: [{name: a, groups: sudo, if: false}]}",
         "resources: {noop: [{name: a, export: {lifetime: 1h30m}, hosts: [h2]}]}",
-        "collect: [{kind: noop, wait: {quiet: 1 sec}}]",
+        "collect: [{rule: r, kind: noop, wait: {quiet: 1 sec}}]",
         "vars: {n: '60'}\nresources: {timer: [{name: t, interval: '{{ vars.n }}'}]}",
     ] {
         site(&cluster, text);
