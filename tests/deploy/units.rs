@@ -49,7 +49,7 @@ fn new_spellings_are_not_stored_for_an_older_agent() {
         "resources: {user: [{name: a, groups: sudo, if: false}]}",
         "resources: {noop: [{name: a, export: {lifetime: 1h30m}, hosts: [h2]}]}",
         "collect: [{rule: r, kind: noop, wait: {quiet: 1 sec}}]",
-        "vars: {n: '60'}\nresources: {timer: [{name: t, interval: '{{ vars.n }}'}]}",
+        "vars: {n: 1h30m}\nresources: {timer: [{name: t, interval: '{{ vars.n }}'}]}",
     ] {
         site(&cluster, text);
         cluster.deploy(&[]).exits(1).says(refusal);
