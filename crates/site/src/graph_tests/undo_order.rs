@@ -352,6 +352,16 @@ fn waiting_step_blocks_only_a_service_with_a_new_file() {
 }
 
 #[test]
+fn failed_archive_keeps_no_unrelated_service_from_starting() {
+    let new = format!("{SVC_B}, archive: [{{name: /r, source: /r.tar}}]");
+    Change::default().check(SVC_A, &new, "archive[/r] < -svc[a], -svc[a] < svc[b]");
+
+    let progress = Progress { blocked: ids("undo[svc[a]]"), ..Progress::default() };
+    let claims = "archive[/r] | svc[b], svc[b] ^ -svc[a]";
+    Change { progress, ..Change::default() }.check(SVC_A, &new, claims);
+}
+
+#[test]
 fn rollback_restores_files_first_and_waits_for_nothing() {
     let load = |file| {
         format!(

@@ -6,7 +6,7 @@ use super::{Edges, Order, Placed, backwards, forwards, reached};
 use crate::graph::{Origin, Vertex};
 use crate::kind::{self, VALIDATE};
 use crate::kinds::validate::set_of;
-use crate::ledger::{Patience, Reason, Stage, UNDO};
+use crate::ledger::{Hindrance, Patience, Reason, Stage, UNDO};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -139,7 +139,8 @@ impl<'a> Order<'a> {
     /// it gives way to a resource that does nothing, until that one has run.
     ///
     /// A service with a new file still waits, because both files together may stop it. The end of
-    /// an access does not wait even then.
+    /// an access does not wait even then. A new service does not wait for an old one, because its
+    /// own run stops that one if it has the port.
     pub(super) fn let_waiting_steps_stand_aside(&mut self) {
         let is_stalled = |it: &&Placed<'_>| {
             !it.is_rollback() && it.is_due() && self.work.progress.blocked.contains(&it.id)
@@ -159,10 +160,18 @@ impl<'a> Order<'a> {
             }
         }
         let firm = &self.firm;
+        let replacements = &self.replacements;
+        let makes_own_room = |step: &ResourceId, id: &ResourceId| {
+            let takeover = replacements.get(id).filter(|takeover| takeover.wants_ports);
+            let obstacles = takeover.into_iter().flat_map(|takeover| &takeover.obstacles);
+            let possible = obstacles.filter(|old| old.hindrance == Hindrance::Possible);
+            possible.flat_map(|old| old.steps.iter()).any(|old| old.resource == step.name())
+        };
         self.graph.edges.retain(|ends, edge| {
             let (from, to) = ends;
             let is_unsafe = edge.notify && mixed.contains(to) && !urgent.contains(to);
-            !stalled.contains(from) || to.kind() == UNDO || firm.contains(ends) || is_unsafe
+            let is_needed = || firm.contains(ends) && !makes_own_room(from, to);
+            !stalled.contains(from) || to.kind() == UNDO || is_needed() || is_unsafe
         });
         for id in stalled {
             self.graph.add(id.clone(), Fields::new(), kind::idle(id));
