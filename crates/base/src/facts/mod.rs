@@ -47,7 +47,7 @@ const VERSION: u64 = 1;
 /// The size limit of an encoded [`FactsRecord`].
 const RECORD_MAX: usize = 4096;
 /// The size limit of the facts as JSON. The rest is for the other keys of the record.
-const FACTS_MAX: usize = RECORD_MAX - 192;
+const FACTS_MAX: usize = RECORD_MAX - 384;
 /// The longest text in bytes. With [`LIKE_MAX`], it ensures that all facts except `addresses` fit.
 const TEXT_MAX: usize = 128;
 /// How many items `os_like` can have.
