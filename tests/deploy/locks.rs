@@ -402,5 +402,7 @@ fn host_in_maintenance_keeps_the_others_from_restarting() {
 
     prints(&cluster, "h1", "pause 1h --drain", "warning: h2 holds the lock `web`");
     run(&cluster, "h2", "resume").exits(0);
+    shows(&cluster, "h3", "which h1 holds");
+    run(&cluster, "h1", "resume").exits(0);
     cluster.gets("h3", "restarts", "1");
 }

@@ -14,6 +14,7 @@ use quorate_exchange::exchange::convergence::{
     ConvergenceRecord, DeployStatus, FAILED_MAX, NAMES_MAX, Problem, WHY_MAX,
 };
 use quorate_exchange::questions::Willingness;
+use quorate_exchange::turns::TurnReport;
 use quorate_protocol::verdict::{
     HostProblem, HostVerdict, ProblemKind, Purpose, WaitCause, WaitReason,
 };
@@ -36,6 +37,8 @@ pub(super) struct Convergence {
     reasons: Vec<WaitReason>,
     /// When to update `reasons`.
     pub(super) waits_due: Option<Instant>,
+    /// The last [`TurnReport::needs`]. `None` if the host did not wait for its turn.
+    awaited_hosts: Option<BTreeSet<String>>,
     pub(super) acks: Acks,
     /// See [`ConvergenceRecord::collects_from`].
     exporters: BTreeSet<String>,
@@ -75,6 +78,8 @@ impl Agent {
             return;
         }
         self.follow_other_hosts();
+        let turns = self.gate.turns.report(self);
+        self.note_turn_wait(turns.as_ref());
         self.update_reasons();
         let (generation, digest) =
             (self.executor.running.generation, &self.desired.report().digest);
@@ -86,7 +91,7 @@ impl Agent {
         let answers = if self.settings.answers() { Willingness::Yes } else { Willingness::No };
         record.answers = Some(answers.into());
         self.acknowledge(&mut record);
-        record.turns = self.gate.turns.report(self);
+        record.turns = turns;
         self.describe_for_view(&mut record);
         let reasons = self.convergence.reasons.clone();
         let status = DeployStatus { reasons, ..self.deploy_status() };
@@ -126,6 +131,16 @@ impl Agent {
         let exporters = if has_other_cause { &[] } else { planner.exporters() };
         let others = exporters.iter().filter(|host| *host != self.settings.host.as_str());
         others.filter_map(|host| Some((host, self.online_hosts.offline_since(host)?)))
+    }
+
+    /// A deploy may end as soon as a host says that it waits for others, so the reason must come in
+    /// the same record.
+    fn note_turn_wait(&mut self, turns: Option<&TurnReport>) {
+        let awaited = turns.filter(|report| report.is_waiting).map(|report| &report.needs);
+        if awaited != self.convergence.awaited_hosts.as_ref() {
+            self.convergence.awaited_hosts = awaited.cloned();
+            self.convergence.waits_due = Some(Instant::now());
+        }
     }
 
     fn update_reasons(&mut self) {
