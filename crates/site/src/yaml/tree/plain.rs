@@ -1,20 +1,18 @@
-//! A fast parser for a small, unambiguous subset of YAML.
+//! A fast parser for the YAML that most files have: maps and lists by indentation, comments, texts
+//! after `|`, and values that end on their line.
 //!
-//! Each line is an entry of a map or an item of a list. The value is a word, a quoted string on the
-//! same line, or a map such as `{a: b}`. The text contains only printable ASCII characters, and
-//! has no comments or empty lines. Most generated files look like this.
-//!
-//! The full YAML parser needs about 150 CPU instructions per byte. Without this module, parsing a
-//! generated file would take most of the agent's startup time. The full parser still reads all
-//! other texts, including those with mistakes. Both parsers return the same tree with the same
-//! positions. A test compares them.
+//! The full YAML parser needs about 150 CPU instructions per byte, which would be the largest part
+//! of the agent's start. It still reads all other texts, including those with mistakes. Both
+//! parsers return the same tree with the same positions. A test compares them.
+
+mod inline;
+mod line;
 
 use std::borrow::Cow;
 
 use saphyr_parser::{Event, ScalarStyle};
 
-use crate::yaml::lines::lines;
-use quorate_base::ascii;
+use self::line::{Line, Lines};
 use quorate_base::diag::Span;
 
 /// Receives the parser's events, such as a scalar or the start of a map, in order.
@@ -26,37 +24,12 @@ pub(crate) trait Taker {
 /// Reads a text. Returns `None` if the text needs the full YAML parser. The caller must then
 /// discard the events that `taker` has received.
 pub(crate) fn read(text: &str, taker: &mut impl Taker) -> Option<()> {
-    if !ascii::is_printable(text) {
-        return None;
-    }
-    let mut reader = Lines { taker, open: Vec::new(), wanted: Wanted::Root };
-    let (mut start, mut number) = (0, 1);
-    for line in lines(text) {
-        reader.line(Line { text: line.strip_suffix('\n').unwrap_or(line), start, number })?;
-        start += line.len();
-        number += 1;
+    let lines = Lines::of(text)?;
+    let mut reader = BlockReader { lines, taker, open: Vec::new(), wanted: Wanted::Start };
+    while let Some(line) = reader.lines.next() {
+        reader.line(line)?;
     }
     reader.end()
-}
-
-/// A line, the position of its first byte, and its line number. Line numbers start at 1.
-#[derive(Clone, Copy)]
-struct Line<'a> {
-    text: &'a str,
-    start: usize,
-    number: usize,
-}
-
-impl<'a> Line<'a> {
-    /// The span of the columns `from..to`. Columns start at 0.
-    fn span(&self, from: usize, to: usize) -> Span {
-        let (start, end) = (self.start + from, self.start + to);
-        Span { start, end, line: self.number, column: from + 1 }
-    }
-
-    fn rest(&self, from: usize) -> &'a str {
-        self.text.get(from..).unwrap_or_default()
-    }
 }
 
 /// A list or map that is not complete yet. The number is the indentation of the list's dashes or
@@ -67,66 +40,74 @@ enum Open {
     Map(usize),
 }
 
+impl Open {
+    fn column(self) -> usize {
+        let (Open::List(column) | Open::Map(column)) = self;
+        column
+    }
+}
+
 /// The kinds of lines that may come next.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Wanted {
-    /// The next line must be the first entry of the document.
+    /// The marker `---`, or the first entry of the document.
+    Start,
+    /// The first entry of the document.
     Root,
-    /// The previous line ended with `key:`, so the value for that key comes next. The number is the
-    /// column of the key.
+    /// The value of the key in this column, which has ended the previous line.
     Below(usize),
     /// The next line may continue any list or map that has not ended yet.
     More,
 }
 
-struct Lines<'t, T> {
-    taker: &'t mut T,
+struct BlockReader<'a, T> {
+    lines: Lines<'a>,
+    taker: &'a mut T,
     open: Vec<Open>,
     wanted: Wanted,
 }
 
-impl<T: Taker> Lines<'_, T> {
+impl<T: Taker> BlockReader<'_, T> {
     fn line(&mut self, line: Line<'_>) -> Option<()> {
-        let column = line.text.bytes().take_while(|byte| *byte == b' ').count();
-        if !line.rest(column).starts_with("- ") {
-            self.enter(line, column, Open::Map(column))?;
-            return self.entry(line, column);
+        let column = line.after_spaces(0);
+        if matches!(line.byte(column), None | Some(b'#')) {
+            return Some(());
         }
-        self.enter(line, column, Open::List(column))?;
-        let inner = column + 2;
-        if key(line.rest(inner)).is_none() {
-            return self.value(line, inner);
+        if self.wanted == Wanted::Start && line.text == "---" {
+            self.wanted = Wanted::Root;
+            return Some(());
         }
-        self.begin(line, inner, Open::Map(inner))?;
-        self.entry(line, inner)
+
+        if line.byte(column) != Some(b'-') || line.byte(column + 1) != Some(b' ') {
+            self.enter(line, Open::Map(column), column)?;
+            return self.entry(line, column, inline::key(line, column)?);
+        }
+        let item = line.after_spaces(column + 1);
+        self.enter(line, Open::List(column), item)?;
+        let Some(key) = inline::key(line, item) else { return self.value(line, item) };
+        self.begin(line, item, Open::Map(item))?;
+        self.entry(line, item, key)
     }
 
-    /// Adjusts the nesting for a new line. Closes the lists and maps that end before this line, or
-    /// opens the list or map that starts on it.
-    fn enter(&mut self, line: Line<'_>, column: usize, of: Open) -> Option<()> {
+    /// Closes the lists and maps that end before this line, or opens the one that starts on it.
+    /// `content` is the column of the line's key or item.
+    fn enter(&mut self, line: Line<'_>, of: Open, content: usize) -> Option<()> {
+        let column = of.column();
         match std::mem::replace(&mut self.wanted, Wanted::More) {
-            Wanted::Root => {
-                (of == Open::Map(0)).then_some(())?;
-                self.begin(line, column, of)
-            }
-            Wanted::Below(above) => {
-                // A list below a key need not be indented: the dashes may be in the key's column.
-                // The full parser starts such a list at its first item, not at the dash. This
-                // parser must report the same position, so add 2 to skip the dash and the space.
-                if of == Open::List(above) {
-                    return self.begin(line, column + 2, of);
-                }
-                (column > above).then(|| self.begin(line, column, of))?
-            }
+            Wanted::Start | Wanted::Root if of == Open::Map(0) => self.begin(line, column, of),
+            // The dashes may be in the key's column. The full parser starts such a list at its
+            // first item.
+            Wanted::Below(above) if of == Open::List(above) => self.begin(line, content, of),
+            Wanted::Below(above) if column > above => self.begin(line, column, of),
             Wanted::More => {
                 while let Some(last) = self.open.last().filter(|last| **last != of) {
-                    let (Open::List(at) | Open::Map(at)) = *last;
-                    let is_over = at > column || *last == Open::List(column);
+                    let is_over = last.column() > column || *last == Open::List(column);
                     is_over.then_some(())?;
                     self.close()?;
                 }
                 (!self.open.is_empty()).then_some(())
             }
+            _ => None,
         }
     }
 
@@ -147,111 +128,63 @@ impl<T: Taker> Lines<'_, T> {
         self.taker.take(event, Span::default())
     }
 
-    /// Reads a key, and also its value if the value is on the same line.
-    fn entry(&mut self, line: Line<'_>, column: usize) -> Option<()> {
-        let key = key(line.rest(column))?;
-        self.word(line, column, key)?;
-        let colon = column + key.len();
-        if line.text.len() == colon + 1 {
+    /// Reads a key, and also its value if that starts on the same line.
+    fn entry(&mut self, line: Line<'_>, column: usize, key: &str) -> Option<()> {
+        let colon = inline::take_plain(line, column, key, self.taker)?;
+        if line.ends_at(colon + 1) {
             self.wanted = Wanted::Below(column);
             return Some(());
         }
-        self.value(line, colon + 2)
+        self.value(line, line.after_spaces(colon + 1))
     }
 
-    /// Reads a value that starts at `column` and extends to the end of the line.
     fn value(&mut self, line: Line<'_>, column: usize) -> Option<()> {
-        let text = line.rest(column);
-        let (text, style) = match text.as_bytes().first()? {
-            b'\'' => (Cow::Borrowed(single(text)?), ScalarStyle::SingleQuoted),
-            b'"' => (Cow::Owned(double(text)?), ScalarStyle::DoubleQuoted),
-            b'{' => return self.braces(line, column),
-            _ => (Cow::Borrowed(is_words(text).then_some(text)?), ScalarStyle::Plain),
-        };
-        let span = line.span(column, line.text.len());
-        self.taker.take(Event::Scalar(text, style, 0, None), span)
-    }
-
-    /// Reads a one-line map such as `{a: b, c: d}`. Each value must pass [`is_word`].
-    fn braces(&mut self, line: Line<'_>, column: usize) -> Option<()> {
-        let inside = line.rest(column).strip_prefix('{')?.strip_suffix('}')?;
-        self.taker.take(Event::MappingStart(0, None), line.span(column, column + 1))?;
-        let mut at = column + 1;
-        for pair in inside.split(", ") {
-            let (name, word) = pair.split_once(": ")?;
-            (key(pair) == Some(name) && is_word(word)).then_some(())?;
-            self.word(line, at, name)?;
-            self.word(line, at + name.len() + 2, word)?;
-            at += pair.len() + 2;
+        if line.byte(column) != Some(b'|') {
+            return inline::rest_of_line(line, column, self.taker);
         }
-        self.taker.take(Event::MappingEnd, Span::default())
+        let keeps_break = line.byte(column + 1) != Some(b'-');
+        line.ends_at(column + if keeps_break { 1 } else { 2 }).then_some(())?;
+        self.literal_text(keeps_break)
     }
 
-    fn word(&mut self, line: Line<'_>, column: usize, word: &str) -> Option<()> {
-        let event = Event::Scalar(Cow::Borrowed(word), ScalarStyle::Plain, 0, None);
-        self.taker.take(event, line.span(column, column + word.len()))
+    /// Reads the lines below a `|`.
+    fn literal_text(&mut self, keeps_break: bool) -> Option<()> {
+        let first = self.lines.clone().next()?;
+        let margin = first.after_spaces(0);
+        (margin > self.open.last()?.column() && margin < first.text.len()).then_some(())?;
+
+        let mut text = String::new();
+        // The length without the line breaks at the end.
+        let mut length = 0;
+        let mut span = first.span(margin, margin);
+        while let Some(line) = self.lines.clone().next() {
+            line.has_break.then_some(())?;
+            let indentation = line.after_spaces(0);
+            if indentation < margin && indentation < line.text.len() {
+                span.end = line.start + indentation;
+                break;
+            }
+            if line.text.len() > margin {
+                text.push_str(line.rest(margin));
+                length = text.len();
+            }
+            text.push('\n');
+            span.end = line.start + line.text.len() + 1;
+            self.lines.next();
+        }
+
+        text.truncate(length + usize::from(keeps_break));
+        self.taker.take(Event::Scalar(Cow::Owned(text), ScalarStyle::Literal, 0, None), span)
     }
 
     fn end(mut self) -> Option<()> {
-        // Give up if the last key has no value, or if there is no key. The full YAML parser handles
-        // these texts.
-        matches!(self.wanted, Wanted::More).then_some(())?;
+        // The full parser handles a text without a key, and a last key without a value.
+        (self.wanted == Wanted::More).then_some(())?;
         while !self.open.is_empty() {
             self.close()?;
         }
         Some(())
     }
-}
-
-/// Returns the key at the start of `text`, such as `name` in `name: a`. A key is a word followed by
-/// a colon. After the colon, there must be a space or the end of the text.
-fn key(text: &str) -> Option<&str> {
-    let is_key = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
-    let length = text.bytes().take_while(|byte| is_key(byte)).count();
-    let (key, rest) = text.split_at(length);
-    let is_word = key.bytes().next()?.is_ascii_alphanumeric() && length <= KEY_MAX;
-    (is_word && (rest == ":" || rest.starts_with(": "))).then_some(key)
-}
-
-/// The length limit for a key, in bytes. It must not exceed 1024, the limit of the full YAML
-/// parser.
-const KEY_MAX: usize = 256;
-
-/// Whether the text is a simple word. YAML reads such a word as one unquoted scalar, wherever the
-/// word appears.
-fn is_word(text: &str) -> bool {
-    let first = text.bytes().next();
-    first.is_some_and(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'/' | b'~'))
-        && ascii::is_path_like(text)
-}
-
-/// Whether the text consists of simple words ([`is_word`]) with single spaces between them.
-fn is_words(text: &str) -> bool {
-    is_word(text) || text.split(' ').all(is_word)
-}
-
-/// The text between a pair of single quotes. `None` if that text contains another single quote.
-fn single(text: &str) -> Option<&str> {
-    let inside = text.strip_prefix('\'')?.strip_suffix('\'')?;
-    (!inside.contains('\'')).then_some(inside)
-}
-
-/// Strips the double quotes from a string and resolves its escape sequences. Returns `None` if the
-/// string needs the full YAML parser.
-fn double(text: &str) -> Option<String> {
-    let mut rest = text.strip_prefix('"')?.strip_suffix('"')?;
-    let mut meant = String::with_capacity(rest.len());
-    while let Some(at) = memchr::memchr2(b'"', b'\\', rest.as_bytes()) {
-        meant.push_str(&rest[..at]);
-        meant.push(match rest.get(at..at + 2)? {
-            r"\n" => '\n',
-            r"\t" => '\t',
-            _ => return None,
-        });
-        rest = &rest[at + 2..];
-    }
-    meant.push_str(rest);
-    Some(meant)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ fn is_taken(text: &str) -> bool {
 }
 
 #[test]
-fn generated_text_needs_no_parser() {
+fn usual_text_needs_no_parser() {
     for text in [
         "graph: g\nresources:\n  file:\n  - name: f1\n    path: /srv/f1\n    mode: '0644'\n    \
          content: \"00000001 xx\\n\"\n  - name: f2\n    path: /srv/f2\n",
@@ -31,6 +31,10 @@ fn generated_text_needs_no_parser() {
         "a: b",
         "a: ''\nb: \"\"\nc: \"\\t\\n\"\nd: 'it\"s \\n # : {'\n",
         "a:\n- b:\n  - c:\n      d: e\n  f: g\n- h\ni: j\n",
+        "# Größe\n---\na: b # c\n\n  # d\ne:   # f\n-   g: 'h''i'  # j\n    k: \"\\\"l\\\\\" \n",
+        "a: {b: ä, c: [\"*\" , d e, {f: -1}], g: {}, h: []}\n",
+        "a: http://b/#c --d=e, [f] {{ g }}\nnet.ipv4.ip_forward: 1\n",
+        "a:\n- b: |\n    c\n\n      # d\n\n  # e\n  f: |-  # g\n   h\n- |\n i\n\n",
     ] {
         assert!(is_taken(text), "{text}");
     }
@@ -47,33 +51,27 @@ fn ambiguous_text_is_left_to_the_parser() {
         "a: b\n  c\n",
         " a: b\n",
         "- a\n",
-        "a: b # c\n",
         "a: b: c\n",
         "a: -\n",
         "a: - b\n",
-        "a: b \n",
-        "a:  b\n",
-        "a: [b]\n",
-        "a: {b: c,d: e}\n",
         "a: {b: c, d}\n",
-        "a: {}\n",
-        "a: 'b''c'\n",
         "a: 'b\n  c'\n",
         "a: \"\\x41\"\n",
-        "a: \"b\" \n",
         "a: \"\n",
         "a: &b c\n",
         "a: *b\n",
         "a: !b c\n",
-        "a: |\n  b\n",
+        "a: >\n  b\n",
+        "a: |\n  b",
+        "a: [b,\n  c]\n",
+        "a: \"b\"#c\n",
+        "a: {{ b }}\n",
+        "a: \u{85}\n",
         "? a\n",
         "<<: a\n",
         "a: b\n...\n",
-        "---\na: b\n",
-        "a: b\n\nc: d\n",
         "a: b\r\n",
         "\ta: b\n",
-        "a: \u{e4}\n",
         "a: b\na: c\n",
         "a:\n - b\n- c\n",
         "a:\n  - b\n  c: d\n",
@@ -83,7 +81,17 @@ fn ambiguous_text_is_left_to_the_parser() {
 }
 
 /// Fragments for generated lines. Most resemble input that the simple parser accepts.
-const PARTS: [&str; 22] = [
+const PARTS: [&str; 32] = [
+    "",
+    "---",
+    "# ä",
+    "v: |",
+    "w: |- # x",
+    "- |",
+    "-  y: z # ä",
+    "y: # z",
+    "z: [ä, 'b' ] ",
+    "- \"c\" # d",
     "a: b",
     "b: c d",
     "c:",
@@ -110,13 +118,16 @@ const PARTS: [&str; 22] = [
 
 /// Returns one YAML document for each place where `value` can appear, such as in a list or as a
 /// key.
-fn with_value(value: &str) -> [String; 6] {
+fn with_value(value: &str) -> [String; 9] {
     [
         format!("a: {value}\n"),
         format!("a: \"{value}\"\n"),
         format!("a: '{value}'\n"),
         format!("a:\n- {value}\n"),
         format!("a: {{b: {value}}}\n"),
+        format!("a: [{value}]\n"),
+        format!("a:\n- [b, {value}, c]\n"),
+        format!("a: |\n  {value}\nb: c\n"),
         format!("{value}: a\n"),
     ]
 }
@@ -145,7 +156,9 @@ proptest! {
     }
 
     #[test]
-    fn single_values_equal_those_of_the_parser(value in "[ -~\n]{0,12}") {
+    fn single_values_equal_those_of_the_parser(
+        value in prop_oneof!["[ -~\n]{0,12}", "[-aä :#,'\"\\\\\\[\\]{}|\n]{0,8}"],
+    ) {
         for text in with_value(&value) {
             is_taken(&text);
         }
