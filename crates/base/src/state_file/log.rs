@@ -20,18 +20,27 @@ pub struct Log {
 /// Whether a power loss has cut this line short, or has left a hole in it. Such a line was never
 /// synced, so the change that it announces has not begun.
 pub fn is_torn(line: &[u8]) -> bool {
-    line.contains(&0) || (line.starts_with(b"{") && !line.ends_with(b"\n"))
+    memchr::memchr(0, line).is_some() || (line.starts_with(b"{") && !line.ends_with(b"\n"))
+}
+
+/// The lines, each with its line break. `split_inclusive` needs ten times as many instructions.
+pub fn lines(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let end = memchr::memchr(b'\n', bytes).map_or(bytes.len(), |at| at + 1);
+        let (line, rest) = bytes.split_at(end);
+        bytes = rest;
+        (!line.is_empty()).then_some(line)
+    })
 }
 
 impl Log {
     /// Goes on with a file that has the content `read`. A killed agent may not have synced that.
     pub fn resume(path: &Path, read: &[u8]) -> Log {
         RECORDS.places().add_content(path);
-        let lines = read.split_inclusive(|byte| *byte == b'\n');
-        if lines.clone().any(is_torn) {
+        if lines(read).any(is_torn) {
             return Log::default();
         }
-        Log { file: File::options().append(true).open(path).ok(), lines: lines.count() }
+        Log { file: File::options().append(true).open(path).ok(), lines: lines(read).count() }
     }
 
     /// Adds the `new` lines. They are on the disk after the next flush of [`RECORDS`]. `all` gives
@@ -43,7 +52,7 @@ impl Log {
         live: usize,
         all: impl FnOnce() -> io::Result<Vec<u8>>,
     ) -> io::Result<()> {
-        self.lines += new.split_inclusive(|byte| *byte == b'\n').count();
+        self.lines += lines(new).count();
         match self.file.take() {
             Some(file) if new.is_empty() => self.file = Some(file),
             Some(mut file) if self.lines <= 2 * live + SLACK => {

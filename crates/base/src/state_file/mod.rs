@@ -10,7 +10,7 @@ use std::path::Path;
 use nix::fcntl::{OFlag, open};
 use nix::sys::stat::Mode;
 
-pub use self::log::{Log, is_torn};
+pub use self::log::{Log, is_torn, lines};
 pub use crate::disk::Survives;
 use crate::disk::{self, Places, Temporary};
 use crate::task;

@@ -18,7 +18,7 @@ use super::replacement::Asides;
 use super::{Basis, Claim, Entry, Fate, Report};
 use crate::machine::atomic_write::reason;
 use quorate_base::disk::RECORDS;
-use quorate_base::state_file::{Log, is_torn};
+use quorate_base::state_file::{self, Log, is_torn};
 
 const FOLDER: &str = "undo";
 const FILE: &str = "ledger.jsonl";
@@ -95,8 +95,8 @@ impl Book {
     /// Returns `None` if the text is damaged. Its first line was synced, so that cannot be torn.
     fn parse(bytes: &[u8]) -> Option<Book> {
         let mut book = Book::default();
-        let mut reader = LineReader::default();
-        for (number, line) in bytes.split_inclusive(|byte| *byte == b'\n').enumerate() {
+        let mut reader = LineReader::new();
+        for (number, line) in state_file::lines(bytes).enumerate() {
             if is_torn(line) {
                 (number > 0).then_some(())?;
                 continue;

@@ -1,12 +1,14 @@
 //! Turns entries into the lines of the ledger's file, and back.
 //!
-//! Each line ends with its owner. Consecutive lines often have the same one, so the reader compares
-//! that text instead of parsing it again.
+//! Each line ends with its owner. The reader parses the two halves apart, which is several times
+//! faster than `flatten`. Consecutive lines often have the same owner, which is then parsed once.
 
+use memchr::memmem::Finder;
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{Basis, Claim, Deploy, Entry, Fate, Hold, Part, SharedOwner};
+use super::{Basis, Claim, Deploy, Entry, Fate, Hold, Owner, Part, SharedOwner};
 
 const VERSION: u32 = 1;
 /// The first key of an owner. Quotes inside a text are escaped, so no text contains this.
@@ -51,7 +53,7 @@ struct Head {
     aspect: Part,
     before: Json,
     #[serde(default)]
-    written: Box<[String]>,
+    written: Vec<String>,
     deploy: Option<Deploy>,
     fate: Fate,
     #[serde(default)]
@@ -59,44 +61,61 @@ struct Head {
     #[serde(default)]
     directory: bool,
     doubt: Option<Hold>,
+    declared_by: Option<u64>,
+    #[serde(default)]
+    inherited: bool,
 }
 
-#[derive(Default)]
 pub(super) struct LineReader<'a> {
+    owner_start: Finder<'static>,
     /// The owner of the last entry, after its text.
     last: Option<(&'a [u8], SharedOwner)>,
+    /// One half of a line, as a whole object.
+    half: String,
 }
 
 impl<'a> LineReader<'a> {
-    /// Returns `None` if the line is damaged.
-    pub(super) fn read(&mut self, line: &'a [u8]) -> Option<Line> {
-        if let Some(entry) = self.with_last_owner(line) {
-            return Some(Line::Entry(entry));
-        }
-
-        let read = read_whole(line)?;
-        if let Line::Entry(entry) = &read {
-            let start = memchr::memmem::find(line, OWNER_START);
-            self.last = start.map(|start| (&line[start..], entry.owner.clone()));
-        }
-        Some(read)
+    pub(super) fn new() -> Self {
+        LineReader { owner_start: Finder::new(OWNER_START), last: None, half: String::new() }
     }
 
-    fn with_last_owner(&self, line: &[u8]) -> Option<Entry> {
-        let (text, owner) = self.last.as_ref()?;
-        let head = [line.strip_suffix(*text)?, b"}"].concat();
-        let head: Head = serde_json::from_slice(&head).ok()?;
-        let claim = Claim::new(head.object, head.aspect);
-        (head.v == VERSION).then(|| Entry {
+    /// Returns `None` if the line is damaged.
+    pub(super) fn read(&mut self, line: &'a [u8]) -> Option<Line> {
+        self.read_halves(line).map(Line::Entry).or_else(|| read_whole(line))
+    }
+
+    fn read_halves(&mut self, line: &'a [u8]) -> Option<Entry> {
+        let (head, tail) = str::from_utf8(line).ok()?.split_at(self.owner_start.find(line)?);
+        let head: Head = self.parse([head, "}"])?;
+        let owner = match &self.last {
+            Some((text, owner)) if *text == tail.as_bytes() => owner.clone(),
+            _ => SharedOwner::from(self.parse::<Owner>(["{", &tail[1..]])?),
+        };
+        self.last = Some((tail.as_bytes(), owner.clone()));
+
+        let mut written = head.written;
+        written.shrink_to_fit();
+        (head.v == VERSION).then_some(Entry {
             n: head.n,
-            written: head.written.into(),
+            kind: head.kind,
+            claim: Claim::new(head.object, head.aspect),
+            before: head.before,
+            written,
             deploy: head.deploy,
             fate: head.fate,
             released: head.released,
             directory: head.directory,
             doubt: head.doubt,
-            ..Entry::new(&head.kind, claim, head.before, owner.clone())
+            declared_by: head.declared_by,
+            inherited: head.inherited,
+            owner,
         })
+    }
+
+    fn parse<T: DeserializeOwned>(&mut self, parts: [&str; 2]) -> Option<T> {
+        self.half.clear();
+        self.half.extend(parts);
+        serde_json::from_str(&self.half).ok()
     }
 }
 
@@ -111,10 +130,9 @@ fn read_whole(line: &[u8]) -> Option<Line> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ledger::Owner;
 
     #[test]
-    fn lines_with_a_repeated_owner_are_read_like_others() {
+    fn halves_of_a_line_give_the_same_entry_as_the_whole() {
         let entry = |resource: &str| {
             let owner = Owner { resource: resource.to_owned(), ..Owner::default() };
             let claim = Claim::new(r#"/a,"resource":"#, Part::Existence);
@@ -134,10 +152,10 @@ mod tests {
         let entries = [entry("archive[a]"), full, command, entry("archive[b]")];
 
         let bytes = lines_of(None, &entries);
-        let mut reader = LineReader::default();
+        let mut reader = LineReader::new();
         for (line, entry) in bytes.split_inclusive(|byte| *byte == b'\n').zip(&entries) {
-            assert_eq!(reader.with_last_owner(line).is_some(), *entry == entries[1]);
-            assert_eq!(reader.read(line), Some(Line::Entry(entry.clone())));
+            assert_eq!(reader.read_halves(line).as_ref(), Some(entry));
+            assert_eq!(read_whole(line), Some(Line::Entry(entry.clone())));
         }
     }
 }
