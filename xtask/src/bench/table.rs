@@ -42,7 +42,7 @@ struct Goal {
 /// The performance targets. Each entry sets the target for one scenario at one workload size
 /// (number of resources). `docs/performance.md` explains the scenarios and names the reference
 /// machine.
-const GOALS: [(&str, usize, Goal); 75] = [
+const GOALS: [(&str, usize, Goal); 78] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),
     ("apply durable", 10_000, goal("G2", 1500.0, Some(1.7))),
@@ -52,6 +52,9 @@ const GOALS: [(&str, usize, Goal); 75] = [
     ("no-op", 100_000, goal("G4", 2500.0, Some(4.0))),
     ("no-op calls", 2500, goal("G10", 5.0, None)),
     ("instructions", 5000, goal("instructions", 230.0, None)),
+    ("instructions site", 5000, goal("instructions", 500.0, None)),
+    ("no-op peak", 5000, goal("site", 45.0, None)),
+    ("deploy", 5000, goal("site", 20.0, Some(2.0))),
     ("chain", 1000, goal("G5", 120.0, Some(2.0))),
     ("chain/flat", 1000, goal("G5", 1.3, None)),
     ("start first", 1, goal("G6", 20.0, None)),

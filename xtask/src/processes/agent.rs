@@ -7,6 +7,8 @@ use std::{fs, thread};
 
 use anyhow::{Context, bail};
 use nix::sys::signal::Signal;
+use nix::time::clock_getcpuclockid;
+use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::{Process, send};
@@ -80,6 +82,12 @@ impl Agent {
     /// The running process. Fails if it has not been started or has been stopped.
     pub(crate) fn process(&self) -> anyhow::Result<&Process> {
         self.process.as_ref().context("the agent is not running")
+    }
+
+    /// The processor time so far. `/proc` would count it in steps of 10 ms.
+    pub(crate) fn processor_time(&self) -> anyhow::Result<Duration> {
+        let process = Pid::from_raw(self.process()?.id().cast_signed());
+        Ok(clock_getcpuclockid(process)?.now()?.into())
     }
 
     /// Whether the agent was started, and not stopped or killed since.

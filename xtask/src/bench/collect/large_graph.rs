@@ -4,9 +4,6 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use nix::time::clock_getcpuclockid;
-use nix::unistd::Pid;
-
 use super::Bench;
 use super::members::{Members, put};
 use super::simulated_hosts::Simulated;
@@ -50,12 +47,6 @@ collect:
     Ok(agent)
 }
 
-/// `/proc` counts in steps of 10 ms, which is longer than a change takes.
-fn processor_time(agent: &Agent) -> anyhow::Result<Duration> {
-    let process = Pid::from_raw(agent.process()?.id().cast_signed());
-    Ok(clock_getcpuclockid(process)?.now()?.into())
-}
-
 pub(super) fn cost_of_a_change(bench: &mut Bench) -> anyhow::Result<()> {
     let (members, folder) = bench.members()?;
     let publish = |round: u32| {
@@ -81,12 +72,12 @@ pub(super) fn cost_of_a_change(bench: &mut Bench) -> anyhow::Result<()> {
         lists.until_all_hold(&round.to_string(), began)?;
         std::thread::sleep(CHANGE_INTERVAL);
         if round == WARM_UP_CHANGES {
-            before = [processor_time(&small)?, processor_time(&large)?];
+            before = [small.processor_time()?, large.processor_time()?];
         }
     }
 
-    let few = ms((processor_time(&small)? - before[0]) / COUNTED_CHANGES);
-    let many = ms((processor_time(&large)? - before[1]) / COUNTED_CHANGES);
+    let few = ms((small.processor_time()? - before[0]) / COUNTED_CHANGES);
+    let many = ms((large.processor_time()? - before[1]) / COUNTED_CHANGES);
     bench.add(Row {
         scenario: "large-graph",
         n: MANY_RESOURCES,

@@ -37,9 +37,9 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
             let peers = plan.peers(n);
             let [apply, again] = flat(plan, n, &peers)?;
             cpu.push((n, [apply.1, again.1]));
-            let peak =
-                Row { scenario: "apply peak", n, unit: "MiB", ours: apply.2, ..Row::default() };
-            plan.add(vec![apply.0, again.0, peak]);
+            let peak = |scenario, ours| Row { scenario, n, unit: "MiB", ours, ..Row::default() };
+            let peaks = [peak("apply peak", apply.2), peak("no-op peak", again.2)];
+            plan.add([apply.0, again.0].into_iter().chain(peaks).collect());
             let row = durable(plan, n)?;
             plan.add(vec![row]);
         }

@@ -3,9 +3,11 @@
 
 use std::ffi::OsString;
 use std::fs;
+use std::path::Path;
 
 use anyhow::Context;
 
+use super::tools::{Language, Tool};
 use super::workload::Shape;
 use super::{Plan, machine_limit, timed, tools};
 use crate::bench::table::Row;
@@ -19,10 +21,26 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
         plan.notes.push("cannot count instructions: `valgrind` is not installed".to_owned());
         return Ok(());
     };
+    let mgmt = Tool { language: Language::Mgmt, ..plan.ours.clone() };
+    for (scenario, tool) in [("instructions site", plan.ours.clone()), ("instructions", mgmt)] {
+        let count = count(plan, &tool, &valgrind)?;
+        plan.add(vec![Row {
+            scenario,
+            n: FILES,
+            unit: "millions",
+            ours: count as f64 / 1e6,
+            also: format!("{} per file, start-up included", count / FILES as u64),
+            ..Row::default()
+        }]);
+    }
+    Ok(())
+}
+
+fn count(plan: &Plan, tool: &Tool, valgrind: &Path) -> anyhow::Result<u64> {
     let folder = plan.fresh("instructions")?;
     let target = folder.join("target");
     fs::create_dir(&target)?;
-    let command = plan.ours.prepare(Shape::Flat, FILES, &folder, &target)?;
+    let command = tool.prepare(Shape::Flat, FILES, &folder, &target)?;
     timed::timed(&command, &folder.join("log"))?;
     machine_limit::verify(&target, FILES)?;
 
@@ -35,16 +53,7 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
     machine_limit::verify(&target, FILES)?;
 
     let profile = fs::read_to_string(profile).context("valgrind wrote no profile")?;
-    let count = total(&profile).context("valgrind's profile has no summary")?;
-    plan.add(vec![Row {
-        scenario: "instructions",
-        n: FILES,
-        unit: "millions",
-        ours: count as f64 / 1e6,
-        also: format!("{} per file, start-up included", count / FILES as u64),
-        ..Row::default()
-    }]);
-    Ok(())
+    total(&profile).context("valgrind's profile has no summary")
 }
 
 /// Reads the number of instructions from a profile of callgrind.

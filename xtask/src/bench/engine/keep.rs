@@ -8,6 +8,7 @@ use std::{fs, thread};
 
 use anyhow::{Context, bail};
 
+use super::site::BenchSite;
 use super::workload::Shape;
 use super::{machine_limit, workload};
 use crate::bench::file_events::Watcher;
@@ -27,7 +28,7 @@ const STILL: Duration = Duration::from_millis(500);
 const GAP: Duration = Duration::from_millis(3);
 /// A long-running `exec` resource. It stays busy while the benchmark changes other resources.
 pub(super) const BUSY: &str =
-    "  exec:\n  - name: busy\n    shell: /bin/sh\n    cmd: exec sleep 600\n";
+    "resources:\n  exec:\n  - name: busy\n    shell: /bin/sh\n    cmd: exec sleep 600\n";
 
 /// A converged agent that manages `n` files.
 struct Kept {
@@ -41,7 +42,7 @@ impl Kept {
         let target = folder.join("target");
         fs::create_dir_all(&target).context("cannot make a folder")?;
         let mut agent = Agent::new(program, folder, &[]);
-        agent.graph(&workload::quorate(Shape::Flat, n, &target, more))?;
+        BenchSite { shape: Shape::Flat, n, target: &target }.write(folder, more)?;
         agent.start()?;
         let kept = Kept { agent, target, n };
         let until = Instant::now() + REST;
@@ -61,12 +62,6 @@ impl Kept {
 
     fn usage(&self) -> anyhow::Result<Usage> {
         Usage::of(self.agent.process()?.id())
-    }
-
-    /// The size of the graph file in KiB. The agent keeps the file's text in memory, to compare it
-    /// with the next version. A larger file therefore increases the agent's memory use.
-    fn graph_kib(&self) -> anyhow::Result<f64> {
-        Ok(fs::metadata(self.agent.path("graph.yaml"))?.len() as f64 / 1024.0)
     }
 }
 
@@ -134,7 +129,7 @@ pub(super) fn spread(
 }
 
 /// Measures two reaction times while one resource keeps the agent busy. One is the
-/// time to repair a damaged file. The other is the time to apply an edit of the graph file.
+/// time to repair a damaged file. The other is the time to apply an edit of a role.
 pub(super) fn react(
     agent: &Path,
     folder: &Path,
@@ -145,22 +140,21 @@ pub(super) fn react(
     let repairs = damage(&kept.target, n, rounds)?;
     let mut edits = Vec::new();
     let watch = Watcher::new(&kept.target)?;
-    let mut text = fs::read_to_string(kept.agent.path("graph.yaml"))?;
+    let site = BenchSite { shape: Shape::Flat, n, target: &kept.target };
     for round in 0..rounds.min(20) {
         let at = (round as usize * 7919 + 1) % n;
         let edited = workload::content(at).replace('x', "y");
-        // Edit the graph, so that one managed file gets new content. Keep the edits from earlier
-        // rounds, so that the agent has only one file to rewrite.
-        text = text.replace(workload::line(at).as_str(), edited.trim_end());
+        // The edits of earlier rounds stay, so that the agent has only one file to rewrite.
+        let (role, text) = site.edited(folder, at, edited.trim_end())?;
         let beside = kept.agent.path("graph.new");
         fs::write(&beside, &text)?;
         thread::sleep(STILL / 5);
         watch.drain()?;
         let started = Instant::now();
-        fs::rename(&beside, kept.agent.path("graph.yaml"))?;
+        fs::rename(&beside, role)?;
         let file = kept.target.join(workload::name(at));
         if !watch.wait(started + LOST, || is_right(&file, &edited))? {
-            bail!("an edit of the graph file had no effect within {LOST:?}");
+            bail!("an edit of a role had no effect within {LOST:?}");
         }
         edits.push(started.elapsed());
     }
@@ -170,14 +164,13 @@ pub(super) fn react(
     Ok(rows)
 }
 
-/// Returns two sizes in KiB: the memory use of a converged agent that manages `n` files, and the
-/// size of its graph file.
-fn resting(agent: &Path, folder: &Path, n: usize) -> anyhow::Result<[f64; 2]> {
+/// The memory of a converged agent that manages `n` files, in KiB.
+fn resting(agent: &Path, folder: &Path, n: usize) -> anyhow::Result<f64> {
     fs::create_dir_all(folder).context("cannot make a folder")?;
     let mut kept = Kept::start(agent, folder, n, "")?;
     let memory = kept.usage()?.memory_kib as f64;
     kept.agent.stop()?;
-    Ok([memory, kept.graph_kib()?])
+    Ok(memory)
 }
 
 /// Measures the CPU time and memory that a converged, idle agent uses.
@@ -190,13 +183,13 @@ pub(super) fn idle(
     // To get the memory per file, compare two agents that manage different numbers of files. Fixed
     // costs such as the program's code are the same in both, and so cancel out.
     let fewer = n / 10;
-    let [less, less_text] = resting(agent, &folder.join("fewer"), fewer)?;
+    let less = resting(agent, &folder.join("fewer"), fewer)?;
     let mut kept = Kept::start(agent, folder, n, "")?;
     let before = kept.usage()?;
     thread::sleep(over);
     let after = kept.usage()?;
     kept.agent.stop()?;
-    let more = after.memory_kib as f64 - less - (kept.graph_kib()? - less_text);
+    let more = after.memory_kib as f64 - less;
     let row = |scenario, unit, ours, also: String| Row {
         scenario,
         n,
@@ -211,12 +204,7 @@ pub(super) fn idle(
     Ok(vec![
         row("idle wake-ups", "count", wakes, format!("in {over:?}, CPU {used} ms")),
         row("idle memory", "MiB", mib, "the whole process".to_owned()),
-        row(
-            "idle each",
-            "KiB",
-            each,
-            format!("per file after the first {fewer}, not counting the YAML text"),
-        ),
+        row("idle each", "KiB", each, format!("per file after the first {fewer}")),
         row("idle instances", "count", after.inotify_instances as f64, "of inotify".to_owned()),
     ])
 }

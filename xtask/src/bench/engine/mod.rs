@@ -6,10 +6,12 @@
 //! creates a file.
 
 mod apply;
+mod deploy;
 mod instructions;
 mod keep;
 mod machine_limit;
 mod receive;
+mod site;
 mod tools;
 mod workload;
 
@@ -37,6 +39,7 @@ pub(super) struct Options {
     ///   replace       a run that replaces the content of all files
     ///   no-op         a run that has nothing to change
     ///   instructions  the instructions of such a run on 5,000 files (needs valgrind)
+    ///   deploy        the processor time of a deploy that changes one of 5,000 files
     ///   chain         chain of dependencies
     ///   fan           fan-out and fan-in
     ///   random        random dependencies
@@ -67,11 +70,12 @@ pub(super) struct Options {
 }
 
 /// The names that `--only` accepts.
-const ROWS: [&str; 11] = [
+const ROWS: [&str; 12] = [
     "apply",
     "replace",
     "no-op",
     "instructions",
+    "deploy",
     "chain",
     "fan",
     "random",
@@ -162,6 +166,9 @@ pub(super) fn run(agent: &Path, options: &Options, rounds: u32) -> anyhow::Resul
     apply::measure(&mut plan)?;
     if plan.wants("instructions") {
         instructions::measure(&mut plan)?;
+    }
+    if plan.wants("deploy") {
+        deploy::measure(&mut plan)?;
     }
     measure_live(&mut plan)?;
     let tools: Vec<&str> = plan.peers.iter().map(|tool| tool.name).collect();

@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 
 use super::keep::{BUSY, is_right, spread};
+use super::machine_limit;
+use super::site::BenchSite;
 use super::workload::Shape;
-use super::{machine_limit, workload};
 use crate::bench::file_events::Watcher;
 use crate::bench::table::Row;
 use crate::processes::agent::{Agent, replace};
@@ -119,12 +120,12 @@ pub(super) fn sent(
         value.display()
     );
     let receiver = format!(
-        "  - name: receiver\n    path: {}\n    mode: '0644'\n    recv:\n      content: {{kind: \
+        "  file:\n  - name: receiver\n    path: {}\n    mode: '0644'\n    recv:\n      content: {{kind: \
          exec, name: sender, key: stdout}}\n",
         received.file.display()
     );
     let mut agent = Agent::new(program, folder, &[]);
-    agent.graph(&(workload::quorate(Shape::Flat, n, &target, &sender) + &receiver))?;
+    BenchSite { shape: Shape::Flat, n, target: &target }.write(folder, &(sender + &receiver))?;
     agent.start()?;
     at_rest(&target, n)?;
     let give = |text: &str| replace(&value, &format!("{text}\n"));
@@ -161,7 +162,8 @@ pub(super) fn exported(
     let mut exporter = host("h1", &urls[0], &urls[1], &[]);
     let mut collector = host("h2", &urls[2], &urls[3], &["--seeds", &urls[0]]);
     exporter.graph(&export("0"))?;
-    collector.graph(&(workload::quorate(Shape::Flat, n, &target, BUSY) + &rule))?;
+    let site = BenchSite { shape: Shape::Flat, n, target: &target };
+    site.write(&folder.join("h2"), &format!("{BUSY}{rule}"))?;
     exporter.start()?;
     collector.start()?;
     at_rest(&target, n)?;

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
+use super::site::BenchSite;
 use super::workload;
 use super::workload::Shape;
 
@@ -15,6 +16,8 @@ use super::workload::Shape;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Language {
     Quorate,
+    /// The format of mgmt, which quorate reads too.
+    Mgmt,
     Cfengine,
     Puppet,
     Salt,
@@ -77,7 +80,10 @@ impl Tool {
         target: &Path,
     ) -> anyhow::Result<Vec<OsString>> {
         let (file, text) = match self.language {
-            Language::Quorate => ("site.yaml", workload::quorate(shape, n, target, "")),
+            Language::Quorate => {
+                return self.command(&BenchSite { shape, n, target }.write(folder, "")?, folder);
+            }
+            Language::Mgmt => ("site.yaml", workload::mgmt(n, target)),
             Language::Cfengine => ("main.cf", workload::cfengine(shape, n, target)),
             Language::Puppet => ("main.pp", workload::puppet(shape, n, target)),
             Language::Salt => ("states/work.sls", workload::salt(shape, n, target)),
@@ -87,15 +93,19 @@ impl Tool {
         fs::write(&file, text).context("cannot write the workload")?;
         // cf-agent rejects policies that other users can write.
         fs::set_permissions(&file, Permissions::from_mode(0o600))?;
+        self.command(&file, folder)
+    }
+
+    fn command(&self, file: &Path, folder: &Path) -> anyhow::Result<Vec<OsString>> {
         let mut command = vec![self.program.clone().into_os_string()];
-        command.extend(self.arguments(&file, folder)?);
+        command.extend(self.arguments(file, folder)?);
         Ok(command)
     }
 
     fn arguments(&self, file: &Path, folder: &Path) -> anyhow::Result<Vec<OsString>> {
         let text = |words: &[&str]| words.iter().map(OsString::from).collect::<Vec<_>>();
         let mut arguments = match self.language {
-            Language::Quorate => once(folder),
+            Language::Quorate | Language::Mgmt => once(folder),
             Language::Cfengine => text(&["-K", "-f"]),
             Language::Puppet => {
                 let mut all = text(&["apply", "--color=false"]);

@@ -1,8 +1,12 @@
-//! Generates the benchmark's configuration for quorate, CFEngine, Puppet and Salt. Each tool must
-//! create the same N files with mode 0644. Each file has a different content of 100 bytes.
+//! Generates the benchmark's configuration for CFEngine, Puppet and Salt, and in mgmt's format. Each
+//! tool must create the same N files with mode 0644. Each file has a different content of 100 bytes.
 
 use std::fmt::Write as _;
 use std::path::Path;
+
+/// The part of the content that all files share.
+pub(super) const FILLER: &str =
+    "xxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxxx";
 
 /// How the files depend on one another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,7 +56,7 @@ fn draw(bound: usize) -> [usize; 4] {
 
 /// The content of file number `at`, without the newline.
 pub(super) fn line(at: usize) -> String {
-    format!("{at:08} {}", "x".repeat(90))
+    format!("{at:08} {FILLER}")
 }
 
 /// The content of file number `at`.
@@ -65,10 +69,10 @@ pub(super) fn name(at: usize) -> String {
     format!("f{at:06}")
 }
 
-/// A graph file for the agent. `more` is YAML for other resource kinds, inserted before the files.
-pub(super) fn quorate(shape: Shape, n: usize, target: &Path, more: &str) -> String {
+/// A graph file in mgmt's format, without `language`.
+pub(super) fn mgmt(n: usize, target: &Path) -> String {
     let target = target.display();
-    let mut text = format!("graph: bench\nresources:\n{more}  file:\n");
+    let mut text = "graph: bench\nresources:\n  file:\n".to_owned();
     for at in 0..n {
         let (name, line) = (name(at), line(at));
         // Writing to a string cannot fail.
@@ -76,18 +80,6 @@ pub(super) fn quorate(shape: Shape, n: usize, target: &Path, more: &str) -> Stri
             text,
             "  - name: {name}\n    path: {target}/{name}\n    mode: '0644'\n    content: \
              \"{line}\\n\"\n"
-        );
-    }
-    let edges = shape.edges(n);
-    if !edges.is_empty() {
-        text.push_str("edges:\n");
-    }
-    for (index, (from, to)) in edges.into_iter().enumerate() {
-        let (from, to) = (name(from), name(to));
-        let _ok = write!(
-            text,
-            "- name: e{index}\n  from: {{kind: file, name: {from}}}\n  to: {{kind: file, name: \
-             {to}}}\n"
         );
     }
     text
@@ -185,7 +177,7 @@ mod tests {
     fn each_tool_gets_all_files_and_the_order() {
         let target = Path::new("/t");
         for text in [
-            quorate(Shape::Chain, 3, target, ""),
+            mgmt(3, target),
             cfengine(Shape::Chain, 3, target),
             puppet(Shape::Chain, 3, target),
             salt(Shape::Chain, 3, target),
