@@ -1,6 +1,7 @@
 //! Gives a site the files of its directory on this machine.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, Hash, RandomState};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -28,11 +29,30 @@ impl AskedPaths {
 pub(crate) struct SiteDirectory {
     graph_file: PathBuf,
     asked: AskedPaths,
+    /// A hash of the first answer to each question.
+    answers: Mutex<BTreeMap<FileQuestion, u64>>,
+    hash: RandomState,
+}
+
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum FileQuestion {
+    Content(String),
+    Exists(String),
 }
 
 impl SiteDirectory {
     pub(crate) fn new(graph_file: &Path, asked: AskedPaths) -> Self {
-        SiteDirectory { graph_file: graph_file.to_owned(), asked }
+        SiteDirectory {
+            graph_file: graph_file.to_owned(),
+            asked,
+            answers: Mutex::default(),
+            hash: RandomState::new(),
+        }
+    }
+
+    fn note(&self, question: FileQuestion, answer: impl Hash) {
+        let mut answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        answers.entry(question).or_insert_with(|| self.hash.hash_one(answer));
     }
 }
 
@@ -59,7 +79,10 @@ pub(crate) fn read_mcl(path: &Path, asked: AskedPaths) -> Result<Reading, String
 impl Files for SiteDirectory {
     fn read(&self, path: &str) -> Result<Vec<u8>, String> {
         self.asked.add(&read::beside(&self.graph_file, path)?);
-        read::read_file(Path::new(&self.shown(path)))
+        let place = self.shown(path);
+        let content = read::read_file(Path::new(&place));
+        self.note(FileQuestion::Content(place), &content);
+        content
     }
 
     fn roles(&self) -> Vec<String> {
@@ -71,7 +94,9 @@ impl Files for SiteDirectory {
 
     fn locate(&self, path: &str) -> Result<String, String> {
         let place = read::beside(&self.graph_file, path)?;
-        if !Path::new(&place).exists() {
+        let exists = Path::new(&place).exists();
+        self.note(FileQuestion::Exists(place.clone()), exists);
+        if !exists {
             self.asked.add(&place);
             return Err(format!("{} does not exist", self.shown(path)));
         }
@@ -85,7 +110,50 @@ impl Files for SiteDirectory {
         names.into_iter().collect()
     }
 
+    fn are_unchanged(&self) -> bool {
+        let answer = |question: &FileQuestion| match question {
+            FileQuestion::Content(place) => self.hash.hash_one(read::read_file(Path::new(place))),
+            FileQuestion::Exists(place) => self.hash.hash_one(Path::new(place).exists()),
+        };
+        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        answers.iter().all(|(question, first)| answer(question) == *first)
+    }
+
     fn shown(&self, path: &str) -> String {
         self.graph_file.with_file_name(path).display().to_string()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    #[test]
+    fn site_is_current_until_a_file_that_it_has_asked_for_changes() {
+        const SITE: &str = "language: 3\ngraph: g\nroles: [web]\n";
+        const ROLE: &str = "resources: {file: [{name: /a, source: a}, {name: /b, template: b}]}";
+        let edits: [fn(&Path) -> std::io::Result<()>; 4] = [
+            |role| fs::write(role.join("role.yaml"), "resources: {}"),
+            |role| fs::write(role.join("templates/b"), "2"),
+            |role| fs::write(role.join("b"), "1"),
+            |role| fs::remove_file(role.join("a")),
+        ];
+        for edit in edits {
+            let folder = tempfile::tempdir().unwrap();
+            let role = folder.path().join("roles/web");
+            fs::create_dir_all(role.join("templates")).unwrap();
+            for (name, text) in [("role.yaml", ROLE), ("a", "1"), ("templates/b", "1")] {
+                fs::write(role.join(name), text).unwrap();
+            }
+            let path = folder.path().join("site.yaml");
+            let reading = read_site(&path, SITE.to_owned(), Roles::Used, AskedPaths::default());
+            let source = reading.source.unwrap();
+
+            assert!(source.is_current(SITE) && !source.is_current("language: 3\ngraph: g\n"));
+            edit(&role).unwrap();
+            assert!(!source.is_current(SITE));
+        }
     }
 }

@@ -320,6 +320,9 @@ pub(crate) fn load_again(
 ) -> Result<FileChange, FileRefused> {
     let to = Destination::Log;
     let text = read_or_refuse(path)?;
+    if extras.rules.is_none() && before.site.as_ref().is_some_and(|site| site.is_current(&text)) {
+        return Ok(FileChange::Same);
+    }
     if expand::is_site(&text) {
         return next_site(read_site(path, text, Roles::Used, extras.asked.clone()), extras, before);
     }

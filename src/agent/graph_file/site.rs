@@ -127,13 +127,21 @@ impl LoadedSite {
 
     /// Whether a site that was just read would give the same result as this one.
     pub(super) fn is_same(&self, other: &Source, rules: &[CollectRule]) -> bool {
-        let has_error = |last: &Expansion| last.findings.iter().any(Diagnostic::is_error);
         self.source.sources() == other.sources()
             && self.source.secrets().eq(other.secrets())
             && self.rules == rules
             && self.source.has_the_files_that_it_read()
-            // An error may be due to an input file or a key that exists by now.
-            && !self.last.as_deref().is_some_and(has_error)
+            && !self.has_error()
+    }
+
+    /// Like [`LoadedSite::is_same`], but it compiles nothing, and may miss that a site is the same.
+    pub(super) fn is_current(&self, text: &str) -> bool {
+        !self.has_error() && self.source.is_current(text)
+    }
+
+    /// An error may be due to an input file or a key that exists by now.
+    fn has_error(&self) -> bool {
+        self.last.as_ref().is_some_and(|last| last.findings.iter().any(Diagnostic::is_error))
     }
 
     /// Decrypts the secrets, and hides them in all later messages.

@@ -112,6 +112,12 @@ pub trait Files: Send + Sync {
         Vec::new()
     }
 
+    /// Whether [`Files::read`] and [`Files::locate`] are known to give all their answers again.
+    #[doc(hidden)]
+    fn are_unchanged(&self) -> bool {
+        false
+    }
+
     /// The name of a file in messages.
     fn shown(&self, path: &str) -> String {
         path.to_owned()
@@ -247,6 +253,12 @@ impl Source {
     /// The paths of the roles, templates, age files and other files that belong to the site.
     pub fn paths(&self) -> &BTreeSet<String> {
         &self.paths
+    }
+
+    /// Whether [`Source::read`] would give this site again, for a graph file with this text.
+    #[doc(hidden)]
+    pub fn is_current(&self, text: &str) -> bool {
+        self.sources.texts().next() == Some(text) && self.files.are_unchanged()
     }
 
     #[doc(hidden)]
