@@ -4,7 +4,13 @@
 //! into a `BTreeMap`. Its functions are faster for thousands of items, so hot paths keep them.
 
 use std::cmp::Ordering;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
+
+/// Hashes a path with a tenth of the instructions of the default. Its seed is random too.
+pub type QuickHash = foldhash::fast::RandomState;
+
+/// A map for one entry per resource.
+pub type QuickMap<K, V> = HashMap<K, V, QuickHash>;
 
 pub trait CollectMap<K: Ord, V>: Iterator<Item = (K, V)> + Sized {
     /// Inserts one pair after the other. The last value of a key wins, as with `collect()`.

@@ -22,7 +22,7 @@ pub const NAME_BYTES_MAX: usize = 512;
 #[derive(Clone, PartialEq, Eq, Hash)]
 pub struct ResourceId(Arc<Parts>);
 
-#[derive(PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(PartialEq, Eq, Hash)]
 struct Parts {
     kind: Arc<str>,
     name: Box<str>,
@@ -43,12 +43,26 @@ impl ResourceId {
     pub fn name(&self) -> &str {
         &self.0.name
     }
+
+    /// The result of `to_string`, with a single allocation.
+    #[doc(hidden)]
+    pub fn text(&self) -> String {
+        let mut text = String::with_capacity(self.kind().len() + self.name().len() + 2);
+        text.extend([self.kind(), "[", self.name(), "]"]);
+        text
+    }
 }
 
 impl Ord for ResourceId {
     fn cmp(&self, other: &Self) -> Ordering {
-        // A shortcut: most comparisons are between copies of the same id.
-        if Arc::ptr_eq(&self.0, &other.0) { Ordering::Equal } else { self.0.cmp(&other.0) }
+        // Most comparisons are between copies of one id, or between ids that share their kind.
+        if Arc::ptr_eq(&self.0, &other.0) {
+            return Ordering::Equal;
+        }
+        if !Arc::ptr_eq(&self.0.kind, &other.0.kind) && self.kind() != other.kind() {
+            return self.kind().cmp(other.kind());
+        }
+        self.name().cmp(other.name())
     }
 }
 

@@ -473,7 +473,8 @@ impl RunningAgent {
         }
         journal::close();
         // The process ends soon, so its memory need not be freed.
-        std::mem::forget((executor.engine, executor.running, agent.desired));
+        std::mem::forget((executor.engine, executor.running, agent.desired, agent.undos));
+        std::mem::forget((executor.safeguards.ledger, executor.safeguards.owners));
         match (stage, shutdown.restart()) {
             // A signal during the shutdown cancels the restart.
             (ShutdownStage::Stopping { leave: false }, Some(order)) => {

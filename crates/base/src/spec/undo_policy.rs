@@ -1,8 +1,9 @@
 //! What a site says about undoing, resolved for a host.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use crate::collections::QuickMap;
 use crate::ident::ResourceId;
 
 /// When the changes of a resource are undone. A later variant undoes more.
@@ -27,7 +28,7 @@ pub struct UndoTerms {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct UndoPolicy {
     /// A resource is missing here if no key says anything about it.
-    pub resources: HashMap<ResourceId, UndoTerms>,
+    pub resources: QuickMap<ResourceId, UndoTerms>,
     /// The files among them that a collect rule gathers.
     pub gathered: BTreeSet<ResourceId>,
     /// The entries of `forget`.

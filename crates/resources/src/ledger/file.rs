@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};
-use std::hash::{DefaultHasher, Hash, Hasher};
+use std::hash::BuildHasher;
 use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
@@ -17,6 +17,7 @@ use super::format::{Line, LineReader, lines_of, push_line};
 use super::replacement::Asides;
 use super::{Basis, Claim, Entry, Fate, Report};
 use crate::machine::atomic_write::reason;
+use quorate_base::collections::QuickHash;
 use quorate_base::disk::RECORDS;
 use quorate_base::state_file::{self, Log, is_torn};
 
@@ -77,18 +78,13 @@ struct Book {
     entries: Entries,
     /// The numbers of the open entries, each after the hash of its claim.
     open: BTreeSet<(u64, u64)>,
+    hash: QuickHash,
     generation: u64,
     newest: u64,
     basis: Option<Basis>,
     log: Log,
     /// The entries that an earlier agent has undone.
     done_before: BTreeSet<u64>,
-}
-
-fn hash_of(claim: &Claim) -> u64 {
-    let mut hasher = DefaultHasher::new();
-    claim.hash(&mut hasher);
-    hasher.finish()
 }
 
 impl Book {
@@ -112,7 +108,7 @@ impl Book {
     }
 
     fn open(&self, claim: &Claim) -> Option<&Entry> {
-        let hash = hash_of(claim);
+        let hash = self.hash.hash_one(claim);
         let numbers = self.open.range((hash, 0)..=(hash, u64::MAX)).rev();
         numbers.map(|(_, n)| &self.entries[n]).find(|entry| entry.claim == *claim)
     }
@@ -124,9 +120,11 @@ impl Book {
         let new = entry.is_open().then_some(&entry.claim);
         if old != new {
             if let Some(old) = old {
-                self.open.remove(&(hash_of(old), entry.n));
+                self.open.remove(&(self.hash.hash_one(old), entry.n));
             }
-            self.open.extend(new.map(|new| (hash_of(new), entry.n)));
+            if let Some(new) = new {
+                self.open.insert((self.hash.hash_one(new), entry.n));
+            }
         }
         self.entries.insert(entry.n, entry);
     }
@@ -135,7 +133,7 @@ impl Book {
         let old = self.entries.remove(&n)?;
         self.generation += 1;
         if old.is_open() {
-            self.open.remove(&(hash_of(&old.claim), n));
+            self.open.remove(&(self.hash.hash_one(&old.claim), n));
         }
         Some(old)
     }

@@ -1,11 +1,13 @@
 //! Finds the resource that claims a part. The object counts, not the name of the resource.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use crate::graph::{Graph, Program, ResourceSpec};
 use crate::kind::{ARCHIVE, WAITS};
 use crate::ledger::{self, Claim, Part};
+use quorate_base::collections::{OrderBy as _, QuickMap};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -13,24 +15,26 @@ use quorate_base::spec::Fields;
 #[derive(Default)]
 pub struct Coverage<'a> {
     /// The objects of Puppet's catalog. It covers all their parts.
-    of_catalog: HashMap<String, &'a ResourceId>,
+    of_catalog: QuickMap<String, &'a ResourceId>,
     /// Its resources by the names of their twins.
-    twins: HashMap<ResourceId, &'a ResourceId>,
+    twins: QuickMap<ResourceId, &'a ResourceId>,
     /// Its recursive directories.
-    trees_of_catalog: HashMap<PathBuf, &'a ResourceId>,
-    claims: HashMap<Claim, BTreeSet<&'a ResourceId>>,
+    trees_of_catalog: QuickMap<PathBuf, &'a ResourceId>,
+    claims: QuickMap<Claim, BTreeSet<&'a ResourceId>>,
     /// The paths that must exist, for the sake of their directories.
-    paths: BTreeMap<String, &'a ResourceId>,
+    paths: QuickMap<String, &'a ResourceId>,
+    /// The same in their order, once something has asked for the paths below a directory.
+    sorted_paths: OnceLock<Vec<(String, &'a ResourceId)>>,
     /// The files with a line or a setting.
-    edited: HashMap<String, &'a ResourceId>,
+    edited: QuickMap<String, &'a ResourceId>,
     /// The copied directories, each with its sources.
-    trees: HashMap<PathBuf, Vec<(PathBuf, &'a ResourceId)>>,
+    trees: QuickMap<PathBuf, Vec<(PathBuf, &'a ResourceId)>>,
     /// The directory of each archive, without a final slash.
-    archives: HashMap<&'a ResourceId, String>,
+    archives: QuickMap<&'a ResourceId, String>,
     /// The commands, by their `creates`.
-    creators: HashMap<PathBuf, BTreeSet<&'a ResourceId>>,
+    creators: QuickMap<PathBuf, BTreeSet<&'a ResourceId>>,
     /// The fields of each resource, and whether it gets more of them later.
-    resources: HashMap<&'a ResourceId, (&'a Fields, bool)>,
+    resources: QuickMap<&'a ResourceId, (&'a Fields, bool)>,
 }
 
 /// The resource that claims a part, and why.
@@ -65,6 +69,9 @@ fn applied(program: &Program) -> impl Iterator<Item = &ResourceSpec> {
 impl<'a> Coverage<'a> {
     pub fn of_graph(graph: &'a Graph) -> Self {
         let mut coverage = Coverage::default();
+        coverage.resources.reserve(graph.vertices.len());
+        coverage.paths.reserve(graph.vertices.len());
+        coverage.claims.reserve(2 * graph.vertices.len());
         for (id, vertex) in &graph.vertices {
             coverage.add(id, &vertex.fields, !vertex.receives.is_empty());
             if vertex.is_of_catalog() {
@@ -118,7 +125,13 @@ impl<'a> Coverage<'a> {
     /// The paths below the object of a claim, each with its resource.
     pub(super) fn below(&self, claim: &Claim) -> impl Iterator<Item = (&str, &'a ResourceId)> {
         let inside = format!("{}/", claim.object);
-        let later = self.paths.range(inside.clone()..).map(|(path, id)| (path.as_str(), *id));
+        let sorted = self.sorted_paths.get_or_init(|| {
+            let mut all = Vec::from_iter(self.paths.iter().map(|(path, id)| (path.clone(), *id)));
+            all.order_by(|left, right| left.0.cmp(&right.0));
+            all
+        });
+        let first = sorted.partition_point(|(path, _)| *path < inside);
+        let later = sorted[first..].iter().map(|(path, id)| (path.as_str(), *id));
         later.take_while(move |(path, _)| path.starts_with(&inside))
     }
 
@@ -203,7 +216,8 @@ impl<'a> Coverage<'a> {
         {
             return Some(Cover::Whole(id));
         }
-        if let Some((_, id)) = self.below(claim).next().filter(|_| claim.aspect == Part::Existence)
+        if claim.aspect == Part::Existence
+            && let Some((_, id)) = self.below(claim).next()
         {
             return Some(Cover::Below(id));
         }

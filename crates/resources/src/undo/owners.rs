@@ -1,11 +1,12 @@
 //! Describes the resources of a graph for the ledger.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, OnceLock};
 
 use crate::graph::{Graph, Origin, Vertex};
 use crate::kind::{VALIDATE, WAITS};
 use crate::ledger::{self, Describer, Owner, Part, SharedOwner};
+use quorate_base::collections::QuickMap;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{UndoPolicy, UndoWhen};
 
@@ -20,7 +21,7 @@ pub struct Owners {
     pub policy: Arc<UndoPolicy>,
     /// The resources that read a secret.
     secret: BTreeSet<ResourceId>,
-    neighbours: Arc<OnceLock<HashMap<ResourceId, Neighbours>>>,
+    neighbours: Arc<OnceLock<QuickMap<ResourceId, Neighbours>>>,
 }
 
 #[derive(Default)]
@@ -69,7 +70,8 @@ impl Owners {
 
     fn neighbours(&self, id: &ResourceId) -> Option<&Neighbours> {
         let index = || {
-            let mut all: HashMap<ResourceId, Neighbours> = HashMap::new();
+            let mut all: QuickMap<ResourceId, Neighbours> = QuickMap::default();
+            all.reserve(self.graph.vertices.len().min(self.graph.edges.len()));
             for ((from, to), edge) in &self.graph.edges {
                 if to.kind() == VALIDATE || edge.is_written_order() {
                     continue;
@@ -99,7 +101,7 @@ impl Owners {
         found
             .into_iter()
             .filter(|id| ledger::of(id.kind()).is_some())
-            .map(ToString::to_string)
+            .map(ResourceId::text)
             .collect()
     }
 
@@ -124,7 +126,7 @@ impl Owners {
         let is_shared = part.is_frame() && matches!(id.kind(), "line" | "setting" | "sysctl");
         let removes = !is_shared && ledger::removes(fields);
         Owner {
-            resource: id.to_string(),
+            resource: id.text(),
             graph: self.graph.name.clone(),
             gone: terms.is_some_and(|it| it.when == UndoWhen::Gone) && !removes,
             removes,

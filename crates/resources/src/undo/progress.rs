@@ -61,7 +61,7 @@ impl Progress {
     /// Notes a new graph, for which the earlier results no longer hold.
     pub(super) fn take_graph(&mut self, old: &Graph, new: &Graph) {
         let changed = new.vertices.iter().filter(|(id, it)| old.vertices.get(id) != Some(it));
-        self.changed.extend(changed.map(|(id, _)| id.clone()));
+        self.changed.append(&mut changed.map(|(id, _)| id.clone()).collect());
         self.failed.clear();
         self.blocked.clear();
     }
@@ -100,6 +100,10 @@ impl Progress {
         failed: BTreeSet<ResourceId>,
         blocked: BTreeSet<ResourceId>,
     ) {
+        if failed.is_empty() && blocked.is_empty() {
+            self.changed.clear();
+            self.new.clear();
+        }
         let is_bad = |id: &ResourceId| failed.contains(id) || blocked.contains(id);
         // The set has the error of a rejected member.
         let set = |id: &ResourceId| {

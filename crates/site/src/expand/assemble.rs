@@ -13,6 +13,7 @@ use super::walk::{Frame, Placed, Walk};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::checks::{self, Passed};
 use crate::yaml::rules::shadowed;
+use quorate_base::collections::{QuickHash, QuickMap};
 use quorate_base::diag::{Diagnostic, Span};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::rule::Reference;
@@ -103,7 +104,7 @@ struct Assembler<'w> {
     program: Program,
     rules: Vec<FullRule>,
     /// The index of each resource that the host applies, and the frame of its first declaration.
-    applied: HashMap<ResourceId, (usize, usize)>,
+    applied: QuickMap<ResourceId, (usize, usize)>,
     /// The index of each resource that the host only exports.
     hidden: HashMap<ResourceId, usize>,
     /// The members of each frame, with those of the frames inside it.
@@ -136,7 +137,7 @@ pub(super) fn of(walk: &Walk<'_>, passed: &mut Option<Passed>) -> Expansion {
         walk,
         program: Program { name, resources, ..Program::default() },
         rules: Vec::new(),
-        applied: HashMap::with_capacity(count),
+        applied: QuickMap::with_capacity_and_hasher(count, QuickHash::default()),
         hidden: HashMap::new(),
         members: vec![Vec::new(); walk.frames.len()],
         uses: BTreeMap::new(),

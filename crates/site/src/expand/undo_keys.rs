@@ -161,6 +161,7 @@ pub(super) fn policy(walk: &Walk<'_>) -> UndoPolicy {
             (when, roles.iter().cloned().chain(own).collect())
         }));
     }
+    policy.resources.reserve(walk.placed.len());
     let mut silent = Vec::new();
     for placed in &walk.placed {
         let (around, roles) = &frames[placed.frame];

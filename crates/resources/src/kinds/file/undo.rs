@@ -112,14 +112,12 @@ impl Intent<'_> {
         }
         let part = if is_ours { Part::Existence } else { Part::Content };
         let is_known = notes.get(&part).is_some_and(|entry| {
+            let Some(new) = &self.new else { return true };
             let before = entry.before::<Snapshot>().ok();
-            let needs_copy = self.new.is_some()
-                && matches!(&before, Some(Snapshot::File { sha256, .. })
-                    if !has_original(state_dir, entry.n, sha256));
-            self.new.as_ref().is_none_or(|new| {
-                before.is_some_and(|it| it.token() == *new)
-                    || entry.written.contains(new) && !needs_copy
-            })
+            let needs_copy = matches!(&before, Some(Snapshot::File { sha256, .. })
+                if !has_original(state_dir, entry.n, sha256));
+            before.is_some_and(|it| it.token() == *new)
+                || entry.written.contains(new) && !needs_copy
         });
         if is_known {
             return notes.save();
