@@ -14,7 +14,7 @@ use super::values::{Override, Variables};
 use super::{Files, OUTPUT, Reading, Roles, Source, missing_files};
 use crate::yaml::findings::Findings;
 use crate::yaml::program::graph_name;
-use crate::yaml::tree::node::{Data, Entry, Key, Node};
+use crate::yaml::tree::node::{Data, Entry, Node};
 use crate::yaml::{self, TEXT_BYTES_MAX, expect, habits, scalar};
 use quorate_base::diag::{self, Diagnostic, Sources, Span};
 use quorate_base::facts::Ability;
@@ -215,17 +215,20 @@ fn shifted(span: Span, by: usize) -> Span {
     Span { start: span.start + by, end: span.end + by, ..span }
 }
 
-fn shifted_node(old: &Node, by: usize) -> Rc<Node> {
-    let entry = |Entry { key, value }: &Entry| Entry {
-        key: Key { text: key.text.clone(), span: shifted(key.span, by) },
-        value: shifted_node(value, by),
-    };
-    let data = match &old.data {
-        Data::List(items) => Data::List(items.iter().map(|it| shifted_node(it, by)).collect()),
-        Data::Map(entries) => Data::Map(entries.iter().map(entry).collect()),
-        scalar => scalar.clone(),
-    };
-    Rc::new(node(shifted(old.span, by), data))
+/// Moves all positions of a tree. Only the nodes that an alias shares are copied.
+fn shift_node(node: &mut Rc<Node>, by: usize) {
+    let node = Rc::make_mut(node);
+    node.span = shifted(node.span, by);
+    match &mut node.data {
+        Data::List(items) => items.iter_mut().for_each(|item| shift_node(item, by)),
+        Data::Map(entries) => {
+            for Entry { key, value } in entries {
+                key.span = shifted(key.span, by);
+                shift_node(value, by);
+            }
+        }
+        Data::Scalar { .. } => {}
+    }
 }
 
 impl Reader<'_> {
@@ -261,7 +264,11 @@ impl Reader<'_> {
             found.related.iter_mut().for_each(|(span, _)| *span = shifted(*span, file.start));
             self.sink.add(found);
         }
-        root.map(|root| if file.start == 0 { root } else { shifted_node(&root, file.start) })
+        let mut root = root?;
+        if file.start > 0 {
+            shift_node(&mut root, file.start);
+        }
+        Some(root)
     }
 
     /// Parses a file that may be empty.
