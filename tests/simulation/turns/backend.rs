@@ -487,16 +487,26 @@ impl Backend {
     }
 
     /// One check of the monitor.
-    pub(super) fn check(&mut self, cluster: &Cluster) {
+    pub(super) fn check(&mut self, cluster: &Cluster) -> Result<(), String> {
         let works = self.works(cluster);
-        let Some(Agent { view, .. }) = &mut self.agent else { return };
+        let Some(Agent { view, .. }) = &mut self.agent else { return Ok(()) };
         view.is_checked = true;
         if works && self.started.is_some_and(|release| release.port() == view.monitored_port) {
             view.tally.pass();
             view.has_passed = true;
-        } else {
-            view.tally.fail(true);
+            return Ok(());
         }
+
+        view.tally.fail(true);
+        let wanted_port = view.deploy.as_ref().map(|deploy| deploy.release.port());
+        if works
+            && view.held.contains(&view.ids.file)
+            && wanted_port == Some(view.monitored_port)
+            && !self.owes_restart
+        {
+            return Err(format!("{} probes a release that it has not started", self.name));
+        }
+        Ok(())
     }
 
     pub(super) fn hear(&mut self, news: &[Batch]) {

@@ -118,7 +118,7 @@ impl Shop {
     fn pass_second(&mut self) -> Result<(), String> {
         self.expire_leases();
         for backend in &mut self.backends {
-            backend.check(&self.cluster);
+            backend.check(&self.cluster)?;
         }
         for _ in 0..ROUNDS {
             for at in self.dice.order(self.backends.len()) {
