@@ -5,6 +5,9 @@
 //!
 //! A file that may hold a secret gets no copy. An empty file in `secret-files/` marks its path, so
 //! that the agent still knows this after a restart with another graph.
+//!
+//! The agent keeps the edited file open while it replaces it, so the repair does not wait for the
+//! copy. After a restart, it cannot know who wrote a file, and keeps a copy to be safe.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, OpenOptions};

@@ -1,6 +1,8 @@
 //! Checks that a mistake in the command line never makes an agent delete a managed or collected
 //! file. Each case omits, changes, empties or adds an option. The options to add are taken from
 //! `quorate run --help`.
+//!
+//! `QUORATE_OPTIONS=0..500` runs the first 500 cases, which take about half a second each.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,5 +1,7 @@
 //! Simulates hosts that restart under locks. Each runs the agent's own `Locker`. Hosts crash and
 //! are cut off, the store stalls, views lag, and a request can arrive after its sender gave up.
+//!
+//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;

@@ -1,4 +1,7 @@
 //! Checks that a host still reaches its cluster after it has applied a new deploy.
+//!
+//! Otherwise, no fix could reach the host, so it returns to its previous deploy. The check uses the
+//! agent's open connection, and therefore misses a firewall rule that blocks only new connections.
 
 use std::sync::Arc;
 use std::time::Duration;

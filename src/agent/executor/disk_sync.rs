@@ -2,6 +2,9 @@
 //!
 //! The agent calls syncfs(2) once for each file system, on a separate thread. If a resource changes
 //! something during that call, the agent calls syncfs again.
+//!
+//! After a failed sync, the agent never reports convergence again. The kernel reports a lost write
+//! only once, so a successful second attempt would prove nothing.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};

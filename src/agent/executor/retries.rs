@@ -1,4 +1,7 @@
 //! Remembers why runs have failed, so that a retry waits until its cause can have gone.
+//!
+//! After a full disk, a retry only compares the free space with what the failed write needed. Each
+//! real attempt would fill the disk again, and harm the other programs on it.
 
 use std::collections::BTreeMap;
 

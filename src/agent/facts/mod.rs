@@ -1,4 +1,6 @@
 //! Reads the facts of this host, keeps them up to date, and writes them to the store.
+//!
+//! Reading them starts no program and uses no network, so it cannot hang.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,6 @@
 //! Keeps the key `f/HOST` equal to the facts of this host, unless the host is decommissioned.
+//!
+//! The key has no lease, so that a plan also covers offline hosts.
 
 use std::sync::Arc;
 use std::time::Duration;

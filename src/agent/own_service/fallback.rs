@@ -3,6 +3,10 @@
 //! An agent saves its own in `fallback.json` when its site changes them. A start with other ones is
 //! then a trial, and counts as failed until it has passed. The start after a failure uses the saved
 //! ones. The start after that tries again.
+//!
+//! A watchdog could restore the old files instead, but it would not survive a reboot, and the
+//! deploy would write them again. A change by hand gets no fallback, so that a mistake still fails
+//! `systemctl restart`.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::CommandExt as _;

@@ -1,5 +1,8 @@
 //! Decides what a restore has to do, from the snapshot and from what the servers report. Nothing
 //! else records its progress, so anybody can finish an interrupted restore from any machine.
+//!
+//! The UUID of the restored cluster ends in the hash of its snapshot, so each server shows whether
+//! it has been restored. A progress file could be lost, or disagree with the servers.
 
 use std::collections::BTreeSet;
 

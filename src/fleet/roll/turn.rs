@@ -3,6 +3,9 @@
 //! A caller holds the lock `ask-data/roll`, and marks a host in `ask-data/busy/HOST` before it
 //! starts the job there. The mark outlives a killed caller. So the next caller waits for a host
 //! that still looks healthy, but is about to go down.
+//!
+//! A host first records a job, and then checks that the request still exists. The request expires
+//! with the lock. So if the next caller finds no record, it knows that the job can never start.
 
 use std::time::{Duration, UNIX_EPOCH};
 

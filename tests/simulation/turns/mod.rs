@@ -2,6 +2,8 @@
 //! the real rollout, turns, gate, locks, guard and verdict. Only the machines are models.
 //!
 //! One step is a second. `faults` lists what happens, and `judge` what must hold at every moment.
+//!
+//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one.
 
 mod backend;
 mod balancer;

@@ -3,6 +3,8 @@
 //!
 //! `operator` deploys the editions of `site`, rolls them back, and causes faults. `host` carries
 //! out the effects, and can crash between any two. `promise` has what must hold.
+//!
+//! `QUORATE_SEEDS=N` tries N seeds, and `QUORATE_SEED=N` repeats one.
 
 mod host;
 mod operator;

@@ -1,4 +1,6 @@
 //! Opens a link in the reader's browser.
+//!
+//! The browser gets a single-use link, because other users can read its arguments.
 
 use std::os::unix::process::CommandExt as _;
 use std::path::Path;

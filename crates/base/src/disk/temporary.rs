@@ -1,4 +1,8 @@
 //! A file under a temporary name, which takes the place of another one in its directory.
+//!
+//! Creating every file with `O_TMPFILE` would halve the processor time. But programs that watch a
+//! directory, such as dbus-daemon, would miss the inotify events that they wait for. So only large
+//! copies use it, of which a crash would otherwise leave a part behind.
 
 use std::fs::File;
 use std::io;

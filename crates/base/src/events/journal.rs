@@ -2,6 +2,8 @@
 //!
 //! Like the log, the journal is global, so that any part of the agent can add to it. The file has
 //! one event per line. It is read only when somebody asks for earlier events.
+//!
+//! Failures have their own size limit in the file, so that a large deploy cannot push them out.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};

@@ -3,6 +3,9 @@
 //! Pauses grow, and differ between hosts, as in gRPC's "connection backoff". Time limits follow the
 //! observed round trip. A budget bounds the repeated requests, as gRPC's "retry throttling" does.
 //! While the store is slow, an agent sends only a few requests at once.
+//!
+//! Lease renewals skip the queue of the other requests. Time in that queue does not count towards a
+//! time limit, because the store would otherwise work only on requests whose callers have given up.
 
 use std::hash::{BuildHasher as _, RandomState};
 use std::time::{Duration, Instant};

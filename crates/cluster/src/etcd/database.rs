@@ -3,6 +3,9 @@
 //! The file has the format of bbolt: a tree of pages, whose leaves list buckets, which are trees
 //! again. Free pages keep their old content, so a search for a text would also find outdated
 //! values. Only a few small buckets are read, whatever the size of the file.
+//!
+//! etcd cannot do this for us: the operator's machine may have none, and an older etcd ignores the
+//! version of a snapshot.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,6 +6,9 @@
 //!
 //! The `etcd-client` library has no failover of its own. If one of several URLs is unreachable, the
 //! library still sends some calls there, and those calls fail.
+//!
+//! Probing all members continuously would save a few milliseconds, whereas an election takes a
+//! second. With 200 agents and five members, the probes would cost 500 requests a second.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};

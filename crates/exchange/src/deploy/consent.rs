@@ -1,4 +1,8 @@
 //! Records which `undocmd`s a deploy or a rollback has shown to its user, and for which hosts.
+//!
+//! The record is a fingerprint: a digest of `undocmd`, `cwd`, `env` and `user`. If these contain
+//! the value of an output, it is a digest of the resource's name instead. The operator's machine
+//! does not know that value, and its digest could help to guess a password.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,9 @@
 //! The first write marks the deploys as rolled back, and lists the hosts of the later steps in
 //! their records. Each step takes its hosts off that list. So any command can finish the rollback,
 //! and a host that is not listed, or that joins meanwhile, never gets the bad deploy.
+//!
+//! Removing hosts from the deploy's targets one by one would need no such list. But older agents
+//! would not recognise that as a rollback, and would undo nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
 //! The secrets of a deploy. Each is encrypted for the hosts that may read it, its readers. All
 //! secrets together are one more file of the deploy.
+//!
+//! That file changes whenever the hosts do. So a deploy also has a digest of the user's files
+//! alone, `files_sha256`, by which the command recognises a version that was rolled back before.
 
 use std::collections::BTreeMap;
 

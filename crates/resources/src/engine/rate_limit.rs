@@ -1,5 +1,8 @@
 //! Limits how often a resource runs in response to events. A token bucket enforces the resource's
 //! `limit` and `burst` settings.
+//!
+//! The first event after the agent has changed a resource does not count, because it usually comes
+//! from the agent's own write.
 
 use super::Timestamp;
 use quorate_base::spec::Limit;

@@ -5,6 +5,9 @@
 //! default retry is a routine check: the vertex counts as failed until it succeeds, its successors
 //! stay blocked, and nobody waits for it. Only a success resets its pauses, because a service that
 //! keeps crashing causes events all the time.
+//!
+//! Unlimited retries have a growing delay, because they would otherwise keep a processor busy. A
+//! vertex is still watched after its last retry, so that it can recover when the machine changes.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! Each edit causes an event for all others. If the first pending edit always went next, a file
 //! with n new lines would need n² runs. So the turn moves on to the end before it starts over.
+//!
+//! The order uses no edges. With edges, one failed `line` would block all later ones, including one
+//! that revokes somebody's access.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -3,6 +3,8 @@
 //! A refresh is owed from just before the change that causes it, until its run begins. The next
 //! agent delivers an owed refresh. It only reports one that has begun, because that may have been
 //! the reboot.
+//!
+//! Puppet does not announce its changes, so its refreshes are saved only afterwards.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fs;

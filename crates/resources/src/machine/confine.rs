@@ -5,6 +5,9 @@
 //! run. The path is opened one component at a time, and each directory on the way stays open. A
 //! `..` in a link's target goes back to the parent directory. Opening the path fails if that parent
 //! is outside the allowed directory.
+//!
+//! The kernel's `RESOLVE_BENEATH` alone would not do, because it also rejects harmless absolute
+//! links, such as `/srv/current -> /srv/releases/5`.
 
 use std::ffi::OsString;
 use std::io;

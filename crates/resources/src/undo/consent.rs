@@ -1,4 +1,7 @@
 //! Decides whether somebody has seen an `undocmd`, so that a host may run it.
+//!
+//! A fingerprint from before the resource was last declared does not count, so that an old
+//! confirmation cannot delete new data.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

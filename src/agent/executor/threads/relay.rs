@@ -4,6 +4,10 @@
 //! This lets the thread start the next run without waking another thread. A second thread may
 //! request a poll while the first is still polling. The second thread does not wait, but only sets
 //! a flag. The first thread then polls once more.
+//!
+//! Sending each result to another thread would cost about three context switches for each resource.
+//! In return, the loop must call `Runs::hand_over` before lengthy work, so that another thread
+//! takes the waiting runs.
 
 use std::any::Any;
 use std::future::Future;

@@ -1,5 +1,8 @@
 //! Translates the addresses and the networks of a tutorial into those of its nodes, where these
 //! cannot have the addresses of [`super::own_addresses`].
+//!
+//! That holds for Podman and for nodes with `internet`. They are on a bridge, where the reader's
+//! machine would answer for its own addresses.
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -1,5 +1,8 @@
 //! Notices a server that has detached itself and then died. [`lab::REAPER`] adopts such a process,
 //! and notes its end.
+//!
+//! A list of processes would miss a server that dies at once, and could not tell a crash from a
+//! helper that has finished. The script is in Perl, because every Debian has that.
 
 use std::time::Instant;
 

@@ -1,4 +1,7 @@
 //! A workshop is a temporary container in which the toolkit runs tools that this machine lacks.
+//!
+//! On a machine without apt, the nodes could use the workshop's own image, which would be faster.
+//! But a book's output would then differ between machines.
 
 use bollard::{models, query_parameters as query};
 use futures_util::StreamExt as _;

@@ -1,6 +1,9 @@
 //! Puts a program into an image, with the loader and the libraries that it needs.
 //!
 //! Each distribution keeps these files elsewhere, so the program's own loader is asked for them.
+//!
+//! Static linking would need a package that few machines have, and building in a container would
+//! double the time of the first start.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

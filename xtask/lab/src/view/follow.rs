@@ -1,4 +1,6 @@
 //! Follows a cluster: the engine reports the state of the nodes, and each agent reports its events.
+//!
+//! Polling the status would not do, because a whole rollout can finish between two updates.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};

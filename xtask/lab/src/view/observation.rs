@@ -1,6 +1,8 @@
 //! What the toolkit sees of a cluster. A recording stores observations, one line of JSON for each.
 //!
 //! Within format version 1, keys and words may be added, but are never changed or removed.
+//!
+//! Recordings store no sentences, so that better wording also reaches old recordings.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,6 +2,9 @@
 //!
 //! The host's own events decide that. So it does not matter why a resource has left, or why it was
 //! not undone.
+//!
+//! Forcing `gone: remove` on the site would leave none, but the nodes should do what real hosts
+//! would.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,8 @@
 //! Reads the protections from the data that a restore replaces, and writes them to the restored
 //! data. [`crate::protections`] decides what is carried over.
+//!
+//! So a restore readmits no revoked certificate. A separate file would survive damage to that data,
+//! but every member would have to keep it in step with the store.
 
 use super::draft::Draft;
 use super::{Source, records, restore, space};

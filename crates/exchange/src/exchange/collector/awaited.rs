@@ -1,5 +1,8 @@
 //! Decides what the rules do about exports that they need, but cannot have yet. A rule with
 //! `gather` leaves its resource as it is, because the result would lack an entry.
+//!
+//! A rule waits only for an export that is already unusable when the agent first reads the store.
+//! If it also waited for later ones, any host could freeze the lists of all others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

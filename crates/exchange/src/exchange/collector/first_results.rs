@@ -3,6 +3,8 @@
 //!
 //! A rule is remembered after it has left the site, because a host that a deploy has cut off must
 //! be able to roll back.
+//!
+//! The list is saved apart from the exports, so that losing those delays no repair.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,7 @@
 //! Gives each rule its place in the graph: the order and the refreshes that hold whatever
 //! resources the rule has at the moment.
+//!
+//! A rule is not a vertex, because that would appear in every count, picture and plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -10,6 +10,9 @@
 //! - Another resource on this host manages the same object.
 //! - The rule was edited and no longer covers the resource, for example because `within` has
 //!   changed. A rule may remove only resources that it could also create.
+//!
+//! Pending removals are saved in `removes.json`. That file omits `line` resources, because their
+//! text may be a decrypted secret.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;

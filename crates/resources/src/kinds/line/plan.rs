@@ -1,6 +1,10 @@
 //! Decides which lines of a file a `line` resource adds, replaces or removes.
 //!
 //! One run always reaches the final state, so a second plan finds nothing to do.
+//!
+//! The agent checks a file again after its own write, so an edit that would change it on every run
+//! is an error. A block that has lost a marker is repaired only if its lines are intact, because
+//! guessing where it ends could delete somebody else's lines.
 
 use std::ops::Range;
 

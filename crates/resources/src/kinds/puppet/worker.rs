@@ -1,6 +1,10 @@
 //! The Ruby processes of one agent, and the resource that compiles its catalog.
 //!
 //! A new catalog is only a candidate. The old one serves all runs until the agent adopts it.
+//!
+//! The first runs after a compilation share one process, because a process for each resource would
+//! double the start-up time. Each later repair or retry gets a new one, because Puppet's providers
+//! cache what they have read.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,7 @@
 //! The old goes last, and a failure blocks only what it makes unsafe.
+//!
+//! An edge that only sets an order would block an undo forever behind a failed resource, so it is
+//! removed when the engine is idle.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 

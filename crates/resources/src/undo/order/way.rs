@@ -2,6 +2,8 @@
 //!
 //! After such a return, the step waits for the resource instead. Each further run of the resource
 //! then removes the old object by itself.
+//!
+//! Until then, the content of an old file is only in memory, so a crash at that moment loses it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;

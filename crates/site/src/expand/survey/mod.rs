@@ -3,6 +3,9 @@
 //! [`hosts`] imagines a host for each name, pattern, group and selector of a site, and for pairs of
 //! them. The site is expanded for each, and [`guesses`] judges the findings. A finding stays an
 //! error only if no fact, label or further group of a real host could prevent it.
+//!
+//! If every finding were a warning, a dependency cycle would pass in CI. If every finding were an
+//! error, correct sites would fail.
 
 mod guesses;
 mod hosts;

@@ -5,6 +5,10 @@
 //!
 //! A loop or a resource that needs no live value is fixed: it declares the same until an input
 //! changes. The caller can keep such results, and the next evaluation then skips their statements.
+//!
+//! When a live value changes, the rest of the role is evaluated again as a whole. Updating single
+//! expressions, as a spreadsheet does, would compute less. But it could produce a half-updated
+//! graph, and previews would need a second evaluator.
 
 mod expressions;
 mod statements;

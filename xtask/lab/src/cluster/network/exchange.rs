@@ -1,5 +1,10 @@
 //! Gives nodes the addresses that their tutorial has chosen. The engine gives a node its own
 //! address at each start and each new connection, so this follows all of them.
+//!
+//! The engine never learns these addresses, because Docker rejects two networks with the same
+//! subnet, and a bridge adds a route to the reader's machine. So such nodes start on a macvlan
+//! network with a free subnet, which has no way out. Isolated nodes with network rights use macvlan
+//! too, because Docker drops multicast on an internal bridge, and keepalived needs it.
 
 use futures_util::future::try_join_all;
 

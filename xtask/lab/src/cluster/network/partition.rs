@@ -4,6 +4,9 @@
 //! the sending node. This route discards the packets. A restart clears a node's routes, so the
 //! toolkit also records each cut and restores it after a restart. The command reports a cut only
 //! after a probe has confirmed it.
+//!
+//! Restoring takes a few hundred milliseconds, during which the node can reach all others. If this
+//! gap matters to a test, pause the node instead of killing it.
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;

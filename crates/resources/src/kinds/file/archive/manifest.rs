@@ -1,5 +1,9 @@
 //! What an `archive` resource has put into its directory. The agent saves this before each change,
 //! so that it can finish the change after a power loss.
+//!
+//! With the digest, inode, size and times of each file, a check takes one system call for each
+//! path. The ledger has a single entry for the archive, because one for each file would slow down
+//! every start.
 
 use std::ops::Not;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,7 @@
 //! The archives that share a directory with a resource. Only their manifests know their paths.
+//!
+//! Two archives with different versions of one file cause only a warning. If that were an error,
+//! neither could be upgraded first.
 
 use std::cmp::Reverse;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,9 @@
 //! Lets the package manager judge a source before the host gets it. All functions block.
+//!
+//! Writing the source first, and restoring the old one after a failure, would save a second
+//! download of the package lists. But other programs would see a bad source meanwhile, and a crash
+//! would leave it in place. A typo and an outage can give the same error, so the kind remembers the
+//! last working version instead of classifying errors.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};

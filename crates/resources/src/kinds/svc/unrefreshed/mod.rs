@@ -3,6 +3,9 @@
 //! The graph knows a service's files only by their usual names. The host knows more: the paths in
 //! the unit, and the files of the unit's package. Both are read only after a change, and are kept
 //! until systemd reloads or the packages change.
+//!
+//! The agent does not refresh such a service by itself, because `plan` could not show the restart,
+//! and an upgrade of quorate could restart a database.
 
 mod ownership;
 

@@ -7,6 +7,9 @@
 //! would be less realistic, because the sender would get an error at once. The toolkit does not use
 //! packet filter rules for cuts. This keeps the cuts separate from the container engine's own
 //! filter rules. Nodes that can have further addresses also get the filters of [`frames`].
+//!
+//! Those filters use `tc` rather than nftables, because most firewall scripts begin with `flush
+//! ruleset`.
 
 pub(crate) mod frames;
 
