@@ -1,5 +1,9 @@
 //! Runs the jobs of a plan. All jobs share one budget of clusters. Jobs that need the whole machine
 //! run at the end.
+//!
+//! Cluster tests mostly wait for timers, so several can run at once. But too many starve each other
+//! of processor time, and miss their heartbeats. `cargo test` cannot enforce a limit across test
+//! programs, and cargo-nextest would be one more tool to install.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

@@ -1,4 +1,7 @@
 //! Detects convergence: nothing has been running or pending for the configured time.
+//!
+//! A resource counts as failed throughout its unlimited retries. Otherwise, the host would never
+//! converge, and its status would flicker.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! A run without a permit ends at once, and its result is dropped. The resource stays pending, and
 //! runs again when it has the permit. So its wait holds no `sema`, and uses up no timeout.
+//!
+//! A run that waited instead might act on an outdated graph. The cost is that the guards of an
+//! `exec` run twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};

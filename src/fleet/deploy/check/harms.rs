@@ -1,5 +1,8 @@
 //! Gathers what [`quorate_exchange::deploy::harm`] needs for each host, and finds the commits that
 //! a change reverts.
+//!
+//! To notice that a deleted user would return, the command expands earlier deploys again. A list of
+//! deletions in each deploy would be faster, but older deploys would lack it.
 
 use std::collections::{BTreeMap, BTreeSet};
 

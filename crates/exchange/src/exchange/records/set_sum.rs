@@ -3,6 +3,10 @@
 //!
 //! The checksum need not be cryptographically secure. A host would gain nothing by forging its
 //! checksum, because the checksum covers only that host's own exports.
+//!
+//! A host could otherwise see only part of a change. It has a watch for each kind and channel, and
+//! etcd does not order events across watches. Up to etcd 3.4.24, progress notifications can also
+//! overtake events: <https://github.com/etcd-io/etcd/issues/15220>.
 
 use sha2::{Digest, Sha256};
 

@@ -2,6 +2,9 @@
 //!
 //! A new release often has another name and another directory than the old one. So the history is
 //! that of the whole host: each generation is the set of downloads that one graph has declared.
+//!
+//! Downloads are kept rather than unpacked directories, because they are smaller and can be
+//! verified.
 
 use std::collections::BTreeSet;
 use std::fs::{self, DirBuilder, File};

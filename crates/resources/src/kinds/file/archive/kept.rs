@@ -7,6 +7,9 @@
 //! If a new release or an edit of `once` *takes* a path from others, the old state returns as soon
 //! as the archive gives the path up, as in a rollback. What a first run replaces returns through
 //! the ledger, and what a repair replaces returns only by hand.
+//!
+//! The ledger cannot keep these copies, because it knows only the state in which the agent first
+//! found a path, and an upgrade may replace a file that was added since.
 
 use std::collections::HashMap;
 use std::ffi::OsStr;
