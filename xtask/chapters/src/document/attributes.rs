@@ -1,4 +1,17 @@
 //! Reads the attributes of a code block: `{node=h1 id=first exit=1}`.
+//!
+//! The reference for authors describes them, except for those of chapters about quorate:
+//!
+//! | Attribute | Meaning |
+//! |---|---|
+//! | `host` | runs `cargo xtask ...` on the reader's machine |
+//! | `topology` | draws the cluster |
+//! | `timeline` | draws when each resource last changed its state |
+//! | `recording`, `from=ID`, `to=ID` | replays these blocks, by default all earlier ones |
+//! | `of=ID` | with `recording`, reuses the recording of another block in the book |
+//! | `graph=FILE`, `graph=running` | draws the graph of a file on the node, or of its agent |
+//! | `schema=PART` | shows this part of the YAML schema as a table |
+//! | `commands` | lists all commands of `quorate`, with their help |
 
 use super::{At, Problem};
 

@@ -1,5 +1,11 @@
 //! The options in which the two versions of a chapter, and a page, differ. The header chooses them
 //! once, so that no other code asks for the version or the sort of a file.
+//!
+//! Version 1 always uses quorate's nodes, and has no custom node names. Each block needs `node=` or
+//! `host`, and each visible one an `id`. Paths start at the parent of the book's directory. Each
+//! command has its own shell, so `eventually` and `bg` take only one. Readers see placeholders,
+//! which may make up at most 40 % of a block. A book without `redactions.toml` gets rules for
+//! quorate's output, and `cargo xtask book build` runs all of its preprocessors and renderers.
 
 /// How a file is written, run and shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

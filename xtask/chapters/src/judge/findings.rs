@@ -1,4 +1,8 @@
 //! Finds what is wrong with a block although its exit codes and its output are right.
+//!
+//! A failure inside a command is noticed only in bash, and not if the text sets its own `ERR` trap.
+//! HTTP errors need bash and curl 8.3, and detached servers need Perl. Nodes with quorate's agent
+//! report neither of the two. A database's errors are missed if they are redirected to a file.
 
 use super::{client_errors, compare};
 use crate::document::syntax::{self, Command};

@@ -1,4 +1,13 @@
 //! Chooses the mark of each block. Where the page does not state it, asks a question instead.
+//!
+//! | The page has | The draft writes |
+//! |---|---|
+//! | a prompt, a comment or an instruction that names a machine | `node` or `split` |
+//! | "Create", "Add to" or "Change" with one path | `file`, with `append` or `replace` |
+//! | `apt install`, or a well-known program | `packages` in the header |
+//! | commands in a block that is no shell block | `run` |
+//! | "It prints" before a block | `output` |
+//! | a shell block with configuration, an editor, a download or a synopsis | `skip` |
 
 use std::collections::BTreeMap;
 use std::sync::LazyLock;

@@ -1,4 +1,7 @@
 //! Records the output of a page's blocks in comments, which readers do not see.
+//!
+//! Such a comment allows any order of lines, and has `[..]` for IDs, dates, versions, sizes and
+//! durations. Blocks that wait, and the output of apt, are left out and listed.
 
 use std::sync::LazyLock;
 
