@@ -12,6 +12,9 @@ jobs:
   check:
     uses: ./.github/workflows/ci.yml
 
+  deny:
+    uses: ./.github/workflows/deny.yml
+
   build:
     strategy:
       matrix:
@@ -31,7 +34,7 @@ jobs:
           if-no-files-found: error
 
   publish:
-    needs: [check, build]
+    needs: [check, deny, build]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

@@ -4,7 +4,7 @@
 mod documents;
 mod features;
 mod finding;
-mod packages;
+mod permissions;
 mod pure;
 mod source;
 mod stages;
@@ -19,7 +19,7 @@ use anyhow::{Context, bail};
 
 use self::documents::Paths;
 use self::finding::Finding;
-use self::packages::{Metadata, Permissions};
+use self::permissions::{PERMISSIONS, Permissions};
 use self::source::Source;
 use lab::paths;
 
@@ -37,7 +37,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let files = tracked(root)?;
     let permissions = read_permissions(root)?;
     let mut found = check_texts(&read_texts(root, &files)?, &files, &permissions);
-    found.extend(check_packages(root, &permissions)?);
+    found.extend(check_features(root, &permissions)?);
     for book in ["book", "book/authors"] {
         let project = chapters::project::Project::at(&root.join(book))?;
         for problem in chapters::render::plain::missing(&project)? {
@@ -154,10 +154,10 @@ fn parse(texts: &[Text], found: &mut Vec<Finding>) -> Vec<Source> {
 }
 
 fn read_permissions(root: &Path) -> anyhow::Result<Permissions> {
-    let path = root.join(packages::PERMISSIONS);
+    let path = root.join(PERMISSIONS);
     let text = std::fs::read_to_string(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;
-    toml::from_str(&text).with_context(|| format!("cannot read {}", packages::PERMISSIONS))
+    toml::from_str(&text).with_context(|| format!("cannot read {PERMISSIONS}"))
 }
 
 /// Runs a command of cargo that reads the manifests, and returns its output.
@@ -173,21 +173,12 @@ fn ask_cargo(root: &Path, arguments: &[&str]) -> anyhow::Result<String> {
     String::from_utf8(output.stdout).context("the output of cargo is not UTF-8")
 }
 
-/// Checks the dependencies of a Linux build for forbidden licences, duplicate versions, and
-/// features that only the tested agent has. [`packages::PERMISSIONS`] lists what is allowed.
-fn check_packages(root: &Path, permissions: &Permissions) -> anyhow::Result<Vec<Finding>> {
-    let platform = "--filter-platform=x86_64-unknown-linux-gnu";
-    let metadata =
-        ask_cargo(root, &["metadata", "--format-version=1", "--all-features", platform])?;
-    let metadata: Metadata =
-        serde_json::from_str(&metadata).context("cannot read the output of cargo metadata")?;
+/// Reports the features of libraries that only the tested agent has.
+fn check_features(root: &Path, permissions: &Permissions) -> anyhow::Result<Vec<Finding>> {
     let tree = |selection: &[&str]| ask_cargo(root, &[&features::TREE, selection].concat());
     let installed = tree(&["--package=quorate", "--edges=normal,no-proc-macro"])?;
     let tested = tree(&["--workspace", "--edges=normal,dev,no-proc-macro"])?;
-
-    let mut found = packages::check(&metadata, permissions);
-    found.extend(features::check(&installed, &tested, &permissions.harmless_features));
-    Ok(found)
+    Ok(features::check(&installed, &tested, &permissions.harmless_features))
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::finding::Finding;
-use super::packages::PERMISSIONS;
+use super::permissions::PERMISSIONS;
 
 /// The arguments of cargo that print the input of [`check`].
 pub(super) const TREE: [&str; 3] = ["tree", "--prefix=none", "--format={p}|{f}"];

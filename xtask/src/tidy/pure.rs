@@ -8,7 +8,7 @@ use syn::spanned::Spanned;
 use syn::visit::{self, Visit};
 
 use super::finding::Finding;
-use super::packages::PERMISSIONS;
+use super::permissions::PERMISSIONS;
 use super::source::Source;
 
 /// Prefixes of the Rust paths that are forbidden in pure modules. A pure module must be free of
