@@ -15,7 +15,7 @@ const CLONE: &str = "`git clone URL quorate`";
 
 /// A link from a page of quorate's own book to another file of the repository.
 static FILE_LINK: LazyLock<Regex> = LazyLock::new(|| {
-    Regex::new(r"\[([^\[\]]+)\]\(\.\./\.\./(examples/[^)]+|README\.md)\)")
+    Regex::new(r"\[([^\[\]]+)\]\((?:\.\./){2,}(examples/[^)]+|[A-Z]+\.md)\)")
         .expect("a constant that compiles")
 });
 
@@ -148,6 +148,8 @@ mod tests {
                       `git clone https://x quorate`";
         assert_eq!(with_links(page, Some("https://x")), linked);
         assert_eq!(with_links(page, None), "a [b](b.md) `git clone URL quorate`");
+        let sub_page = with_links("[a](../../../SECURITY.md)", Some("https://x"));
+        assert_eq!(sub_page, "[a](https://x/blob/HEAD/SECURITY.md)");
     }
 
     #[test]

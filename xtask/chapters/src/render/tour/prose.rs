@@ -105,6 +105,7 @@ pub(crate) fn html(markdown: &str, image: &dyn Fn(&str) -> Option<String>) -> St
     let options = Options::ENABLE_TABLES
         | Options::ENABLE_STRIKETHROUGH
         | Options::ENABLE_FOOTNOTES
+        | Options::ENABLE_GFM
         | Options::ENABLE_HEADING_ATTRIBUTES;
     let events = Parser::new_ext(markdown, options).map(|mut event| {
         match &mut event {
@@ -154,6 +155,12 @@ mod tests {
         ] {
             assert_eq!(rendered(body), wanted.replace('@', "<div data-block=\"0\"></div>"));
         }
+    }
+
+    #[test]
+    fn alert_becomes_a_box() {
+        let wanted = "<blockquote class=\"markdown-alert-warning\"><p>A</p></blockquote>";
+        assert_eq!(rendered("> [!WARNING]\n> A\n"), wanted);
     }
 
     #[test]
