@@ -23,10 +23,10 @@ fn printed_with(args: &[&str]) -> Value {
     serde_json::from_slice(&output.expect("the program runs").stdout).expect("it prints JSON")
 }
 
-/// All graph files below `examples` and `tests/yaml`.
+/// All graph files of the examples and of `tests/yaml`.
 fn files() -> Vec<PathBuf> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    yaml_files(vec![root.join("examples"), root.join("tests/yaml")])
+    yaml_files(["examples", "xtask/tests/examples", "tests/yaml"].map(|it| root.join(it)).into())
 }
 
 fn yaml_files(mut folders: Vec<PathBuf>) -> Vec<PathBuf> {

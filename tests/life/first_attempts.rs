@@ -23,11 +23,11 @@ fn answer(host: &Host, line: &str) -> (Option<i32>, String) {
     (output.status.code(), String::from_utf8_lossy(&output.stderr).trim().to_owned())
 }
 
-/// Copies the example graph `name` into the host's folder, and returns the path of the copy. In the
-/// copy, `/tmp/mgmt` is replaced with a path inside the host's folder.
+/// Copies the repository's file `name` into the host's folder, and returns the path of the copy. In
+/// it, `/tmp/mgmt` is replaced with a path inside the host's folder.
 fn shipped(host: &Host, name: &str) -> String {
-    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
-    let text = fs::read_to_string(examples.join(name)).expect("an example");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let text = fs::read_to_string(root.join(name)).expect("an example");
     let own = format!("{}/mgmt", host.folder().display());
     let path = host.folder().join(name.replace('/', "-"));
     fs::write(&path, text.replace("/tmp/mgmt", &own)).expect("a test's own file");
@@ -40,7 +40,7 @@ fn shipped(host: &Host, name: &str) -> String {
 fn graph_without_directory_names_it_and_heals() {
     let host = Host::new("h1");
     let made = host.folder().join("mgmtA/fA");
-    let graph = shipped(&host, "etcd1-uncorrected/etcd1a.yaml");
+    let graph = shipped(&host, "xtask/tests/examples/etcd1-uncorrected/etcd1a.yaml");
     let mut agent = host.start_with(&host.words_for(&[], &["yaml", &graph]));
     let folder = host.folder().display();
     let failed = format!(
@@ -53,7 +53,7 @@ fn graph_without_directory_names_it_and_heals() {
     wait_with(|| agent.log(), || written().then_some(()));
     assert_eq!(agent.stop(Signal::SIGINT), 0);
     fs::remove_dir_all(host.folder().join("mgmtA")).expect("a directory");
-    let graph = shipped(&host, "etcd1/etcd1a.yaml");
+    let graph = shipped(&host, "examples/etcd1/etcd1a.yaml");
     let agent = host.start_with(&host.words_for(&[], &["yaml", &graph]));
     wait_with(|| agent.log(), || written().then_some(()));
     assert!(!agent.log().contains("failed"), "{}", agent.log());
@@ -73,7 +73,7 @@ fn collected_resources_share_one_directory() {
         let mut agent = host.start_with(&words.collect::<Vec<_>>());
         (agent.exit_code(), agent.log())
     };
-    let (code, log) = run(&shipped(&host, "superposition/s6.yaml"));
+    let (code, log) = run(&shipped(&host, "xtask/tests/examples/superposition/s6.yaml"));
     assert_eq!(code, 5, "converged, with failures: {log}");
     let folder = host.folder().display();
     for name in ["fA", "mgmtA/", "mgmtB/", "mgmtC/", "mgmtD/", "mgmtE/"] {
@@ -84,7 +84,7 @@ fn collected_resources_share_one_directory() {
         assert_eq!(log.matches(&failed).count(), 1, "{name}: {log}");
     }
     fs::create_dir(host.folder().join("mgmtA")).expect("a directory");
-    let (code, log) = run(&shipped(&host, "superposition/one.yaml"));
+    let (code, log) = run(&shipped(&host, "xtask/tests/examples/superposition/one.yaml"));
     assert_eq!(code, 0, "{log}");
     let made = fs::read_dir(host.folder().join("mgmtA")).expect("a directory").flatten();
     let mut made: Vec<_> = made.map(|entry| entry.file_name()).collect();

@@ -1,5 +1,5 @@
-//! `cargo xtask examples`: runs each example in `examples/` on its own cluster. For
-//! `cluster up --example`, this module also works out which cluster an example needs.
+//! `cargo xtask examples`: runs each example on its own cluster. For `cluster up --example`, this
+//! module also works out which cluster an example needs.
 
 use std::process::ExitCode;
 
@@ -128,6 +128,13 @@ mod tests {
                 assert!(file.to.starts_with('/'), "{file:?}");
             }
         }
+    }
+
+    #[test]
+    fn examples_of_readers_and_tests_have_distinct_names() {
+        let names = examples::names(&Project::own().unwrap()).unwrap();
+        assert!(names.is_sorted_by(|one, next| one < next), "{names:?}");
+        assert_eq!(described("meta").unwrap().page, "xtask/tests/examples/meta/README.md");
     }
 
     #[test]

@@ -13,7 +13,7 @@ use super::trial::{self, Trial};
 use crate::document::{Chapter, Making, edit, printable, problem};
 use crate::judge::accept::{self, hidden, renew};
 use crate::judge::{Policy, Stop, compare};
-use crate::project::{Page, Project, documents, git, inputs, records};
+use crate::project::{Page, Project, documents, examples, git, inputs, records};
 use crate::record::{self, Files, Observed};
 use crate::render::plain;
 use lab::paths::Exit;
@@ -38,8 +38,8 @@ pub struct Manner {
     /// that the pages show
     #[arg(long)]
     pub fresh: bool,
-    /// In pages, also record the output of the blocks that show none, in comments that readers do
-    /// not see
+    /// Also record the output of blocks that show none, in comments that readers do not see. This
+    /// does not apply to chapters whose options stand in braces
     #[arg(long)]
     pub hidden: bool,
 }
@@ -51,9 +51,11 @@ pub fn run(project: &Project, options: &Options, manner: Manner) -> anyhow::Resu
     if manner.hidden {
         pages.iter_mut().for_each(|page| hidden::collect(&mut page.chapter));
     }
-    if !manner.yes && project.is_own() && git::changed(project, "examples") == Some(true) {
-        let text = "examples/ has uncommitted changes; commit them, or pass --yes";
-        return Err(Exit::error(Exit::FAILED, text));
+    for folder in examples::FOLDERS {
+        if !manner.yes && project.is_own() && git::changed(project, folder) == Some(true) {
+            let text = format!("{folder}/ has uncommitted changes; commit them, or pass --yes");
+            return Err(Exit::error(Exit::FAILED, text));
+        }
     }
     trial::prepare(project, &pages, options)?;
     // Without `--yes`, the command asks the author to confirm each chapter's changes. In that case,

@@ -8,7 +8,7 @@ use anyhow::Context as _;
 
 use super::limit::Limit;
 use super::page_files::PageFile;
-use super::{Project, inputs, records};
+use super::{Project, examples, inputs, records};
 use crate::document::marks::Sort;
 use crate::document::settings::Settings;
 use crate::document::{self, Chapter, Language, Making, Problem, Source, problem, source};
@@ -264,8 +264,7 @@ pub(crate) fn is_ordinary_book(folder: &Path, settings: &Settings, limit: &Limit
 ///
 /// `first` is the path of the file that holds the page's first line.
 fn name_of(page: &str, first: &str) -> String {
-    let example = first.strip_prefix("examples/").and_then(|rest| rest.strip_suffix("/README.md"));
-    example
+    examples::of_readme(first)
         .map_or_else(|| page.strip_suffix(".md").unwrap_or(page).replace('/', "-"), str::to_owned)
 }
 
@@ -300,6 +299,7 @@ mod tests {
     #[test]
     fn page_that_starts_with_an_example_has_its_name() {
         assert_eq!(name_of("examples/a.md", "examples/etcd1/README.md"), "etcd1");
+        assert_eq!(name_of("a.md", "xtask/tests/examples/meta/README.md"), "meta");
         assert_eq!(name_of("backup.md", "book/src/backup.md"), "backup");
         assert_eq!(name_of("a/intro.md", "guide/src/a/intro.md"), "a-intro");
     }

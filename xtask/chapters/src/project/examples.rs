@@ -7,13 +7,20 @@ use anyhow::Context as _;
 use super::{Page, Project, documents};
 use crate::document::problem;
 
+/// The folders that contain examples. Those in the first are for readers, and those in the second
+/// are only tests.
+pub(crate) const FOLDERS: [&str; 2] = ["examples", "xtask/tests/examples"];
+
 /// The names of all examples: folders with a README.
 pub fn names(project: &Project) -> anyhow::Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(project.root.join("examples")).context("cannot read examples")? {
-        let entry = entry?;
-        if entry.path().join("README.md").is_file() {
-            names.push(entry.file_name().to_string_lossy().into_owned());
+    for folder in FOLDERS {
+        let entries = fs::read_dir(project.root.join(folder));
+        for entry in entries.with_context(|| format!("cannot read {folder}"))? {
+            let entry = entry?;
+            if entry.path().join("README.md").is_file() {
+                names.push(entry.file_name().to_string_lossy().into_owned());
+            }
         }
     }
     names.sort();
@@ -27,11 +34,18 @@ pub fn load(project: &Project, name: &str) -> anyhow::Result<Page> {
         let page = format!("{name}.md");
         (project.page_path(&page), page)
     } else {
-        let readme = format!("examples/{name}/README.md");
+        let [for_readers, for_tests] = FOLDERS.map(|folder| format!("{folder}/{name}/README.md"));
+        let readme = if project.root.join(&for_tests).is_file() { for_tests } else { for_readers };
         (readme.clone(), readme)
     };
     let chapter = documents::load(project, &file, &path).map_err(problem::error)?;
     Ok(Page { path, chapter })
+}
+
+/// The name of the example whose README has this path.
+pub(crate) fn of_readme(path: &str) -> Option<&str> {
+    let folder = path.strip_suffix("/README.md")?;
+    FOLDERS.iter().find_map(|parent| folder.strip_prefix(parent)?.strip_prefix('/'))
 }
 
 /// Whether the book has a page for this example.

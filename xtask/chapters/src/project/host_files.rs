@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 
 use sha2::{Digest as _, Sha256};
 
+use super::examples;
 use crate::document::{Action, Chapter, Place, attributes};
 
 /// Flags whose value is a file or folder that the command writes.
@@ -41,12 +42,10 @@ fn named(chapter: &Chapter) -> BTreeSet<String> {
                     continue;
                 }
                 let value = word.split_once('=').map_or(word.as_str(), |(_, value)| value);
-                let path = match before {
-                    "--example" | "run" => format!("examples/{value}"),
-                    _ => value.to_owned(),
-                };
-                if !value.is_empty() && !written.contains(&path) {
-                    read.insert(path);
+                if matches!(before, "--example" | "run") {
+                    read.extend(examples::FOLDERS.map(|folder| format!("{folder}/{value}")));
+                } else if !value.is_empty() && !written.contains(value) {
+                    read.insert(value.to_owned());
                 }
             }
         }
@@ -123,14 +122,16 @@ mod tests {
         };
         write("app", "one");
         write("etc/a.yaml", "one");
-        write("examples/meta/site.yaml", "one");
+        write("examples/undo/site.yaml", "one");
+        write("xtask/tests/examples/meta/site.yaml", "one");
         write("packaging/deb/postinst", "one");
         for (command, changed) in [
             ("package", "packaging/deb/postinst"),
             ("cluster cp app all:/usr/bin/app", "app"),
             ("cluster up --agent=app --nodes 1", "app"),
             ("cluster cp etc all:/etc/app", "etc/a.yaml"),
-            ("cluster up --example meta", "examples/meta/site.yaml"),
+            ("cluster up --example undo", "examples/undo/site.yaml"),
+            ("cluster up --example meta", "xtask/tests/examples/meta/site.yaml"),
         ] {
             let chapter = host(&[command]);
             let before = digests(&chapter, folder.path());

@@ -1,4 +1,4 @@
-//! Describes the cluster and the initial files that each example in `examples/` needs.
+//! Describes the cluster and the initial files that each example needs.
 
 use super::objects::Agent;
 use crate::image::Debian;
