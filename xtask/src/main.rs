@@ -23,7 +23,7 @@ mod processes;
 mod test;
 mod tidy;
 
-/// Development tool of quorate.
+/// Start test clusters of quorate, run its tests and build its book
 #[derive(Parser)]
 #[command(name = "cargo xtask", bin_name = "cargo xtask", version)]
 struct Cli {
@@ -43,17 +43,17 @@ enum Verb {
     Image(image::Args),
     /// Check whether this machine can run clusters, the examples and the book's commands
     Doctor(doctor::Args),
-    /// Run the examples end to end
+    /// Run the examples on test clusters, and check their output
     Examples(examples::Args),
     /// Build the book, and check or record the output of its commands
     Book(book::Args),
-    /// Check code style, module dependencies, licences, and links in documents
+    /// Check the code style, the dependencies between modules, and the links in documents
     Tidy(tidy::Args),
     /// Run the tests
     Test(test::Args),
-    /// Build a Debian package and a tarball
+    /// Build Debian packages and tarballs
     Package(package::Args),
-    /// Inject faults into clusters while clients write, and check the results
+    /// Test quorate with random faults, and check that it loses no data
     Chaos(chaos::Args),
     /// Run benchmarks
     Bench(bench::Args),

@@ -42,18 +42,19 @@ const USUAL_RELEASE: &str = "bookworm";
   cargo xtask test --filter life        all tests in tests/life, with the debug agent
   cargo xtask test joining              all tests with `joining` in their name
   cargo xtask test --rest --list        the names of the tests that --full adds
-  cargo xtask test --failed             the tests that have failed and not passed since
+  cargo xtask test --failed             the tests that failed the last time they ran
   .ci/engine podman cargo xtask test --containers
                                         the tests in containers, on a current Podman
-  cargo xtask book verify --chapter trust
+  cargo xtask book check --chapter trust
                                         one chapter of the book
 
 The quick tier has the unit, YAML, simulation and single-host tests, and a few tests of each \
-cluster subject. It also runs one example and one chapter in containers.")]
+cluster subject. It also runs one example and one chapter in containers. A name, --failed, \
+--filter and --containers select from all tests, and use the debug agent unless you add --full.")]
 pub(crate) struct Args {
-    /// Run all tests whose names contain this text. Uses the debug agent without --full
+    /// Run all tests whose names contain this text
     name: Option<String>,
-    /// Repeat the tests that have failed and not passed since. Uses the debug agent without --full
+    /// Run the tests that failed the last time they ran
     #[arg(long, conflicts_with_all = ["rest", "long", "part"])]
     failed: bool,
     /// Run all tests and the whole book, with the optimised agent
@@ -62,22 +63,21 @@ pub(crate) struct Args {
     /// Run only the tests that --full adds to the quick tier
     #[arg(long, conflicts_with = "full")]
     rest: bool,
-    /// Like --full, and also check the limits on speed, and run slow tests, such as those with
-    /// other versions of etcd. A test that needs a second try fails
+    /// Like --full, but also check the speed limits and run the slow tests, such as those with
+    /// other versions of etcd. A test counts as failed even if it passes on a second try
     #[arg(long)]
     long: bool,
-    /// Run one part of --long. Each takes less than an hour
+    /// Run one part of --long. Each part takes less than an hour
     #[arg(long, conflicts_with = "rest")]
     part: Option<Part>,
     /// Run all tests of the groups whose names contain TEXT. The groups include unit, toolkit, cli,
-    /// etcd, containers, view, timing, examples and book. Uses the debug agent without --full
+    /// etcd, containers, view, timing, examples and book
     #[arg(long, value_name = "TEXT")]
     filter: Option<String>,
     /// Leave out the group with this name
     #[arg(long, value_name = "GROUP")]
     except: Option<String>,
-    /// Run all tests that need a container engine, without the book. Uses the debug agent without
-    /// --full
+    /// Run all tests that need a container engine, but not the book
     #[arg(long)]
     containers: bool,
     /// Print the selected tests with their groups, and do not run them

@@ -25,18 +25,18 @@ use lab::surroundings::{self, Surroundings};
 
 use self::serve::Server;
 
-/// Tested tutorials: runs the commands of a book on several machines, and checks their output.
+/// Test a tutorial: run its commands on several machines, and check their output
 #[derive(Parser)]
 #[command(
     version,
     after_help = "Examples:
-  quorate-book draft README.md    propose the comments that make a page run
-  quorate-book check README.md    run a page that you already have, or a directory of pages
+  quorate-book draft README.md    propose the comments that make this file testable
+  quorate-book check README.md    test an existing file, or a directory of files
   quorate-book new tutorials      create a book with one chapter
-  quorate-book write              run each block as you save it, and show the pages
-  quorate-book check              run all chapters on new nodes, as in CI
+  quorate-book write              preview the book, and run each block when you save it
+  quorate-book check              run all chapters on new nodes, for example in CI
   quorate-book accept             record output that has changed
-  quorate-book build --out site   make the pages
+  quorate-book build --out site   build the HTML pages
   quorate-book tour               read the book in a browser, and run its blocks with a click
 
 The nodes are containers, so you need Docker or Podman. The manual is in
@@ -46,10 +46,11 @@ struct Cli {
     /// Use the book in this directory [default: the nearest directory with a book.toml]
     #[arg(long, global = true, value_name = "DIR")]
     book: Option<PathBuf>,
-    /// Run chapters with `systemd = true`. Their commands could control this machine
+    /// Allow chapters to set `systemd = true`. Their commands could then take over this machine
     #[arg(long, global = true)]
     allow_systemd: bool,
-    /// Run chapters with `net_admin = true`, whose nodes may change their own network
+    /// Allow chapters to set `net_admin = true`, which lets their nodes change their own network
+    /// settings
     #[arg(long, global = true)]
     allow_net_admin: bool,
     #[command(flatten)]
@@ -65,26 +66,28 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Create a book with one chapter that passes
+    /// Create a book with one working chapter
     New {
         /// The directory of the new book
         #[arg(value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Serve the pages, run each saved block, and write the output of new blocks into the chapter
+    /// Preview the book while you write, and run each block when you save it
+    ///
+    /// The output of a new block is written into its chapter.
     Write {
-        /// Run this Markdown file in place, instead of a book. Its nodes stay, and each save goes
-        /// on from the edited block
+        /// Work on this Markdown file instead of a book. Its nodes keep running, and each time you
+        /// save, the run continues from the block that you edited
         page: Option<PathBuf>,
         #[command(flatten)]
         serve: Serving,
     },
-    /// Print the comments that a page needs to run, as a diff
+    /// Propose the comments that make an existing Markdown file testable
     Draft(draft::Args),
-    /// Run the chapters or pages on new nodes, and compare their output with the text
+    /// Run the chapters or Markdown files on new nodes, and compare their output with the text
     #[command(alias = "verify")]
     Check(Selection),
-    /// Run the chapters, show the differences, and record them after a question
+    /// Run the chapters, show how their output has changed, and record it if you confirm
     #[command(alias = "bless")]
     Accept {
         #[command(flatten)]
@@ -92,9 +95,9 @@ enum Verb {
         #[command(flatten)]
         manner: Manner,
     },
-    /// Make the pages from the records, and run nothing
+    /// Build the HTML pages from the recorded output, without running any commands
     Build(Build),
-    /// Make the pages, and serve them to a browser on this machine
+    /// Build the pages, and serve them to a browser on this machine
     Serve {
         #[command(flatten)]
         serve: Serving,
@@ -102,11 +105,11 @@ enum Verb {
         #[arg(long, hide = true)]
         live: bool,
     },
-    /// Run a chapter or a page, and open a terminal on one of its nodes
+    /// Run a chapter or a Markdown file, and then open a shell on one of its nodes
     Shell(shell::Args),
-    /// Open a book or pages in a browser, where a click runs a block on your own nodes
+    /// Read a book or Markdown files in a browser, and run their commands with a click
     Tour(viewer::tour::Args),
-    /// List the blocks of all chapters
+    /// List the code blocks of all chapters
     List {
         /// List the blocks of these Markdown files and directories, instead of a book
         #[arg(value_name = "PATH")]
@@ -115,7 +118,7 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
-    /// List what this machine lacks
+    /// Check whether this machine can run the chapters
     Doctor(lab::doctor::Args),
     /// Remove leftover containers, and images that no chapter has used for a week
     Clean {
@@ -134,7 +137,8 @@ enum Verb {
     Dev(viewer::dev::Args),
     /// Run as a preprocessor of mdBook
     Preprocess {
-        /// mdBook's question whether this preprocessor works with a renderer
+        /// mdBook passes `supports RENDERER` to ask whether this preprocessor supports that
+        /// renderer
         #[arg(num_args = 0..=2, value_names = ["supports", "RENDERER"])]
         words: Vec<String>,
     },

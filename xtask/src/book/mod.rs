@@ -31,10 +31,12 @@ pub(crate) struct Args {
     /// book]
     #[arg(long, global = true, value_name = "DIR")]
     book: Option<PathBuf>,
-    /// Run another book's chapters with systemd. Their commands could control this machine
+    /// Allow the chapters of another book to use systemd. Their commands could then take over this
+    /// machine
     #[arg(long, global = true)]
     allow_systemd: bool,
-    /// Run another book's chapters with `net_admin = true`, whose nodes may change their network
+    /// Allow the chapters of another book to set `net_admin = true`, which lets their nodes change
+    /// their own network settings
     #[arg(long, global = true)]
     allow_net_admin: bool,
     #[command(flatten)]
@@ -72,9 +74,10 @@ enum Verb {
         #[arg(long)]
         live: bool,
     },
-    /// The same as `serve --live`
+    /// Preview the book while you write, and run each block when you save it (the same as `serve
+    /// --live`)
     Write {
-        /// Run this Markdown file in place, instead of a book
+        /// Work on this Markdown file instead of a book
         page: Option<PathBuf>,
         #[command(flatten)]
         build: build::Build,
@@ -82,11 +85,11 @@ enum Verb {
         #[arg(long, value_name = "ADDRESS", default_value = "127.0.0.1:3000")]
         addr: String,
     },
-    /// Print the comments that a page needs to run, as a diff
+    /// Propose the comments that make an existing Markdown file testable
     Draft(draft::Args),
-    /// Run a chapter or a page, and open a terminal on one of its nodes
+    /// Run a chapter or a Markdown file, and then open a shell on one of its nodes
     Shell(shell::Args),
-    /// Open a book or pages in a browser, where a click runs a block on your own nodes
+    /// Read a book or Markdown files in a browser, and run their commands with a click
     Tour(viewer::tour::Args),
     /// List the code blocks of all chapters
     List {
@@ -97,9 +100,9 @@ enum Verb {
         #[arg(long)]
         json: bool,
     },
-    /// Check the commands and flags that the text of quorate's own documents names
+    /// Check that all commands and flags that quorate's documents mention exist
     Prose,
-    /// Renew the picture of the README from a new cluster with the name `picture`; needs Chromium
+    /// Record the README's picture again, on a new cluster named `picture`. This needs Chromium
     Picture,
     /// Run as an mdBook preprocessor: read standard input, write standard output
     Preprocess {

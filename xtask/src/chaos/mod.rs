@@ -72,6 +72,7 @@ const VOTERS: &str = "3";
 
 /// The arguments of `cargo xtask chaos`.
 #[derive(clap::Args)]
+#[command(after_long_help = include_str!("help.txt").trim_end())]
 pub(crate) struct Args {
     /// Random seeds, for example `7` or `1..200` (inclusive). Each seed generates one schedule of
     /// faults
@@ -95,14 +96,15 @@ pub(crate) struct Args {
     /// Kinds of faults to inject; separate several with commas [default: all]
     #[arg(long, value_enum, value_delimiter = ',', value_name = "KIND")]
     kinds: Vec<Kind>,
-    /// Run only one of the two tests of each seed
+    /// Run only this test [default: both tests for each seed]
     #[arg(long, value_enum, value_name = "TEST", conflicts_with = "kinds")]
     only: Option<Subject>,
-    /// In the test of the files, run this quorate binary on every second host. Its files only have
-    /// to be right after each fault
+    /// In the `files` test, run this quorate binary on every second host. The files of those hosts
+    /// are checked only after each fault has ended
     #[arg(long, value_name = "PATH")]
     older_agent: Option<PathBuf>,
-    /// In the test of the files, let stalls outlast the leases of 60 s, instead of revoking them
+    /// In the `files` test, freeze processes until their 60-second leases really expire, instead of
+    /// revoking the leases early
     #[arg(long)]
     whole_leases: bool,
     /// Print the planned faults without injecting them
@@ -124,9 +126,9 @@ pub(crate) struct Args {
 /// One of the two tests of a seed.
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum Subject {
-    /// Clients write and read while nodes in containers fail
+    /// Check that etcd loses no confirmed write while nodes in containers fail
     Store,
-    /// Each version of each collected file is checked; the hosts are processes without TLS
+    /// Check every version of every collected file, on hosts that run as processes without TLS
     Files,
 }
 

@@ -71,7 +71,7 @@ pub(super) enum Kind {
     LoseState,
     /// A deploy in steps renames an export, and is rolled back
     RenameExport,
-    /// A deploy renames the rules while their guards hold
+    /// A deploy renames collect rules while they have fewer exports than they expect
     RenameRule,
     /// A deploy takes hosts out of the group that the rules select
     EditGroup,

@@ -38,7 +38,8 @@ pub(crate) struct Args {
     /// Package this quorate-book binary instead of building one
     #[arg(long, value_name = "PATH")]
     book_program: Option<PathBuf>,
-    /// Compile in a container of Debian 12, for servers that are older than this machine
+    /// Compile in a container with Debian 12, for servers that are older than this machine. This
+    /// needs Docker or Podman, and Rust from rustup
     #[arg(long, conflicts_with = "agent")]
     portable: bool,
     #[command(flatten)]

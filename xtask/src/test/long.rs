@@ -9,13 +9,13 @@ use lab::image::SUITES;
 pub(super) enum Part {
     /// The required tests, with the agent that `cargo install` builds
     Release,
-    /// Further rounds, large inputs and second variants of required tests
+    /// The required tests with more rounds, larger inputs and other settings
     Variants,
-    /// The limits on speed, each test alone
+    /// The tests of speed, one at a time
     Speed,
     /// The store and its recovery, with the etcd of three Debian releases
     Etcd,
-    /// The book with each etcd, and its pages in a browser
+    /// The book with each version of etcd, and its pages in a browser
     Books,
     /// Other systems and whole servers: reboots, upgrades, 30 nodes, Puppet and Ansible
     Machines,

@@ -38,8 +38,8 @@ pub struct Options {
     /// Run everything, even chapters and examples that have passed and are unchanged
     #[arg(long)]
     pub no_cache: bool,
-    /// First install today's versions of Debian's packages on the nodes. Without this flag, the
-    /// versions of the first run stay
+    /// Update Debian's packages on the nodes first. Without this flag, the nodes keep the versions
+    /// that the first run installed
     #[arg(long)]
     pub update: bool,
     /// How many chapters or examples to run at the same time
@@ -57,7 +57,7 @@ pub struct Options {
 /// The arguments of `check` and `accept`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Selection {
-    /// Run these Markdown files and directories in place, instead of a book
+    /// Run these Markdown files, or all files in these directories, instead of a book
     #[arg(value_name = "PATH", conflicts_with_all = ["chapter", "skip", "block", "from_block"])]
     pub paths: Vec<PathBuf>,
     /// The flags.

@@ -18,17 +18,17 @@ use lab::paths::Exit;
 /// The arguments of `shell`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// A node of a chapter, or a Markdown file outside a book. With a line, the shell opens before
-    /// the block at that line
+    /// The node of a chapter on which to open the shell, or a Markdown file outside a book. With
+    /// PAGE:LINE, the shell opens just before the block at that line runs
     #[arg(value_name = "NODE|PAGE[:LINE]")]
     place: String,
-    /// In a page, the node on which the shell runs [default: that of the block]
+    /// For a Markdown file, the node on which to open the shell [default: the node of the block]
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
-    /// Stop before this block [default: run all blocks]
+    /// Open the shell just before this block runs [default: after all blocks]
     #[arg(long, value_name = "ID")]
     at: Option<String>,
-    /// The chapter, if several have this node
+    /// The chapter to run, if several chapters have a node with this name
     #[arg(long, value_name = "NAME")]
     chapter: Option<String>,
 }

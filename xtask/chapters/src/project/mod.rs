@@ -56,10 +56,11 @@ pub struct Project {
 /// The flags that go before the header of a chapter or a page.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub struct Overrides {
-    /// Fail at each finding, such as a failure before a pipe or a server that has ended
+    /// Treat each finding as a failure instead of a warning. A finding is a hidden problem, such as
+    /// a command that fails before a pipe, or a server that has stopped
     #[arg(long, global = true)]
     strict: bool,
-    /// Give a placeholder in the text this value; may be given several times
+    /// Replace a placeholder in the commands with this text; may be given several times
     #[arg(long, global = true, value_name = "PLACEHOLDER=TEXT", value_parser = assignment)]
     value: Vec<String>,
 }

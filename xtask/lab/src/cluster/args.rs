@@ -19,6 +19,17 @@ use crate::ui::Ui;
 
 /// The arguments of `cargo xtask cluster`.
 #[derive(clap::Args)]
+#[command(after_help = "\
+Exit codes:
+  0  success
+  1  a check failed
+  2  the arguments are invalid
+  3  the container engine or another program is missing
+  4  the cluster or node does not exist
+  5  a name, subnet or port is already in use, or the cluster's state does not allow the command
+  6  the command timed out
+  7  the requested network fault does not work on this machine
+  8  the command failed on some of the selected nodes")]
 pub struct Args {
     #[command(flatten)]
     pub(crate) global: Global,
@@ -62,17 +73,26 @@ impl Global {
 
 #[derive(Subcommand)]
 pub(crate) enum Verb {
-    /// Start a cluster and wait until it is ready; if the cluster exists, start only its missing
-    /// nodes
+    /// Start a cluster and wait until it is ready
+    ///
+    /// If the cluster already exists, only its missing nodes are started.
     Up(Box<Up>),
-    /// Show the state of each node. Exit code: 0 if healthy, 1 if degraded, 4 if there is no
-    /// cluster
+    /// Show the state of each node
+    ///
+    /// The exit code is 0 if the cluster is healthy, 1 if it is degraded, and 4 if it does not
+    /// exist.
     Status(Status),
-    /// Watch and break the cluster in a browser; if there is no cluster, start one
+    /// Watch a cluster in a browser, and cause faults with a click
+    ///
+    /// If there is no cluster yet, this command starts one.
     View(View),
     /// Show the logs of the nodes, sorted by time
+    ///
+    /// For nodes with Debian, this is the journal of quorate.service.
     Logs(Logs),
-    /// Run a command in a node; if the command is a single argument, it is passed to `sh -c`
+    /// Run a command in a node
+    ///
+    /// If the command is a single argument, it is passed to `sh -c`.
     Exec(Exec),
     /// Open a shell in a node
     Shell {
@@ -102,6 +122,8 @@ pub(crate) enum Verb {
     /// Stop nodes and start them again
     Restart(Nodes),
     /// Freeze nodes until you run `unpause`
+    ///
+    /// Rootless Docker and Podman need cgroup v2 for this.
     Pause(Nodes),
     /// Resume paused nodes
     Unpause(Nodes),
@@ -115,8 +137,9 @@ pub(crate) enum Verb {
     /// Save the data of a cluster to a file, or start a cluster from such a file
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// Remove a cluster. Its data is deleted too, unless you started the cluster with
-    /// `up --persist`
+    /// Remove a cluster and its data
+    ///
+    /// The data is kept only if you started the cluster with `up --persist`.
     Down {
         /// Remove all clusters that `cargo xtask` has created
         #[arg(long)]
@@ -150,6 +173,10 @@ pub(crate) enum Verb {
         check: bool,
     },
     /// Write the Docker Compose files for the sample clusters into the directory compose/
+    ///
+    /// These clusters have fixed subnets and ports, and their nodes have no limits on memory or
+    /// processors. 3-node.yaml has three voters, and 5-node.yaml has three voters and two spares.
+    /// The nodes of 3-node-faults.yaml may change their network settings.
     Compose {
         /// Change nothing; fail if a file is out of date
         #[arg(long)]
@@ -177,17 +204,20 @@ pub(crate) struct Shape {
     /// Number of voters [default: 3, or all nodes if there are fewer]
     #[arg(long, value_parser = clap::value_parser!(u8).range(1..=i64::from(names::MOST_NODES)))]
     pub voters: Option<u8>,
-    /// Boot this system in the nodes, and run the agent as its service [default: only the agent]
+    /// Boot this operating system in the nodes, with the agent as quorate.service. Rootless Docker
+    /// and Podman need cgroup v2 for this [default: the nodes run only the agent]
     #[arg(long, value_enum)]
     os: Option<Os>,
-    /// More packages for the nodes' repository, besides nginx, haproxy, curl, dbus and etcd-server
+    /// Let the nodes install these Debian packages too. Their repository always offers nginx,
+    /// haproxy, curl, dbus and etcd-server
     #[arg(long, value_name = "A,B", requires = "os", value_delimiter = ',')]
     #[arg(value_parser = image::package_name)]
     packages: Vec<String>,
     /// Cut the cluster off from other networks, and publish no ports
     #[arg(long)]
     pub(crate) internal: bool,
-    /// Let the nodes change their own addresses, routes and firewalls
+    /// Let the nodes change their own addresses, routes and firewalls. To partition such a cluster,
+    /// this machine needs nft and tc
     #[arg(long)]
     pub(crate) allow_net_admin: bool,
     /// Run the agents without TLS
@@ -263,7 +293,8 @@ pub(crate) struct Up {
     /// If the cluster exists with other settings, delete it and its data, and create it again
     #[arg(long)]
     pub(crate) recreate: bool,
-    /// How long to wait for the cluster to become ready [default: while it makes progress]
+    /// How long to wait for the cluster to become ready, and for each step on the way. Try 10m on a
+    /// very slow machine [default: as long as it makes progress]
     #[arg(long, value_parser = duration::parse)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready
@@ -278,8 +309,8 @@ pub(crate) struct Up {
     /// Do not start agents in the nodes
     #[arg(long, conflicts_with_all = ["voters", "insecure"])]
     pub(crate) no_agents: bool,
-    /// Set up the nodes and initial files of examples/NAME, so that you can follow the example's
-    /// README
+    /// Start the nodes that this example needs, and copy its first files to them, so that you can
+    /// follow its page. `cargo xtask examples run --list` lists the examples
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "voters", "no_agents"])]
     pub example: Option<String>,
     /// Deploy this directory when the cluster is ready
@@ -352,15 +383,17 @@ Examples:
   cargo xtask cluster view --no-open --port 8080   only print its link
 
 A new cluster runs the example `hello`. Ctrl-C stops the viewer, but not the cluster. \
-The page listens on 127.0.0.1. To see it from another machine, forward its port with SSH.")]
+The page listens on 127.0.0.1. To see it from another machine, forward its port with SSH. \
+Anyone with its link can kill the nodes and read their logs and exports, but cannot read secrets.")]
 pub(crate) struct View {
-    /// Start no browser
+    /// Print the link, but do not open a browser
     #[arg(long)]
     pub(crate) no_open: bool,
-    /// The port of the page [default: a free port]
+    /// The port to listen on [default: a free port]
     #[arg(long)]
     pub(crate) port: Option<u16>,
-    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    /// The URL that you open in the browser, if a proxy forwards it to the port [default: in a
+    /// codespace, the URL of the forwarded port]
     #[arg(long, value_name = "URL")]
     pub(crate) forwarded_url: Option<String>,
 }
@@ -423,7 +456,8 @@ Examples:
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
 The first deploy restarts the nodes. A node on which you have written /etc/quorate/site.yaml \
-applies that file instead. If h1 then serves a page on port 8080, the command prints its link.
+applies that file instead, unless it is empty. To return the node to deploys, remove the file and \
+deploy again. If h1 serves a page on port 8080 after the deploy, the command prints its link.
 The exit code is that of `quorate deploy`.")]
 pub(crate) struct Deploy {
     /// The directory or single graph file to deploy
@@ -577,8 +611,9 @@ impl Verb {
 
 #[derive(Subcommand)]
 pub(crate) enum NodeVerb {
-    /// Add nodes, and wait until they are ready; they become voters if the cluster has too few
-    /// voters
+    /// Add nodes, and wait until they are ready
+    ///
+    /// The new nodes become voters if the cluster has too few voters.
     Add {
         /// Names of the new nodes [default: the first unused names among h1, h2, ...]
         #[arg(value_name = "H")]
@@ -627,7 +662,8 @@ pub(crate) struct ResizeArgs {
     /// Print the steps without running them
     #[arg(long)]
     pub plan: bool,
-    /// How long to wait for the cluster to become ready [default: while it makes progress]
+    /// How long to wait for the cluster to become ready, and for each step on the way. Try 10m on a
+    /// very slow machine [default: as long as it makes progress]
     #[arg(long, value_parser = duration::parse)]
     pub wait: Option<Duration>,
     /// Do not wait until the cluster is ready

@@ -40,7 +40,9 @@ static SELECTED_IMAGE: OnceLock<String> = OnceLock::new();
 #[expect(missing_docs, reason = "see above")]
 #[derive(clap::Args, Debug, Clone, Default, PartialEq, Eq)]
 pub struct DebianImage {
-    /// The image that runs apt if this machine cannot [default: docker.io/library/debian:13]
+    /// The container image in which to download packages if this machine lacks apt or mmdebstrap.
+    /// If its registry needs a login, pull the image yourself first [default:
+    /// docker.io/library/debian:13]
     #[arg(long, global = true, value_name = "IMAGE", env = IMAGE_VARIABLE, hide_env_values = true)]
     debian_image: Option<String>,
 }

@@ -47,6 +47,14 @@ pub use tools::tools;
 
 /// The arguments of `cargo xtask image`.
 #[derive(clap::Args)]
+#[command(after_help = "\
+The programs for the nodes are downloaded with apt, and kept in target/tools. No download is \
+needed if etcd, etcdctl and a static busybox are in your PATH. To take etcd and busybox from one \
+Debian release, set XTASK_PROGRAMS_FROM to bookworm, trixie or sid.
+
+Nodes with Debian are built with this machine's packages mmdebstrap, uidmap and \
+debian-archive-keyring, or else in a container. The first build takes about a minute. To get newer \
+packages, delete target/tools/debian and remove the images localhost/quorate-debian.")]
 pub struct Args {
     #[command(subcommand)]
     verb: Verb,
@@ -56,7 +64,8 @@ pub struct Args {
 enum Verb {
     /// Build the image and load it into Docker or Podman
     Build(Build),
-    /// Pack an etcd that enforces permissions as target/etcd.tar.gz, for `quorate host add --etcd`
+    /// Write target/etcd.tar.gz for `quorate host add --etcd`, with a version of etcd that enforces
+    /// permissions
     Etcd,
 }
 

@@ -43,14 +43,19 @@ const CLUSTER_PREFIX: &str = "dev-";
   cargo xtask dev ~/site --allow-systemd --host web1,role=web --host db1
 
 Each host becomes a container with Debian 13. By default, the hosts are those that the site names. \
-If a save has a mistake, the last good version keeps running. A host that leaves the site is \
-removed, and the picture's button Rebuild starts a host from nothing. TCP ports of the nodes are \
-forwarded to 127.0.0.1. Ctrl-C removes the nodes.")]
+If you save a mistake, the last good version keeps running. If you remove a host from the site, \
+its node is removed too. The button Rebuild in the picture replaces a node with a fresh one. The \
+TCP ports of the nodes are forwarded to 127.0.0.1, where every user of this machine can reach \
+them. Ctrl-C removes the nodes.")]
 pub struct OwnArgs {
-    /// Allow containers with systemd. The site's commands could control this machine from there
+    /// Allow containers with systemd. The site's commands could then take over this machine
     #[arg(long)]
     allow_systemd: bool,
     /// Let the nodes change their own addresses, routes and firewalls
+    ///
+    /// A firewall must let the nodes reach each other on the ports 2379 to 2381. Their addresses
+    /// are in 10.91.0.0/16, and the forwarded ports bypass the firewall. With this flag, the button
+    /// Cut off needs nft and tc on this machine.
     #[arg(long)]
     allow_net_admin: bool,
     #[command(flatten)]
@@ -63,29 +68,31 @@ pub struct Args {
     /// The directory of the site [default: the current directory]
     #[arg(value_name = "DIR")]
     site: Option<PathBuf>,
-    /// A host to start, with its labels
+    /// Start this host with these labels; may be given several times
     #[arg(long, value_name = "NAME[,KEY=VALUE...]")]
     host: Vec<String>,
-    /// Start one host for each distinct list of resources in this output of `quorate host list
-    /// --json`
+    /// Read your real hosts from a file with the output of `quorate host list --json`. Hosts that
+    /// get the same resources share one node
     #[arg(long, value_name = "FILE", conflicts_with = "host")]
     hosts: Option<String>,
-    /// Give a secret the text of this file, instead of a dummy text
+    /// Read this secret from a file, instead of using a dummy value
     #[arg(long, value_name = "NAME=FILE")]
     secret: Vec<String>,
     /// Let the nodes reach other networks
     #[arg(long)]
     online: bool,
-    /// Do not look for this package in Debian, because the site adds its source
+    /// Do not look for this package in Debian, because it comes from a repository that the site
+    /// adds
     #[arg(long, value_name = "NAME")]
     foreign_package: Vec<String>,
     /// Print the link to the picture, but do not open a browser
     #[arg(long)]
     no_open: bool,
-    /// The port of the picture [default: a free port]
+    /// The port on which to serve the picture [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    /// The URL that you open in the browser, if a proxy forwards it to the port [default: in a
+    /// codespace, the URL of the forwarded port]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,
     /// Print one line of JSON for each result and each forwarded port

@@ -34,13 +34,13 @@ const PICTURE_PATH: &str = "/view";
   cargo xtask tour          start with the introduction
   cargo xtask tour etcd1    start with the page book/src/etcd1.md
 
-Each page gets its own nodes, and Ctrl-C removes them. The tour listens on 127.0.0.1. To take it \
-on another machine, forward its port with SSH.")]
+Each page gets its own nodes, and Ctrl-C removes them. The tour listens on 127.0.0.1. To open it \
+from another machine, forward its port with SSH.")]
 pub struct OwnArgs {
     /// The page to open first
     page: Option<String>,
-    /// Let you edit files and type commands on nodes with systemd. Such a command could control
-    /// this machine
+    /// Allow edited files and your own commands on nodes with systemd. Such a command could take
+    /// over this machine
     #[arg(long)]
     allow_systemd: bool,
     #[command(flatten)]
@@ -70,10 +70,12 @@ struct Serving {
     /// Print the link, but do not open a browser
     #[arg(long)]
     no_open: bool,
-    /// The port to listen on [default: a free port]
+    /// The port to listen on. Always use the same port if you want your browser to remember your
+    /// reading position and your open editors [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    /// The URL that you open in the browser, if a proxy forwards it to the port [default: in a
+    /// codespace, the URL of the forwarded port]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,
     /// Print the link and the name of the cluster as JSON

@@ -33,10 +33,10 @@ use crate::project::Project;
 /// The arguments of `draft`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Args {
-    /// Markdown files, or directories with them
+    /// Markdown files, or directories that contain them
     #[arg(value_name = "PATH", required = true)]
     pub paths: Vec<PathBuf>,
-    /// Write the comments into the pages
+    /// Write the comments into the files, instead of printing a diff
     #[arg(long)]
     write: bool,
 }

@@ -41,7 +41,7 @@ const HOST_PROBLEMS = new Map([
   ["graph", "rejects its graph file"],
   ["stale", "part of the site has an error"],
   ["resources", "a resource is failing or blocked"],
-  ["exports", "an export is missing or held"],
+  ["exports", "an export is missing or not applied"],
   ["undo", "an undo is held"],
 ]);
 
