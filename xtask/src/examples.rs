@@ -140,21 +140,22 @@ mod tests {
     #[test]
     fn an_example_is_described_up_to_its_first_command_after_a_file() {
         let placed = |path: &str, nodes: &[&str], to: &str| Placed {
-            path: format!("examples/{path}"),
+            path: format!("xtask/tests/examples/{path}"),
             nodes: nodes.iter().map(|node| (*node).to_owned()).collect(),
             to: to.to_owned(),
         };
         let site = "/etc/quorate/site.yaml";
-        let backends = described("backends").unwrap();
-        let cluster = (backends.nodes, backends.voters, backends.agent);
-        assert_eq!(cluster, (4, 3, Agent::Running));
+        let conflicts = described("conflicts").unwrap();
+        let cluster = (conflicts.nodes, conflicts.voters, conflicts.agent);
+        assert_eq!(cluster, (3, 1, Agent::Running));
         assert_eq!(
-            backends.files,
+            conflicts.files,
             [
-                placed("backends/web.yaml", &["h2", "h3"], site),
-                placed("backends/lb.yaml", &["h1"], site),
+                placed("conflicts/one.yaml", &["h2"], site),
+                placed("conflicts/other.yaml", &["h3"], site),
+                placed("conflicts/collector.yaml", &["h1"], site),
             ],
-            "h4 joins later"
+            "prefer.yaml comes later"
         );
         assert_eq!(described("etcd1").unwrap().files.len(), 5, "its files follow a command");
         assert_eq!(described("write-a-site").unwrap().files, [], "the reader creates the site");
