@@ -3,6 +3,9 @@
 //! With `export: true`, an export waits for the same dependencies as its resource. So it is delayed
 //! until that resource starts to run.
 //! With `while`, it also needs an [`Offer`] of the gate.
+//!
+//! An export that comes after an `exec` is published even if `ifcmd` skips the command. A test that
+//! must block the export therefore belongs in the command itself.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

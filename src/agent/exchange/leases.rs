@@ -1,5 +1,9 @@
 //! Manages the leases of exports that have a TTL. The store keeps such an export for a set time
 //! after the exporting agent has stopped. Exports with the same TTL share one lease.
+//!
+//! A lifetime below 10 seconds costs three requests per lifetime from the exporting host, and two
+//! per second from each collecting host. etcd extends each lifetime to at least 1.5 times its
+//! election timeout.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

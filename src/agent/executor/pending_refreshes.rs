@@ -1,4 +1,7 @@
 //! Keeps the saved [`Refreshes`] in step with the engine, so that the next agent can deliver them.
+//!
+//! If the agent crashes during a reload that a rule has triggered, the next agent reports the lost
+//! reload, but does not repeat it.
 
 use std::collections::BTreeSet;
 use std::path::Path;

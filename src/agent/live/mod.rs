@@ -1,6 +1,9 @@
 //! Answers the queries of mcl programs. Each query has a task, which writes to one table. `host`
 //! has the tasks for this machine, `command` those for `os.system`, and `cluster` those for the
 //! store.
+//!
+//! While the store is unreachable, the `world` functions keep their last results. While a role has
+//! no result after a restart, `purge` deletes no files, and the host's exports stay published.
 
 mod cluster;
 mod command;
