@@ -84,7 +84,7 @@ impl Asker {
         let mut backoff = Backoff::brief();
         loop {
             if let Err(error) = self.ask(round).await {
-                tracing::debug!(%error, "cannot ask the collectors, retrying");
+                tracing::debug!(%error, "cannot ask the collecting hosts, retrying");
             }
             backoff.wait().await;
         }

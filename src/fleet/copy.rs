@@ -39,7 +39,7 @@ pub(super) async fn refuse(
         if began.elapsed() > CLAIM_ENDS {
             return Err(CommandError::refused(format!(
                 "{host} runs on another machine, and this server has only a copy of its state; to \
-                 retire the copy, run `systemctl disable --now quorate` there, and delete {}",
+                 remove the copy, run `systemctl disable --now quorate` there, and delete {}",
                 plain(state_dir)
             )));
         }

@@ -51,10 +51,10 @@ fn restore_keeps_expel_and_authentication() {
     token_is_rejected();
     h1.cluster(&["snapshot", "restore", &file])
         .exits(0)
-        .says("kept: h2 is decommissioned, 1 certificate revoked, etcd authentication is enabled.");
+        .says("kept: h2 was removed, 1 certificate revoked, etcd authentication is enabled.");
     let auth = h1.cluster(&["auth", "status", "--json"]).exits(0).json();
     assert_eq!((&auth["on"], &auth["users"]), (&true.into(), &["h1", "root"].into()), "{auth}");
-    h1.ask(&["host", "list"]).says("decommissioned");
+    h1.ask(&["host", "list"]).says("removed");
     token_is_rejected();
 }
 
@@ -70,7 +70,7 @@ fn dry_run_of_a_roll_leaves_out_an_expelled_host() {
     assert_eq!(dry_run().out, "would restart: h2, h1\n");
 
     h1.cluster(&["expel", "h2"]).exits(0);
-    assert_eq!(dry_run().says("leaving out h2, which is expelled").out, "would restart: h1\n");
+    assert_eq!(dry_run().says("leaving out h2, which was removed").out, "would restart: h1\n");
 }
 
 #[test]

@@ -297,8 +297,7 @@ impl Publisher {
         }
         if self.granted.borrow().is_decommissioned(&self.host) {
             let host = &self.host;
-            let text =
-                format!("XE03 cannot publish the exports of {host}: the host is decommissioned");
+            let text = format!("XE03 cannot publish the exports of {host}: the host was removed");
             let undo = format!("to undo, run `quorate host decommission {host} --undo`");
             self.refuse_all(state, format!("{text}; {undo}"));
             return Ok(next);

@@ -224,8 +224,6 @@ pub(crate) fn writable_store(
     if !site.is_decommissioned(host) {
         return store.clone();
     }
-    let why = format!(
-        "{host} was decommissioned; to undo, run `quorate host decommission {host} --undo`"
-    );
+    let why = format!("{host} was removed; to undo, run `quorate host decommission {host} --undo`");
     Arc::new(ReadOnlyStore::new(store.clone(), why))
 }

@@ -870,7 +870,7 @@ async fn exports_of_a_decommissioned_host_disappear_at_once() {
     write(br#"{"v":1,"labels":{},"decommissioned":true}"#).await;
     shows(&two, &[]).await;
     assert!(written.elapsed().as_secs() < 1);
-    says(&one, "XE03 cannot publish the exports of h1: the host is decommissioned").await;
+    says(&one, "XE03 cannot publish the exports of h1: the host was removed").await;
     sleep(Duration::from_secs(300)).await;
     assert!(site.lease("h1").await.is_some(), "its lease is kept alive");
     shows(&two, &[]).await;

@@ -92,7 +92,7 @@ impl Executor {
             }
             Some(Alarm::Loop) => {
                 let reason = loop_reason(&id.to_string(), &self.loop_of(vertex), Duration::ZERO);
-                tracing::warn!("{}; mend that, or run `quorate retry`", reason.summary());
+                tracing::warn!("{}; fix that, or run `quorate retry`", reason.summary());
             }
             None => {}
         }

@@ -73,7 +73,7 @@ pub(super) async fn quorate(folder: &JobFolder, wanted: Option<&str>) -> Result<
     }
 
     let failure = format!("the new agent does not run: {why}");
-    let again = "mend that, or install another package with `quorate host upgrade ssh://HOST`";
+    let again = "fix that, or install another package with `quorate host upgrade ssh://HOST`";
     let Some(before) = before else { return Err(Error(format!("{failure}; {again}"))) };
     if let Some(file) = migrated(&formats, state_dir) {
         let file = file.display();

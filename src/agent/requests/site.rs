@@ -259,8 +259,8 @@ impl SiteRequests {
         Ok(Answer::Said(match undo {
             true => format!("{host} is in service again: other hosts collect its exports"),
             false => format!(
-                "{host} is decommissioned: no host collects its exports; to remove them, run \
-                 `quorate exports purge --from {host}`"
+                "{host} is removed: no host collects its exports; to delete them, run `quorate \
+                 exports purge --from {host}`"
             ),
         }))
     }
@@ -634,8 +634,7 @@ impl SiteRequests {
 /// Builds the answer to an `expel` request. The text says what was done, and what the operator
 /// still has to do.
 fn expelled(host: &str, revoked: Revoked) -> String {
-    let out =
-        format!("{host} is decommissioned: it cannot be a voter, and no host collects its exports");
+    let out = format!("{host} is removed: it cannot be a voter, and no host collects its exports");
     if !revoked.by_authority {
         return format!(
             "{out}; quorate does not issue the certificates of this cluster, so block {host} in a \
@@ -755,7 +754,7 @@ mod tests {
         for host in ["web1", "web2"] {
             let request = Request::Decommission { host: host.into(), undo: false };
             let answer = said(&requests, request).await;
-            assert!(answer.starts_with(&format!("{host} is decommissioned")), "{answer}");
+            assert!(answer.starts_with(&format!("{host} is removed")), "{answer}");
         }
     }
 

@@ -72,7 +72,7 @@ impl Situation {
             Way::Done | Way::Unreachable => {}
         }
         if self.is_known {
-            steps.push("bar its name, and revoke its certificates and tokens".to_owned());
+            steps.push("mark it as removed, and revoke its certificates and tokens".to_owned());
             steps.push("purge its exports".to_owned());
         }
         steps

@@ -82,10 +82,7 @@ pub(super) enum RestoreRefusal {
          that is another program, pass --force"
     )]
     VoterRuns(String),
-    #[error(
-        "{host} was decommissioned or expelled, as far as {witness} knows; leave it out, or pass \
-         --force"
-    )]
+    #[error("{host} was removed, as far as {witness} knows; leave it out, or pass --force")]
     Barred { host: String, witness: String },
     #[error("all these servers are clients; add one that may run etcd")]
     OnlyClients,

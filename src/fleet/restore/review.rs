@@ -208,10 +208,10 @@ fn changes_of_settings(old: &Site, restored: &Site) -> Vec<String> {
     for host in old.hosts.keys().chain(restored.hosts.keys()) {
         let is_removed = |site: &Site| site.labels(host).contains_key(removal::LABEL);
         match (old.is_decommissioned(host), restored.is_decommissioned(host)) {
-            (true, false) => changes.push(format!("{host} would no longer be decommissioned")),
-            (false, true) => changes.push(format!("{host} would be decommissioned again")),
+            (true, false) => changes.push(format!("{host} would no longer count as removed")),
+            (false, true) => changes.push(format!("{host} would count as removed again")),
             (true, true) if is_removed(old) && !is_removed(restored) => changes.push(format!(
-                "{host} stays barred, but its labels and exports are back in the store; run \
+                "{host} stays removed, but its labels and exports are back in the store; run \
                  `quorate host remove {host}` again"
             )),
             (true, true) => {}
@@ -327,7 +327,7 @@ mod tests {
         let wanted = [
             "the export policy would be removed",
             "h1 would lose the label role=db",
-            "h2 would no longer be decommissioned",
+            "h2 would no longer count as removed",
         ];
         assert_eq!(changes_of_settings(&old, &Site::default()), wanted);
     }

@@ -68,7 +68,7 @@ impl Restart<'_> {
         // An expelled host may still be connected, but could not come back from a restart.
         for host in expel::expelled(&*connected.store).await.map_err(silent)? {
             if chosen.remove(&host).is_some() {
-                (self.tell)(&format!("leaving out {host}, which is expelled"));
+                (self.tell)(&format!("leaving out {host}, which was removed"));
             }
         }
         Ok(chosen)

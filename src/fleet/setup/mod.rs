@@ -472,8 +472,8 @@ fn drop_the_past(folder: &Path, name: &HostName, verdict: &Verdict) -> Result<()
 /// The error for a name that only an operator may let in again.
 pub(crate) fn decommissioned(host: &HostName) -> CommandError {
     CommandError::failed(format!(
-        "{host} was decommissioned or expelled; to let it in again, run `quorate host decommission \
-         {host} --undo`, and repeat this command"
+        "{host} was removed; to let it in again, run `quorate host decommission {host} --undo`, \
+         and repeat this command"
     ))
 }
 

@@ -88,7 +88,7 @@ impl Collectors {
                 Standing::Dropped => format!("dropped by {hosts}"),
             });
         }
-        if parts.is_empty() { "no collector".to_owned() } else { parts.join("; ") }
+        if parts.is_empty() { "no collecting host".to_owned() } else { parts.join("; ") }
     }
 }
 

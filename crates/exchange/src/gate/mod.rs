@@ -361,7 +361,7 @@ impl Gate {
             Phase::Draining { since } => {
                 let affected = self.backends.values().filter(|backend| passage.affects(backend));
                 let limit = affected.map(|backend| since + backend.terms.drain_limit).max();
-                let end = "the collectors have answered, or its `drain` ends";
+                let end = "the collecting hosts have answered, or its `drain` ends";
                 Some(reason(WaitCause::Drain, end).ending_at(limit))
             }
             Phase::Lingering { until } => {

@@ -113,7 +113,7 @@ pub fn loop_reason(id: &str, members: &[String], since: Duration) -> WaitReason 
         _ => format!("{} keep undoing each other's changes", listed(members)),
     };
     let why = format!("is in a loop, so the agent leaves it: {cause}");
-    WaitReason::new(WaitCause::Loop, id, why, since, "you mend that, or run `quorate retry`")
+    WaitReason::new(WaitCause::Loop, id, why, since, "you fix that, or run `quorate retry`")
 }
 
 /// Replaces all but the first reasons of each cause with their number.

@@ -284,8 +284,8 @@ pub(crate) async fn check(
     let retired = retired_targets(known, change.after);
     if !retired.is_empty() {
         checked.warnings += &format!(
-            "warning: this also changes {}: a decommissioned host applies deploys for as long as \
-             its agent runs, and nothing checks them; stop it with `quorate host remove`\n",
+            "warning: this also changes {}: a removed host applies deploys for as long as its \
+             agent runs, and nothing checks them; stop it with `quorate host remove`\n",
             names(&retired)
         );
     }

@@ -207,8 +207,8 @@ impl Context<'_> {
         }
         let host_labels = self.labels_of(&address.from);
         if self.site.hosts.get(&address.from).is_some_and(|info| info.decommissioned) {
-            trace.say("host", "decommissioned");
-            return excluded(ReasonCode::Xc14, "the exporting host is decommissioned");
+            trace.say("host", "removed");
+            return excluded(ReasonCode::Xc14, "the exporting host was removed");
         }
         if address.name.chars().any(char::is_control) {
             return ignored(ReasonCode::Xc07, "its name has control characters");

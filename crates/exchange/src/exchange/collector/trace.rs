@@ -103,6 +103,11 @@ pub fn explain(input: Input<'_>, delays: &[RuleDelay]) -> Vec<Explained> {
     input.exports.iter().map(one).collect()
 }
 
+/// The state in the words of the text output. JSON keeps `held`.
+fn shown_state(one: &Explained) -> &str {
+    if one.state == "held" { "not applied" } else { &one.state }
+}
+
 /// Explains what happened to one export. If a rule made a resource from the export, `became`
 /// contains the ID of that resource. If the export is not applied, `held` may contain the reason.
 fn explained(
@@ -144,7 +149,7 @@ pub fn text(all: &[Explained], in_full: bool) -> String {
         if !in_full {
             // The line already starts with the export's name, so the message need not repeat it.
             let result = one.result.replacen(&format!(" {id} is "), " ", 1);
-            text.push_str(&format!("{id}: {}: {result}\n", one.state));
+            text.push_str(&format!("{id}: {}: {result}\n", shown_state(one)));
             continue;
         }
         text.push_str(&format!(
@@ -154,7 +159,7 @@ pub fn text(all: &[Explained], in_full: bool) -> String {
             one.auth
         ));
         let steps = one.steps.iter().map(|(word, what)| (word.as_str(), what.as_str()));
-        let steps: Vec<_> = steps.chain([(one.state.as_str(), one.result.as_str())]).collect();
+        let steps: Vec<_> = steps.chain([(shown_state(one), one.result.as_str())]).collect();
         let width = steps.iter().map(|(word, _)| word.chars().count()).max().unwrap_or_default();
         for (word, what) in steps {
             text.push_str(&format!("  {word:width$}  {what}\n"));

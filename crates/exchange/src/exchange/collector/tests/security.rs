@@ -177,7 +177,7 @@ fn exports_of_decommissioned_host_are_ignored() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC14 file[b] from web2 is ignored: the exporting host is decommissioned"]
+        ["XC14 file[b] from web2 is ignored: the exporting host was removed"]
     );
 }
 
