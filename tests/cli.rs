@@ -180,6 +180,8 @@ fn new_lists_its_files_and_quoted_commands_as_json() {
 #[test]
 fn every_run_flag_has_an_environment_variable() {
     let text = stdout(&quorate(&["run", "--help"]));
+    assert!(text.lines().count() <= 220, "clap has switched to its long layout:\n{text}");
+    let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     for flag in [
         "hostname",
         "seeds",
@@ -351,7 +353,7 @@ fn collect_explain_works_from_files_alone() {
     let wanted = "\
 file[d] from db1: unmatched: the condition `labels.role` of rule vhosts is not met
 file[v] from web1: claimed: file[web1-v]
-file[../v] from web2: held: XC04 file[web2-../v] from web2 is rejected by rule `vhosts`: \
+file[../v] from web2: not applied: XC04 file[web2-../v] from web2 is rejected by rule `vhosts`: \
 the template cannot insert \"../v\" into a path: the names `.` and `..` are not allowed
 ";
     assert_eq!((stdout(&all).as_str(), all.status.code()), (wanted, Some(0)), "{}", stderr(&all));

@@ -27,22 +27,25 @@ use quorate_exchange::jobs::removal;
 const HELP: &str = "\
 Examples:
   quorate host add --init --cluster prod ssh://h1 ssh://h2 ssh://h3
-                         create a cluster, and log this machine in
+                        create a cluster, and log this machine in to it
   quorate host add --init --auth --etcd etcd-v3.5.30-linux-amd64.tar.gz ssh://h1
-                         the same, with authentication and a fixed etcd
+                        create one with authentication and this etcd release
   quorate host add --label role=web ssh://admin@web1 ssh://admin@web2
-                         add two servers to it
+                        add two servers to an existing cluster
 
-The command uses your `ssh` with its configuration. The user must be root, or have sudo without a \
-password. It installs quorate where that is missing, and runs `quorate init` or `quorate join`. A \
-host that the cluster sees stays as it is, and any other is mended if that is possible. This \
-machine must reach the voters on the ports 2379 and 2381.
+The command connects with your `ssh` and its configuration. The remote user must be root, or have \
+sudo without a password. On each server, the command installs quorate if necessary, and runs \
+`quorate init` or `quorate join`. Your machine must be able to reach the voters on ports 2379 and \
+2381.
+
+It is safe to repeat the command. It leaves a host alone if that host is already online in the \
+cluster, and otherwise tries to repair its setup.
 
 Exit codes:
   0    all hosts are in the cluster, and have applied their deploy
   1    no cluster answers, or another error occurred
   2    invalid command line
-  6    a host has failed
+  6    the setup or the deploy failed on a host
   130  interrupted";
 
 /// How long a remembered cluster may take to show that it still works.
@@ -58,19 +61,19 @@ pub(super) struct Args {
     /// Create the cluster on the first server
     #[arg(long)]
     init: bool,
-    /// Let each host write only its own keys, as `quorate cluster auth enable` does
+    /// Turn on authentication, so that hosts cannot overwrite each other's data
     #[arg(long, requires = "init")]
     auth: bool,
-    /// Name of the cluster on this machine
+    /// The name under which this machine remembers the cluster
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     cluster: Option<String>,
     /// Give this label to each new host
     #[arg(long, value_name = "KEY=VALUE", value_parser = parse_label)]
     label: Vec<(String, String)>,
-    /// Never run etcd on the joining hosts
+    /// Add the servers as clients, which never run etcd
     #[arg(long)]
     no_server: bool,
-    /// Install this deb or tarball [default: a copy of this program]
+    /// Install quorate from this Debian package or tarball [default: a copy of this program]
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
     #[command(flatten)]

@@ -15,10 +15,10 @@ use quorate_resources::kind::process::environment::AGENT_VARIABLE;
 /// The flags that choose an agent.
 #[derive(clap::Args, Clone, Default)]
 pub(super) struct Which {
-    /// If several agents run on this machine, talk to the one with this host name
+    /// Choose the local agent with this host name, if several run on this machine
     #[arg(long, env = "QUORATE_HOSTNAME", value_name = "NAME", help_heading = CONNECTION)]
     hostname: Option<String>,
-    /// Talk to the local agent with this state directory
+    /// Choose the local agent with this state directory
     #[arg(long, visible_alias = "state-dir", env = "QUORATE_PREFIX", value_name = "DIR")]
     #[arg(help_heading = CONNECTION)]
     prefix: Option<PathBuf>,

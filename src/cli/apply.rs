@@ -32,24 +32,27 @@ use quorate_template::matching::ThisHost;
 
 const HELP: &str = "\
 Examples:
-  quorate apply --local                    apply the site in this directory to this machine
+  quorate apply --local                    apply this directory to this machine
   quorate apply --local --dry-run --diff   only show what would change
   quorate apply site/ ssh://admin@db9      apply a site to a server
   quorate apply --hostname db9 --label role=db site/ ssh://10.0.0.9
 
-The command installs no service, so nothing repairs the host afterwards. For the hosts of a \
-cluster, the usual command is `quorate deploy`.
+The command installs no service, so nothing repairs the host afterwards. To change the hosts of a \
+cluster, use `quorate deploy` instead.
 
-A server keeps its state in /var/lib/quorate, and a copy of this program in /var/cache/quorate. It \
-gets only its own secrets. If the connection ends, running resources finish, and no others start.
+On a server, the command keeps its state in /var/lib/quorate, and a copy of this program in \
+/var/cache/quorate. Each server receives only the secrets that it needs. If the ssh connection \
+breaks, the server finishes the resources that are running, but starts no new ones.
 
-Exit codes (with several hosts, the highest counts):
-  0    done
-  1    the site has a mistake, or the login has failed
+With several hosts, the command exits with the highest of their codes.
+
+Exit codes:
+  0    success
+  1    the site has a mistake, or the ssh login failed
   2    invalid command line
   3    an agent runs on the host, or the host is in a cluster
-  4    not converged within --wait
-  5    some resources have failed or are blocked, or undos are held
+  4    the host did not converge within --wait
+  5    a resource, an export or a collect rule failed, or an undo is held
   130  interrupted";
 
 /// Arguments of `apply`.
@@ -64,12 +67,15 @@ pub(super) struct Args {
     /// Apply the site to this machine, as the current user
     #[arg(long, conflicts_with = "package")]
     local: bool,
-    /// With --local: the state directory [default: as for `quorate run`]
+    /// With --local: the state directory. If an agent runs on this machine, a dry run needs its own
+    /// empty directory [default: as for `quorate run`]
     #[arg(long, alias = "state-dir", env = "QUORATE_PREFIX", value_name = "DIR")]
     prefix: Option<PathBuf>,
+    /// Only show what would change. The list leaves out the restarts that a changed file would
+    /// trigger, and the exit code does not tell you whether anything would change
     #[arg(shared = Flag::DryRun, alias = "noop")]
     dry_run: bool,
-    /// Also show the lines that files would lose and gain
+    /// With --dry-run: also show the lines that would change in each file
     #[arg(long, requires = "dry_run")]
     diff: bool,
     /// Give each host this label
@@ -78,25 +84,28 @@ pub(super) struct Args {
     /// Name of the host in the site [default: the HOST of its URL, or the name of this machine]
     #[arg(long, value_name = "NAME", value_parser = HostName::parse)]
     hostname: Option<HostName>,
-    /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
+    /// Decrypt the site's secrets with the private key in this file. The program `age` must be
+    /// installed
     #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
     age_identity: Option<PathBuf>,
-    /// Apply collect rules although they see no exports of other hosts
+    /// Apply the site even though it has collect rules. Without a cluster, these rules find no
+    /// exports from other hosts, so a list of backends, for example, could become empty
     #[arg(long)]
     alone: bool,
-    /// Run the undos that a host holds
+    /// Run the undos that are held for your decision
     #[arg(long, conflicts_with_all = ["dry_run", "forget_undos"])]
     apply_undos: bool,
-    /// Drop the undos that a host holds, and leave everything in place
+    /// Drop the undos that are held, and leave their resources in place
     #[arg(long, conflicts_with = "dry_run")]
     forget_undos: bool,
-    /// Apply even if a resource uses an empty submodule, a pointer file or the like
+    /// Apply the site even if a resource uses an incomplete file, such as an empty Git submodule, a
+    /// Git LFS pointer or a file with a merge conflict
     #[arg(long)]
     allow_incomplete: bool,
-    /// Take the program from this deb or tarball [default: a copy of this program]
+    /// Take quorate from this Debian package or tarball [default: a copy of this program]
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
-    /// How long a host may take
+    /// How long to wait for each host to converge
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     #[arg(value_parser = flags::seconds(0..))]
     wait: Duration,

@@ -20,14 +20,15 @@ Examples:
   quorate cancel 5151c0ffee42            stop this job on all hosts
   quorate cancel 5151c0ffee42 --on db1   stop it on one host
 
-A host kills the running command and its children. A reboot or an upgrade that has begun on a host \
-finishes there. Hosts that have not started the job never will, not even with --resume.
+Each host kills the job's command and its child processes. A host that has already begun a reboot \
+or an upgrade finishes it. Hosts that have not started the job will never start it, even with \
+--resume.
 
-With --json, each host that has answered has the key `job`: `stopped`, `prevented`, `ended` or \
-`running`.
+With --json, the key `job` gives the result for each host that answered: `stopped`, `prevented`, \
+`ended` or `running`.
 
 Exit codes:
-  0  the job runs on none of the hosts
+  0  the job is no longer running on any host
   1  the job is unknown or still running, or a host has not answered
   2  invalid command line";
 
@@ -35,12 +36,12 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// The ID of the job, as its command and `quorate events` show it
+    /// The ID that the job printed when it started. `quorate events` also shows it
     job: JobId,
-    /// Cancel it on these hosts
+    /// Cancel the job on these hosts
     #[arg(shared = Flag::On, default_value = "all")]
     on: Vec<String>,
-    /// How long to wait for the answers of the hosts
+    /// How long to wait for the hosts to answer
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     #[arg(value_parser = flags::seconds(1..=3600))]
     wait: Duration,

@@ -37,30 +37,38 @@ Examples:
   quorate host list --json > hosts.json
   quorate check --hosts hosts.json    check the site for your real hosts
 
-The site is expanded for each of its hosts, groups and selectors, which finds cycles and conflicts \
-without a cluster. A mistake that needs a host in two groups is a warning. Mistakes that depend on \
-real facts and labels show only with --hosts, or in `quorate plan`.
+The command needs no cluster. It works out the resources for each host, group and selector that \
+the site mentions, and looks for mistakes such as cycles and conflicts. If a mistake would only \
+affect a host that is in two groups at once, you get a warning. To find mistakes that depend on \
+the facts and labels of your real hosts, pass --hosts or run `quorate plan`.
 
-A .mcl file or a directory with main.mcl or metadata.yaml is a program in mcl. It is evaluated for \
-this machine without its live values, so no command starts.
+The command treats a .mcl file, or a directory with main.mcl or metadata.yaml, as an mcl program. \
+It evaluates the program for this machine, without running the commands that the program reads \
+values from.
 
-A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
-Nothing is applied, but its facts and functions run.";
+It treats a .pp file, or a directory with manifests/, as Puppet code, and lets Puppet compile it \
+for this machine. This applies nothing, but it does run Puppet's facts and functions.
+
+Exit codes:
+  0  there are no errors, although there may be warnings
+  1  the site has an error, or cannot be read
+  2  invalid command line, or no site in the current directory";
 
 /// Arguments of `check`.
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// The directory of a site, or a graph file; default: the current directory
+    /// The directory of a site, or a graph file [default: the current directory]
     #[arg(value_name = "SITE")]
     file: Option<PathBuf>,
-    /// File with additional collect rules, in the same format as for `quorate run --collect`
+    /// Also check this file of collect rules, as used by `quorate run --collect`
     #[arg(long, value_name = "FILE")]
     collect: Option<PathBuf>,
-    /// Expand the site for each host in this output of `quorate host list --json`
+    /// Check the site for the hosts in this file, which contains the output of `quorate host list
+    /// --json`
     #[arg(long, value_name = "FILE")]
     hosts: Option<PathBuf>,
-    /// Print the findings as one JSON document
+    /// Print the findings as JSON
     #[arg(shared = Flag::Json)]
     json: bool,
     #[command(flatten)]

@@ -11,6 +11,7 @@ use clap::Subcommand;
 use super::agents::Which;
 use super::flags::{Flag, Shared as _};
 use super::inventory::Listed;
+use super::message_codes::{self, COLLECTING};
 use super::outcome::{CommandResult, Completed};
 use super::remote::Hosts;
 use super::{check, request};
@@ -55,12 +56,24 @@ Keys of an export:
   to:      (optional) list of the hosts that may collect the export
 
 Exit codes:
-  0  done
+  0  success
   1  the export does not exist, a file has mistakes, or no agent answers
+  2  invalid command line";
+
+const HELP: &str = "\
+Examples:
+  quorate collect explain          show what this host does with each export
+  quorate collect accept backends  let this rule continue with fewer exports";
+
+const EXIT_CODES: &str = "\
+Exit codes:
+  0  success
+  1  no agent answers, or another error occurred
   2  invalid command line";
 
 /// Arguments of `collect`.
 #[derive(clap::Args)]
+#[command(after_help = format!("{HELP}\n\n{}\n{EXIT_CODES}", message_codes::help(COLLECTING)))]
 pub(super) struct Args {
     #[command(subcommand)]
     verb: Verb,
@@ -70,31 +83,39 @@ pub(super) struct Args {
 enum Verb {
     /// Show which rule collects each export, or why an export is not collected
     Explain(Box<ExplainArgs>),
-    /// Tell the agent that missing exports are really gone, so that it stops waiting for them
+    /// Tell the agent to stop waiting for missing exports
     Accept(AcceptArgs),
 }
 
 const ACCEPT_HELP: &str = "\
-If the store was emptied, restored or replaced, exports may be missing by mistake. To be safe, the \
-agent keeps applying the exports that it collected earlier. The agent also keeps them if a rule \
-finds fewer exports than `expect` allows. And it leaves a file alone if it has no usable version \
-of an export, for example after it has lost its key. `quorate status` reports these cases. To go \
-on without the missing exports, run this command. The agent then uses only the exports that it can \
-read in the store now, even if they are fewer than `expect.min`.
+Examples:
+  quorate collect accept backends  let this rule continue with fewer exports
+  quorate collect accept --store   continue after the store was restored
+
+When exports disappear, the agent cannot always tell whether you intended that. It therefore keeps \
+what it has collected if the store was emptied, restored or replaced, or if a rule finds fewer \
+exports than `expect` allows. It also leaves a file unchanged if it cannot read the export, for \
+example after losing its key. `quorate status` reports these cases.
+
+Run this command to continue without the missing exports. The agent then uses only the exports \
+that it can read now, even if there are fewer than `expect.min`.
 
 Exit codes:
-  0  done
+  0  success
   1  no agent answers
   2  invalid command line";
 
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// The name of a collect rule that holds back a change, as `quorate status` shows it. The rule
-    /// goes on with the remaining exports
+    /// The collect rule that is waiting for exports, as `quorate status` names it
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
     /// Resume collecting after the store was replaced or restored from a backup
+    ///
+    /// `quorate cluster restore` does this for you on each host. If you restored the store by hand
+    /// after the agents had already written to an empty one, also restart the agents, or they may
+    /// miss restored exports.
     #[arg(long)]
     store: bool,
     #[command(flatten)]

@@ -17,12 +17,12 @@ pub(super) struct Connection {
     // user never typed.
     #[command(flatten)]
     pub(super) which: Which,
-    /// Name of a cluster that this machine remembers; needed if there are several. With --seeds,
-    /// gives the cluster this name [default: the host in --seeds]
+    /// Use this cluster, if you are logged in to several. With --seeds, remember the cluster under
+    /// this name [default: the host in --seeds]
     #[arg(long, value_name = "NAME", value_parser = parse_name, help_heading = CONNECTION)]
     cluster: Option<String>,
-    /// Client URLs of the cluster, if no agent runs on this machine. They are remembered together
-    /// with a certificate
+    /// Connect to the cluster at these client URLs. Once this machine has a certificate, it
+    /// remembers them
     #[arg(long, value_name = "URL", value_delimiter = ',', help_heading = CONNECTION)]
     seeds: Vec<String>,
     /// File with a token from `quorate cluster token --deployer` or `--reader`. This machine needs

@@ -13,18 +13,18 @@ use quorate_exchange::questions::{DrainQuery, DrainState, Query};
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  all hosts have done it
+  0  all hosts have accepted the command
   1  a host has not answered, or another error occurred
   2  invalid command line";
 
 const RETRY: &str = "\
 Examples:
-  quorate retry              do the same as SIGHUP on this host
-  quorate retry --on 'web*'  do that on other hosts
-  quorate retry --all        also run each guard, and repair what it finds
+  quorate retry              retry the failed resources of this host
+  quorate retry --on 'web*'  retry those of other hosts
+  quorate retry --all        also check all other resources again
 
-The agent reads its graph file again, and runs each failed resource. The command does not wait for \
-the results; `quorate status` shows them.";
+The agent reloads its graph file, and runs each failed resource again, as it does on SIGHUP. The \
+command does not wait for the results, so check them with `quorate status`.";
 
 const PAUSE: &str = "\
 Examples:
@@ -33,9 +33,10 @@ Examples:
   quorate resume --on db1
   quorate pause 1h --drain --on web1
 
-A paused agent checks its resources and reports drift, but changes nothing. It keeps its deploy, \
-so a new deploy waits for it. The pause outlasts a restart. When it ends, the agent repairs the \
-host, and keeps a copy of each edited file.";
+A paused agent still checks its resources and reports what differs from the site, but changes \
+nothing. It does not apply new deploys either, so they wait for it. The pause continues even if \
+the agent restarts. When the pause ends, the agent repairs the host, and saves a copy of each file \
+that you have edited.";
 
 /// The flags that the three commands share.
 #[derive(clap::Args)]
@@ -50,7 +51,8 @@ pub(super) struct Common {
 #[derive(clap::Args)]
 #[command(after_help = format!("{RETRY}\n\n{EXIT_CODES}"))]
 pub(super) struct Retry {
-    /// Also check all other resources again, except for commands without a guard
+    /// Also check and repair all other resources. Commands are included only if they have a guard
+    /// such as `ifcmd`
     #[arg(long)]
     pub(super) all: bool,
     #[command(flatten)]
@@ -69,14 +71,20 @@ pub(super) struct Resume {
 #[derive(clap::Args)]
 #[command(after_help = format!("{PAUSE}\n\n{EXIT_CODES}"))]
 pub(super) struct Pause {
-    /// How long, such as 90s, 30m, 2h or 1d; at most 30d
+    /// How long to pause, such as 30m or 2h; at most 30d
     #[arg(value_name = "DURATION", value_parser = flags::seconds(1..=30 * flags::DAY_SECONDS))]
     time: Duration,
-    /// The reason, which `quorate status` and `quorate deploy` show. Every host can read it
+    /// The reason for the pause, which `quorate status` and `quorate deploy` show. Every host can
+    /// read it
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Also withdraw the exports with `while`, and wait until their collectors have reloaded. Fails
-    /// if one still uses them
+    /// Also take the host out of its load balancers. The agent withdraws the exports that have a
+    /// `while` health check, and waits until the collecting hosts have dropped them. The command
+    /// fails if a host still uses them
+    ///
+    /// The exports stay withdrawn until the pause ends, even across a reboot. Draining does not
+    /// wait for restart locks. However, the host takes its locks as soon as they are free, so that
+    /// no other host restarts the service during your maintenance.
     #[arg(long)]
     drain: bool,
     #[command(flatten)]

@@ -15,15 +15,16 @@ use quorate_exchange::questions::{CopyText, Query};
 const HELP: &str = "\
 Examples:
   quorate events --drift               find the number of a copy
-  quorate copy 7 --diff                show what the edit had changed
-  quorate copy 7 --on web1 >edited     get the content from another host
+  quorate copy 7 --diff                compare the copy with the current file
+  quorate copy 7 --on web1 >edited     fetch a copy from another host
 
-When the agent replaces the content of a `file` that it did not write, it keeps a copy: up to \
-1 MiB of each file and 64 MiB in all. The oldest copies make room for new ones. There is no copy \
-of a file that gets a secret, a sealed export or a value from `recv`.
+Before the agent overwrites a `file` that someone else has written, it saves a copy. It keeps up \
+to 1 MiB per file and 64 MiB in total, and deletes the oldest copies first. It saves no copy of a \
+file whose content comes from a secret, a sealed export or `recv`. Nor does it save a copy when it \
+deletes a file, or when a `line` or `setting` resource edits one.
 
 Exit codes:
-  0  done
+  0  success
   1  there is no such copy, the host has not answered, or another error occurred
   2  invalid command line";
 
@@ -34,7 +35,7 @@ pub(super) struct Args {
     /// The number of the copy, from `quorate events`
     #[arg(value_name = "NUMBER")]
     n: u64,
-    /// Print how the copy differs from the file as it is now
+    /// Show the differences between the copy and the current file
     #[arg(long)]
     diff: bool,
     /// Print one JSON document with the keys `path` and `base64`

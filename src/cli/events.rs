@@ -25,14 +25,14 @@ use quorate_exchange::questions::{Feed, Query};
 
 const HELP: &str = "\
 Examples:
-  quorate events                       list the events of this host
-  quorate events --follow --on all     keep printing the new events of all hosts
-  quorate events --failed --on all     list the failures of all hosts
+  quorate events                    list the events of this host
+  quorate events --follow --on all  keep printing new events of all hosts
+  quorate events --failed --on all  list the failures of all hosts
   quorate events --drift --since 1h --on role=web
-                                       list what others have changed on these hosts
+                                    list changes made outside quorate
 
-Times are in UTC. A host keeps its last 1,000 failures, 1,000 drifts, 1,000 other changes and \
-1,000 other events, also across a restart.
+Times are in UTC. Each host keeps the last 1,000 events in each of four groups: failures, drift, \
+other changes, and everything else. The events survive a restart of the agent.
 
 With --json, each line is one event with these keys:
   n, at_ms: its number on that host, and its time in Unix milliseconds
@@ -40,13 +40,13 @@ With --json, each line is one event with these keys:
   kind:     `resource`, `deploy`, `export`, `role`, `election`, `pause` or `job`
   action:   what has happened, such as `changed`, `would-change` or `failed`
   subject:  the resource, deploy number, export, role or etcd member
-  text:     a sentence for people
+  text:     a description of the event
   cause:    why a resource ran: `start`, `deploy`, `edit`, `export`, `label`,
             `fact`, `refresh` or `drift`
-  copy:     the number for `quorate copy`, if replaced content was kept
+  copy:     the number for `quorate copy`, if the old content was saved
   step:     the step of a deploy, and the number of its steps
   message:  the description of a stored deploy
-A line with the key `missed` counts events that the host no longer has.
+A line with the key `missed` says how many events the host has already deleted.
 
 Exit codes:
   0  all hosts have answered
@@ -57,16 +57,16 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// Keep printing new events, until ctrl-c
+    /// Keep printing new events until you press Ctrl-C
     #[arg(long, short)]
     follow: bool,
     /// List failed resources and deploys
     #[arg(long)]
     failed: bool,
-    /// List resources that something else has changed
+    /// List drift: resources that were changed outside quorate
     #[arg(long)]
     drift: bool,
-    /// List only the events of this much time, such as 90s, 1h or 2d
+    /// List only events that are newer than this, such as 90s, 1h or 2d
     #[arg(long, value_name = "DURATION", value_parser = flags::seconds(1..))]
     since: Option<Duration>,
     /// List only the events after the one with this number
@@ -75,7 +75,8 @@ pub(super) struct Args {
     /// Print one line of JSON for each event
     #[arg(shared = Flag::Json)]
     json: bool,
-    /// Add the lines of `quorate status --json --watch`, each after the events that it reflects
+    /// Also print the lines of `quorate status --json --watch`. Each one follows the events that
+    /// led to it
     #[arg(long, requires_all = ["follow", "json"], conflicts_with = "on")]
     with_status: bool,
     #[command(flatten)]

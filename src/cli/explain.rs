@@ -21,19 +21,20 @@ const LINE_MAX: usize = 1_000;
 
 const HELP: &str = "\
 Examples:
-  quorate explain site/ web07                  list the resources of web07
-  quorate explain site/ web07 vars.workers     show how a variable gets its value
-  quorate explain site/ web07 'svc[nginx]'     show a resource, or why it is absent
-  quorate explain site/ web07 role:web         list the resources of a role
-  quorate explain --label env=prod site/ web31 try a host that does not exist yet
+  quorate explain site/ web07               list the resources of web07
+  quorate explain site/ web07 vars.workers  show how a variable gets its value
+  quorate explain site/ web07 'svc[nginx]'  show a resource, or why it is absent
+  quorate explain site/ web07 role:web      list the resources of a role
+  quorate explain --label env=prod site/ web31
+                                            try a host that does not exist yet
 
-The command asks the agent of this machine for the labels and facts of the host. Without an agent, \
-pass --hosts. A host that is not known gets the facts of this machine. Secrets and outputs appear \
-as <secret NAME> and <output NAME>.
+The command gets the host's labels and facts from the agent on this machine. If no agent runs \
+here, pass --hosts. For an unknown host, the command uses the facts of this machine. Secrets and \
+outputs appear as <secret NAME> and <output NAME>.
 
 Exit codes:
-  0  done
-  1  the site has mistakes for this host, or the subject is unknown
+  0  success
+  1  the site has mistakes for this host, or SUBJECT does not exist
   2  invalid command line";
 
 /// Arguments of `explain`.
@@ -43,12 +44,13 @@ pub(super) struct Args {
     /// The directory of the site, or its graph file
     #[arg(value_name = "DIRECTORY")]
     site: PathBuf,
-    /// The host
+    /// The host for which to evaluate the site
     #[arg(value_parser = HostName::parse)]
     host: HostName,
-    /// vars.NAME, KIND[NAME], rule:ID or role:ROLE [default: all resources]
+    /// What to explain: vars.NAME, KIND[NAME], rule:ID or role:ROLE [default: all resources]
     subject: Option<String>,
-    /// Take labels and facts from this output of `quorate host list --json`
+    /// Read labels and facts from this file, which contains the output of `quorate host list
+    /// --json`
     #[arg(long, value_name = "FILE")]
     hosts: Option<PathBuf>,
     /// Give the host this label

@@ -29,11 +29,12 @@ Solid lines are edges that you declared. Dashed lines are edges that quorate add
 Edges that send a refresh have the label `notify`. A dotted outline marks a resource that this \
 host does not apply.
 
-A .mcl file or a directory with main.mcl or metadata.yaml is a program in mcl. It is evaluated for \
-this machine without its live values, so no command starts.
+The command treats a .mcl file, or a directory with main.mcl or metadata.yaml, as an mcl program. \
+It evaluates the program for this machine, without running the commands that the program reads \
+values from.
 
-A .pp file or a directory with manifests/ is Puppet's code. Puppet compiles it for this machine. \
-Nothing is applied, but its facts and functions run.
+It treats a .pp file, or a directory with manifests/, as Puppet code, and lets Puppet compile it \
+for this machine. This applies nothing, but it does run Puppet's facts and functions.
 
 JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
 
@@ -62,7 +63,7 @@ Keys of an edge:
 Later versions of quorate may add keys, but will not remove any.
 
 Exit codes:
-  0  done
+  0  success
   1  the file has mistakes, or no agent answers
   2  invalid command line";
 

@@ -21,29 +21,26 @@ use quorate_template::matching::Globs;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate host add ssh://admin@web1     set up web1, and let it join
-  quorate host remove web1              take web1 out again
+  quorate host add ssh://admin@web1     set up web1, and add it to the cluster
+  quorate host remove web1              remove web1 from the cluster
   quorate host reboot --on all          reboot one host after the other
-  quorate host list                     show each host's labels and export count
+  quorate host list                     show each host's state and labels
   quorate host label web1 role=web dc-  set the label `role` and remove `dc`
   quorate host label web1 quorate/vote=no
-                                        do not let web1 vote in the cluster
-  quorate host decommission web9        take web9 out of service
-  quorate host decommission web9 --undo
-                                        put web9 back into service
+                                        do not let web1 be a voter
 
-A standalone agent loses its labels when it restarts. In a cluster, any host can change any \
-label by default. After `quorate cluster auth enable`, you can change labels only from a host that \
-is an etcd member, or from a deployer.
+By default, any host of a cluster can change any label. After `quorate cluster auth enable`, you \
+can change labels only on a host that runs etcd, or with a login that may deploy. An agent without \
+a cluster loses its labels when it restarts.
 
-Labels in a graph file:
+Labels in a site:
   hosts: {labels: {role: web}}       apply a resource only on web hosts
   to: {labels: {role: web}}          export a resource only to web hosts
   where: {host_labels: {role: web}}  collect only exports from web hosts
   {{ me.labels.role }}               use this host's label in a template
 
-The label quorate/vote controls which hosts can be voters. A host with quorate/vote=no stops \
-being a voter. If any host has quorate/vote=yes, only hosts with that label get a vote.";
+The label quorate/vote controls which hosts can be voters. A host with quorate/vote=no stops being \
+a voter. If any host has quorate/vote=yes, only hosts with that label get a vote.";
 
 /// Arguments of `host`.
 #[derive(clap::Args)]
@@ -57,25 +54,29 @@ const LIST_HELP: &str = "\
 Examples:
   quorate host list --json
 
-STATE is `present` if the host's agent is connected to the store, and `offline` otherwise, with \
-the time when the cluster last saw it. A host that was taken out of service is shown as \
-`decommissioned`.
+STATE is `present` if the host's agent is connected to the cluster. Otherwise, it is `offline`, \
+followed by the time when the host was last seen. A host that you have removed or locked out is \
+shown as `removed`. SEAL shows `key` if the host can receive encrypted exports.
 
-In the JSON output, each host has the keys `host`, `present`, `decommissioned`, `labels`, \
-`exports` and `sealable`. `present` stays true for up to a minute after an agent has stopped. An \
-offline host has `last_seen`, in seconds since 1970, if that time is known. The key `sealable` is \
-true if the host can receive encrypted exports. If the host's agent has stored its facts, the host \
-also has the keys `facts` and `language`, the newest language of graph files that the agent knows.";
+Keys of a host in the JSON output:
+  host, labels:   name and labels of the host
+  present:        true if its agent runs, or stopped in the last minute
+  last_seen:      when an offline host was last seen, in seconds since 1970
+  decommissioned: true if the host was removed
+  exports:        number of its exports
+  sealable:       true if it can receive encrypted exports
+  facts:          its facts, once its agent has stored them
+  language:       the newest `language` of sites that its agent supports";
 
 #[derive(Subcommand)]
 enum Verb {
     /// Set up servers over ssh, and add them to the cluster
     Add(Box<add::Args>),
-    /// Take a host out of the cluster, and stop its service; the usual way to remove a host
+    /// Remove a host from the cluster permanently, and stop its agent
     Remove(Box<remove::Args>),
     /// Reboot hosts in turn, without losing the quorum
     Reboot(Box<jobs::Reboot>),
-    /// Install another quorate or etcd on hosts in turn, without losing the quorum
+    /// Upgrade quorate or etcd on hosts in turn, without losing the quorum
     Upgrade(Box<jobs::Upgrade>),
     /// List all hosts with their labels
     #[command(after_help = format!("{LIST_HELP}\n\n{EXIT_CODES}"))]
@@ -95,7 +96,7 @@ enum Verb {
     Label {
         /// The host, or a pattern such as web*
         host: String,
-        /// More hosts, and then the labels: KEY=VALUE sets a label, KEY- removes it
+        /// KEY=VALUE sets a label, and KEY- removes it. You can name more hosts before the labels
         #[arg(required = true, value_name = "LABEL")]
         labels: Vec<String>,
         #[arg(shared = Flag::Json)]
@@ -103,22 +104,21 @@ enum Verb {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Ignore a host's exports, and take away its vote; the usual command is `host remove`
+    /// Mark a host as removed without stopping its agent, or let it back in with --undo
     #[command(after_help = format!(
         "Examples:\n  quorate host decommission web9\n  quorate host decommission web9 \
-         --undo\n\nOther hosts no longer collect the exports of a decommissioned host, even while \
-         its agent is running. The host loses its vote, and its certificate is not renewed. Its \
-         agent publishes no exports and does not write `kv` resources to the store. If \
-         authentication is enabled (`quorate cluster auth enable`), etcd rejects all writes from \
-         the host. Other hosts delete the resources that they collected from it, if their rule \
-         has `gone: remove`. The host's facts are deleted. A running agent still applies deploys. \
-         To retire a host for good, run `quorate host remove`. To lock out a stolen host, run \
-         `quorate cluster expel`.\n\n{EXIT_CODES}"
+         --undo\n\nThis command is one part of `quorate host remove`, which you should normally \
+         use instead. It marks the host as removed, but does not stop its agent, which still \
+         applies deploys. To lock out a stolen host, use `quorate cluster expel`.\n\nThe host \
+         loses its vote, its facts are deleted, and its certificate is no longer renewed. Its \
+         agent stops publishing exports and writing `kv` resources. If authentication is enabled, \
+         etcd rejects all of its writes. Other hosts stop collecting its exports, and delete the \
+         collected resources if their rule has `gone: remove`.\n\n{EXIT_CODES}"
     ))]
     Decommission {
         /// The host
         host: String,
-        /// Put the host back into service
+        /// Let a removed host back into the cluster. Its revoked certificates stay revoked
         #[arg(long)]
         undo: bool,
         #[arg(shared = Flag::Json)]
@@ -239,7 +239,7 @@ fn render_table(hosts: &[HostRow]) -> String {
     let mut rows = vec![["HOST", "STATE", "EXPORTS", "SEAL", "LABELS"].map(str::to_owned)];
     for one in hosts {
         let state = match one.last_seen {
-            _ if one.decommissioned => "decommissioned".to_owned(),
+            _ if one.decommissioned => "removed".to_owned(),
             Some(at) => format!("offline, {}", time::last_seen(at)),
             None if one.present => "present".to_owned(),
             None => "offline".to_owned(),
@@ -294,9 +294,9 @@ mod tests {
         let db1 = HostRow { host: "db1".into(), decommissioned: true, ..HostRow::default() };
         assert_eq!(
             render_table(&[db1, web1]),
-            "HOST  STATE           EXPORTS  SEAL  LABELS\n\
-             db1   decommissioned  0        -     -\n\
-             web1  present         2        -     role=w\u{fffd}b\n"
+            "HOST  STATE    EXPORTS  SEAL  LABELS\n\
+             db1   removed  0        -     -\n\
+             web1  present  2        -     role=w\u{fffd}b\n"
         );
     }
 }

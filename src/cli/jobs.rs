@@ -28,20 +28,20 @@ use quorate_exchange::jobs::{
 };
 
 const NOTES: &str = "\
-A host runs a job at most once, and records it in `quorate events`. Only hosts that receive \
-deploys take jobs. After a failure or Ctrl-C, started jobs finish, and no other host starts. \
-`quorate cancel` also stops a running command.
+This command starts a job, which each host runs at most once and records in `quorate events`. Only \
+hosts that receive deploys accept jobs. After a failure or Ctrl-C, the hosts that have started the \
+job finish it, but no others start. To stop a command that is already running, use `quorate cancel`.
 
-With --json, each entry of `hosts` has `host`, `text`, `result` and a `state`: `done`, `failed`, \
-`skipped`, `started` or `not-started`.
+With --json, each entry of `hosts` has the keys `host`, `text`, `result` and `state`. The state is \
+`done`, `failed`, `skipped`, `started` or `not-started`.
 
 Exit codes:
-  0    done on all hosts
+  0    the job succeeded on all hosts
   1    a host is unavailable, or another error occurred
   2    invalid command line
-  3    the cluster has too few voters to spare one
-  4    the cluster was not healthy within --wait, or was lost
-  6    the job has failed on a host
+  3    restarting a voter would lose the quorum; see --allow-gap
+  4    the cluster did not become healthy within --wait, or is unreachable
+  6    the job failed on a host
   130  interrupted";
 
 const INTERRUPTED: &str = "started jobs finish, and no other starts";
@@ -53,55 +53,63 @@ Examples:
   quorate exec --on db1 --user postgres -- sh -c 'psql -l | wc -l'
   quorate exec --on db1 --force -- df -h
 
-The command gets no shell and no input. A host returns the last 64 KiB of each output stream.";
+Your command runs in the directory `/`, without a shell and without standard input. Each host \
+returns the last 64 KiB of standard output and of standard error.";
 
 const REBOOT_HELP: &str = "\
 Examples:
   quorate host reboot --on all --dry-run   only print the order
   quorate host reboot --on all --serial 5 --if-needed
 
-A host goes down only while all members are healthy. Members reboot one at a time, with the \
-leader last. Each host must return and converge without a new failure.";
+A host reboots only while all etcd members are healthy. The members themselves reboot one at a \
+time, and the leader comes last among them. Each host is first taken out of its load balancers, as \
+with `quorate exec --drain`. The job continues only if each host comes back and converges without \
+a new failure. You can also reboot a host that you have paused with `quorate pause --drain`. It \
+then stays drained until the pause ends.";
 
 const UPGRADE_HELP: &str = "\
 Examples:
   quorate host upgrade --on all --package quorate.deb
   quorate host upgrade --on all --version 0.7.0
   quorate host upgrade --package quorate.deb ssh://h1 ssh://h2 ssh://h3
-                       upgrade agents that are too old, or that do not start
+                       use ssh for agents that are too old or do not start
   quorate host upgrade --on all --etcd etcd-v3.5.30-linux-amd64.tar.gz
 
-The members come first, one at a time, and only while all of them are healthy. A host that has \
-this program already does nothing. If the new one does not start, the host returns to the old one. \
-With both a package and --etcd, all hosts get quorate first, and --json has the second job under \
-`etcd`.";
+The etcd members are upgraded first, one at a time, and only while all of them are healthy. A host \
+that already has the new version is skipped. If the new version does not start, the host goes back \
+to the old one.
+
+If you upgrade both quorate and etcd, all hosts get quorate first. The etcd upgrade is a second \
+job, which --json reports under the key `etcd`.";
 
 /// The flags that all jobs share.
 #[derive(clap::Args)]
 struct Manner {
     #[arg(shared = Flag::On, required = true)]
     on: Vec<String>,
-    /// How many hosts work at once: a number, a percentage or `all`
+    /// How many hosts run the job at the same time: a number, a percentage or `all`
     #[arg(long, value_name = "HOSTS", default_value = "1", value_parser = parse_serial)]
     serial: Step,
-    /// Leave out hosts that are offline, paused or too old, or that run their own graph file
+    /// Skip hosts that are offline or paused, whose agent is too old, or that run a local graph
+    /// file
     #[arg(long)]
     skip_unavailable: bool,
-    /// Print the results of this job, and go on with the hosts that have not started it
+    /// Continue the job with this ID on the hosts that have not started it, and print its earlier
+    /// results. This works for 28 days
     #[arg(long, value_name = "ID", conflicts_with = "dry_run")]
     resume: Option<JobId>,
     /// Only print the order of the hosts
     #[arg(shared = Flag::DryRun)]
     dry_run: bool,
-    /// How long to wait for a healthy cluster, and for each host to return and converge
+    /// How long to wait for the cluster to be healthy, and for each host to come back and converge
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     #[arg(value_parser = flags::seconds(0..))]
     wait: Duration,
-    /// How long the cluster must have been healthy before a host may go down
+    /// How long the cluster must have been healthy before the job may interrupt a host
     #[arg(long, value_name = "DURATION", default_value = "5s")]
     #[arg(value_parser = flags::seconds(0..))]
     pause: Duration,
-    /// Go on even if that interrupts a cluster of one or two voters
+    /// Continue even if the cluster briefly loses its quorum, as it does with one or two voters
     #[arg(long)]
     allow_gap: bool,
     #[arg(shared = Flag::Json)]
@@ -121,28 +129,32 @@ pub(super) struct Exec {
     /// The program and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     words: Vec<String>,
-    /// Run the command as this user, with the user's groups [default: the agent's]
+    /// Run the command as this user, with the user's groups [default: the user of the agent]
     #[arg(long, value_name = "NAME")]
     user: Option<String>,
     /// Kill the command and its children after this time
     #[arg(long, value_name = "DURATION", default_value = "5m")]
     #[arg(value_parser = flags::seconds(1..))]
     timeout: Duration,
-    /// Go on with the other hosts after a failure
+    /// Continue with the other hosts after a failure
     #[arg(long)]
     keep_going: bool,
     /// Run the command even on a host that is paused, or whose disk is full
     ///
-    /// The pause continues. A host with a full disk remembers the job only until its next reboot.
+    /// A paused host stays paused. A host with a full disk cannot record the job permanently, so
+    /// --resume would run it again after a reboot.
     #[arg(long)]
     force: bool,
-    /// Protect the quorum as a reboot does, and wait until each host has converged
+    /// Run the command on a host only while the cluster is healthy, and then wait until that host
+    /// has converged. Use this for commands that could interrupt etcd
     #[arg(long)]
     converge: bool,
-    /// Take each host out of its load balancers first, and wait until it serves again
+    /// Take each host out of its load balancers before the command, and wait until it is healthy
+    /// again afterwards
     ///
-    /// The host takes its restart locks and withdraws its exports with `while`, as for a reboot.
-    /// The job fails there if a health check does not pass again within its `timeout`.
+    /// The host first waits for its restart locks, and withdraws the exports that have a `while`
+    /// health check. If a health check does not pass again within its `timeout`, the job fails on
+    /// that host. It also fails there if the host does not get its locks within ten minutes.
     #[arg(long)]
     drain: bool,
     #[command(flatten)]
@@ -153,8 +165,8 @@ pub(super) struct Exec {
 #[derive(clap::Args)]
 #[command(after_help = format!("{REBOOT_HELP}\n\n{NOTES}"))]
 pub(super) struct Reboot {
-    /// Reboot only the hosts that have /run/reboot-required, or for which `dnf needs-restarting`
-    /// says so
+    /// Reboot only the hosts that need it, according to /run/reboot-required or `dnf
+    /// needs-restarting`
     #[arg(long)]
     if_needed: bool,
     #[command(flatten)]
@@ -169,13 +181,14 @@ pub(super) struct Upgrade {
     /// Reach these hosts over ssh, as ssh://HOST or ssh://USER@HOST:PORT
     #[arg(value_name = "SERVER", conflicts_with_all = ["on", "version"])]
     servers: Vec<Destination>,
-    /// Install this deb, tarball or program
+    /// Install quorate from this Debian package, tarball or executable
     #[arg(long, value_name = "FILE", required_unless_present_any = ["version", "etcd"])]
     package: Option<PathBuf>,
     /// Install this version from the apt repositories of each host
     #[arg(long, conflicts_with = "package")]
     version: Option<String>,
-    /// Install etcd from this archive of its releases. It must be of the same or the next series
+    /// Install etcd from this release tarball. It may be at most one minor version newer, such as
+    /// 3.5 after 3.4
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
     #[command(flatten)]
@@ -432,7 +445,7 @@ impl Manner {
                 .collect()
         };
         let next = if job.task.is_upgrade() && !hosts_in(Stage::Failed).is_empty() {
-            "mend the failure, and repeat the command without --resume".to_owned()
+            "fix the failure, and repeat the command without --resume".to_owned()
         } else {
             format!("repeat the command with --resume {}", job.id)
         };

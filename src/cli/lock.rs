@@ -13,29 +13,37 @@ use quorate_exchange::exchange::requests::{Answer, Request};
 const EXAMPLES: &str = "\
 Examples:
   quorate lock list          show who holds each lock, and who waits
-  quorate lock release web2  let the other hosts go on without web2
+  quorate lock release web2  let the other hosts continue without web2
 
-Hosts whose `svc` or `exec` has the same `lock` restart one at a time. A host releases its lock \
-when its service is healthy again. If it stays broken or dies, the others wait.";
+If a `svc` or `exec` has the same `lock` on several hosts, these hosts restart it one at a time. \
+Each host releases the lock when its service is healthy again. If the service stays broken or the \
+host dies, the other hosts keep waiting.";
 
 const LIST_HELP: &str = "\
 Examples:
   quorate lock list --json
 
 A lock is listed only while a host holds it or waits for it. In the JSON output, each entry of \
-`locks` has the keys `lock`, `holder` and `waiting`, and `why` with the reason of the holder, or \
-else of the next host. The next host comes first in `waiting`.";
+`locks` has the keys `lock`, `holder`, `waiting` and `why`. The list `waiting` starts with the \
+host that is next. `why` explains why the holder keeps the lock or, if there is no holder, why the \
+next host waits.";
 
 const RELEASE_HELP: &str = "\
 Examples:
   quorate status --on web2   first see why web2 keeps its lock, or why it waits
   quorate lock release web2
 
-If the host holds a lock, the next host gets it, even if the holder is still down. If a deploy has \
-broken the holder, run `quorate deploy rollback` instead. If the host waits because no other host \
-serves, or because its change has failed elsewhere, it takes one turn anyway. After `quorate \
-cluster auth enable`, only a voter, \
-a deployer and the holder itself can release the locks.";
+If HOST holds a lock, this command passes the lock to the next host, even if the service on HOST \
+is still down. If a deploy has broken that service, run `quorate deploy rollback` instead.
+
+A host may also be waiting because no other host is serving, or because the same change has failed \
+on another host. This command then lets it restart once anyway. For example, you need this if the \
+service is broken on all hosts, and one restart has not fixed it. You also need it if the only \
+other backend is gone, or does not export the service.
+
+After `quorate cluster auth enable`, you can run this command only on a voter, on the host itself, \
+or with a login that may deploy. Even then, a compromised host can take any lock, and keeps it \
+until you lock that host out with `quorate cluster expel`.";
 
 /// Arguments of `lock`.
 #[derive(clap::Args)]
@@ -55,10 +63,10 @@ enum Verb {
         #[command(flatten)]
         connection: Connection,
     },
-    /// Release the locks of a host that does not recover, or let a waiting host go on
+    /// Release the locks of a host that does not recover, or let a waiting host restart
     #[command(after_help = format!("{RELEASE_HELP}\n\n{EXIT_CODES}"))]
     Release {
-        /// The host that holds the locks, or waits
+        /// The host that holds the locks or waits for them
         host: String,
         #[arg(shared = Flag::Json)]
         json: bool,

@@ -16,9 +16,7 @@ use quorate_base::secrets;
 
 #[derive(Clone, Copy, ValueEnum)]
 pub(super) enum LogFormat {
-    /// Text lines
     Text,
-    /// One JSON object per line
     Json,
 }
 

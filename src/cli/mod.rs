@@ -44,12 +44,15 @@ mod lock;
 mod logging;
 mod man;
 mod mcl;
+mod message_codes;
 mod mgmt;
 mod new;
 mod outcome;
 mod overruled;
 mod overview;
 mod puppet;
+#[cfg(test)]
+mod reference;
 mod remote;
 mod remove;
 mod request;
@@ -74,35 +77,45 @@ pub const EXIT_USAGE: u8 = 2;
 
 const EXAMPLES: &str = "\
 Examples:
-  quorate new site/                     write a small site to start from
-  quorate check                         list the mistakes of the site in this directory
-  quorate plan --diff                   show what a deploy would change
-  quorate apply --local                 apply the site once to this machine
-  quorate deploy --on group:web         deploy it to some hosts of the cluster
-  quorate status --on all --watch       follow the state of all hosts
-  quorate events --since 1h --on all    list what has happened on them
-  quorate deploy rollback               return to the previous deploy
-  quorate exec --on all -- uptime       run a command on each host
+  quorate new site/                   create a small site to start from
+  quorate check                       check the site in this directory
+  quorate plan --diff                 show what a deploy would change
+  quorate apply --local               apply the site once to this machine
+  quorate deploy --on group:web       deploy the site to a group of hosts
+  quorate status --on all --watch     watch the state of all hosts
+  quorate events --since 1h --on all  list recent events on all hosts
+  quorate deploy rollback             return to the previous deploy
+  quorate exec --on all -- uptime     run a command on each host
   quorate host add --init ssh://h1 ssh://h2 ssh://h3
-                                        turn three servers into a cluster
-  quorate cluster status                show hosts, members and pending changes
-  quorate run yaml site.yaml            keep a file applied, without a cluster
+                                      turn three servers into a cluster
+  quorate cluster status              show the hosts and their roles
 
-These flags mean the same in every command that has them: --on selects hosts, --dry-run only \
-shows what would happen, --yes answers a question in advance, and --json prints for programs. \
-Write durations with a unit, as in `--wait 5m`.
+Many commands share these flags: --on selects hosts, --dry-run shows what would happen without \
+changing anything, and --json prints output for scripts. --yes skips a confirmation prompt, but it \
+does not confirm the harmful changes of a deploy, which need --confirm. Write durations with a \
+unit, as in `--wait 5m`.
 
 Exit codes:
-  0    done
-  1    invalid graph or configuration, or a runtime error
+  0    success
+  1    the site has a mistake, or the command failed
   2    invalid command line
-  3    cannot start: the state directory, host name or port is already in use
-  4    a time limit, such as --max-runtime, has expired
-  5    the run is complete, but some resources have failed or are blocked
-  6    a host had a problem with its deploy or job
-  130, 137, 143  forced to stop";
+  3    the command was refused, for example because a port is in use
+  4    a time limit expired, such as --wait or --max-runtime
+  5    the site was applied, but something failed, such as a resource
+  6    a deploy or a job did not succeed on every host
+  130  interrupted
+  137, 143  the agent was forced to stop by repeated signals";
 
-/// Applies a graph of resources, keeps it applied, and exchanges resources with other hosts.
+const COMPLETIONS_HELP: &str = "\
+Examples:
+  quorate completions bash > /etc/bash_completion.d/quorate
+
+Exit codes:
+  0  success
+  1  the script could not be written
+  2  invalid command line";
+
+/// Keeps hosts configured as a site describes them, and lets them exchange resources.
 #[derive(Parser)]
 #[command(name = "quorate", version, after_help = EXAMPLES, max_term_width = 100)]
 struct Cli {
@@ -112,51 +125,51 @@ struct Cli {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Write a small site to start from
+    /// Create a small site to start from
     New(new::Args),
-    /// Run the agent, which keeps a site or a graph applied
+    /// Run the agent, which keeps this host configured
     Run(Box<run::Args>),
-    /// Check a graph file or a site for mistakes, without running it
+    /// Check a site or a graph file for mistakes, without applying it
     Check(check::Args),
     /// Show what a deploy would change on each host
     Plan(Box<deploy::Plan>),
     /// Show where a variable or a resource of a site comes from
     Explain(explain::Args),
-    /// Run a site in containers, and deploy it each time you save
+    /// Run a site in containers, and redeploy it whenever you save
     Dev(Box<dev::Args>),
-    /// Try a site on hosts in containers
+    /// Test a site on hosts in containers
     Test(Box<test::Args>),
     /// Apply a site once, to this machine or over ssh, without an agent
     Apply(Box<apply::Args>),
-    /// Install the service and create a cluster; usually via `host add`
+    /// Create a cluster on this server; `host add` does this over ssh
     Init(setup::Init),
-    /// Install the service and join a cluster; usually via `host add`
+    /// Add this server to a cluster; `host add` does this over ssh
     Join(setup::Join),
-    /// Let this machine command a cluster, without an agent
+    /// Log in to a cluster from a machine that runs no agent
     Login(setup::Login),
     /// Run a command on hosts
     Exec(Box<jobs::Exec>),
     /// Stop a job of `exec`, `host reboot` or `host upgrade`
     Cancel(Box<cancel::Args>),
-    /// Show what the agents of this or other hosts are doing
+    /// Show the state of this host, or of other hosts
     Status(Box<status::Args>),
-    /// Show the hosts, their health and the deploys live in a browser
+    /// Watch the hosts, their health and the deploys in a browser
     View(Box<view::Args>),
     /// List what has changed or failed, and why
     Events(Box<events::Args>),
-    /// Print the content of a file from before the agent replaced it
+    /// Print the saved copy of a file that the agent has overwritten
     Copy(Box<copy::Args>),
     /// Run the failed resources again
     Retry(Box<control::Retry>),
-    /// Decide about held undos; to undo a deploy, use `deploy rollback`
+    /// List, run or drop the undos that wait for your decision
     Undo(Box<undo::Args>),
-    /// Make the agent report drift for a while, without repairing it
+    /// Stop the agent from changing its host for a while
     Pause(Box<control::Pause>),
-    /// End a pause
+    /// Let a paused agent change its host again
     Resume(Box<control::Resume>),
     /// List and release the locks that let hosts restart one at a time
     Lock(Box<lock::Args>),
-    /// Show and change the cluster of this host
+    /// Show and manage the cluster: voters, snapshots and access
     Cluster(Box<cluster::Args>),
     /// Reset the state directory of a stopped agent
     State(state::Args),
@@ -166,17 +179,16 @@ enum Command {
     Exports(exports::Args),
     /// Add, list, label, reboot, upgrade and remove hosts
     Host(Box<host::Args>),
-    /// Deploy a site to a cluster; the usual way to change hosts
+    /// Deploy a site to the hosts of a cluster
     Deploy(Box<deploy::Args>),
-    /// Draw the graph of a file or of the running agent
+    /// Draw the resources of a graph file or of the running agent
     Graph(graph::Args),
     /// Print the JSON Schema of graph files, sites or roles
     Schema(schema::Args),
     /// Print a completion script for a shell
-    ///
-    /// For bash: `quorate completions bash > /etc/bash_completion.d/quorate`
+    #[command(after_help = COMPLETIONS_HELP)]
     Completions {
-        /// The shell
+        /// The shell that will load the script
         shell: clap_complete::Shell,
     },
     /// Write the manual pages of all commands
@@ -274,12 +286,8 @@ mod tests {
                 assert!(json, "{name} has no --json");
                 *seen += 1;
             }
-            // `save`, `list` and `restore` need no examples. Their parent command, `snapshot`, has
-            // the examples for all three.
             let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            let shown = help.contains("Examples:") && help.contains("Exit codes:");
-            let together = ["save", "list", "restore"].contains(&command.get_name());
-            assert!(shown || together, "{}: {help}", command.get_name());
+            assert!(help.contains("Examples:"), "{}: {help}", command.get_name());
         }
         let tree = Cli::command();
         let mut seen = 0;

@@ -16,7 +16,7 @@ use quorate_resources::kind::puppet::catalog::{Installation, Problem, Setup};
 #[derive(clap::Args)]
 #[group(skip)]
 pub(super) struct Flags {
-    /// The program `puppet` [default: the one in PATH or in /opt/puppetlabs/bin]
+    /// Path of `puppet` [default: search PATH and /opt/puppetlabs/bin]
     #[arg(
         long,
         global = true,
@@ -25,7 +25,7 @@ pub(super) struct Flags {
         help_heading = "Puppet"
     )]
     puppet: Option<PathBuf>,
-    /// Directories with Puppet's modules, separated by `:`
+    /// Directories with Puppet modules, separated by `:`
     #[arg(
         long,
         global = true,

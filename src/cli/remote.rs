@@ -27,10 +27,10 @@ use quorate_exchange::questions::{Feed, Query};
 /// The flags that choose the hosts of a command.
 #[derive(clap::Args)]
 pub(super) struct Hosts {
-    /// Ask these hosts instead of the local agent
+    /// Send the command to other hosts instead of the local agent
     #[arg(shared = Flag::On)]
     pub(super) on: Vec<String>,
-    /// How long to wait for the answers of other hosts
+    /// How long to wait for other hosts to answer
     #[arg(long, value_name = "DURATION", default_value = "5s")]
     #[arg(value_parser = flags::seconds(1..=3600))]
     wait: Duration,

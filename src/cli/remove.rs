@@ -17,21 +17,22 @@ use quorate_base::ident::HostName;
 const HELP: &str = "\
 Examples:
   quorate host remove h3 --dry-run    only show the steps
-  quorate host remove h3              remove h3, whether it runs or is dead
-  quorate host remove h3 --uninstall  also take quorate off the server
-  quorate host remove ssh://admin@h3  reach a host that takes no jobs
+  quorate host remove h3              remove h3, whether it is running or dead
+  quorate host remove h3 --uninstall  also uninstall quorate from the server
+  quorate host remove ssh://admin@h3  use ssh, if the agent cannot run jobs
 
-The host loses its vote, its certificates and its exports. Its service stops for good. The files \
-that it has managed stay, and so does its state directory, without the keys of the host and the \
-CA. You can repeat the command. `quorate host add` lets the name in again.
+The host loses its vote, its certificates and its exports, and its quorate service is stopped and \
+disabled. The files that it has managed stay in place. So does its state directory, but the \
+private keys of the host and of the CA are deleted from it. It is safe to repeat the command. To \
+bring the host back later, run `quorate host add`.
 
 Exit codes:
   0    the host is removed
-  1    you have not confirmed, or another error occurred
+  1    you did not confirm, or another error occurred
   2    invalid command line
-  3    the host is unknown or paused, or the cluster cannot spare it
-  4    not finished within --wait
-  6    the host has not stopped, or has not uninstalled
+  3    the host is unknown or paused, or the cluster needs it for its quorum
+  4    a step did not finish within --wait
+  6    the host's agent could not be stopped or uninstalled
   130  interrupted";
 
 /// Arguments of `host remove`.
@@ -41,7 +42,7 @@ pub(super) struct Args {
     /// The name of the host, or its server as ssh://HOST or ssh://USER@HOST:PORT
     #[arg(value_parser = parse_subject)]
     host: Subject,
-    /// Also remove what `host add` has installed
+    /// Also uninstall the programs that `quorate host add` has installed
     #[arg(long)]
     uninstall: bool,
     #[arg(shared = Flag::Yes)]

@@ -20,10 +20,10 @@ use quorate_exchange::exchange::requests::{Answer, Request};
 /// The exit codes of commands that use this module.
 pub(super) const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
+  0  success
   1  no agent answers, or another error occurred
   2  invalid command line
-  3  the agent rejected the command";
+  3  the command was refused; the error message says why";
 
 /// Sends a request to the local agent, or else to a voter. A rejected request is an error.
 pub(super) fn ask(connection: &Connection, request: &Request) -> Result<Answer, CommandError> {

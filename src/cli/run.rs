@@ -17,42 +17,42 @@ use quorate_cluster::records::timers::Timers;
 use quorate_exchange::deploy::SITE_FILE;
 
 const HELP: &str = "\
-On servers, `quorate host add` sets up a service that runs this command. To apply a site only \
-once, the usual command is `quorate apply --local`.
-
-The agent is part of a cluster only if you pass --seeds, --ideal-cluster-size, --client-urls or \
---server-urls. Otherwise, it runs standalone and keeps its store in memory.
-
-If you stop the agent with SIGTERM, the host stays a member of the cluster. With SIGINT (ctrl-c), \
-the host leaves the cluster.
-
-QUORATE_LOG filters the log, for example `quorate=debug` or `warn,quorate::agent=trace`. With \
---log-format json, log lines about a resource have the fields `resource`, `kind` and \
-`run`. The number in the field `run` identifies one attempt to apply the resource.
-
 Examples:
-  quorate run yaml site.yaml
+  quorate run yaml site.yaml                     keep a local file applied
   quorate run --hostname h1 --ideal-cluster-size 3 empty
-                                                   create a cluster
+                                                 create a cluster
   quorate run --hostname h2 --seeds http://127.0.0.1:2379 \\
       --client-urls http://127.0.0.1:2381 \\
-      --server-urls http://127.0.0.1:2382 empty    let a second agent join it
-  quorate run --collect rules.yaml yaml site.yaml  add rules from a second file
-  quorate run --log-format json yaml site.yaml 2> agent.log
-  quorate run --prometheus-listen 127.0.0.1:9233 yaml site.yaml
-  curl http://127.0.0.1:9233/metrics               read that agent's metrics";
+      --server-urls http://127.0.0.1:2382 empty  join it from the same machine
+
+You rarely type this command, because `quorate host add` installs a service that runs it. The \
+agent creates or joins a cluster if you pass --seeds, --ideal-cluster-size, --client-urls or \
+--server-urls. Otherwise, it runs without a cluster.
+
+The variable QUORATE_LOG filters the log, as in `warn,quorate::agent=debug`.
+
+Exit codes:
+  0    the agent was stopped, or it converged without a problem
+  1    the graph has a mistake, or an error stopped the agent
+  2    invalid command line
+  3    the agent refused to start, for example because a port is in use
+  4    --max-runtime expired
+  5    with --converged-timeout: something failed, such as a resource
+  130  a second signal (SIGINT) forced the agent to stop
+  137  a third signal forced the agent to stop
+  143  a second signal (SIGTERM) forced the agent to stop";
 
 /// Arguments of `run`. A flag that takes a list may be repeated. It may also hold several values,
 /// separated by commas or semicolons.
+// Describe each flag in one paragraph, and no value of an enum. Otherwise, clap switches `--help`
+// to its long layout, which doubles the number of lines.
 #[derive(clap::Args)]
-#[command(after_help = HELP)]
+#[command(after_help = HELP, next_line_help = true)]
 pub(super) struct Args {
-    #[command(flatten)]
-    puppet: super::puppet::Flags,
     #[command(subcommand)]
     front_end: FrontEnd,
 
-    /// Read additional collect rules from this file; the rules in the graph file take precedence
+    /// Read more collect rules from this file. The rules of the graph file take precedence
     #[arg(
         long,
         global = true,
@@ -61,7 +61,8 @@ pub(super) struct Args {
         help_heading = "Host"
     )]
     collect: Option<PathBuf>,
-    /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
+    /// Decrypt the site's secrets with the private key in this file. The program `age` must be
+    /// installed
     #[arg(
         long,
         global = true,
@@ -70,7 +71,7 @@ pub(super) struct Args {
         help_heading = "Host"
     )]
     age_identity: Option<PathBuf>,
-    /// Name of this host in the cluster [default: the name of the machine]
+    /// Name of this host [default: the machine's name]
     #[arg(
         long,
         global = true,
@@ -79,10 +80,8 @@ pub(super) struct Args {
         help_heading = "Host"
     )]
     hostname: Option<String>,
-    /// State directory, where the agent keeps its data
-    ///
-    /// Default: $STATE_DIRECTORY, which systemd sets for services. Otherwise /var/lib/quorate/HOST
-    /// for root, and ~/.local/state/quorate/HOST for other users.
+    /// Directory for the agent's state [default: $STATE_DIRECTORY if systemd sets it,
+    /// /var/lib/quorate/HOST for root, or ~/.local/state/quorate/HOST]
     #[arg(
         long,
         visible_alias = "state-dir",
@@ -92,9 +91,7 @@ pub(super) struct Args {
         help_heading = "Host"
     )]
     prefix: Option<PathBuf>,
-    /// Use a temporary state directory
-    ///
-    /// Because this state is temporary, the host leaves the cluster whenever its agent stops.
+    /// Use a temporary state directory, and leave the cluster when the agent stops
     #[arg(
         long,
         global = true,
@@ -104,7 +101,7 @@ pub(super) struct Args {
     )]
     tmp_prefix: bool,
 
-    /// Join an existing cluster; give the client URLs of one or more of its hosts
+    /// Join a cluster through the client URLs of its hosts
     #[arg(
         long,
         short,
@@ -115,7 +112,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     seeds: Vec<String>,
-    /// URLs at which this host's etcd listens for clients [default: http://127.0.0.1:2379]
+    /// URLs at which etcd listens for clients [default: http://127.0.0.1:2379]
     #[arg(
         long,
         global = true,
@@ -125,8 +122,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     client_urls: Vec<String>,
-    /// Peer URLs at which this host's etcd listens for other members [default:
-    /// http://127.0.0.1:2380]
+    /// URLs at which etcd listens for other members [default: http://127.0.0.1:2380]
     #[arg(
         long,
         visible_alias = "peer-urls",
@@ -158,25 +154,24 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     advertise_server_urls: Vec<String>,
-    /// Desired number of voters; used only when this host creates the cluster [default: 5]
+    /// Desired number of voters, if this host creates the cluster [default: 5]
     #[arg(long, global = true, env = "QUORATE_IDEAL_CLUSTER_SIZE", value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=7), help_heading = "Cluster")]
     ideal_cluster_size: Option<u16>,
-    /// Time until an unreachable voter counts as dead and can be replaced [default: 1m]
+    /// How long a voter may be unreachable before it counts as dead and can be replaced [default:
+    /// 1m]
     #[arg(long, global = true, env = "QUORATE_DEAD_AFTER", value_name = "DURATION",
         value_parser = flags::seconds(1..=flags::DAY_SECONDS), help_heading = "Cluster")]
     dead_after: Option<Duration>,
-    /// Minimum number of voters [default: 1]
-    ///
-    /// The cluster never shrinks below this number by itself. Set this option on the host that
-    /// creates the cluster. Joining hosts ignore it.
+    /// Never shrink automatically below this number of voters, if this host creates the cluster
+    /// [default: 1]
     #[arg(long, global = true, env = "QUORATE_MIN_CLUSTER_SIZE", value_name = "N",
         value_parser = clap::value_parser!(u16).range(1..=7), help_heading = "Cluster")]
     min_cluster_size: Option<u16>,
-    /// Allow an even number of voters; used only when this host creates the cluster
+    /// Allow an even number of voters, if this host creates the cluster
     #[arg(long, global = true, env = "QUORATE_ALLOW_EVEN", help_heading = "Cluster")]
     allow_even: bool,
-    /// Failure zone of this host, such as a rack; voters are spread over zones
+    /// Where this host is, such as its rack. The cluster spreads its voters over different zones
     #[arg(
         long,
         global = true,
@@ -185,14 +180,11 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     zone: Option<String>,
-    /// Start etcd with --strict-reconfig-check, so that etcd itself rejects unsafe membership
-    /// changes
-    ///
-    /// With this option, membership changes take longer, and a dead voter is removed before its
-    /// replacement is added.
+    /// Let etcd check membership changes too (--strict-reconfig-check). Changes then take longer,
+    /// and a dead voter is removed before its replacement is added
     #[arg(long, global = true, env = "QUORATE_ETCD_STRICT", help_heading = "Cluster")]
     etcd_strict: bool,
-    /// Whether the host leaves the cluster when the agent gets SIGINT (ctrl-c)
+    /// Whether the host leaves the cluster on SIGINT (Ctrl-C)
     #[arg(
         long,
         global = true,
@@ -202,7 +194,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     on_int: OnSignal,
-    /// Whether the host leaves the cluster when the agent gets SIGTERM
+    /// Whether the host leaves the cluster on SIGTERM
     #[arg(
         long,
         global = true,
@@ -212,15 +204,15 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     on_term: OnSignal,
-    /// If this host is removed from the cluster, do not rejoin automatically
+    /// Do not rejoin automatically after the cluster has dropped this member
     #[arg(long, global = true, env = "QUORATE_NO_REJOIN", help_heading = "Cluster")]
     no_rejoin: bool,
-    /// Size limit of etcd's database in MiB; must match on all hosts [default: 2048]
+    /// Size limit of etcd's database in MiB. Use the same value on all hosts [default: 2048]
     #[arg(long, global = true, env = "QUORATE_ETCD_QUOTA", value_name = "MIB",
         value_parser = clap::value_parser!(u64).range(4..=8_192), help_heading = "Cluster")]
     etcd_quota: Option<u64>,
-    /// Heartbeat interval of etcd, such as 20ms; must match on all hosts [default: a tenth of
-    /// --etcd-election]
+    /// How often etcd's leader sends a heartbeat. Use the same value on all hosts [default: a tenth
+    /// of --etcd-election]
     #[arg(
         long,
         global = true,
@@ -230,10 +222,8 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     etcd_heartbeat: Option<u32>,
-    /// Election timeout of etcd, such as 200ms; must match on all hosts [default: 1s]
-    ///
-    /// If the voters get no heartbeat for this long, they elect another leader. A value of 200ms
-    /// works well for hosts in the same data centre.
+    /// How long the voters wait for a heartbeat before they elect a new leader. Use the same value
+    /// on all hosts; 200ms suits a single data centre [default: 1s]
     #[arg(
         long,
         global = true,
@@ -243,7 +233,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     etcd_election: Option<u32>,
-    /// Never run etcd on this host; needs --seeds
+    /// Join as a client, which never runs etcd
     #[arg(
         long,
         global = true,
@@ -252,9 +242,8 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     no_server: bool,
-    /// Allow unencrypted http:// URLs on addresses other than localhost
-    ///
-    /// Anyone on the network can then read and change all data in etcd.
+    /// Allow http:// URLs that other machines can reach. Anyone on the network can then read and
+    /// change all data in etcd
     #[arg(long, global = true, env = "QUORATE_INSECURE_NETWORK", help_heading = "Cluster")]
     insecure_network: bool,
 
@@ -276,7 +265,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout: Option<i64>,
-    /// When --converged-timeout expires, log a message and keep running instead of exiting
+    /// Keep running after --converged-timeout, and only log a message
     #[arg(
         long,
         global = true,
@@ -284,8 +273,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converged_timeout_no_exit: bool,
-    /// If nothing changes for this long, log that the host has converged. The agent keeps
-    /// running
+    /// As in mgmt: log a message when nothing has changed for this long
     #[arg(
         long,
         global = true,
@@ -296,8 +284,7 @@ pub(super) struct Args {
         help_heading = "When to exit"
     )]
     converger_timeout: Option<i64>,
-    /// Exit once the host has converged. This option exists for compatibility with mgmt. It works
-    /// only with --converger-timeout, not with the similarly named --converged-timeout
+    /// As in mgmt: exit after --converger-timeout
     #[arg(long, global = true, env = "QUORATE_CONVERGED_EXIT", help_heading = "When to exit")]
     converged_exit: bool,
     /// Exit with code 4 after this time
@@ -321,20 +308,18 @@ pub(super) struct Args {
     /// Like --dry-run for these kinds; `quorate test` uses it
     #[arg(long, global = true, env = "QUORATE_NOOP_KINDS", value_delimiter = ',', hide = true)]
     noop_kinds: Vec<String>,
-    /// With a graph file: let those who may deploy use `quorate status --on`, `events`, `copy`,
-    /// `retry` and `pause` on this host
+    /// Accept `status`, `events`, `copy`, `retry` and `pause` from anyone who may deploy, even
+    /// though this host runs a local graph file
     #[arg(long, global = true, env = "QUORATE_ANSWER_QUESTIONS", help_heading = "Behaviour")]
     answer_questions: bool,
-    /// Withdraw the exports of this host when the agent stops
-    ///
-    /// Without this option, the exports stay published for 60 s, so that a restart does not remove
-    /// them.
+    /// Withdraw this host's exports as soon as the agent stops. By default, they stay for a minute,
+    /// so that they survive a restart
     #[arg(long, global = true, env = "QUORATE_WITHDRAW", help_heading = "Behaviour")]
     withdraw: bool,
-    /// Count the host as converged only after its changes are flushed to disk
+    /// Flush changes to disk before reporting that the host has converged
     #[arg(long, global = true, env = "QUORATE_DURABLE", help_heading = "Behaviour")]
     durable: bool,
-    /// Run at most this many resources at the same time; 0 or less means no limit
+    /// Run at most this many resources at once; 0 or less means no limit
     #[arg(
         long,
         global = true,
@@ -347,7 +332,8 @@ pub(super) struct Args {
     /// Do not reload the graph file when it changes
     #[arg(long, global = true, env = "QUORATE_NO_WATCH", help_heading = "Behaviour")]
     no_watch: bool,
-    /// Format of the log
+    /// Format of the log. With `json`, each line is one object, whose fields `resource`, `kind` and
+    /// `run` identify an attempt to apply a resource
     #[arg(
         long,
         global = true,
@@ -357,9 +343,8 @@ pub(super) struct Args {
         help_heading = "Behaviour"
     )]
     log_format: LogFormat,
-    /// Serve metrics for Prometheus at http://ADDR/metrics
-    ///
-    /// ADDR is `IP:PORT`, `IP` or `:PORT`. If you omit ADDR, the agent listens on 127.0.0.1:9233.
+    /// Serve Prometheus metrics at http://ADDR/metrics. ADDR is IP:PORT, IP or :PORT; without it,
+    /// the agent uses 127.0.0.1:9233
     #[arg(
         long,
         alias = "metrics",
@@ -370,40 +355,45 @@ pub(super) struct Args {
         help_heading = "Behaviour"
     )]
     prometheus_listen: Option<SocketAddr>,
-    /// Allow metrics on an address that other machines can reach; unlike --insecure-network, this
-    /// does not concern etcd
+    /// Allow a metrics address that other machines can reach
     #[arg(long, global = true, env = "QUORATE_PUBLIC_METRICS", help_heading = "Behaviour")]
     public_metrics: bool,
+
+    #[command(flatten)]
+    puppet: super::puppet::Flags,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
 enum OnSignal {
-    /// The host stays a member
     Stay,
-    /// The host leaves the cluster
     Leave,
 }
 
 #[derive(Subcommand)]
 enum FrontEnd {
     /// Apply a YAML graph file, and reload it when it changes
+    #[command(after_help = HELP)]
     Yaml {
-        /// Graph file; `-` reads standard input once
+        /// The graph file, or `-` to read standard input once
         file: PathBuf,
     },
-    /// Apply a program in mcl, the language of mgmt, and reload it when it changes
+    /// Apply a program in mgmt's language mcl, and reload it when it changes
+    #[command(after_help = HELP)]
     Lang {
-        /// A file, or a directory with main.mcl or metadata.yaml
+        /// A .mcl file, or a directory with main.mcl or metadata.yaml. `quorate check`, `graph` and
+        /// `explain` accept the same path
         path: PathBuf,
         #[command(flatten)]
         downloads: super::mcl::Downloads,
     },
-    /// Apply Puppet's code, and compile it again when it changes; needs Puppet 8
+    /// Apply Puppet 8 code, and recompile it when it changes
+    #[command(after_help = HELP)]
     Puppet {
-        /// A manifest, or an environment: a directory with manifests/
+        /// A manifest, or an environment directory that contains manifests/
         path: PathBuf,
     },
-    /// Apply what `quorate deploy` sends; the usual mode for the hosts of a cluster
+    /// Start without a file, and apply what `quorate deploy` sends
+    #[command(after_help = HELP)]
     Empty,
     /// Apply the site that `quorate apply` sends
     #[command(hide = true)]

@@ -16,8 +16,13 @@ To use a schema in an editor, put a comment with its path on the first line of t
 
 `quorate new` does all of this for a new site.
 
-Text editors use the schema to complete and check keys and values. `quorate check` finds more \
-mistakes, such as edges to missing resources, cycles and conflicts.";
+Editors use the schema to complete and check keys and values. `quorate check` finds more mistakes, \
+such as references to missing resources, cycles and conflicts.
+
+Exit codes:
+  0  success
+  1  the file cannot be written
+  2  invalid command line";
 
 /// Arguments of `schema`.
 #[derive(clap::Args)]

@@ -22,65 +22,70 @@ use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::{first_line, secret_line};
 
 const NOTES: &str = "\
-Run the command as root. It installs etcd and the service if they are missing, writes \
+Run this command as root. It installs etcd and the quorate service if they are missing, writes \
 /etc/systemd/system/quorate.service.d/cluster.conf, and waits until the host has applied its \
-deploy. The hosts must reach each other on the ports 2379 to 2381. You can repeat the command: it \
-changes nothing on a host that is well, and otherwise mends what it can.
+deploy. The hosts must be able to reach each other on ports 2379 to 2381.
+
+It is safe to repeat the command. It changes nothing on a host that is working, and otherwise \
+tries to repair the setup.
 
 Exit codes:
-  0    the cluster sees the host; a warning says if it cannot be a voter
+  0    the host is in the cluster, even if it cannot be a voter
   1    the host could not join the cluster; its service is unchanged
   2    invalid command line
-  3    a port is in use, or the host has its own graph or another cluster
+  3    a port is in use, or the host runs a local file or is in another cluster
   6    the host is in the cluster, but its deploy has not succeeded
   130  interrupted";
 
 const INIT_HELP: &str = "\
 Examples:
+  quorate init                     create a cluster on this server
+  quorate init --address 10.0.0.1  choose one of the server's addresses
   quorate init --auth --etcd etcd-v3.5.30-linux-amd64.tar.gz
-                                   create a cluster that is safe to rely on
-  quorate init                     create a cluster with TLS on this server
-  quorate init --address 10.0.0.1  the same on a server with several addresses";
+                                   create a cluster for production";
 
 const JOIN_HELP: &str = "\
 Examples:
-  quorate cluster token --with-seeds       in the cluster: create the token
+  quorate cluster token --with-seeds       on a voter: create the token
   quorate join TOKEN                       on the new server: use it
-  quorate join --no-server --token-file -  join as a client; paste the token";
+  quorate join --no-server --token-file -  join as a client, and paste the token";
 
 const LOGIN_HELP: &str = "\
 Examples:
-  quorate cluster token --deployer --with-seeds  in the cluster: create the token
+  quorate cluster token --deployer --with-seeds  on a voter: create the token
   quorate login --cluster prod TOKEN             on this machine: use it
 
 This machine gets a certificate, and remembers the cluster for all later commands.
 
 Exit codes:
-  0  done
+  0  success
   1  the token was rejected, or no seed answers
   2  invalid command line";
 
 /// The flags that `init`, `join` and `host add` share.
 #[derive(clap::Args)]
 pub(super) struct HostFlags {
-    /// IP address at which other hosts reach the host [default: the one on the route to the
-    /// cluster; for the first host, its main address if that is private]
+    /// IP address at which other hosts reach this host. By default, a joining host uses the address
+    /// from which it reaches the cluster, and the first host uses its main address if that is a
+    /// private one
     #[arg(long, value_name = "IP")]
     pub(super) address: Option<IpAddr>,
-    /// Name of the host in the cluster [default: its earlier name, or that of its machine]
+    /// Name of the host in the cluster [default: the name that it had before, or the machine's
+    /// name]
     #[arg(long, value_name = "NAME", value_parser = HostName::parse)]
     pub(super) hostname: Option<HostName>,
-    /// Failure zone of the host, such as a rack; voters are spread over zones
+    /// Where the host is, such as its rack. The cluster spreads its voters over different zones
     #[arg(long, value_parser = parse_name)]
     zone: Option<String>,
-    /// Let the host keep its own graph file, instead of receiving deploys
+    /// Let the host keep running its local graph file, instead of receiving deploys
     #[arg(long)]
     pub(super) keep_graph: bool,
-    /// Install etcd from this archive of its releases [default: the one that is there, or else the
-    /// system's package]
+    /// Install etcd from this release tarball. Ubuntu 22.04 and RHEL need this, because they have
+    /// no usable etcd package [default: use the installed etcd, or install the distribution's
+    /// package]
     #[arg(long, value_name = "FILE")]
     pub(super) etcd: Option<PathBuf>,
-    /// How long to wait for the cluster, and for the deploy
+    /// How long to wait for the host to join and apply its deploy
     #[arg(long, value_name = "DURATION", default_value = "5m")]
     #[arg(value_parser = flags::seconds(0..))]
     pub(super) wait: Duration,
@@ -149,7 +154,7 @@ pub(super) struct Init {
     /// Desired number of voters [default: 3]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=7))]
     ideal_cluster_size: Option<u16>,
-    /// Let each host write only its own keys, as `quorate cluster auth enable` does
+    /// Turn on authentication, so that hosts cannot overwrite each other's data
     #[arg(long)]
     auth: bool,
     #[command(flatten)]
@@ -162,7 +167,7 @@ pub(super) struct Init {
 pub(super) struct Join {
     #[command(flatten)]
     token: TokenSource,
-    /// Never run etcd on the host
+    /// Join as a client, which never runs etcd
     #[arg(long, conflicts_with = "etcd")]
     no_server: bool,
     #[command(flatten)]
@@ -175,7 +180,8 @@ pub(super) struct Join {
 pub(super) struct Login {
     #[command(flatten)]
     token: TokenSource,
-    /// Name of the cluster on this machine [default: the host of its first seed]
+    /// The name under which this machine remembers the cluster [default: the first host in the
+    /// token]
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     cluster: Option<String>,
     #[arg(shared = Flag::Json)]

@@ -16,20 +16,21 @@ Examples:
                                      reset a copied state directory, for example
                                      on a cloned machine
 
-The data and certificates of the cluster are moved to archive/ in the state directory. With \
---new-identity, the host's private keys and generated passwords are moved, too. Nothing is \
-deleted. Snapshots stay in place. After a reset, the host needs a new token from `quorate cluster \
-token` to join a cluster that uses TLS. To keep the host's certificates, run `quorate cluster \
-rejoin` instead of this command.
+The command deletes nothing. It moves the cluster's data and certificates to archive/ in the state \
+directory, and leaves the snapshots in place. With --new-identity, it also moves the host's \
+private keys and generated passwords. Afterwards, the host needs a new token from `quorate cluster \
+token` to join a cluster that uses TLS. To keep the host's certificates, use `quorate cluster \
+rejoin` instead.
 
 Exit codes:
-  0  done
+  0  success
   1  an error occurred
   2  invalid command line
   3  the agent is running, or the directory is not a state directory";
 
 /// Arguments of `state`.
 #[derive(clap::Args)]
+#[command(after_help = EXAMPLES)]
 pub(super) struct Args {
     #[command(subcommand)]
     verb: Verb,
@@ -37,7 +38,7 @@ pub(super) struct Args {
 
 #[derive(Subcommand)]
 enum Verb {
-    /// Make this host forget its cluster, and archive the local copy of the cluster's data
+    /// Make this host forget its cluster and its certificates
     Reset(Reset),
 }
 

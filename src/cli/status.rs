@@ -33,12 +33,16 @@ Examples:
   quorate status --watch         show the state again after each change
   quorate status --json --watch  print one line of JSON after each change
   quorate status --on all        show one line for each host, and their errors
-  quorate status --on web1       show the whole state of another host
+  quorate status --on web1       show the full state of another host
   quorate status --on all --watch
-                                 follow all hosts, also while they restart
+                                 watch all hosts, even while they restart
 
-CONVERGED is `no` while a host is working, and `failed` if it is idle with failed or blocked \
-resources.
+The column CONVERGED shows `no` while a host is still applying resources. It shows `failed` if the \
+host has finished, but some resources have failed or are blocked.
+
+For a single host, the lines below `converged no` explain which work is still to come. Lines that \
+start with `waiting` are only for your information. They list things that the agent has chosen to \
+keep or skip, for example because of `expect`, `gone: forget` or `ifcmd`.
 
 With --on, the JSON output has the key `hosts`. Each entry has `host`, `state` and either `status` \
 or `text`. `state` is `answered`, `offline`, `too-old`, `own-file`, `late` or `error`. An offline \
@@ -47,17 +51,17 @@ host has `last_seen`, in Unix seconds, if that is known.
 Main keys of the JSON output:
   host, role:  name of this host, and its role in the cluster
   converged:   true if nothing is running or pending
-  paused:      null, or `until`, `by` and `message` of `quorate pause`
-  drift:       how many resources differ, because of a pause or `noop`
+  paused:      null, or the pause with the keys `until`, `by` and `message`
+  drift:       how many resources a pause or `noop` leaves unrepaired
   health:      `ok`, or `degraded` if exports have a problem or undos are held
   problems:    what is wrong, each with `kind` and `text`
-  waits:       what is held back, each with `cause`, `subject`, `why`,
-               `since_ms`, `end`, and `delays` if work is still to come
+  waits:       what the host waits for, each with `cause`, `subject`, `why`,
+               `since_ms` and `end`; `delays` is set if work is still to come
   messages:    errors and warnings about exports and undos
   graph.name:  name of the running graph
   graph.file:  path of the graph file
   graph.error: why the graph file was rejected
-  graph.stale: why parts of a site keep their last result, if any do
+  graph.stale: why parts of the site could not be updated
   resources:   one entry for each resource
 
 Keys that are absent if they are empty or false:
@@ -82,14 +86,14 @@ Main keys of a resource:
 
 Exit codes:
   0  the host is healthy
-  1  no agent is running, or a host of --on has not answered
+  1  no agent is running, or a host selected with --on has not answered
   1  a resource has failed or is blocked
   1  a probe is unhealthy, or a service is in a crash loop
   1  this host cannot apply a collected export, or cannot publish an export
   1  the graph file or a deploy was rejected, or undos wait for `quorate undo`
   2  invalid command line
 
-With --watch, the command exits with 0 after ctrl-c, and with 1 if the local agent stops.";
+With --watch, the command exits with 0 after Ctrl-C, and with 1 if the local agent stops.";
 
 /// Arguments of `status`.
 #[derive(clap::Args)]
@@ -97,7 +101,7 @@ With --watch, the command exits with 0 after ctrl-c, and with 1 if the local age
 pub(super) struct Args {
     #[arg(shared = Flag::Json)]
     json: bool,
-    /// Print the status again after each change, until ctrl-c
+    /// Print the status again after each change, until you press Ctrl-C
     #[arg(long, short)]
     watch: bool,
     /// Also list all resources

@@ -17,13 +17,13 @@ Examples:
   quorate test site/ --allow-systemd --host web1,role=web --host db1
   quorate test site/ --allow-systemd --hosts hosts.json --from old/
 
-Each host becomes a container with Debian 13. That needs Docker or Podman, and the package \
-quorate-book. The stages are:
-  converge  each host applies the site without a failure
-  again     after a restart of the nodes, nothing changes
-  verify    tests/HOST.sh of the site succeeds on that host, if it exists
+Each host runs as a container with Debian 13, so you need Docker or Podman, and the package \
+quorate-book. The test has three stages:
+  converge  each host must have resources, and apply them without a failure
+  again     after the containers restart, nothing may change
+  verify    the site's script tests/HOST.sh, if any, must succeed on that host
 
-`sysctl`, `mount` and `hostname` resources only report what they would change.
+In the containers, `sysctl`, `mount` and `hostname` resources only report what they would change.
 
 Exit codes:
   0    all stages have passed
@@ -40,10 +40,10 @@ pub(super) struct Args {
     site: PathBuf,
     #[command(flatten)]
     nodes: NodeFlags,
-    /// Deploy this older site first
+    /// Deploy this older version of the site first, to test the upgrade
     #[arg(long, value_name = "DIR")]
     from: Option<PathBuf>,
-    /// Keep the nodes afterwards, until `quorate-book clean`
+    /// Keep the containers after the test, until you run `quorate-book clean`
     #[arg(long)]
     keep: bool,
     /// Also write the results as JUnit XML

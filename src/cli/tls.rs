@@ -9,14 +9,12 @@ use quorate_cluster::tls::{Secret, TlsFlags};
 #[command(next_help_heading = "Security")]
 #[group(skip)]
 pub(super) struct Args {
-    /// One-time join token from `quorate cluster token`; this host uses it to get its certificate
-    ///
-    /// Other users of this machine can see the token in the process list. It is safer to use
-    /// --token-file or the environment variable.
+    /// Join token from `quorate cluster token`. Prefer --token-file or the variable, because other
+    /// users can see arguments in the process list
     #[arg(long, global = true, env = "QUORATE_TOKEN", value_name = "TOKEN",
         hide_env_values = true, value_parser = secret)]
     token: Option<Secret>,
-    /// File with the join token; other users must not be able to read it
+    /// File with the join token. It must not be readable by other users
     #[arg(long, global = true, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Port on which voters issue certificates to new hosts. Use the same port on all hosts
@@ -24,14 +22,13 @@ pub(super) struct Args {
     #[arg(long, global = true, env = "QUORATE_JOIN_PORT", value_name = "PORT",
         value_parser = clap::value_parser!(u16).range(1..))]
     join_port: Option<u16>,
-    /// Certificate file for this host, if you provide one yourself. By default, the cluster's CA
-    /// issues the certificate
+    /// Your own certificate for this host, instead of one from the cluster's CA
     #[arg(long, global = true, env = "QUORATE_CERT_FILE", value_name = "FILE")]
     cert_file: Option<PathBuf>,
     /// Private key for --cert-file
     #[arg(long, global = true, env = "QUORATE_KEY_FILE", value_name = "FILE")]
     key_file: Option<PathBuf>,
-    /// CA certificates for verifying the certificates of all other hosts
+    /// CA certificates that verify the other hosts
     #[arg(long, global = true, env = "QUORATE_TRUSTED_CA_FILE", value_name = "FILE")]
     trusted_ca_file: Option<PathBuf>,
     /// Certificate for connections between members [default: --cert-file]
@@ -43,7 +40,7 @@ pub(super) struct Args {
     /// CA certificates for connections between members [default: --trusted-ca-file]
     #[arg(long, global = true, env = "QUORATE_PEER_TRUSTED_CA_FILE", value_name = "FILE")]
     peer_trusted_ca_file: Option<PathBuf>,
-    /// User name for an external etcd cluster; use with --no-server
+    /// User name for an external etcd cluster, with --no-server
     #[arg(long, global = true, env = "QUORATE_USER", value_name = "NAME")]
     user: Option<String>,
     /// File with the password of the etcd user

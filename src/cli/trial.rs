@@ -30,26 +30,34 @@ const NODE_NAME_MAX: usize = 63;
 // A doc comment would replace the help of the commands.
 #[derive(clap::Args)]
 pub(super) struct NodeFlags {
-    /// Allow containers with systemd. The site's commands could control this machine from there
+    /// Allow containers that run systemd. They are less isolated, so the site's commands could take
+    /// control of this machine
     #[arg(long, required = true)]
     allow_systemd: bool,
-    /// Let the nodes change their own addresses, routes and firewalls
+    /// Let the containers change their own addresses, routes and firewalls
+    ///
+    /// If your site sets up a firewall, it must allow ports 2379 to 2381 from 10.91.0.0/16, so that
+    /// the containers can reach each other. Test the firewall from another container, because the
+    /// ports that `quorate dev` forwards bypass it. With this flag, the button "Cut off" in the
+    /// browser needs `nft` and `tc` on this machine.
     #[arg(long)]
     pub(super) allow_net_admin: bool,
     /// A host to start, with its labels
     #[arg(long, value_name = "NAME[,KEY=VALUE...]", value_parser = parse_host)]
     host: Vec<ThisHost>,
-    /// Start one host for each distinct list of resources in this output of `quorate host list
-    /// --json`
+    /// Take the hosts from this file, which contains the output of `quorate host list --json`. If
+    /// several hosts have the same resources, only one of them starts
     #[arg(long, value_name = "FILE", conflicts_with = "host")]
     hosts: Option<PathBuf>,
-    /// Give a secret the text of this file, instead of a dummy text
+    /// Use the content of FILE for the secret NAME, instead of a dummy value
     #[arg(long, value_name = "NAME=FILE", value_parser = parse_secret)]
     secret: Vec<(String, PathBuf)>,
-    /// Let the nodes reach other networks
+    /// Let the containers reach other networks, such as the internet. They can install the site's
+    /// Debian packages even without this flag
     #[arg(long)]
     pub(super) online: bool,
-    /// Do not look for this package in Debian, because the site adds its source
+    /// Do not look for this package in Debian, because it comes from a repository that the site
+    /// adds
     #[arg(long, value_name = "NAME")]
     foreign_package: Vec<String>,
 }

@@ -14,12 +14,18 @@ Examples:
   quorate undo                    list the undos that wait on this host
   quorate undo --on all           list those of all hosts
   quorate undo --on db1 --apply   run them
-  quorate undo --on db1 --forget  leave everything in place, and stop asking
+  quorate undo --on db1 --forget  drop them, and leave everything in place
 
-With `gone: remove`, a host undoes the resources that leave its site. It holds these undos if \
-there are more than 10, if anything but a changed site is the cause, or if they would lock out the \
-administrators. The list also has the undos that have failed, or wait for a failure. --apply does \
-not wait for the results; `quorate events` shows them.
+This command does not roll back a deploy. For that, use `quorate deploy rollback`.
+
+If a site has `gone: remove`, each host undoes the resources that no longer apply to it. When that \
+might be an accident, the undo is held until you decide. For example, this happens if more than 10 \
+resources would be undone, if a changed label caused the removal, or if the undo would lock out \
+the administrators. An empty role file also looks like an accident, so write `resources: {}` to \
+empty a role on purpose.
+
+The list gives the reason for each undo, and includes undos that have failed or are blocked by a \
+failure. --apply does not wait for the results, so check them with `quorate events`.
 
 Exit codes:
   0  all hosts have answered

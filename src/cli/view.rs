@@ -32,13 +32,16 @@ const NO_LOGIN: &str = "this machine is logged in to no cluster; run `quorate cl
 
 const HELP: &str = "\
 Examples:
-  quorate view                        open the picture of your cluster
+  quorate view                        open the live view of your cluster
   quorate view --cluster staging      choose one of several clusters
   quorate view --no-open --port 8000  only print the link, for an ssh tunnel
 
-The page shows hosts, health, deploys and exports, and cannot change them. A reader's login is \
-enough for that. With a deployer's login, a click on a host also fetches its events and error \
-texts. The command needs the package quorate-book, but no container engine.
+The page shows hosts, health, deploys and exports, but cannot change anything, so a read-only \
+login is enough. If your login may deploy, you can also click on a host to see its events and \
+error messages. The command needs the package quorate-book, but not Docker or Podman.
+
+The page shows a voter as up whenever its agent is online. To check etcd itself, run `quorate \
+cluster status`.
 
 Exit codes:
   0  stopped with Ctrl-C
@@ -50,13 +53,13 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = HELP)]
 pub(super) struct Args {
-    /// Print the link, but do not start a browser
+    /// Print the link, but do not open a browser
     #[arg(long)]
     no_open: bool,
     /// The port of the page on 127.0.0.1 [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    /// The URL of a proxy that forwards to this port [default: detected in a GitHub codespace]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,
     /// Print the link as one line of JSON, with the key `url`

@@ -188,7 +188,9 @@ fn wrongs(words: &[String]) -> Vec<Wrong> {
     }
     let help = Command::new(PROGRAM).args(["run", "--help"]).output().expect("help");
     let help = String::from_utf8(help.stdout).expect("text");
-    let named = help.lines().filter_map(|line| {
+    let entries =
+        help.lines().filter(|line| line.starts_with("  -") || line.starts_with("      --"));
+    let named = entries.filter_map(|line| {
         let flag = line.trim_start().split(", ").find(|part| part.starts_with("--"))?;
         Some(flag.split_once(' ').map_or((flag, ""), |(flag, value)| (flag, value)))
     });

@@ -17,24 +17,22 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster auth status   show whether authentication is enabled, and what
                                 each host may export
-  quorate cluster auth enable   let each host write only its own keys
+  quorate cluster auth enable   let each host write only its own data
   quorate cluster auth enable --channel vhosts
                                 also allow exports to the channel `vhosts`
-  quorate cluster auth disable  let each host write all keys; hosts still need
-                                a certificate
+  quorate cluster auth disable  let every host with a certificate write all data
 
 Run these commands on a voter, or on a machine that is logged in. They work only if the cluster \
-uses its built-in CA. With \
-authentication, etcd identifies each host by the name in its certificate.
+uses its built-in certificate authority (CA). With authentication, etcd identifies each host by \
+the name in its certificate, so one host cannot pretend to be another.
 
-The export policy (`quorate exports policy`) defines what each host may export. Dangerous resource \
-kinds, such as `exec`, need an `allow` rule in the policy. When you enable authentication, each \
-host publishes its exports again under its own etcd user. Other hosts can then trust the origin of \
-these exports.
+When you enable authentication, each host publishes its exports again under its own etcd user, so \
+that other hosts can trust where they come from. The export policy (`quorate exports policy`) \
+defines what each host may export. Dangerous kinds of resources, such as `exec`, need an `allow` \
+rule in that policy.
 
-`quorate cluster auth enable` also creates a certificate for etcdctl. This certificate is stored \
-     in the state directory, and expires together with the host's certificate. To renew the \
-     certificate for etcdctl, run `enable` again.";
+`enable` also saves a certificate for etcdctl in the state directory. This certificate expires \
+together with the host's certificate. To renew it, run `enable` again.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]
@@ -52,21 +50,23 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// An additional channel in which hosts may publish exports. You need not list channels
-        /// that are already in use, or that appear in the export policy
+        /// Also let hosts publish exports in this channel. You need not list channels that are
+        /// already in use, or that appear in the export policy
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]
         ask: Ask,
     },
-    /// Create long-lived credentials for a CI job, and print them
+    /// Create a long-lived login for a CI job, and print it
     Issue(issue::Args),
-    /// Revoke the login of a laptop or a CI job, and the logins that it has created
+    /// Revoke a login, and all logins that were created with it
     #[command(after_help = format!(
-        "Examples:\n  quorate cluster auth revoke ann-laptop\n\n{EXIT_CODES}"
+        "Examples:\n  quorate cluster auth revoke ann-laptop\n\nThe command also invalidates all \
+         join tokens that were created from a logged-in machine, even if that machine used a \
+         different login.\n\n{EXIT_CODES}"
     ))]
     Revoke {
-        /// Name of the machine, as listed by `quorate cluster auth status`
+        /// Name of the login, as listed by `quorate cluster auth status`
         name: String,
         #[command(flatten)]
         ask: Ask,

@@ -19,15 +19,17 @@ use quorate_cluster::tls::succession::{Stage, Step, View};
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster authority status  show whether the CA is being replaced
-  quorate cluster authority change  replace the CA, for example after a voting
-                                    host was stolen
+  quorate cluster authority change  replace the CA, for example after a voter
+                                    was stolen
 
-`change` first makes all hosts trust both the old and the new CA. Then each host gets a new \
-certificate, and all hosts stop trusting the old CA. Each agent restarts twice. Agents restart one \
-at a time, so writes are not interrupted. If the command is interrupted, run it again. If a host \
-is offline during the replacement, create a new join token for it. Then start its agent with \
-`quorate run --token-file`. All earlier tokens become invalid, so each deployer needs a new \
-one. Run `change` on a voter.";
+Run `change` on a voter. It first makes all hosts trust both the old and the new certificate \
+authority (CA). Then each host gets a new certificate, and all hosts stop trusting the old CA. \
+Each agent restarts twice, but only one restarts at a time, so the cluster keeps working. If the \
+command is interrupted, run it again.
+
+All earlier tokens become invalid, so everyone who deploys must log in again with a new token. A \
+host that is offline during the change also needs a new join token, which you pass to `quorate run \
+--token-file`.";
 
 /// How often to check whether all hosts have finished a stage of the CA replacement. The command
 /// has to poll, because no event reports the end of a stage.

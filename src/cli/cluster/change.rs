@@ -28,8 +28,8 @@ Examples:
   quorate cluster size 3 --dry-run  only print the plan
   quorate cluster size 5 --no-wait  start the change, but do not wait for it
 
-Choose an odd number: 4 voters tolerate only one failure, the same as 3 voters. The change \
-continues in the background if you pass --no-wait or press ctrl-c.";
+Choose an odd number, because four voters tolerate only one failure, just like three. If you pass \
+--no-wait or press Ctrl-C, the change continues in the background.";
 
 const LEAVE: &str = "\
 Examples:
@@ -37,19 +37,19 @@ Examples:
   quorate cluster leave h3            make h3 leave the cluster
   quorate cluster leave h3 --dry-run  only print the plan
 
-The host moves its copy of the cluster's data to archive/ in its state directory. The host \
-rejoins the cluster when its agent starts again, for example at the next boot. To retire it for \
-good, run `quorate host remove`.";
+The host moves its copy of the cluster's data to archive/ in its state directory. It rejoins the \
+cluster when its agent starts again, for example at the next boot. To remove a host permanently, \
+use `quorate host remove` instead.";
 
 const REMOVE: &str = "\
 Examples:
-  quorate cluster remove h3          remove the dead host h3
-  quorate cluster remove h3 --force  remove h3 even if it is not dead
+  quorate cluster remove h3          take away the vote of the dead host h3
+  quorate cluster remove h3 --force  do so even if h3 is not dead
   quorate cluster remove h3 --force --dry-run
-                                     only print the plan for a forced removal
+                                     only print the plan
 
-If a spare is available, the cluster replaces a dead voter automatically, without this command. \
-To retire a host for good, the usual command is `quorate host remove`.";
+You rarely need this command, because the cluster automatically replaces a dead voter if it has a \
+spare. To remove a host permanently, use `quorate host remove` instead.";
 
 /// The options that `size`, `leave` and `remove` share.
 #[derive(clap::Args)]
@@ -97,9 +97,9 @@ pub(super) struct Leave {
 #[derive(clap::Args)]
 #[command(after_help = format!("{REMOVE}\n\n{EXIT_CODES}"))]
 pub(super) struct Remove {
-    /// Host to remove
+    /// The host that loses its vote
     host: String,
-    /// Remove the host even if it is not dead
+    /// Take away the vote even if the host is not dead
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -126,14 +126,15 @@ pub(super) struct MoveLeader {
 #[derive(clap::Args)]
 #[command(after_help = format!(
     "Examples:\n  quorate cluster away h2 2h             h2 will be down for up to two hours\n  \
-     quorate cluster away h2 0              cancel the announcement\n\nDuring the announced \
-     downtime, the host does not count as dead. The planned downtime ends early if the host's \
+     quorate cluster away h2 0              cancel the announcement\n\nDuring the announced time, \
+     the cluster does not treat the host as dead. The announcement ends early when the host's \
      agent starts again.\n\n{EXIT_CODES}"
 ))]
 pub(super) struct Away {
-    /// The host
+    /// The voter that will be down
     host: String,
-    /// Maximum downtime, for example 90s, 30m, 2h or 1d, up to 7d; 0 cancels the announcement
+    /// The longest expected downtime, such as 30m or 2h, up to 7d. The value 0 cancels the
+    /// announcement
     #[arg(value_parser = flags::seconds(0..=time::LONGEST_ABSENCE))]
     duration: Duration,
     #[command(flatten)]

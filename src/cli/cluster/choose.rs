@@ -9,13 +9,13 @@ const HELP: &str = "\
 Examples:
   quorate cluster use staging  send later commands to this cluster
 
---cluster and an agent on this machine still come first.";
+A command ignores this choice if you pass --cluster, or if an agent runs on this machine.";
 
 /// Arguments of `cluster use`.
 #[derive(clap::Args)]
 #[command(after_help = format!("{HELP}\n\n{EXIT_CODES}"))]
 pub(super) struct Args {
-    /// The name from `quorate login`
+    /// The name that you gave the cluster with `quorate login --cluster`
     #[arg(value_parser = parse_name)]
     name: String,
     #[arg(shared = Flag::Json)]

@@ -12,10 +12,10 @@ Examples:
   quorate cluster expel h3             lock out h3 after it was lost or stolen
   quorate host decommission h3 --undo  allow the name h3 to be used again
 
-After this command, all members reject the certificates of the expelled host. The host loses its \
-vote and its etcd user, and no host collects its exports. If a collect rule has `gone: remove`, \
-the resources from the expelled host are removed. Every token that the host has used or created \
-ends. Run this command on a voter, or on a machine that is logged in.";
+Run this command on a voter, or on a machine that is logged in. All members then reject the host's \
+certificates, and every token that the host has used or created becomes invalid. The host loses \
+its vote and its etcd user. Other hosts stop collecting its exports, and delete the collected \
+resources if their rule has `gone: remove`.";
 
 /// Arguments of `cluster expel`.
 #[derive(clap::Args)]

@@ -17,9 +17,9 @@ Examples:
                                      save the decision and its input to a file
   quorate cluster explain seen.json  show the decision for the saved state
 
-The controller is the agent on the etcd leader's host. It decides all membership changes. To see \
-what the controller would decide in another situation, save the output of `explain --json` to a \
-file. Then edit that file and run `quorate cluster explain FILE`.";
+The agent that runs on the same host as etcd's leader decides all membership changes. To see what \
+it would decide in another situation, save the output of --json to a file, edit the file, and pass \
+it to this command.";
 
 /// Arguments of `cluster explain`.
 #[derive(clap::Args)]

@@ -17,15 +17,17 @@ use quorate_cluster::time::date_to_minute;
 
 const HELP: &str = "\
 Examples:
-  quorate cluster auth issue ci >login   make a login that may deploy
+  quorate cluster auth issue ci >login  create a login that may deploy
   quorate cluster auth issue review --reader
-                                         make one that may only read and plan
+                                        create one that may only read and plan
   QUORATE_LOGIN=$(cat login) quorate deploy site/
-                                         use a login, without any other file
-  quorate cluster auth revoke ci         end it
+                                        deploy with a login
+  quorate cluster auth revoke ci        revoke a login
 
-Store the line as a secret of your CI. It has the addresses of today's voters; if all of them are \
-replaced, pass --seeds. A login also ends with the one that has issued it, and with the CA.";
+The command prints the login as one line. Store it as a secret in your CI system, and pass it in \
+the variable QUORATE_LOGIN. The login contains the addresses of the current voters, so you must \
+add --seeds if all of them are later replaced. It stops working if you replace the cluster's CA, \
+or revoke the login that created it.";
 
 /// How long the token lasts that this command itself uses.
 const TOKEN_SECONDS: u64 = 60;
@@ -37,7 +39,7 @@ pub(super) struct Args {
     /// Name of the login
     #[arg(value_parser = HostName::parse)]
     name: HostName,
-    /// The login may read and plan, but change nothing
+    /// Create a login that may read and plan, but not change anything
     #[arg(long)]
     reader: bool,
     /// How long the login is valid

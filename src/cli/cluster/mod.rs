@@ -30,18 +30,18 @@ mod verify;
 
 const EXIT_CODES: &str = "\
 Exit codes:
-  0  done
+  0  success
   1  no agent answers, or another error occurred
   2  invalid command line
-  3  the command was rejected; the error message says why
-  4  not finished in time";
+  3  the command was refused; the error message says why
+  4  the command did not finish in time";
 
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster status            show hosts, members and pending changes
   quorate cluster size 5            set the desired number of voters
   quorate cluster leave h3          make h3 leave the cluster
-  quorate cluster remove h3         remove a dead host
+  quorate cluster remove h3         take away a dead host's vote
   quorate cluster move-leader h2    make h2 the leader
   quorate cluster away h2 2h        announce up to 2 hours of downtime for h2
   quorate cluster roll              restart all agents, one at a time
@@ -53,13 +53,14 @@ Examples:
   quorate cluster history           list membership changes and their reasons
   quorate cluster explain           explain the last membership decision
   quorate cluster token             create a join token for a new host
-  quorate cluster auth enable       let each host write only its own keys
+  quorate cluster auth enable       let each host write only its own data
   quorate cluster expel h3          lock out a lost or stolen host
   quorate cluster authority change  replace the CA of the cluster
 
-These commands send their request to the agent of this host. If several agents are running, select \
-one with --hostname or --prefix. On a machine that is logged in, a voter carries the request out. \
-Only `snapshot`, `recover`, `rejoin` and `authority change` need an agent on this machine.";
+These commands send their request to the agent on this machine. If several agents run here, choose \
+one with --hostname or --prefix. Most of the commands also work from a machine that is only logged \
+in. However, `recover`, `rejoin`, `authority change` and most `snapshot` commands must run on a \
+host of the cluster.";
 
 /// Arguments of `cluster`.
 #[derive(clap::Args)]
@@ -75,23 +76,23 @@ enum Verb {
     Status(status::Args),
     /// Show or set the desired number of voters
     Size(change::Size),
-    /// Make a running host leave until its next start; the usual command is `host remove`
+    /// Make a host leave the cluster until its agent starts again
     Leave(change::Leave),
-    /// Take away a dead host's vote; the usual command is `host remove`
+    /// Take away the vote of a dead host
     Remove(change::Remove),
     /// Make another voter the leader
     MoveLeader(change::MoveLeader),
     /// Announce planned downtime of a voter, so that the cluster does not replace it
     #[command(visible_alias = "maintenance")]
     Away(change::Away),
-    /// Restart all agents one at a time, without interrupting writes
+    /// Restart all agents one at a time, without losing the quorum
     #[command(visible_alias = "rolling-restart")]
     Roll(roll::Args),
     /// Save, list, verify and restore snapshots of the store
     Snapshot(snapshot::Args),
-    /// Restore a whole cluster from a snapshot, over ssh; the usual way to restore
+    /// Restore a whole cluster from a snapshot, over ssh
     Restore(restore::Args),
-    /// Recover the cluster from a permanent loss of quorum
+    /// Recover a cluster that has permanently lost its quorum
     Recover(recover::Args),
     /// Make this host forget its cluster, so that it can join another cluster
     Rejoin(rejoin::Args),
@@ -99,15 +100,15 @@ enum Verb {
     History(history::Args),
     /// Show the last membership decision and why it was made
     Explain(explain::Args),
-    /// Manage etcd authentication, which lets each host write only its own keys
+    /// Manage logins, and the authentication of hosts
     Auth(auth::Args),
     /// Create a token that lets a new host join and get its certificate
     Token(token::Args),
-    /// Show or replace the CA that issues the cluster's certificates
+    /// Show or replace the cluster's certificate authority (CA)
     Authority(authority::Args),
-    /// Lock out a lost or stolen host; for any other, the usual command is `host remove`
+    /// Lock a lost or stolen host out of the cluster
     Expel(expel::Args),
-    /// Choose the cluster for later commands, if this machine remembers several
+    /// Choose which cluster later commands use, if you are logged in to several
     Use(choose::Args),
 }
 

@@ -32,13 +32,16 @@ Examples:
   quorate cluster recover --snapshot FILE
                                          create a new cluster from a snapshot
 
-Run this command on one host only, and only if you cannot start the lost hosts again. The command \
-fails if this host can still reach enough voters for a quorum. Before the recovery, this host's \
-etcd data is copied to archive/ in the state directory. If a lost host comes back later, it \
-normally rejoins by itself. This does not work if you recover from a snapshot, or if this host is \
-a learner. In these cases, the output shows how to make the other hosts rejoin. If this host's \
-agent is running, the command restarts it. Before it does so for a snapshot, it rehearses the \
-restore on a copy. The usual command for restoring a snapshot is `quorate cluster restore`.";
+Run this command on one host only, and only if you cannot start the lost hosts again. It fails if \
+this host can still reach enough voters for a quorum. The command first copies this host's etcd \
+data to archive/ in the state directory, and restarts the agent if it is running.
+
+If a lost host comes back later, it normally rejoins by itself. It cannot do so if you recover \
+from a snapshot, or if you run this command on a learner, which has no vote yet. In these cases, \
+the output explains how to make the other hosts rejoin.
+
+With --snapshot, the command tests the restore on a temporary copy before it stops the agent. To \
+restore a snapshot on several servers, use `quorate cluster restore` instead.";
 
 /// How often to check whether the agent has restarted. The command has to poll, because no event
 /// reports a restart.
@@ -74,7 +77,7 @@ struct Wanted {
     /// data
     #[arg(long)]
     lost_quorum: bool,
-    /// Use this if all hosts have new addresses and cannot find each other. The cluster is rebuilt
+    /// Recover after all hosts got new addresses and cannot find each other. The cluster is rebuilt
     /// from this host's copy of the data
     #[arg(long)]
     addresses_changed: bool,
@@ -90,7 +93,7 @@ pub(super) struct Patience {
     #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "1m")]
     #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
     wait: Duration,
-    /// Stop the agent without first trying the snapshot on a copy
+    /// Skip the test that first restores the snapshot to a temporary copy
     #[arg(long)]
     no_rehearsal: bool,
     #[command(flatten)]

@@ -10,11 +10,11 @@ use quorate_cluster::runtime::state_folder::reset::Keep;
 const EXAMPLES: &str = "\
 Examples:
   quorate cluster rejoin --hostname h2
-  quorate run --hostname h2 --seeds http://h1:2379 yaml site.yaml
+  quorate run --hostname h2 --seeds http://h1:2379 empty
 
 Use this command if the cluster was restored from a snapshot, or if the host joined the wrong \
-cluster. Stop the agent first. The command moves the etcd data to archive/ in the state directory; \
-nothing is deleted. If the agent then starts without --seeds, it creates a new cluster.";
+cluster. Stop the agent first. The command deletes nothing, but moves the etcd data to archive/ in \
+the state directory. If the agent then starts without --seeds, it creates a new cluster.";
 
 /// `rejoin` keeps the certificates. The host may be rejoining a cluster that was restored from a
 /// snapshot. In that cluster, the certificates are still valid.

@@ -26,21 +26,23 @@ Examples:
                          restore the cluster on its old servers
   quorate cluster restore backup.db --etcd etcd.tar.gz --lost h1,h2,h3 \\
       ssh://new1 ssh://new2 ssh://new3 ssh://web1
-                         replace three lost voters with bare servers
+                         replace three lost voters with new servers
 
-Name every host that still exists. The command shows its steps and asks. It then rehearses the \
-restore on a copy, stops the old members, restores the data, brings the other hosts in, and logs \
-this machine in. The old hosts keep their deploy, labels and collected exports until you confirm \
-what they would go back to. Their old data stays in archive/ in the state directory. Repeat the \
-command to finish an interrupted restore, or to bring in more hosts. It reaches the servers as \
-`quorate host add` does.
+Pass every host that still exists as an argument. The command connects to the servers over ssh, as \
+`quorate host add` does. It shows its plan, asks you to confirm it, and tests the snapshot on a \
+temporary copy. It then stops the old members, restores the data, lets the other hosts join, and \
+logs this machine in. The old data stays in archive/ in each state directory.
+
+The snapshot may be older than what the hosts are running. So they keep their current deploy, \
+labels and collected exports until you have seen the differences and confirmed a second time. You \
+can repeat the command to finish an interrupted restore, or to add more hosts.
 
 Exit codes:
   0    all hosts use the restored data, or wait because of --no-accept
-  1    you have not confirmed, or another error occurred
+  1    you did not confirm, or another error occurred
   2    invalid command line
-  3    a check has failed, or an exporting host is missing
-  4    not finished within --wait
+  3    a check failed, or an exporting host is missing
+  4    a step did not finish within --wait
   6    the cluster is restored, but a host has a problem, or voters are missing
   130  interrupted";
 
@@ -55,35 +57,37 @@ pub(super) struct Args {
     /// The servers, as ssh://HOST or ssh://USER@HOST:PORT
     #[arg(required = true, value_name = "SERVER")]
     servers: Vec<Destination>,
-    /// Only check, and show the steps
+    /// Only run the checks, and show the plan
     #[arg(shared = Flag::DryRun)]
     dry_run: bool,
     #[arg(shared = Flag::Yes)]
     yes: bool,
-    /// Stop before the old hosts accept the restored data, so that you can deploy first
+    /// Stop before the hosts switch to the snapshot's deploy, so that you can first deploy a newer
+    /// site
     #[arg(long)]
     no_accept: bool,
-    /// Go on without the exports of these hosts
+    /// Do not wait for these lost hosts to publish their exports again
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     lost: Vec<String>,
-    /// Restore the snapshot although the cluster comes from it already
+    /// Restore the snapshot even if the cluster was already restored from it
     #[arg(long)]
     again: bool,
-    /// Stop the old cluster without first trying the snapshot on a copy
+    /// Skip the test that first restores the snapshot to a temporary copy
     #[arg(long)]
     no_rehearsal: bool,
-    /// Go on despite an unknown or expelled host, an open port at an old voter's address, or a
-    /// server whose etcd cannot join
+    /// Skip three safety checks: for hosts that are unknown or were removed, for old voters that
+    /// still seem to run, and for servers whose etcd version cannot join
     #[arg(long)]
     force: bool,
-    /// Name of the cluster on this machine [default: its old name]
+    /// The name under which this machine remembers the cluster [default: its old name]
     #[arg(long, value_name = "NAME", value_parser = parse_name)]
     cluster: Option<String>,
-    /// Install this deb or tarball on new servers [default: a copy of this program]
+    /// Install quorate on new servers from this Debian package or tarball [default: a copy of this
+    /// program]
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
-    /// Install etcd from this archive of its releases [default: the one that is there, or else the
-    /// system's package]
+    /// Install etcd from this release tarball [default: use the installed etcd, or install the
+    /// distribution's package]
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
     /// IP address at which other hosts reach the first new server [default: its main address, if

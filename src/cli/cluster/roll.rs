@@ -21,11 +21,11 @@ Examples:
   quorate cluster roll            restart agents, for example after an upgrade
   quorate cluster roll --dry-run  only print the order of the restarts
 
-First, the command restarts every agent whose etcd is not working. The other agents follow one at \
-a time, and the leader's agent comes last. Before it restarts a healthy agent, the command waits \
-until all members are up and in sync. The members must stay that way for the duration of \
---pause. The command also waits until the cluster can lose one voter and still keep its quorum. \
-Each agent restarts in place, so it keeps its process ID and its arguments.";
+The command first restarts every agent whose etcd is not working. The other agents follow one at a \
+time, and the leader's agent comes last. Before each of these restarts, all members must have been \
+up and in sync for the time given by --pause. The cluster must also be able to lose one voter \
+without losing its quorum. Each agent restarts in place, so it keeps its process ID and its \
+arguments.";
 
 /// The timing and safety options of a rolling restart.
 #[derive(clap::Args, Clone, Copy)]
@@ -38,7 +38,7 @@ pub(super) struct Pace {
     #[arg(long, alias = "timeout", value_name = "DURATION", default_value = "2m")]
     #[arg(value_parser = flags::seconds(1..=flags::DAY_SECONDS))]
     wait: Duration,
-    /// Restart even if this interrupts writes
+    /// Restart even if the cluster briefly loses its quorum, as it does with one or two voters
     #[arg(long)]
     allow_gap: bool,
 }

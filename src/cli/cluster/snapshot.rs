@@ -24,27 +24,29 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster snapshot save  save the whole store to a file
   quorate cluster snapshot fetch ssh://admin@h1 backup.db
-                                 save it on a voter, and copy it here
+                                 save a snapshot on h1, and copy it here
   quorate cluster snapshot list  check and list the snapshots of this host
   quorate cluster snapshot verify FILE
-                                 rehearse a restore on a copy
+                                 test that FILE can be restored
   quorate cluster snapshot restore FILE
                                  create a new cluster on this host alone
 
 To restore a cluster on several servers, use `quorate cluster restore`.
 
 Snapshots are stored in snapshots/ in the state directory. The agent keeps the five newest manual \
-snapshots and the five newest automatic snapshots. It keeps fewer automatic snapshots if the disk \
-is almost full. Each voter except the leader saves an automatic snapshot every six hours. In a \
-cluster with only one voter, that voter saves the snapshots. The agent also tries to save a \
-snapshot before `quorate cluster remove` and before the cluster size is reduced. If this snapshot \
-fails, the agent reports the failure and continues with the change.";
+snapshots and the five newest automatic ones, or fewer automatic ones if the disk is almost full.
+
+Each voter except the leader saves an automatic snapshot every six hours. If there is only one \
+voter, it saves them itself. The agent also tries to save a snapshot before `quorate cluster \
+remove` and before the cluster shrinks. If that fails, the agent reports the failure, but still \
+makes the change.";
 
 const FETCH_HELP: &str = "\
 Examples:
   quorate cluster snapshot fetch ssh://admin@h1 backup.db
 
-The command logs in as root, or uses sudo without a password. Only you can read the new file.
+The ssh user must be root, or have sudo without a password. The command makes the new file \
+readable only by you.
 
 Exit codes:
   0    the file is a complete snapshot
@@ -63,16 +65,25 @@ pub(super) struct Args {
 #[derive(Subcommand)]
 enum Verb {
     /// Save a snapshot
+    #[command(after_help = format!(
+        "Examples:\n  quorate cluster snapshot save\n\n{EXIT_CODES}"
+    ))]
     Save(Common),
     /// Save a snapshot on a voter, and copy it to this machine over ssh
     #[command(after_help = FETCH_HELP)]
     Fetch(Fetch),
     /// List the snapshots of this host
+    #[command(after_help = format!(
+        "Examples:\n  quorate cluster snapshot list\n\n{EXIT_CODES}"
+    ))]
     List(Common),
-    /// Prove that a snapshot can be restored, by a rehearsal on a copy
+    /// Test that a snapshot can be restored
     #[command(visible_alias = "rehearse")]
     Verify(verify::Args),
-    /// Restore a snapshot on this host alone; the usual command is `cluster restore`
+    /// Restore a snapshot on this host alone; for several hosts, use `cluster restore`
+    #[command(after_help = format!(
+        "Examples:\n  quorate cluster snapshot restore backup.db\n\n{EXIT_CODES}"
+    ))]
     Restore(Restore),
 }
 
@@ -86,10 +97,10 @@ struct Common {
 
 #[derive(clap::Args)]
 struct Fetch {
-    /// A voter, on which you can become root
+    /// A voter on which you can become root
     #[arg(value_name = "ssh://[USER@]HOST")]
     server: Destination,
-    /// The file to write. An older file stays until the new one is complete
+    /// The file to write. An existing file is replaced only when the new one is complete
     file: PathBuf,
     #[arg(shared = Flag::Json)]
     json: bool,

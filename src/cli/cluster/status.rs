@@ -15,11 +15,16 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster status  show all hosts and members
 
+In the table, STATE says whether a voter is the leader, is up or is down. LAG is the number of log \
+entries that the host's etcd is behind, and DATA is the size of its database. AGENT shows the \
+agent's version and uptime, or `missing`. Below the table, `pending` shows a membership change \
+that is in progress, and the `waiting` lines explain why a host keeps its role.
+
 The following command shows the reasons for each role, such as why a host is not a voter yet:
   quorate cluster status --json |
       jq -r '.cluster.hosts[] | select(.why != []) | .host, .why[]'
 
-If the cluster has no quorum, the command shows the last state that the agent knows.
+If the cluster has no quorum, the command shows the last state that the agent saw.
 
 Main keys of the JSON output:
   v:         version of the format (currently 1)
@@ -45,7 +50,7 @@ Keys of `cluster`:
   last_seen: when each offline host was last seen
 
 Keys of a host:
-  host, role:    name of the host, and its role in the cluster
+  host, role:    name and role of the host; a spare has the role `volunteer`
   why:           the reasons for this role
   agent.version: version of quorate
   agent.etcd:    version of etcd

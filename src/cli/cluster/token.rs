@@ -23,25 +23,23 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster token  create a token for one host, valid for one hour
   quorate cluster token --with-seeds
-                         the same for `quorate join`
+                         create a token for `quorate join`
   quorate cluster token --ttl 10m --uses 5
                          create a token for five hosts, valid for ten minutes
-  quorate run --seeds https://h1:2379 --token-file FILE \\
-      --client-urls https://h2:2379 --server-urls https://h2:2380 yaml site.yaml
-                         join the cluster with the token
-  quorate cluster token --deployer >token
-                         create a token for a machine that only deploys
-  quorate deploy --seeds https://h1:2379 --token-file token site/
-                         deploy with this token
-  quorate cluster token --reader >token
-                         create a token for a machine that only reads and plans
   quorate cluster token --label role=web
-                         create a token whose host gets a label when it joins
+                         create a token that gives the new host a label
+  quorate cluster token --deployer --with-seeds
+                         create a token for `quorate login`
+  quorate cluster token --reader --with-seeds
+                         the same, for a machine that only reads and plans
+  quorate run --seeds https://h1:2379 --token-file FILE \\
+      --client-urls https://h2:2379 --server-urls https://h2:2380 empty
+                         join the cluster with a token
 
-The token identifies the cluster's CA, and the joining host trusts only this CA. The joining host \
-requests its certificate from a host given in --seeds. This request goes to the seed's join \
-port, usually 2381. The default join port is the client port plus 2. To use another port, set \
---join-port on all hosts.";
+A new host exchanges the token for its certificate. The token also identifies the cluster's \
+certificate authority (CA), so the host cannot be tricked into joining another cluster. The host \
+sends its request to the join port of a seed, which is the client port plus 2, and usually 2381. \
+To use another port, set --join-port on all hosts.";
 
 /// Arguments of `cluster token`.
 #[derive(clap::Args)]
@@ -49,7 +47,8 @@ port, usually 2381. The default join port is the client port plus 2. To use anot
 pub(super) struct Args {
     #[command(flatten)]
     connection: Connection,
-    /// Append the addresses of the voters, for `quorate join` and `quorate login`
+    /// Include the addresses of the voters in the token, as `quorate join` and `quorate login`
+    /// require
     #[arg(long)]
     with_seeds: bool,
     /// How long the token is valid, for example 10m, 1h or 2d; at most 30d
@@ -60,15 +59,15 @@ pub(super) struct Args {
     #[arg(long, value_name = "N", default_value_t = 1,
         value_parser = clap::value_parser!(u16).range(1..=1000))]
     uses: u16,
-    /// Allow this DNS name or IP address in the certificates of several hosts. For example, several
-    /// hosts can share the address of a NAT gateway
+    /// Let several hosts have this DNS name or IP address in their certificates, for example the
+    /// address of a shared NAT gateway
     #[arg(long, value_name = "ADDRESS", value_parser = parse_shared_address)]
     shared: Vec<String>,
     /// Create a token for running `quorate deploy` on a machine that has no agent
     #[arg(long, conflicts_with = "shared")]
     deployer: bool,
-    /// Create a token for a machine that may read and plan, but change nothing. Needs `quorate
-    /// cluster auth enable`
+    /// Create a token for a machine that may read and plan, but not change anything. Authentication
+    /// must be enabled
     #[arg(long, conflicts_with_all = ["shared", "deployer"])]
     reader: bool,
     /// Give this label to each host that joins with the token

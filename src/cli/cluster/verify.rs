@@ -22,19 +22,20 @@ use quorate_cluster::runtime::recovery::rehearsal::{RehearsalError, rehearse};
 const HELP: &str = "\
 Examples:
   quorate cluster snapshot verify backup.db
-                                 prove that this file can be restored
+                                 test this file
   quorate cluster snapshot verify --prefix /srv/backup
-                                 the newest file in /srv/backup/snapshots/
+                                 test the newest file in /srv/backup/snapshots/
 
-The command restores the snapshot into a temporary directory, starts etcd on it, reads and writes, \
-and deletes the copy. It needs etcd, and etcdutl or etcdctl, but no agent and no root. Use the \
-same version of etcd as your servers; QUORATE_ETCD can name the program.
+The command restores the snapshot into a temporary directory, starts etcd there, tests reading and \
+writing, and deletes the directory again. It needs etcd and either etcdutl or etcdctl, but no \
+agent or root access. Use the same version of etcd as on your servers. To choose the program, set \
+QUORATE_ETCD to its path.
 
 Exit codes:
   0    the snapshot can be restored
-  1    the rehearsal has failed, or has no room
+  1    the test failed, or there is not enough disk space
   2    invalid command line
-  3    the snapshot is damaged, or this machine has no etcd for it
+  3    the snapshot is damaged, or this machine has no etcd that can read it
   130  interrupted";
 
 /// Arguments of `cluster snapshot verify`.
@@ -43,10 +44,11 @@ Exit codes:
 pub(super) struct Args {
     /// Snapshot file [default: the newest one in the state directory]
     file: Option<PathBuf>,
-    /// Make the copy below this directory [default: $TMPDIR, or else /var/tmp]
+    /// Create the temporary directory here [default: $TMPDIR, or else /var/tmp]
     #[arg(long, value_name = "DIR")]
     temp_dir: Option<PathBuf>,
-    /// Warn if the data fills this quota [default: that of this host's agent, or else 2048]
+    /// Warn if the data would fill an etcd database of this size [default: the limit of this host's
+    /// agent, or else 2048]
     #[arg(long, env = "QUORATE_ETCD_QUOTA", value_name = "MIB",
         value_parser = clap::value_parser!(u64).range(4..=8_192))]
     etcd_quota: Option<u64>,

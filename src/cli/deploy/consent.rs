@@ -23,14 +23,20 @@ use quorate_exchange::deploy::progress::grouped;
 #[derive(clap::Args)]
 pub(super) struct Consent {
     // Released versions of `quorate-book` look for the old name in this help.
-    /// Make the harmful changes that CODE stands for without a question
+    /// Confirm harmful changes, such as stopping a service, without being asked
     ///
-    /// A plan prints the code, and so does a command that lacks it. It allows exactly the listed
-    /// changes on the listed hosts. On a test cluster, `all` allows any change. This flag replaces
+    /// `quorate plan` prints the code, and so does a deploy that stops because it needs
+    /// confirmation. The code is valid only for the listed changes on the listed hosts. On a test
+    /// cluster, you can pass `all` to allow any change. The older name of this flag is
     /// --allow-undocmd.
+    ///
+    /// A deploy also counts as harmful if its Git history lacks the commit that is currently
+    /// deployed, because it would revert that commit. A shallow clone can trigger this by mistake,
+    /// so fetch the full history in CI.
     #[arg(long, alias = "allow-undocmd", value_name = "CODE")]
     confirm: Option<String>,
-    /// Never ask. A change that needs consent then fails without --confirm
+    /// Never prompt. This does not confirm harmful changes: if they need confirmation, the command
+    /// fails unless you pass --confirm
     #[arg(shared = Flag::Yes)]
     yes: bool,
 }

@@ -53,17 +53,32 @@ Examples:
   quorate deploy --age-identity key site/ deploy a site with secrets
   quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
   quorate deploy --steps 1,all --healthy-for 1m site/
-                                          each step must stay healthy that long
+                                          watch each step for one minute
   quorate deploy status                   show which host runs which deploy
-  quorate deploy rollback                 undo the newest deploy
+  quorate deploy rollback                 return to the previous deploy
   quorate deploy ./status                 deploy a directory named `status`
 
-A host receives deploys only if its agent was started with `quorate run empty`. Such a host looks \
-for a graph file in the deployed directory. It uses HOST.yaml, where HOST is its own name. If that \
-file is missing, it uses site.yaml. A resource can use other files of the directory. To use such a \
-file, write its relative path in one of these fields: `source`, `template`, `fragments`, `input`, \
-`inputs` or `script`. To leave files out, list them in `.quorateignore`, which has the syntax of \
-`.gitignore`. Anyone who can deploy has root access to every host that receives deploys.";
+A host receives deploys if its agent runs as `quorate run empty`, as it does after `quorate host \
+add`. Each host applies site.yaml, unless the directory contains a file that is named after the \
+host, such as web1.yaml. Anyone who can deploy has root access to all of these hosts.
+
+Resources can refer to other files of the directory by a relative path in `source`, `template`, \
+`fragments`, `input`, `inputs` or `script`. To leave files out of the deploy, list them in \
+`.quorateignore`, which has the syntax of `.gitignore`. A deploy records which files are \
+executable, but no other permissions and no empty directories. A symbolic link is stored as a copy \
+of its target, which must be inside the site.
+
+The command does not wait for offline hosts. However, a host that has only just lost power or its \
+network still appears to be online, so the command waits for it and then exits with code 6.
+
+Some keys of the JSON output:
+  undocmds:           the undo commands that would run
+  harms[].effect:     `stops-service`, `removes-package`, `restores-access`,
+                      `restores-sudo-rule`, `restores-ssh-setting`,
+                      `restores-release`, `reverts-commit` or `undoes`
+  collectors[].state: `failed`, `busy` or `held` if a collecting host makes the
+                      step fail; otherwise `applied`, `held-as-expected`,
+                      `failed-before`, `offline`, `paused` or `too-old`";
 
 const EXIT_CODES: &str = "\
 Exit codes:
@@ -90,10 +105,10 @@ Examples:
 JSON output:
   v:      version of the format (currently 1)
   newest: the number (`id`) and details (`record`) of the newest deploy
-  unfinished_deploy: only until a deploy in steps reaches its last step: the
-          `deploy`, its `step`, and the number of `steps`
-  unfinished_rollback: only while hosts wait for their step of a rollback: its
-          `deploy`, these `hosts`, and the `command` that finishes it
+  unfinished_deploy: present while a deploy has steps left, with the keys
+          `deploy`, `step` (the current one) and `steps` (their number)
+  unfinished_rollback: present while a rollback has steps left, with the keys
+          `deploy`, `hosts` (those that wait) and `command` (to finish it)
   hosts:  one entry for each host, with the keys `host`, `state` and `text`,
           and `problem` if the host has a problem that `state` does not show.
           `paused` is null or describes the pause, and `drift` counts the
@@ -112,7 +127,7 @@ Values of `state`:
   too-old:   the host needs a newer version of quorate
 
 Exit codes:
-  0    the command succeeded
+  0    success
   1    the command failed
   2    invalid command line
   6    --check found a problem
@@ -150,29 +165,30 @@ struct Submit {
     /// With --dry-run: also show the changed lines
     #[arg(long, requires = "dry_run")]
     diff: bool,
-    /// Deploy in steps instead of to all hosts at once, and roll back if a host fails. Example:
-    /// `--steps 1,10%,all`
+    /// Deploy in steps, such as `1,10%,all`, and roll back if a host fails
     ///
-    /// Each value is a number of hosts, or a percentage. Only online hosts on which something
-    /// changes count. The values are cumulative: `1,3` deploys to one host, and then to two more.
-    /// The command adds a step if the last one would bring a change that no host has tried.
-    /// A step also waits until the hosts that collect its exports have applied them.
-    /// A paused host, or an older failure that the deploy does not touch, causes no rollback.
-    /// Ctrl-C pauses the deploy. To continue, run the same command again.
+    /// Each value says how many hosts have the deploy after that step, so `1,3` deploys to one
+    /// host, and then to two more. Only hosts that are online and would change are counted. If the
+    /// last step contains a change that no host has tried yet, the command adds a step to try it
+    /// first.
+    ///
+    /// Each step also waits until other hosts have collected the changed exports. A paused host
+    /// does not cause a rollback, and neither does an earlier failure that the deploy does not
+    /// affect. Ctrl-C pauses the deploy. To continue, run the same command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
-    /// Demand that the hosts stay healthy for this time after each step, such as 30s or 5m
+    /// Require the hosts to stay healthy for this long after each step, such as 30s or 5m
     ///
-    /// The step fails as soon as a probe with `every` becomes unhealthy, a service is in a crash
-    /// loop, a resource fails, or a host goes offline. Without --steps, the command reports the
-    /// failure, but does not roll back. The time does not count towards --wait.
+    /// The step fails as soon as a repeating probe becomes unhealthy, a service keeps crashing, a
+    /// resource fails, or a host goes offline. Without --steps, the command reports the failure,
+    /// but does not roll back. This time does not count towards --wait.
     #[arg(long, value_name = "DURATION", value_parser = flags::seconds(1..=86_400))]
     healthy_for: Option<Duration>,
     /// Fail, and deploy nothing, if one of the selected hosts is offline
     #[arg(long)]
     require_online: bool,
-    /// Each host must reach the store within this time after it has applied the deploy. Otherwise,
-    /// the host reverts to its previous deploy. The value 0 disables this check [default: 2m]
+    /// Make a host return to its previous deploy if it cannot reach the cluster within this time
+    /// after applying the new one. The value 0 turns this off [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = flags::seconds(0..))]
     return_after: Option<Duration>,
     /// Description of the deploy, shown by `quorate deploy list`
@@ -181,25 +197,30 @@ struct Submit {
     /// Deploy even if an earlier deploy of the same files was rolled back or rejected
     #[arg(long)]
     again: bool,
-    /// The number of the deploy that your changes are based on. The command fails if this is not
-    /// the newest deploy. Use 0 if there are no deploys yet
+    /// Deploy only if this is still the newest deploy, so that you do not overwrite someone else's
+    /// changes. Use 0 if there are no deploys yet. Leave out this flag when you continue a paused
+    /// deploy, because that deploy is now the newest one
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
-    /// Deploy even if a resource uses an empty submodule, a pointer file or the like
+    /// Deploy even if a resource uses an incomplete file, such as an empty Git submodule, a Git LFS
+    /// pointer or a file with a merge conflict
     #[arg(long)]
     allow_incomplete: bool,
-    /// Let each host undo up to NUMBER resources that have left the site [default: 10]
+    /// Let each host undo up to this many resources that you have removed from the site. If there
+    /// are more, the host waits for `quorate undo` [default: 10]
     #[arg(long, value_name = "NUMBER")]
     allow_undo: Option<usize>,
     #[command(flatten)]
     consent: consent::Consent,
-    /// Decrypt the secrets of the site with the private key in this file; needs the program `age`
+    /// Decrypt the site's secrets with the private key in this file. The program `age` must be
+    /// installed
     ///
-    /// The command seals each secret for the hosts that may read it. It needs the key only if an
-    /// age file has changed or has a new reader.
+    /// The command encrypts each secret again for the hosts that may read it. It needs your key
+    /// only if a secret has changed, or if another host may now read it.
     #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
     age_identity: Option<PathBuf>,
-    /// Seal the secrets for these hosts although their keys have changed, as after a reinstallation
+    /// Encrypt the secrets for these hosts even though their keys have changed, for example because
+    /// you reinstalled them
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = HostName::parse)]
     accept_new_key: Vec<HostName>,
 }
@@ -243,8 +264,8 @@ enum Verb {
     /// Show which deploy each host runs
     #[command(after_help = STATUS_HELP)]
     Status {
-        /// Exit with code 6 if a host is offline, has not applied its deploy yet, or has a problem
-        /// that makes its `quorate status` fail, or if a deploy or rollback has steps left
+        /// Exit with code 6 if a host is offline, has not applied its deploy yet, or is unhealthy
+        /// according to `quorate status`. A deploy or rollback that has steps left also counts
         #[arg(long)]
         check: bool,
         #[arg(shared = Flag::Json)]
@@ -252,7 +273,7 @@ enum Verb {
         #[command(flatten)]
         connection: Connection,
     },
-    /// List the stored deploys
+    /// List the stored deploys, and the hosts on which they failed
     #[command(after_help = format!("Examples:\n  quorate deploy list\n\n{READ_EXIT_CODES}"))]
     List {
         #[arg(shared = Flag::Json)]

@@ -26,7 +26,7 @@ const EXAMPLES: &str = "\
 Examples:
   quorate plan                       plan the site in this directory
   quorate plan --diff --on h1 site/  show the lines that would change on h1
-  quorate plan --live                also let the hosts compare their files";
+  quorate plan --live                also ask the hosts for a dry run";
 
 /// Arguments of `plan`.
 #[derive(clap::Args)]
@@ -40,19 +40,21 @@ pub(in crate::cli) struct Plan {
     /// Also show the changed lines
     #[arg(long)]
     diff: bool,
-    /// Also let the hosts compare the directory with their files, in a dry run. This executes
-    /// guards such as `ifcmd`
+    /// Also ask each host for a dry run, which compares the site with the host's actual state. This
+    /// runs guard commands such as `ifcmd`, so your login must be allowed to deploy. Hosts skip the
+    /// resources that you have not edited, if they already watch them for changes
     #[arg(long)]
     live: bool,
-    /// With --live: decrypt new secrets with the private key in this file, and seal them for
-    /// the dry runs
+    /// With --live: decrypt new secrets with the private key in this file, so that the dry runs can
+    /// use them
     #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
     age_identity: Option<PathBuf>,
     /// How long to wait for the dry runs
     #[arg(long, value_name = "DURATION", default_value = "1m", requires = "live")]
     #[arg(value_parser = flags::seconds(1..=3600))]
     wait: Duration,
-    /// Make the plan even if a resource uses an empty submodule, a pointer file or the like
+    /// Make the plan even if a resource uses an incomplete file, such as an empty Git submodule, a
+    /// Git LFS pointer or a file with a merge conflict
     #[arg(long)]
     allow_incomplete: bool,
     #[arg(shared = Flag::Json)]

@@ -20,26 +20,28 @@ use quorate_exchange::deploy::rollout::{
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
-  quorate deploy rollback            undo the newest deploy
+  quorate deploy rollback            return to the previous deploy
   quorate deploy rollback --dry-run  show what that would change on each host
-  quorate deploy rollback --from 42  undo deploy 42, unless somebody has done so
-  quorate deploy rollback --steps 1  take one host back at a time
-  quorate deploy rollback 40         undo all deploys after number 40";
+  quorate deploy rollback --from 42  roll back deploy 42, but no other
+  quorate deploy rollback --steps 1  roll back one host at a time
+  quorate deploy rollback 40         return to deploy 40";
 
 #[derive(clap::Args)]
 pub(super) struct Options {
-    /// The deploy to return to
+    /// The deploy to return to [default: the previous one]
     #[arg(value_name = "NUMBER")]
     pub(super) to: Option<u64>,
-    /// The deploy to take back, which must be the newest one. If it was already rolled back, the
-    /// command only finishes the steps of that rollback
+    /// Roll back only this deploy, which must be the newest one. If it was already rolled back, the
+    /// command just finishes the remaining steps of that rollback. With this flag, reverting a Git
+    /// commit needs no confirmation
     #[arg(long, value_name = "NUMBER")]
     from: Option<u64>,
-    /// Go back in steps instead of on all hosts at once. Example: `--steps 1,10%,all`
+    /// Roll back in steps, such as `1,10%,all`, instead of on all hosts at once
     ///
-    /// Broken hosts go back first and together. The values count the healthy hosts, as for a
-    /// deploy. Without `all`, the size of the last step repeats. A step ends when its hosts have
-    /// converged or --wait is over, and no failure stops the rollback.
+    /// All broken hosts are rolled back first, at the same time. The values then count the healthy
+    /// hosts, as in `quorate deploy --steps`. If the list does not end with `all`, the command
+    /// continues with steps of the same size as the last one. A step ends when its hosts have
+    /// converged, or when --wait expires. The rollback continues even if a host fails.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     pub(super) steps: Vec<Step>,
     /// Only show what the rollback would change on each host

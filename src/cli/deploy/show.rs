@@ -453,7 +453,7 @@ pub(super) fn plan(
         text.push_str(&row(&own.join(" "), "not compared: runs its own graph file"));
     }
     if !retired.is_empty() {
-        text.push_str(&row(&retired.join(" "), "not compared: decommissioned, but still runs"));
+        text.push_str(&row(&retired.join(" "), "not compared: removed, but its agent still runs"));
     }
     if !is_empty || checked.harms.need_consent() {
         let newest = newest.unwrap_or_default();

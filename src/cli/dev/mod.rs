@@ -33,18 +33,23 @@ Examples:
   quorate dev --allow-systemd         run the site in this directory
   quorate dev site/ --allow-systemd --host web1,role=web --host db1
 
-Each host becomes a container with Debian 13. That needs Docker or Podman, and the package \
-quorate-book. By default, the hosts are those that the site names. If it names more than eight, \
-only three with the same groups and roles start. A site that names none gets h1, h2 and h3.
+Each host runs as a container with Debian 13, so you need Docker or Podman, and the package \
+quorate-book. By default, the command starts the hosts that the site names, or h1, h2 and h3 if it \
+names none. If the site names more than eight hosts, at most three start for each combination of \
+groups and roles.
 
-Each save is checked and deployed, without asking about harmful changes. If the check finds a \
-mistake, the last good version keeps running. TCP ports of the nodes are forwarded to 127.0.0.1. \
-The command never uses your login or an agent on this machine. Ctrl-C removes the nodes.
+Whenever you save a file, the command checks the site and deploys it, without asking you to \
+confirm harmful changes. If the check finds a mistake, the last good version keeps running. If a \
+resource or a health check fails, the command shows the error, but does not roll back.
 
-`sysctl`, `mount` and `hostname` resources only report what they would change.
+The containers' TCP ports are forwarded to 127.0.0.1, where every user of this machine can reach \
+them. The command never touches a real cluster or an agent on this machine. Press Ctrl-C to remove \
+the containers.
+
+In the containers, `sysctl`, `mount` and `hostname` resources only report what they would change.
 
 Exit codes:
-  1    the nodes have not started
+  1    the containers did not start
   2    invalid command line
   3    quorate-book or the container engine is missing
   5    the port is in use
@@ -59,13 +64,13 @@ pub(super) struct Args {
     site: Option<PathBuf>,
     #[command(flatten)]
     nodes: NodeFlags,
-    /// Print the link to the picture, but do not open a browser
+    /// Print the link to the live view, but do not open a browser
     #[arg(long)]
     no_open: bool,
-    /// The port of the picture [default: a free port]
+    /// The port of the live view [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// The address at which a proxy serves that port [default: in a codespace, its address]
+    /// The URL of a proxy that forwards to this port [default: detected in a GitHub codespace]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,
     /// Print one line of JSON for each result and each forwarded port

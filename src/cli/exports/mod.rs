@@ -6,6 +6,7 @@ use clap::Subcommand;
 
 use super::agents::Which;
 use super::listing::{now_ms, span};
+use super::message_codes::{self, PUBLISHING};
 use super::request::{CommandError, EXIT_CODES, ask, document, table};
 use crate::cli::connection::Connection;
 use crate::cli::flags::{Flag, Shared as _};
@@ -31,7 +32,7 @@ Examples:
 
 /// Arguments of `exports`.
 #[derive(clap::Args)]
-#[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
+#[command(after_help = format!("{EXAMPLES}\n\n{}\n{EXIT_CODES}", message_codes::help(PUBLISHING)))]
 pub(super) struct Args {
     #[command(subcommand)]
     verb: Verb,
@@ -62,7 +63,7 @@ enum Verb {
         "Examples:\n  quorate exports get 'file[vhost]' --from web1\n\n{EXIT_CODES}"
     ))]
     Get {
-        /// KIND[NAME]
+        /// The export, as KIND[NAME]
         export: String,
         /// Show only the exports of HOST
         #[arg(long, value_name = "HOST")]
@@ -93,7 +94,7 @@ enum Verb {
          directory has `purge: true`.\n\n{EXIT_CODES}"
     ))]
     Purge {
-        /// Remove the exports that `quorate exports list` shows as `gone` or `decommissioned`
+        /// Remove the exports that `quorate exports list` shows as `gone` or `host removed`
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         gone: bool,
         /// Remove all exports of HOST, even those with `lifetime: permanent`
@@ -227,7 +228,8 @@ fn state(row: &Row) -> String {
         true => String::new(),
         false => format!(", {}", sealed_to(row.to.len())),
     };
-    format!("{}{why}{sealed}", row.state)
+    let state = if row.state == "decommissioned" { "host removed" } else { &row.state };
+    format!("{state}{why}{sealed}")
 }
 
 /// Formats the time since the last change. The result is only accurate if the clocks of this host

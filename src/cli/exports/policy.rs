@@ -39,7 +39,10 @@ This example forbids files whose names start with `secret-`. The web hosts may e
 and `kv` resources in the channel `default`. Hosts with the label role=deploy may export commands.
 
 The first matching rule decides whether an export is allowed. All conditions of a rule are \
-optional, so `deny: {}` matches every export. ";
+optional, so `deny: {}` matches every export. No collect rule can override the policy, not even \
+with `allow: [power, unauthenticated]`.
+
+";
 
 /// The text after the options in the help.
 fn after_help() -> String {

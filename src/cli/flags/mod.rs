@@ -27,7 +27,8 @@ use quorate_exchange::deploy::SITE_FILE;
 /// The heading of the flags that choose an agent or a cluster.
 pub(super) const CONNECTION: &str = "Connection";
 pub(super) const DAY_SECONDS: u64 = 86_400;
-const SELECTORS: &str = "`all`, names, patterns such as web*, LABEL=VALUE, or group:NAME";
+const SELECTORS: &str =
+    "Select them with `all`, names, patterns such as web*, LABEL=VALUE or group:NAME";
 
 /// An idea that several commands have.
 #[derive(Clone, Copy)]
@@ -51,14 +52,14 @@ impl Shared for Arg {
         let help = |usual: &str| own_help.unwrap_or_else(|| usual.to_owned());
         match flag {
             Flag::On => {
-                let help = format!("{}: {SELECTORS}", help("The hosts"));
+                let help = format!("{}. {SELECTORS}", help("The hosts to run on"));
                 self.shared(Flag::OnOne).value_delimiter(',').help(help)
             }
             // Without a `long` of its own, a list would also take the words after its value.
             Flag::OnOne => self.long("on").num_args(1).value_name("HOST").help(help("The host")),
             Flag::DryRun => self.long("dry-run").help(help("Only show what would change")),
             Flag::Yes => self.long("yes").short('y').help(help("Do not ask for confirmation")),
-            Flag::Json => self.long("json").help(help("Print one JSON document")),
+            Flag::Json => self.long("json").help(help("Print the result as JSON")),
         }
     }
 }

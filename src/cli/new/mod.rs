@@ -35,12 +35,12 @@ Examples:
   quorate new site/     create the directory site/, and write a site into it
   quorate new .         write a site into this directory, which must be empty
 
-The site has two roles, and shows groups, variables, facts, a template file and a loop. It is \
-safe to run, because it only writes files below /tmp/quorate-demo. The directory schema/ lets \
-editors complete and check the keys; deploys leave it out.
+The new site has two roles, and demonstrates groups, variables, facts, a template file and a loop. \
+It is safe to apply, because it only writes files below /tmp/quorate-demo. Your editor can use the \
+files in schema/ to complete and check keys. They are not deployed.
 
 Exit codes:
-  0  done
+  0  success
   1  the directory is not empty, or a file cannot be written
   2  invalid command line";
 
