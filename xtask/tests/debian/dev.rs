@@ -1,4 +1,4 @@
-//! `quorate dev` and `cargo xtask dev`, with the files of the page "Your own site".
+//! `quorate dev` and `cargo xtask dev`, with the files and commands of the page "Your own site".
 
 use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
@@ -16,7 +16,18 @@ use crate::books::support::{PROGRAM, XTASK, assert_has, run, wait_for};
 const WEB: [&str; 3] = ["web1", "web2", "web3"];
 const PAGE: &str = "roles/web/index.html";
 const ROLE: &str = "roles/web/role.yaml";
+const CHAPTER: &str = include_str!("../../../book/src/your-own-site.md");
 const WITH_BALANCER: &str = include_str!("../../../book/src/edits/your-own-site/site.yaml");
+
+/// The beginnings of the page's commands, all of which these tests run.
+const COPY_SITE: &str = "cp -r examples/first-site ";
+const RUN_SITE: &str = "cargo xtask dev ";
+const COPY_BALANCER: &str = "cp -r examples/first-balancer ";
+
+/// The command of the page that begins with `start`.
+fn shown_command(start: &str) -> &'static str {
+    CHAPTER.lines().find(|line| line.starts_with(start)).unwrap()
+}
 
 /// A copy of the example, and the command that runs it.
 struct Dev {
@@ -27,20 +38,22 @@ struct Dev {
 impl Dev {
     fn new() -> Dev {
         let dev = Dev { home: tempfile::tempdir().unwrap(), child: None };
-        let example = lab::paths::root().join("examples/first-site");
-        run(Command::new("cp").arg("-r").arg(example).arg(dev.home.path().join("site")), 0);
+        dev.type_in_clone(COPY_SITE);
         dev
     }
 
+    /// Runs the command of the page that begins with `start`.
+    fn type_in_clone(&self, start: &str) {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", shown_command(start)]).env("HOME", self.home.path());
+        run(shell.current_dir(lab::paths::root()), 0);
+    }
+
     fn start(&mut self, program: &mut Command) {
-        program.args([
-            "dev",
-            "site",
-            "--allow-systemd",
-            "--allow-net-admin",
-            "--no-open",
-            "--json",
-        ]);
+        // The program starts in the home directory.
+        let line = shown_command(RUN_SITE).replace("~/", "");
+        program.args(line.split(' ').skip_while(|word| *word != "dev"));
+        program.args(["--allow-net-admin", "--no-open", "--json"]);
         program.stdout(File::create(self.home.path().join("output")).unwrap());
         self.child = Some(program.current_dir(self.home.path()).spawn().unwrap());
     }
@@ -150,7 +163,14 @@ fn browser() -> ureq::Agent {
 #[test]
 fn page_shows_the_files_that_these_tests_run() {
     let role = include_str!("../../../examples/first-site/roles/web/role.yaml");
-    assert_has(include_str!("../../../book/src/your-own-site.md"), &[role, WITH_BALANCER]);
+    assert_has(CHAPTER, &[role, WITH_BALANCER]);
+}
+
+#[test]
+fn page_has_no_other_commands_than_these_tests() {
+    let blocks = CHAPTER.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    let commands: Vec<&str> = blocks.flat_map(str::lines).collect();
+    assert_eq!(commands, [COPY_SITE, RUN_SITE, COPY_BALANCER].map(shown_command));
 }
 
 #[test]
@@ -218,8 +238,7 @@ fn cut_off_a_host(dev: &Dev) {
 }
 
 fn add_a_balancer(dev: &Dev) {
-    let role = lab::paths::root().join("examples/first-balancer");
-    run(Command::new("cp").arg("-r").arg(role).arg(dev.path("roles/balancer")), 0);
+    dev.type_in_clone(COPY_BALANCER);
     dev.save("site.yaml", WITH_BALANCER);
     dev.reports("running", "lb1, web1, web2, web3");
     for host in WEB {

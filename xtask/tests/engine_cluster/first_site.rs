@@ -92,6 +92,20 @@ fn readme_command(words: &str) -> Command {
     command
 }
 
+/// The introduction starts no nodes, so the book's check does not run its commands.
+#[test]
+fn introduction_has_only_commands_of_the_readme() {
+    let readme = include_str!("../../../README.md");
+    let page = include_str!("../../../book/src/introduction.md");
+    let blocks = page.split("```").filter_map(|block| block.strip_prefix("sh\n"));
+    let commands: Vec<&str> = blocks.flat_map(str::lines).collect();
+
+    assert_ne!(commands.len(), 0);
+    for command in commands {
+        assert!(readme.contains(command), "{command}");
+    }
+}
+
 /// `cargo xtask test` cannot run inside itself. The book's check runs `etcd1` for every change.
 // tier: repeat with QUORATE_LONG=1
 #[test]

@@ -12,7 +12,7 @@ use crate::engine_cluster::{eventually, need_engine};
 
 /// The pages of quorate's book that have a recording, each with some of its sentences in order.
 const CLIPS: [(&str, &[&str]); 6] = [
-    ("index", &["exec[health] fails on h2", "h3 never ran deploy 3"]),
+    ("how-it-works", &["exec[health] fails on h2", "h3 never ran deploy 3"]),
     ("three-nodes", &["export", "collect"]),
     ("etcd1", &["h1 is killed", "h2 exports file[fileb]", "h1 collects file[fileb]"]),
     ("deploy", &["Step 1 of 3: h1", "Step 2 of 3: h2", "Deploy 3 is rolled back"]),
