@@ -1,8 +1,9 @@
 language: 3
-graph: lines
+graph: trust
 resources:
   line:
   - name: "{{ me.host }}-{{ me.facts.ip }}"
+    hosts: [h2, h3]
     file: /etc/hosts
     content: "{{ me.facts.ip }} {{ me.host }}.lan"
     hidden: true

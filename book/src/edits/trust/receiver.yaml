@@ -1,5 +1,3 @@
-language: 3
-graph: within
 resources:
   file:
   - {name: /srv/, state: exists}

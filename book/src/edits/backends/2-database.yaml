@@ -1,0 +1,9 @@
+language: 3
+graph: my-site
+groups:
+  web: [h2, h4]
+roles:
+- {role: web, hosts: {groups: web}}
+- {role: balancer, hosts: [h1]}
+- {role: database, hosts: [h3]}
+- {role: shop, hosts: {groups: web}}

@@ -1,0 +1,7 @@
+language: 3
+graph: my-site
+groups:
+  web: [h2, h3]
+roles:
+- {role: web, hosts: {groups: web}}
+- {role: balancer, hosts: [h1]}
