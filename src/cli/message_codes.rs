@@ -25,7 +25,7 @@ pub(super) const COLLECTING: &[MessageCode] = &[
         code: "XC03",
         meaning: "Two resources would manage the same path. Only `line` resources can share a \
                   file, and two collected lines must not add the same text.",
-        remedy: "Give the collected resource another path with `set`, or remove one of the two.",
+        remedy: "Give the collected resource another path with `set:`, or remove one of the two.",
     },
     MessageCode {
         code: "XC04",
@@ -37,7 +37,7 @@ pub(super) const COLLECTING: &[MessageCode] = &[
     MessageCode {
         code: "XC05",
         meaning: "A template of the rule has failed, for example because a variable is undefined.",
-        remedy: "Correct the template in `as`, `set` or `gather`.",
+        remedy: "Correct the template in `as`, `set:` or `gather`.",
     },
     MessageCode {
         code: "XC06",
@@ -48,7 +48,7 @@ pub(super) const COLLECTING: &[MessageCode] = &[
     MessageCode {
         code: "XC07",
         meaning: "The name or a field of the resource is not valid.",
-        remedy: "Correct the export, or override the field with `set`.",
+        remedy: "Correct the export, or override the field with `set:`.",
     },
     MessageCode {
         code: "XC08",
@@ -107,7 +107,7 @@ pub(super) const PUBLISHING: &[MessageCode] = &[
         code: "XE01",
         meaning: "The export has an invalid name, channel or label, or a template in `export` has \
                   failed.",
-        remedy: "Correct the name, `as`, `channel`, `labels` or `set`.",
+        remedy: "Correct the name, `as`, `channel`, `labels` or `set:`.",
     },
     MessageCode {
         code: "XE02",

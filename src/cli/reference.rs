@@ -87,9 +87,9 @@ fn book_has_the_exit_codes_of_every_command() {
     page += "\n## The codes of each command\n\n\
              This table leaves out 0, 2 and 130 where they have their usual meaning. A subcommand \
              that is not listed has the codes of its parent.\n\n\
-             | `quorate …` | Code | Meaning |\n|---|---|---|\n";
+             | Command | Code | Meaning |\n|---|---|---|\n";
     let mut groups = Vec::new();
-    group_by_codes(&program, "", &mut groups);
+    group_by_codes(&program, "quorate ", &mut groups);
     for (names, codes) in groups {
         let mut names = names.join(", ");
         for (code, meaning) in codes.iter().filter(|row| !shared.contains(row)) {
