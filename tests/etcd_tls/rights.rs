@@ -134,7 +134,7 @@ async fn decommissioned_host_gets_no_certificate_and_loses_vote() {
     healthy(&[&one, &three, &four], 3).await;
     let asked = request("h2", &["h2"], false);
     let said = post(first.client + 2, "/1/certificate", &asked, &second.path("state"), true).await;
-    assert!(said.contains("403") && said.contains("h2 was decommissioned"), "{said}");
+    assert!(said.contains("403") && said.contains("h2 was removed"), "{said}");
     stop_all([one, two, three, four]).await;
 }
 

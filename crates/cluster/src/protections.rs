@@ -168,7 +168,7 @@ impl Protections {
         let (before, after) = (self.decommissioned(), next.decommissioned());
         let hosts = after.difference(&before);
         let mut kept: Vec<String> =
-            hosts.map(|host| format!("{} is decommissioned", shown(host))).collect();
+            hosts.map(|host| format!("{} was removed", shown(host))).collect();
         let revoked = next.below(keys::revocations()).filter(|(key, _)| !self.0.contains_key(*key));
         let revoked = revoked.count();
         kept.extend((revoked > 0).then(|| format!("{} revoked", counted(revoked, "certificate"))));
@@ -237,7 +237,7 @@ mod tests {
         assert_eq!(deleted, [succession::key(), keys::token("t")].map(|key| Op::Delete { key }));
         assert_eq!(
             snapshot.describe(&next),
-            "These later changes were kept: h2 is decommissioned, 2 certificates revoked, etcd \
+            "These later changes were kept: h2 was removed, 2 certificates revoked, etcd \
              authentication is enabled. Earlier tokens are no longer valid. "
         );
     }

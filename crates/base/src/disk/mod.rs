@@ -6,6 +6,9 @@
 //!   before the change.
 //! - A change is noted in [`CHANGES`]. That is flushed before a record says that it is done.
 //! - [`remove_leftovers`] removes the temporary files of a process that has ended.
+//!
+//! So after a power loss, the agent deletes its temporary files, and a saved state such as a
+//! generated password stays the same.
 
 mod names;
 mod sync;

@@ -73,7 +73,7 @@ impl Excluded {
     /// Returns the reason as human-readable text.
     pub fn why(self) -> &'static str {
         match self {
-            Excluded::Decommissioned => "was decommissioned",
+            Excluded::Decommissioned => "was removed from the cluster",
             Excluded::ByLabel => "is not allowed to vote: it has the label quorate/vote=no",
             Excluded::Older => {
                 "cannot become a member: its version of quorate is too old for this cluster; \

@@ -161,7 +161,7 @@ pub fn render(explanation: &Explanation) -> String {
         };
         lines.push(format!("learner    {}: {state}", learner.host));
     }
-    lines.extend(seen.spares.iter().map(|spare| format!("volunteer  {}", spare.host)));
+    lines.extend(seen.spares.iter().map(|spare| format!("spare      {}", spare.host)));
     let next = decide(seen).action.map(|action| sentence(seen, &action));
     lines.push(format!("next       {}", next.unwrap_or_else(|| "nothing".into())));
     let held =

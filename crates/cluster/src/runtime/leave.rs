@@ -1,5 +1,8 @@
 //! Runs the shutdown steps that [`crate::leave`] selects, and reports their results. The
 //! shutdown is complete only after etcd has exited.
+//!
+//! An absence that was announced with `quorate cluster away` begins when the agent stops cleanly.
+//! If the agent crashes instead, the absence is measured from the announcement.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -268,7 +268,7 @@ pub enum JoinRefusal {
     )]
     KeyOfOther,
     /// An operator has decommissioned the host.
-    #[error("{host} was decommissioned; to undo, run `quorate host decommission {host} --undo`")]
+    #[error("{host} was removed; to undo, run `quorate host decommission {host} --undo`")]
     Decommissioned {
         /// The host.
         host: String,

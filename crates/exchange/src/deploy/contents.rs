@@ -2,6 +2,8 @@
 //!
 //! Every host can read a stored deploy, and nobody can delete it. So these decisions are made
 //! before anything is stored.
+//!
+//! `puppet/modules/` is deployed even if git ignores it.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -13,6 +13,14 @@
 //!
 //! After each event, the agent calls [`Turns::settle`] and then [`Turns::step`], and carries out
 //! the effects of each before it goes on.
+//!
+//! Rule 1 does not delay the removal of an export or of a recipient. Under rule 2, new resources
+//! that are ordered after a waiting service wait too. A reload needs no turn. Drift and collected
+//! files are written at once, and only their restart waits.
+//!
+//! A host releases the lock when its probes have passed `rise` times, not counting a probe that was
+//! already failing while the host served. A stopped service starts from the files that it has.
+//! Where the service has never worked, the host holds the lock only for the restart.
 
 mod record;
 mod report;

@@ -80,6 +80,8 @@ pub enum Pace {
     /// A retry may download or unpack a lot, and all hosts may ask the same server.
     Slow,
     /// A retry is costly, and will probably fail until a person has acted.
+    ///
+    /// The pause grows from a minute to six hours.
     Rare,
     /// A retry is cheap, but cannot succeed before this time has passed.
     NotBefore { seconds: u16 },

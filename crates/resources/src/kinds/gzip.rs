@@ -25,7 +25,10 @@ use quorate_base::spec::Fields;
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("path", "absolute path of the compressed file; default: the resource's name")
         .also_called("dest destination"),
-    FieldDef::text("input", "path of the file to compress"),
+    FieldDef::text(
+        "input",
+        "the file to compress; if another resource creates it, order `gzip` after that resource",
+    ),
     FieldDef::text("content", "text to compress, instead of a file")
         .also_called("line block text body data"),
     FieldDef::int(

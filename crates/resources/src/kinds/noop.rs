@@ -11,7 +11,7 @@ use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] =
-    &[FieldDef::text("comment", "a remark for people; it has no effect").also_called("fullname")];
+    &[FieldDef::text("comment", "a comment, which quorate ignores").also_called("fullname")];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,

@@ -18,7 +18,7 @@ use quorate_base::task;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("msg", "the message; default: the resource's name").also_called("message"),
-    FieldDef::flag("refresh_only", "print only if an edge with `notify` refreshes the resource"),
+    FieldDef::flag("refresh_only", "print only when another resource notifies this one"),
 ];
 
 const CONDUCT: Conduct = Conduct {

@@ -44,8 +44,8 @@ const FIELDS: &[FieldDef] = &[
         .also_called("dest destination"),
     FieldDef::list(
         "inputs",
-        "paths of the files and directories to archive; each is stored under its base name, \
-              and directories include their content",
+        "the files and directories to pack; each is stored under its base name and with its mode, \
+         but with the owner root and the date 1970",
     ),
     FieldDef::choice(
         "format",

@@ -19,8 +19,10 @@ use quorate_base::spec::Fields;
 /// The longest interval in seconds, about 136 years. As in mgmt, it must fit in 32 bits.
 const INTERVAL_MAX: i64 = u32::MAX as i64;
 
-const FIELDS: &[FieldDef] =
-    &[FieldDef::seconds("interval", "seconds between two refreshes, at least 1")];
+const FIELDS: &[FieldDef] = &[FieldDef::seconds(
+    "interval",
+    "the time between two notifications, such as `1h`; at least one second",
+)];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Inert,

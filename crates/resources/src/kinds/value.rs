@@ -29,7 +29,8 @@ pub const ANY: &str = "any";
 /// export can set it.
 pub const SECRET: &str = "(secret)";
 
-const FIELDS: &[FieldDef] = &[FieldDef::text(ANY, "the string to hold").also_called("value")];
+const FIELDS: &[FieldDef] =
+    &[FieldDef::text(ANY, "the string that other resources or hosts receive").also_called("value")];
 
 const SENDS: &[FieldDef] =
     &[FieldDef::text("any", "the value"), FieldDef::text("value", "the same as `any`")];

@@ -2,6 +2,8 @@
 //! entry N in `undo/content/N`.
 //!
 //! Lines are appended. The file is written anew when entries end, so that no old value lingers.
+//!
+//! The ledger can contain private files and password hashes, so only the agent's user can read it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder};

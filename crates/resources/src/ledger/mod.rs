@@ -6,6 +6,9 @@
 //! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
 //! the way of a new resource goes and returns in a `replacement`. An old line or setting gives
 //! way to a new one in a single write, the `swap`. A dry run of a step gives a `forecast`.
+//!
+//! An undo is not always the exact reverse. That of a created user also takes its groups away, and
+//! that of a package leaves its dependencies installed.
 
 mod effects;
 mod entry;

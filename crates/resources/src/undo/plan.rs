@@ -1,4 +1,7 @@
 //! Compares the ledger with the graph, and gives each entry its fate.
+//!
+//! If a deploy without `gone: remove` drops a resource, the host gives up its files for good: if
+//! the resource returns and is removed again, they are not deleted.
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashSet};

@@ -1,4 +1,7 @@
 //! Compiles one declaration of a site: a resource, an edge, a collect rule or the use of a role.
+//!
+//! For a template in a subdirectory of `templates/`, an include is first searched in `templates/`
+//! itself.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,5 +1,8 @@
 //! Expands one declaration: fills a copy of it for each item, and passes that copy to the readers
 //! in [`crate::yaml`].
+//!
+//! A field whose single expression returns `none` stays unset. A secret or an output is never
+//! converted to a boolean, list or map.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;

@@ -1,4 +1,7 @@
 //! Why an expression has no value.
+//!
+//! `<|>` does not catch overflows, exceeded limits, type errors, or files that exist but cannot be
+//! read.
 
 use std::sync::Arc;
 

@@ -1,4 +1,7 @@
 //! Reads the first file of a program, and all that it imports.
+//!
+//! An import must stay inside the site or the program's directory. Its prefix is the last part of
+//! the path, so `mgmt-My-DNS/` becomes `my_dns`.
 
 use std::collections::BTreeMap;
 

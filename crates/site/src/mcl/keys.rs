@@ -1,4 +1,6 @@
 //! The keys of a resource in mcl, and their types.
+//!
+//! In mcl, a `value` resource can receive only strings.
 
 use super::Data;
 use super::syntax::{Key, Type};

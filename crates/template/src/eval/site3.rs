@@ -1,4 +1,10 @@
 //! Evaluates the expressions of language 3.
+//!
+//! Unlike in Ansible, `range()` and `keys()` return lists, and other templates never see the
+//! changes of `append` or `update`.
+//!
+//! In arithmetic, a string such as `0644` becomes a number, and is read as octal. A list or map
+//! prints as in Python. Windows line endings in a template file become LF.
 
 use std::rc::Rc;
 

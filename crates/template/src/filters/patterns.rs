@@ -1,5 +1,8 @@
 //! Python's regular expressions, on top of the `regex` crate. A pattern that needs backtracking is
 //! an error.
+//!
+//! Unlike Python, after a pattern such as `a*?` has matched the empty string, no longer match is
+//! tried at the same position.
 
 use std::rc::Rc;
 

@@ -1,5 +1,8 @@
 //! Makes one resource from many exports, for rules with `gather`. The exports are sorted by host
 //! and name, so that every host makes the same resource.
+//!
+//! A host cannot repair a gathered file while the file's `validate` command rejects the latest
+//! content.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;

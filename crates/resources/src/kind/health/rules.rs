@@ -65,6 +65,9 @@ impl Tally {
 }
 
 /// The recent crashes of a service. All times count from the same moment.
+///
+/// Each restart by systemd counts as a crash, whatever the exit code. A loop ends when the service
+/// has stayed up for twice the time between its crashes, within the bounds of the calm time.
 #[derive(Clone, Debug, Default)]
 pub struct CrashHistory {
     recent: Vec<Duration>,

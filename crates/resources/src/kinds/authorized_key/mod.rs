@@ -52,7 +52,9 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::list("options", "the options before the key, such as `restrict`").also_called("opts"),
     FieldDef::text(
         "file",
-        "absolute path of the file; default: `.ssh/authorized_keys` in the home",
+        "absolute path of the file; set it if you have changed sshd's `AuthorizedKeysFile`, or \
+         for an LDAP user whose home is outside `/home`; default: `.ssh/authorized_keys` in the \
+         user's home",
     )
     .also_called("dest path target filename"),
     FieldDef::flag("mkdir", "creates missing directories in the user's home; default: true"),

@@ -23,9 +23,18 @@ pub(super) const FIELDS: &[FieldDef] = &[
          span such as `15min`",
     )
     .also_called("schedule special_time at every"),
-    FieldDef::text("cmd", "the command; `/bin/sh` runs it").also_called("command job run exec"),
-    FieldDef::text("user", "the user that runs `cmd`; default: root")
-        .also_called("become_user runas run_as owner"),
+    FieldDef::text(
+        "cmd",
+        "the command, which `/bin/sh` runs in the user's home directory; `%` and `$` need no \
+         escaping",
+    )
+    .also_called("command job run exec"),
+    FieldDef::text(
+        "user",
+        "the user who runs `cmd`; if a package creates the user, order the job after that `pkg`; \
+         default: root",
+    )
+    .also_called("become_user runas run_as owner"),
     FieldDef::text("unit", "a unit to start instead of `cmd`; default: `NAME.service`"),
     FieldDef::state("`exists` (the default) or `absent`"),
     FieldDef::flag("persistent", "catch up on a run that was missed while the host was off"),

@@ -28,7 +28,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
     .also_called("command job run exec"),
     FieldDef::text(
         "script",
-        "a file to run instead of `cmd`; a relative path starts in the directory of the graph file",
+        "a file of the site to run instead of `cmd`, and again whenever it changes; it must be \
+         executable unless you set `shell`, and cannot use the files next to it",
     ),
     FieldDef::list("args", "arguments, passed unchanged; `cmd` is then only the program"),
     FieldDef::text(
@@ -38,8 +39,12 @@ pub(super) const FIELDS: &[FieldDef] = &[
     .also_called("executable provider"),
     FieldDef::text("cwd", "the working directory, as an absolute path")
         .also_called("chdir dir directory workdir working_dir"),
-    FieldDef::map("env", "environment variables, in addition to those of the agent")
-        .also_called("environment"),
+    FieldDef::map(
+        "env",
+        "environment variables, in addition to the agent's own, which under systemd include \
+         `HOME` and those in `/etc/default/quorate`; `QUORATE_TOKEN` is never passed on",
+    )
+    .also_called("environment"),
     FieldDef::seconds(
         "timeout",
         "seconds after which a command or guard and its child processes are killed; 0 means \
@@ -51,7 +56,7 @@ pub(super) const FIELDS: &[FieldDef] = &[
     FieldDef::flag("supplementary_groups", "also give the commands the other groups of `user`")
         .since(Ability::Tasks),
     FieldDef::text("group", "run all commands with this group (name or ID); needs root"),
-    FieldDef::flag("refreshonly", "run only if an edge with `notify` refreshes the resource"),
+    FieldDef::flag("refreshonly", "run only when another resource notifies this one"),
     FieldDef::text("ifcmd", "a guard command; `cmd` runs only if the guard exits with 0")
         .also_called("onlyif only_if"),
     FieldDef::text("ifshell", "like `shell`, for `ifcmd`"),
@@ -72,8 +77,8 @@ pub(super) const FIELDS: &[FieldDef] = &[
     ),
     FieldDef::list(
         "mtimes",
-        "absolute paths of files; the command runs if a file's modification time has increased \
-         since the command last ran",
+        "absolute paths of files; if one was modified since the command last ran, the command \
+         runs despite its guards",
     ),
     FieldDef::text(
         "donecmd",

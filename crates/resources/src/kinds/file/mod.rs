@@ -77,12 +77,15 @@ const FIELDS: &[FieldDef] = &[
     )
     .also_called("ensure status action")
     .in_ansible(&[("present", "exists")]),
-    FieldDef::text("content", "the whole content; without this field, the content is not changed")
-        .also_called("block text body data"),
+    FieldDef::text(
+        "content",
+        "the whole content of the file; by default, the content is left as it is",
+    )
+    .also_called("block text body data"),
     FieldDef::text(
         "source",
-        "the local file or directory to copy (a directory must end in a slash); with \
-             `symlink`, the target of the link",
+        "a file or directory to copy, with its permissions (a directory must end in a slash); \
+         with `symlink`, the target of the link",
     )
     .also_called("from deb"),
     FieldDef::text("template", "the path of a Jinja template file that produces the content"),
@@ -91,8 +94,14 @@ const FIELDS: &[FieldDef] = &[
         "local files to concatenate, each starting on a new line; a path with a trailing \
               slash adds all files in that directory, sorted by name",
     ),
-    FieldDef::flag("recurse", "apply the resource to everything inside the directory too")
-        .also_called("recursive"),
+    FieldDef::flag(
+        "recurse",
+        "also manage everything inside the directory; without `source` or `purge`, this works \
+         like `chown -R` and `chmod -R`, but skips links, mount points and files that another \
+         resource manages; each change causes a full scan, so set `meta.poll` for a busy \
+         directory",
+    )
+    .also_called("recursive"),
     FieldDef::flag(
         "purge",
         "removes everything in the directory that is not in `source` and that no other \
@@ -106,8 +115,13 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::flag("symlink", "makes the path a symbolic link to `source`"),
     FieldDef::flag("parents", "creates missing parent directories with mode 0755")
         .also_called("makedirs mkdir create_dirs create_parents"),
-    FieldDef::text("owner", "user name or numeric id").also_called("user"),
-    FieldDef::text("group", "group name or numeric id"),
+    FieldDef::text(
+        "owner",
+        "the user who owns the file (name or ID); if a package creates the user, the agent tries \
+         again after the installation",
+    )
+    .also_called("user"),
+    FieldDef::text("group", "the group of the file (name or ID)"),
     FieldDef::text(
         "mode",
         "permissions such as `0644`, `4755` or `u=rwX,go-w`; default for a new file: 0644, \
@@ -120,8 +134,13 @@ const FIELDS: &[FieldDef] = &[
          read",
     )
     .since(Ability::Tasks),
-    FieldDef::text("url", "an HTTP or HTTPS URL to download the content from; needs `sha256`")
-        .also_called("baseurl uri uris repo"),
+    FieldDef::text(
+        "url",
+        "an HTTP or HTTPS URL to download the content from; needs `sha256`; the download uses the \
+         host's CA certificates and the agent's `https_proxy`, `http_proxy`, `all_proxy` and \
+         `no_proxy`",
+    )
+    .also_called("baseurl uri uris repo"),
     FieldDef::text(
         "sha256",
         "the checksum of the download; a file that already matches is not downloaded again",

@@ -36,9 +36,13 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("content", "the line or lines; a final line break is ignored")
         .also_called("line block text body data"),
     FieldDef::flag("trim", "ignore white space at the start and end of lines"),
-    FieldDef::text("regexp", "a pattern; `content` replaces the last matching line")
-        .since(Ability::Tasks)
-        .also_called("match pattern"),
+    FieldDef::text(
+        "regexp",
+        "a regular expression as in Python, without lookahead or lookbehind; `content` replaces \
+         the last matching line, or every matching line if `content` itself does not match",
+    )
+    .since(Ability::Tasks)
+    .also_called("match pattern"),
     FieldDef::flag(
         "backrefs",
         r"let `content` use groups of `regexp`, such as `\1`; if no line matches, nothing is added",

@@ -49,8 +49,9 @@ const SOURCE_DIRECTORIES: [&str; 5] =
 const FIELDS: &[FieldDef] = &[
     FieldDef::text(
         "state",
-        "`installed` (the default), `uninstalled`, `newest`, a version, or the start of a version \
-         such as `1.24.*`",
+        "`installed` (the default), `newest`, a version with its epoch and revision such as \
+         `1:9.2p1-2`, the start of one such as `1:9.2*`, or `uninstalled`, which keeps \
+         configuration files and dependencies",
     )
     .written_as(Notation::ChoiceOrVersion(&["installed", "uninstalled", "newest"]))
     .also_called("ensure status action")

@@ -44,19 +44,36 @@ const RECOVERY_INTERVAL: Duration = Duration::from_secs(3);
 const FIELDS: &[FieldDef] = &[
     FieldDef::int("port", "a TCP port that must accept a connection"),
     FieldDef::text("host", "with `port`: the address to connect to; default: `127.0.0.1`"),
-    FieldDef::text("url", "a URL that must answer a GET").also_called("baseurl uri uris repo"),
-    FieldDef::map("headers", "HTTP headers for the server in `url`, such as `Host`")
-        .since(Ability::Headers),
-    FieldDef::text("status", "the accepted HTTP status codes; default: 200 to 299")
-        .written_as(Notation::Joined(","))
-        .also_called("status_code"),
+    FieldDef::text(
+        "url",
+        "a URL that must answer a GET request; the probe uses the agent's proxy variables, but \
+         asks the server directly if it is this host or the proxy is down",
+    )
+    .also_called("baseurl uri uris repo"),
+    FieldDef::map(
+        "headers",
+        "HTTP headers, which a redirect does not pass on to other servers; `Host` also selects \
+         the HTTPS certificate",
+    )
+    .since(Ability::Headers),
+    FieldDef::text(
+        "status",
+        "the accepted HTTP status codes; the probe follows a redirect unless its code is listed; \
+         default: 200 to 299",
+    )
+    .written_as(Notation::Joined(","))
+    .also_called("status_code"),
     FieldDef::text("contains", "a string that the first MiB of the response must contain"),
     FieldDef::text("path", "a file or socket that must exist").also_called("dest destination"),
     FieldDef::state("`absent` waits until the port, URL or path is unavailable; default: `exists`")
         .in_ansible(&[("present", "exists"), ("started", "exists"), ("stopped", "absent")]),
     FieldDef::seconds("timeout", "seconds to wait for the first successful check; default: 60"),
-    FieldDef::text("certificate", "a PEM file with the server's certificate or its authority")
-        .since(Ability::Health),
+    FieldDef::text(
+        "certificate",
+        "the absolute path of a PEM file with the server's certificate or its CA; a self-signed \
+         certificate need not match the name in `url`, but must not have expired",
+    )
+    .since(Ability::Health),
     FieldDef::text("every", "keep checking at this interval, such as `2s`")
         .written_as(Notation::Duration)
         .since(Ability::Health)

@@ -1,4 +1,7 @@
 //! A resource of a catalog that Puppet's own provider applies.
+//!
+//! A resource with a `path` or `target` runs again when that file or its local source changes, and
+//! an `Exec` when its `creates` or one of its dependencies changes.
 
 use std::fmt;
 use std::hash::{DefaultHasher, Hash as _, Hasher as _};

@@ -2,6 +2,9 @@
 //!
 //! `worker` has the Ruby processes, `process` talks to them, and `catalog` has their answers.
 //! `applied` runs one resource there. `native` says which resources need no Ruby.
+//!
+//! Outputs cannot be passed to a Puppet class, and `quorate test` applies the whole catalog, so
+//! resources that need a real machine fail there.
 
 mod applied;
 pub mod catalog;

@@ -1,4 +1,7 @@
 //! Finds the resources of quorate that correspond to those of a catalog.
+//!
+//! A simple `File` is managed without Puppet, appears as `file[PATH]`, and is not written through a
+//! link that another user owns; other resources have names such as `puppet[Service[web]]`.
 
 use std::sync::Arc;
 

@@ -5,6 +5,9 @@
 //! The first runs after a compilation share one process, because a process for each resource would
 //! double the start-up time. Each later repair or retry gets a new one, because Puppet's providers
 //! cache what they have read.
+//!
+//! A catalog is compiled with puppet.conf, Hiera and the installed modules, and again when the
+//! code, the Hiera data, an external fact, a label or a collected export changes.
 
 use std::collections::BTreeMap;
 use std::fmt;

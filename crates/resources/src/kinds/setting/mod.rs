@@ -32,9 +32,19 @@ use quorate_base::spec::Fields;
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("file", "absolute path of the file").also_called("dest path target filename"),
-    FieldDef::text("key", "the name of the setting; default: the resource's name")
-        .also_called("option setting"),
-    FieldDef::text("value", "the value; a final line break is ignored").also_called("content val"),
+    FieldDef::text(
+        "key",
+        "the name of the setting; a new key goes below its commented-out line, or else at the end \
+         of its section; default: the resource's name",
+    )
+    .also_called("option setting"),
+    FieldDef::text(
+        "value",
+        "the value, without a final line break; in JSON and TOML, `8080`, `true` and `[1, 2]` \
+         become a number, a boolean and a list, but a number or boolean that replaces a string \
+         stays a string",
+    )
+    .also_called("content val"),
     FieldDef::text(
         "section",
         "the section of an INI file, or the path to a JSON object or TOML table, such as `a.b`",

@@ -37,7 +37,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::choice(
         "state",
         &["running", "stopped"],
-        "`running` or `stopped`; default: leave it as it is",
+        "`running`, or `stopped`, which also stops the sockets of the service; default: leave it \
+         as it is",
     )
     .also_called("ensure status action")
     .in_ansible(&[("started", "running")]),
@@ -50,7 +51,7 @@ const FIELDS: &[FieldDef] = &[
         "refresh",
         &["reload", "restart", "none"],
         "what a refresh does: `reload` (the default; restarts a unit that cannot reload), \
-         `restart` or `none`",
+         `restart`, or `none` for a service that notices changes by itself",
     ),
     FieldDef::list(
         "config",

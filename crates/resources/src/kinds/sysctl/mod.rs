@@ -174,6 +174,7 @@ impl Sysctl {
         self.file.as_deref().filter(|file| places.clone().any(|place| file.starts_with(place)))
     }
 
+    /// The file that also gets the value if another file would override it at boot.
     fn late_file(&self) -> PathBuf {
         Path::new(boot::LOCAL).join(format!("zz-quorate-{}.conf", self.name.replace('/', "_")))
     }

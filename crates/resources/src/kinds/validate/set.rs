@@ -219,6 +219,8 @@ impl Resource for Judge {
         };
         waiting.values_mut().for_each(|it| it.rejected_at = Some(inputs(&*it.resource)));
         if changes.is_ok() && !cx.cancel.is_cancelled() && validation.run("").await.is_err() {
+            // The change is not the cause. For example, `sshd -t` fails while `/run/sshd/` is
+            // missing.
             why += "; the old files fail too";
         }
         Err(why)

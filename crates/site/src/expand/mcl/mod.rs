@@ -3,6 +3,10 @@
 //! `uses` evaluates each use of such a role, and keeps its last good result. `world` gives the
 //! evaluation its inputs. `items`, `resources` and `rules` turn its declarations into trees for the
 //! readers of YAML, and `fields` checks where secrets and live values go.
+//!
+//! The keys `files`, `license` and `parentpathblock` of metadata.yaml are accepted and ignored.
+//!
+//! Other roles can notify single resources of an mcl program, but not the role as a whole.
 
 mod fields;
 mod items;

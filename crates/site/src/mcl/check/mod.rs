@@ -3,6 +3,9 @@
 //!
 //! This file follows names, `statements` and `expressions` have the rules, and `demands` has the
 //! rules that wait for a type.
+//!
+//! A type error in an unused class or function goes unnoticed, because a definition is checked
+//! where it is used.
 
 mod demands;
 mod expressions;

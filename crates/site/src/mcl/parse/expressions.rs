@@ -1,4 +1,6 @@
 //! Parses expressions.
+//!
+//! Unlike mgmt, the parser accepts a list without a trailing comma.
 
 use std::collections::BTreeSet;
 

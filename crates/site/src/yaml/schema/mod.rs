@@ -29,7 +29,12 @@ const META: [(&str, &str, &str); 12] = [
         "whether a `pkg` may share its transaction with other packages; default: true",
     ),
     ("burst", "int", "how many runs can start in quick succession before `limit` applies"),
-    ("delay", "duration", "the pause before a retry, such as `5s`; a number counts milliseconds"),
+    (
+        "delay",
+        "duration",
+        "the pause before each retry, such as `5s`; a bare number means milliseconds; without \
+         `delay`, or with `retry: -1`, the pause doubles up to a minute",
+    ),
     (
         "limit",
         "rate",
@@ -40,21 +45,31 @@ const META: [(&str, &str, &str); 12] = [
     (
         "poll",
         "duration",
-        "the time between runs, such as `5m`; a number counts seconds; with 0 (the default), the \
-         agent watches for changes instead",
+        "run the resource at this interval, such as `5m`, instead of watching for changes; a bare \
+         number means seconds",
     ),
-    ("retry", "int", "how many times a failed run is retried; -1 means no limit"),
+    (
+        "retry",
+        "int",
+        "how many times to retry a failed run, instead of the automatic retries; 0 turns them \
+         off, and -1 means no limit",
+    ),
     ("retryreset", "bool", "a successful run resets the retry count; default: true"),
-    ("rewatch", "bool", "restart a failed resource whenever a new version of the graph is loaded"),
+    (
+        "rewatch",
+        "bool",
+        "try a failed resource again whenever the agent loads a new version of the site",
+    ),
     (
         "sema",
         "list",
-        "locks to hold during a run: `NAME`, or `NAME:COUNT` to let COUNT resources run at once",
+        "semaphores on this host: resources with the same `NAME` run one at a time, or with \
+         `NAME:COUNT` up to COUNT at once",
     ),
     (
         "timeout",
         "duration",
-        "the time limit for one run, such as `5m`; a number counts milliseconds",
+        "the time limit for one run, such as `5m`; a bare number means milliseconds",
     ),
 ];
 
@@ -70,7 +85,7 @@ pub fn schema() -> Value {
 fn schema_with(kinds: &[&Kind]) -> Value {
     let names: Vec<&str> = kinds.iter().map(|kind| kind.name()).collect();
     let mut defs: Map<String, Value> = [
-        ("text", scalar("any scalar; its text is used as written in the file")),
+        ("text", scalar("a string, number or boolean, which is used exactly as you write it")),
         ("bool", truth()),
         ("int", whole_number()),
         ("rate", rate()),
@@ -235,14 +250,14 @@ fn sender_key(key: &str) -> Value {
     match key {
         "kind" => reference("kind", "the kind of the sending resource"),
         "name" => reference("name", "the name of the sending resource"),
-        "key" => reference("name", "the name of the sent value"),
+        "key" => reference("name", "the value to receive, such as `stdout` of an `exec`"),
         _ => Value::Null,
     }
 }
 
 fn top_key(key: &str) -> Value {
     match key {
-        "graph" => reference("name", "the name of the graph"),
+        "graph" => reference("name", "a name for this configuration"),
         "comment" => json!({"description": "a comment, which quorate ignores"}),
         "edges" => json!({"description": "the order of resources",
             "type": ["array", "null"], "items": {"$ref": "#/$defs/edge"}}),

@@ -87,19 +87,22 @@ pub(super) fn term(key: &str) -> Value {
         "only" => reference("texts", "fields to publish; default: all"),
         "seal" => reference(
             "texts",
-            "fields to encrypt for the hosts in `to`; `to` must then list exact host names",
+            "fields to encrypt for the hosts in `to`, which must then select them by exact host \
+             names or by a group of such names",
         ),
         "lifetime" => json!({"type": ["string", "null"],
             "pattern": "^(session|permanent|[0-9]+[smhd])$",
             "description": "how long the export stays after its host has gone offline: \
                 `session` (one minute, the default), `permanent`, or a duration such as `10m`"}),
-        "while" => {
-            reference("text", "publish only while this `probe[NAME]` or `svc[NAME]` is healthy")
-        }
+        "while" => reference(
+            "text",
+            "publish only while this `svc[NAME]`, or this `probe[NAME]` with `every`, is healthy \
+             on the same host",
+        ),
         "service" => json!({"type": ["string", "array", "null"], "items": {"type": "string"},
             "description": "with `while`: withdraw the export before this `svc` or `exec` \
-                restarts the service; default: the nearest `svc` that runs before the health \
-                check"}),
+                restarts the service; `[]` turns this off; default: the nearest `svc` that runs \
+                before the health check"}),
         "drain" => reference(
             "text",
             "with `while`: how long a restart of the service waits for the collecting hosts to \

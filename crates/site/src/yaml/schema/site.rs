@@ -146,12 +146,12 @@ fn or_template(schema: &mut Value) {
 fn file_key(key: &str) -> Value {
     match key {
         "language" => json!({"enum": [3, 2, "3", "2"],
-            "description": "must be the first key; makes the file a site, with templates"}),
+            "description": "the version of the site format; it must be the first key"}),
         "vars" => {
             reference("values", "all variables with their defaults, or the path of a YAML file")
         }
         "overrides" => json!({"type": ["array", "null"], "items": {"$ref": "#/$defs/override"},
-            "description": "values of variables for some hosts; the last override wins"}),
+            "description": "different values of variables for some hosts; the last override wins"}),
         "groups" => json!({"type": ["object", "string", "null"],
             "additionalProperties": {"$ref": "#/$defs/texts"},
             "description": "host names and patterns for each group, or the path of a YAML file"}),
@@ -162,7 +162,7 @@ fn file_key(key: &str) -> Value {
             reference("values", "all parameters with their defaults, or the path of a YAML file")
         }
         "gone" => json!({"enum": ["forget", "remove", null],
-            "description": "with `remove`, a resource is undone when it leaves the site"}),
+            "description": "with `remove`, hosts undo a resource that you remove from the site"}),
         "rollback" => json!({"enum": ["keep", "undo", null],
             "description": "with `undo`, a rollback undoes the changes of this deploy"}),
         "undocmd" => json!({"enum": ["run", "confirm", null],
@@ -175,11 +175,13 @@ fn file_key(key: &str) -> Value {
                 "description": "`to`, `lifetime` and `seal` for all exported resources"},
                 "nodes": {"type": ["boolean", "null"],
                     "description": "with `true`, all hosts apply the node blocks in `puppet/`"}},
-            "description": "settings for the roles that are classes of Puppet"}),
+            "description": "settings for the roles that are Puppet classes"}),
         "assert" => json!({"type": ["array", "null"], "items": {"$ref": "#/$defs/assertion"},
-            "description": "conditions without which a host applies nothing"}),
-        "forget" => reference("names", "resources and roles that have left, and are not undone"),
-        "refresh" => reference("names", "the resources that a `notify` to this role refreshes"),
+            "description": "conditions that a host must meet before it applies anything"}),
+        "forget" => reference("names", "removed resources and roles that hosts must not undo"),
+        "refresh" => {
+            reference("names", "the resources to refresh when something notifies this role")
+        }
         _ => Value::Null,
     }
 }
@@ -187,10 +189,24 @@ fn file_key(key: &str) -> Value {
 fn override_key(key: &str) -> Value {
     let (def, doc) = match key {
         "hosts" => ("hosts", "apply the override only on these hosts"),
-        "if" => ("text", "apply the override only if this is true; it can read only `me`"),
-        "set" => ("values", "values that replace the earlier ones, or the path of a YAML file"),
+        "if" => (
+            "text",
+            "a condition on the host, such as `me.facts.cpus > 4`; it cannot use variables",
+        ),
+        "set" => (
+            "values",
+            "new values for variables, or the path of a YAML file; a value must keep its \
+                 shape, so a string cannot replace a list",
+        ),
         "add" => ("values", "items to add to lists and maps, or the path of a YAML file"),
-        "secrets" => ("values", "an age file for each variable, or the path of a YAML file"),
+        "secrets" => (
+            "values",
+            "an encrypted file for each variable, or the path of a YAML file; only these fields \
+             accept a secret, and only they can be sealed: `content` of `file`, `line` and \
+             `ssh:authorized_key`, `url` of `file`, `archive` and `probe`, `headers` of `probe`, \
+             `value` of `setting`, `password` of `user`, `key` of `ssh:authorized_key`, and `any` \
+             of `value`",
+        ),
         _ => return Value::Null,
     };
     reference(def, doc)
@@ -198,8 +214,12 @@ fn override_key(key: &str) -> Value {
 
 fn assertion_key(key: &str) -> Value {
     match key {
-        "that" => reference("names", "an expression, or a list of them; each must be true"),
-        "msg" => reference("text", "the error for a host on which one is false"),
+        "that" => reference(
+            "names",
+            "a condition or a list of conditions, which must all be true; they cannot test \
+                 secrets or outputs",
+        ),
+        "msg" => reference("text", "the error message for a host that does not meet a condition"),
         _ => declaration_key(key),
     }
 }
@@ -207,10 +227,12 @@ fn assertion_key(key: &str) -> Value {
 fn use_key(key: &str) -> Value {
     match key {
         "role" => reference("name", "the role, whose file is `roles/ROLE/role.yaml` or `role.mcl`"),
-        "name" => reference("text", "the name of this use, for `params.name`; default: the role"),
-        "puppet" => {
-            reference("name", "a class of Puppet, which takes the place of the role's file")
-        }
+        "name" => reference(
+            "text",
+            "the name of this instance, which the role reads as `params.name`; default: the \
+                 role's name",
+        ),
+        "puppet" => reference("name", "a Puppet class to apply instead of the role's file"),
         "params" => reference("set", "values for the parameters of the role"),
         _ => Value::Null,
     }
@@ -220,13 +242,18 @@ fn declaration_key(key: &str) -> Value {
     let (def, doc) = match key {
         "for_each" => {
             return json!({"type": ["array", "object", "string", "null"], "description":
-                "repeat this for each `item` of a list, or of the list or map in an expression"});
+                "repeat the declaration for each `item` of a list or map, which can come from an \
+                 expression"});
         }
-        "hosts" => ("hosts", "use this only on these hosts"),
-        "if" => ("text", "use this only if the expression is true; it is tested for each item"),
+        "hosts" => ("hosts", "apply the declaration only on these hosts"),
+        "if" => (
+            "text",
+            "apply the declaration only if this condition is true; with `for_each`, it is \
+                 tested for each item",
+        ),
         "after" => ("names", "run after these: `KIND[NAME]`, `rule:ID` or `role:ROLE[/NAME]`"),
         "before" => ("names", "run before these: `KIND[NAME]`, `rule:ID` or `role:ROLE[/NAME]`"),
-        "notify" => ("names", "like `before`, but a change also refreshes them"),
+        "notify" => ("names", "like `before`, but a change also refreshes the targets"),
         _ => return Value::Null,
     };
     reference(def, doc)

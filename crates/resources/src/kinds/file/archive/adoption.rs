@@ -8,6 +8,9 @@ use super::survey::Survey;
 
 /// Notes in the manifest that the installation is in use, if it is. A file for which
 /// `has_other_origin` holds proves nothing, because another resource has put it there.
+///
+/// An installation is in use if the first run finds other files of the archive. Missing paths in
+/// `once`, such as an installer, then stay missing.
 pub(super) fn adopt(
     manifest: &mut Manifest,
     survey: &Survey,

@@ -29,6 +29,8 @@ use quorate_base::disk::{CHANGES, Temporary, remove_leftovers};
 
 const VERSION: u32 = 1;
 /// The present generation and two earlier ones, because the fix of a bad release may be bad too.
+///
+/// A download therefore stays for a while after its resource has been removed.
 const GENERATIONS_KEPT: usize = 3;
 
 fn folder(state_dir: &Path) -> PathBuf {

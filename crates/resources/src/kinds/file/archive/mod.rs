@@ -74,24 +74,41 @@ const DEFAULT_MAX_MB: i64 = 4096;
 const FIELDS: &[FieldDef] = &[
     FieldDef::text("path", "the directory to unpack into; default: the resource's name")
         .also_called("dest destination"),
-    FieldDef::text("source", "a local archive").also_called("src from deb"),
-    FieldDef::text("url", "an archive to download; needs `sha256` or `sha512`")
+    FieldDef::text("source", "the path of an archive on the host or in the site")
+        .also_called("src from deb"),
+    FieldDef::text("url", "the URL of an archive to download; needs `sha256` or `sha512`")
         .also_called("baseurl uri uris repo"),
     FieldDef::text("sha256", "the checksum of the archive").also_called("checksum source_hash"),
-    FieldDef::text("sha512", "an alternative to `sha256`").since(Ability::Health),
+    FieldDef::text("sha512", "a SHA-512 checksum, instead of `sha256`").since(Ability::Health),
     FieldDef::int("strip_components", "how many leading directories to remove from each path"),
-    FieldDef::list("include", "unpack only these paths or patterns"),
+    FieldDef::list(
+        "include",
+        "unpack only these paths or patterns, written as they appear after unpacking",
+    ),
     FieldDef::list(
         "exclude",
-        "paths or patterns to skip, and to delete if they were unpacked earlier",
+        "like `include`, but these paths are skipped, and deleted if they were unpacked earlier",
     ),
-    FieldDef::list("once", "paths or patterns to unpack once, and never repair or upgrade")
-        .since(Ability::Health),
-    FieldDef::text("owner", "user name or numeric id").also_called("user"),
-    FieldDef::text("group", "group name or numeric id"),
-    FieldDef::text("mode", "the mode of the files; default: as stored in the archive")
-        .also_called("permissions permission perms chmod"),
-    FieldDef::int("max_mb", "the limit for the unpacked size; default: 4096"),
+    FieldDef::list(
+        "once",
+        "like `include`, but these paths are unpacked once, and never repaired or upgraded; an \
+         upgrade still adds its new files there, and a rollback leaves them",
+    )
+    .since(Ability::Health),
+    FieldDef::text(
+        "owner",
+        "the user who owns the files (name or ID); paths in `once` follow a change, unless they \
+         have another owner than the rest",
+    )
+    .also_called("user"),
+    FieldDef::text("group", "like `owner`, for the group"),
+    FieldDef::text(
+        "mode",
+        "the mode of the files; by default, they keep their modes and times from the archive, \
+         without setuid and setgid bits",
+    )
+    .also_called("permissions permission perms chmod"),
+    FieldDef::int("max_mb", "the limit for the unpacked size, in MiB; default: 4096"),
 ];
 
 const FOREIGN_FIELDS: &[(&str, &str)] =

@@ -68,6 +68,9 @@ impl FormerOwners {
 
 /// Turns further steps into corrections. A path in `once` only follows the other files, so it keeps
 /// an owner that the application or an administrator has chosen.
+///
+/// A directory that was there before keeps its owner if it contains files of others, or contained
+/// none of the archive's.
 pub(super) fn extend(
     plan: &mut Plan,
     records: &[Record],

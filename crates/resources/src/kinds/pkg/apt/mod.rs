@@ -79,6 +79,8 @@ fn argument(goal: &Goal) -> String {
 }
 
 /// The arguments of `apt-get` that install and remove the packages of the goals.
+///
+/// apt also installs recommended packages, unless the host is configured otherwise.
 fn install(options: &[&str], goals: &[&Goal]) -> Vec<String> {
     let common = ["install", "--quiet", "--yes", "--no-auto-remove", NAMES_ONLY];
     let words = common.iter().chain(options).chain(&["--"]).map(|word| (*word).to_owned());

@@ -45,16 +45,22 @@ const FIELDS: &[FieldDef] = &[
         .written_as(Notation::Joined(" ")),
     FieldDef::map(
         "options",
-        "other settings of the repository, such as `Architectures` or `priority`",
+        "other settings of the repository, such as `Architectures` or `priority`; with dnf, the \
+         agent can test the key only if you set `repo_gpgcheck`",
     )
     .also_called("opts"),
     FieldDef::text("key", "the text of the public signing key").also_called("option setting"),
     FieldDef::text("key_file", "a local file with the key"),
-    FieldDef::text("key_url", "a key to download; needs `fingerprint` or `sha256`")
-        .also_called("gpgkey signed_by"),
+    FieldDef::text(
+        "key_url",
+        "the URL of the key; needs `fingerprint` or `sha256`; an expired key is downloaded again \
+         every day",
+    )
+    .also_called("gpgkey signed_by"),
     FieldDef::text(
         "fingerprint",
-        "the expected fingerprint of each signing key, separated by commas",
+        "the expected fingerprint of each signing key, separated by commas; unlike `sha256`, it \
+         still matches after the vendor has extended the key",
     ),
     FieldDef::text("sha256", "the checksum of the key file").also_called("checksum source_hash"),
     FieldDef::state("`exists` (the default) or `absent`").in_ansible(&[("present", "exists")]),

@@ -57,7 +57,7 @@ pub(super) fn declaration(id: &ResourceId, cx: &Context) -> Option<String> {
     Some(digest(serde_json::json!(ledger::stored(fields, &names)).to_string()))
 }
 
-/// A source may fail just because such a package is missing.
+/// A source may fail just because such a package is missing, so these never wait for a source.
 fn serves_sources(package: &str) -> bool {
     ["ca-certificates", "gnupg", "gnupg2", "gpgv"].contains(&package)
         || package.starts_with("apt-transport-")
