@@ -2,7 +2,7 @@ resources:
   file:
   # Join the files of a directory, and run a command after each change.
   - {name: /etc/joined.conf, fragments: [parts/], notify: "exec[reload]"}
-  # Write a password that this host has generated.
+  # Write a password that this host has generated. A `timer` that notifies it would renew it.
   - name: /etc/local-password
     mode: "0600"
     recv: {content: {kind: password, name: local, key: password}}

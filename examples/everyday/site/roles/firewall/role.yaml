@@ -9,6 +9,7 @@ resources:
   file:
   - name: /etc/nftables.conf
     validate: nft -c -f %s
+    # `add table` keeps `delete table` from failing on the first run.
     content: |
       add table inet firewall
       delete table inet firewall
