@@ -24,7 +24,7 @@ const CLIPS: [(&str, &[&str]); 6] = [
             "votes for",
             "had no leader for",
             "h1 is cut off",
-            "h1 restores file[/tmp/notes/h2]",
+            "h1 restores file[page]",
             "h1 can reach h2 and h3",
         ],
     ),
