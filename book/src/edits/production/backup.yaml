@@ -6,7 +6,7 @@ resources:
     time: daily
     persistent: true
     cmd: |
-      umask 077; mkdir -p /srv/backup/snapshots; cd /srv/backup/snapshots || exit
+      mkdir -p /srv/backup && cd /srv/backup || exit
       for host in h1 h2 h3; do
-        saved=$(ssh $host quorate cluster snapshot save) && scp "$host:${saved%% *}" . && break
+        quorate cluster snapshot fetch ssh://$host $(date -I).db && break
       done && find . -name '*.db' -mtime +30 -delete

@@ -4,8 +4,8 @@ groups:
   - alert: AgentDown
     expr: up{job="quorate"} == 0
     for: 10s
-  - alert: ResourceFailed
-    expr: quorate_resources{state="failed"} > 0
+  - alert: HostHasProblem
+    expr: quorate_well == 0
     for: 10s
   - alert: VoterDown
     expr: max(quorate_cluster_members{role="voter",up="false"}) > 0

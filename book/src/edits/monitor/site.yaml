@@ -1,5 +1,5 @@
 language: 3
-graph: production
+graph: monitor
 resources:
   setting:
   - {name: QUORATE_PROMETHEUS_LISTEN, file: /etc/default/quorate, value: "{{ me.facts.ip }}:9233"}
@@ -9,8 +9,12 @@ resources:
   pkg:
   - {name: prometheus, hosts: [h1]}
   file:
-  - {name: /etc/motd, content: "Welcome\n"}
-  - {name: /etc/prometheus/alerts.yml, hosts: [h1], source: alerts.yml, validate: promtool check rules %s}
+  - name: /etc/prometheus/alerts.yml
+    hosts: [h1]
+    source: alerts.yml
+    after: pkg[prometheus]
+    notify: svc[prometheus]
+    validate: promtool check rules %s
   svc:
   - {name: quorate, state: running}
   - {name: prometheus, hosts: [h1], state: running, startup: enabled}
