@@ -52,8 +52,6 @@ pub(crate) fn render_all(project: &Project, all: &[Page], is_draft: bool) -> any
             chapter::Sources { record, files, rules, stamp, checked, tour, is_draft, replayed };
         match chapter::page(&page.chapter, &sources) {
             Ok(text) => {
-                let text =
-                    if project.is_own() { repository::with_built_links(&text) } else { text };
                 texts.insert(page.path.clone(), with_styles(&text));
             }
             Err(drifts) => problems.extend(drifts.iter().map(|drift| report(project, drift))),

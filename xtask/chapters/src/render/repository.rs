@@ -38,7 +38,8 @@ pub fn settings(project: &Project, is_set: impl Fn(&str) -> bool) -> Vec<(&'stat
     settings
 }
 
-/// Points the links to examples in quorate's own book at the repository.
+/// In quorate's own book, points the links to other files at the repository, and those to the
+/// manual at its built pages.
 pub(crate) fn link(project: &Project, pages: &[Page], texts: &mut Texts) {
     if !project.is_own() {
         return;
@@ -46,7 +47,7 @@ pub(crate) fn link(project: &Project, pages: &[Page], texts: &mut Texts) {
     let address = address(project);
     for page in pages {
         let text = texts.get(&page.path).cloned().unwrap_or_else(|| page.chapter.source.text());
-        let linked = with_links(&text, address.as_deref());
+        let linked = with_built_links(&with_links(&text, address.as_deref()));
         if linked != text {
             texts.insert(page.path.clone(), linked);
         }
@@ -106,7 +107,7 @@ fn pages_path(name: &str) -> Option<String> {
 pub(crate) const MANUAL: &str = "authors";
 
 /// Changes the links of a page from the manual's sources to its pages.
-pub(crate) fn with_built_links(page: &str) -> String {
+fn with_built_links(page: &str) -> String {
     page.replace(&format!("](../{MANUAL}/src/"), &format!("]({MANUAL}/"))
 }
 
