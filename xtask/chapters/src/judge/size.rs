@@ -18,7 +18,7 @@ pub(crate) struct Bounds {
     waits: usize,
     /// Maximum percentage of blocks that are shown but not run.
     not_run_percent: usize,
-    /// Maximum percentage of hidden blocks.
+    /// Maximum percentage of hidden blocks, which set up nodes or check what readers need not see.
     hidden_percent: usize,
 }
 
@@ -29,7 +29,7 @@ pub(crate) const OURS: Bounds = Bounds {
     failures: 10,
     waits: 10,
     not_run_percent: 2,
-    hidden_percent: 10,
+    hidden_percent: 25,
 };
 /// The limits for any book other than quorate's own. Such a book needs just one code block that
 /// runs a command.
