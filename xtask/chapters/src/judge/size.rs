@@ -104,11 +104,11 @@ mod tests {
             missed(&all, &OURS),
             ["the book has 0 blocks that wait for something, but needs at least 10"]
         );
-        let more: Vec<&Chapter> = all.into_iter().chain(std::iter::repeat_n(&hidden, 20)).collect();
+        let more: Vec<&Chapter> = all.into_iter().chain(std::iter::repeat_n(&hidden, 60)).collect();
         let last = missed(&more, &OURS).pop();
         assert_eq!(
             last.as_deref(),
-            Some("20 of 170 blocks are hidden, but at most 10 % are allowed")
+            Some("60 of 210 blocks are hidden, but at most 25 % are allowed")
         );
     }
 }
