@@ -147,6 +147,7 @@ fn waiting_host_keeps_its_files_and_its_probe_across_a_kill() {
     cluster.deploy(&["--on", "h1", "--wait", "0"]);
     cluster.gets("h1", "motd", "bye");
     shows(&cluster, "h1", "which h2 holds");
+    assert!(!run(&cluster, "h1", "status").all().contains("`noop`"));
 
     cluster.kill("h3");
     cluster.deploy(&["--wait", "0", "--on", "h3"]);

@@ -162,10 +162,13 @@ impl Agent {
             }
         }
 
-        // A pause and a loop have their own reasons.
+        // A pause, a loop and a turn have their own reasons.
         if self.pause.ends.is_none() && engine.count(State::WouldChange) > 0 {
             let differing = engine.in_state(State::WouldChange);
-            let differing = differing.filter(|view| self.executor.loop_of(view.id).is_empty());
+            let differing = differing.filter(|view| {
+                self.executor.loop_of(view.id).is_empty()
+                    && !self.executor.waiting.held.contains(&view.id.resource)
+            });
             let resources = differing.map(|view| (&view.id.resource, view.since.0)).collect();
             add(WaitCause::Noop, resources, "only checked, because of `noop`", "you turn that off");
         }
