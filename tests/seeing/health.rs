@@ -55,6 +55,21 @@ fn unhealthy_probe_shows_everywhere_and_recovers() {
 }
 
 #[test]
+fn failed_probe_shows_the_reason_of_its_latest_check() {
+    let site = Site::new();
+    let server = WebServer::plain();
+    server.answer(503, "no database");
+    let url = format!("http://{}/", server.address);
+    let _agent =
+        start(&site, &format!("probe: [{{name: p, url: '{url}', every: 100ms, timeout: 1}}]"));
+    site.ask(&["status"]).exits(1).says("gave up waiting").says("no database");
+
+    server.answer(500, "bad release");
+    server.await_requests(3);
+    site.ask(&["status"]).exits(1).says("status 500: bad release");
+}
+
+#[test]
 fn unhealthy_probe_stays_failed_when_the_agent_restarts() {
     let site = Site::new();
     site.write("up", "");

@@ -245,7 +245,7 @@ impl Agent {
                     .get(id)
                     .is_some_and(|it| it.resource.is_border()),
             state: if failure.is_some() { status::State::Failed } else { view.state }.into(),
-            error: view.error.map(str::to_owned).or(failure.map(|failure| failure.text)),
+            error: self.executor.error_of(view).or(failure.map(|failure| failure.text)),
             health: self.executor.shown_health(id).map(Into::into),
             warning: warning.map(|warning| warning.text),
             blocked_by: view.blocked_by.iter().map(ToString::to_string).collect(),

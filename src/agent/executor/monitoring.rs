@@ -328,6 +328,20 @@ impl Executor {
         all
     }
 
+    /// Why a run has failed. The checks of a probe go on, and may fail for another reason by now.
+    pub(in crate::agent) fn error_of(&self, view: &VertexView<'_>) -> Option<String> {
+        let error = view.error?;
+        let id = &view.id.resource;
+        let verdict = self.monitors.board.verdict(id).filter(|_| id.kind() == "probe");
+        if let Some(verdict) = verdict.filter(|verdict| verdict.alarm.is_some())
+            && let Some(reason) = &verdict.reason
+            && !error.contains(&*secrets::hide(reason))
+        {
+            return Some(describe(Alarm::FailedChecks, &verdict));
+        }
+        Some(error.to_owned())
+    }
+
     /// Why a run waits. A probe leaves its checks to the monitor, which knows why they fail.
     pub(in crate::agent) fn note_of(&self, id: &ResourceId) -> Option<String> {
         let note = self.notes.of(id)?;
