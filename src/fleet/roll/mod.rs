@@ -413,7 +413,11 @@ impl Roll<'_> {
                 self.finish(host, Row { state, text, failures: failures(&now), ..row });
             }
             let open = self.hosts(Stage::Started);
-            if open.is_empty() || !waiting.again(&format!("for {}", listed(&open))).await {
+            let mut why = format!("for {}", listed(&open));
+            if self.job.drain {
+                why.push_str("; `quorate lock list` shows whether a host waits for its turn");
+            }
+            if open.is_empty() || !waiting.again(&why).await {
                 break;
             }
             let answers = self.link.states(&running, &self.job.id, POLL_SECONDS).await;
