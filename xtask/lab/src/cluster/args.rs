@@ -313,7 +313,8 @@ pub(crate) struct Up {
     /// follow its page. `cargo xtask examples run --list` lists the examples
     #[arg(long, value_name = "NAME", conflicts_with_all = ["nodes", "voters", "no_agents"])]
     pub example: Option<String>,
-    /// Deploy this directory when the cluster is ready
+    /// Deploy this directory when the cluster is ready. The agents then follow deploys instead of
+    /// a graph file
     #[arg(long, value_name = "DIR")]
     #[arg(conflicts_with_all = ["no_agents", "insecure", "example", "no_wait"])]
     pub deploy: Option<PathBuf>,
