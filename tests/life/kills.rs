@@ -5,6 +5,8 @@
 //! Each kill has a number, which determines when it happens. `QUORATE_KILLS=0..500` runs the first
 //! 500 kills, and `QUORATE_KILLS=17` runs only kill 17. To resume a long run, start at a later
 //! number.
+//!
+//! A kill takes about 2 seconds.
 
 use std::time::{Duration, Instant};
 

@@ -3,7 +3,8 @@
 //! host and one step of the controller.
 //!
 //! By default, the test tries seven pairs, one for each step of the controller.
-//! `QUORATE_PAIRS=0..63` selects all pairs, and `QUORATE_PAIRS=17` selects only pair 17.
+//! `QUORATE_PAIRS=0..63` selects all pairs, and `QUORATE_PAIRS=17` selects only pair 17. A pair
+//! takes about 5 seconds.
 
 use std::collections::BTreeSet;
 use std::fs;

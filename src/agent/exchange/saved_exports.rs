@@ -6,6 +6,8 @@
 //!
 //! An agent that restarts during an outage of the store cannot verify who sent an export. It
 //! therefore repairs no collected resources of powerful kinds until the store is back.
+//!
+//! A host without saved exports leaves its collected files alone until the store responds.
 
 use std::collections::BTreeSet;
 use std::fs::File;

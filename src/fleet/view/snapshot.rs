@@ -100,7 +100,7 @@ impl<'a> Cluster<'a> {
             status.problem = Some(Problem::Store.into());
         }
 
-        // Older agents report neither roles nor groups.
+        // Older agents, such as 0.6.0, report neither roles nor groups.
         let mut groups = record.groups.clone();
         if groups.is_empty() && record.roles.is_empty() {
             groups.extend(self.mirror.settings(name).labels().get("role").cloned());
@@ -145,6 +145,8 @@ impl<'a> Cluster<'a> {
         }
 
         let settings = self.mirror.settings(name);
+        // A host that collects from more than `NAMES_MAX` hosts does not name them. The view then
+        // ignores the `where` of its rules, and may draw arrows for exports that it leaves out.
         let mut exporters = BTreeSet::new();
         for offer in &self.offers {
             if record.collects.as_ref().is_some_and(|topics| topics.contains(&offer.topic))

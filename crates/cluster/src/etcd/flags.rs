@@ -86,7 +86,8 @@ impl Version {
     }
 
     /// Whether this etcd checks permissions inside nested transactions. CVE-2026-33343 and a
-    /// related fault were fixed completely in 3.4.44, 3.5.30 and 3.6.11.
+    /// related fault were fixed completely in 3.4.44, 3.5.30 and 3.6.11. Only the version number
+    /// counts, so a package with a backported fix gets the warning too.
     pub fn enforces_permissions(self) -> bool {
         match (self.major, self.minor) {
             (3, 4) => self.patch >= 44,

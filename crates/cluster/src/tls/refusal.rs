@@ -1,5 +1,8 @@
 //! The error messages for rejecting a certificate, a token or a request. A message may be printed,
 //! so it must not contain a secret.
+//!
+//! If an external etcd rejects the user, the operator corrects the file of `--password-file`, and
+//! restarts the agent.
 
 use std::path::PathBuf;
 

@@ -1,5 +1,5 @@
 //! Python's regular expressions, on top of the `regex` crate. A pattern that needs backtracking is
-//! an error.
+//! an error, such as one with look-around or a back reference.
 //!
 //! Unlike Python, after a pattern such as `a*?` has matched the empty string, no longer match is
 //! tried at the same position.

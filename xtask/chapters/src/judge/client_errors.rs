@@ -1,5 +1,8 @@
 //! Notices the errors of database clients, which often exit with 0 after them. Their output is
 //! then the only sign.
+//!
+//! `accept` does not record these errors. If one is intended, the author writes a line such as
+//! `ERROR: [..]`.
 
 use std::sync::LazyLock;
 

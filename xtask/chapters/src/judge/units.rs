@@ -2,6 +2,9 @@
 //!
 //! A unit may crash until a later block starts its peers, or corrects its settings. So it is judged
 //! as late as possible: at the end, or just before a block that may make it fail.
+//!
+//! A text may let a unit fail if it shows the failure, for example with `systemctl` or
+//! `journalctl`.
 
 use std::sync::LazyLock;
 use std::time::Duration;

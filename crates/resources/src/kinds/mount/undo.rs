@@ -1,4 +1,6 @@
 //! Records the line in `/etc/fstab` and what was mounted, and brings both back.
+//!
+//! An undo does not unmount a file system that is busy, nor a tmpfs that holds files.
 
 use std::path::Path;
 

@@ -38,7 +38,7 @@ enum State {
     Unchanged,
     Changed,
     Differs,
-    /// The provider lacks its tool.
+    /// The provider lacks its tool. The resource fails, and is retried after another has changed.
     Unsuitable,
     Failed,
 }

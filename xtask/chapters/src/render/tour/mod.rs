@@ -1,4 +1,8 @@
 //! Renders a page for the tour, and says which of its blocks get a button.
+//!
+//! To follow `install.md` without the tour, run `cargo xtask cluster up --nodes 4 --os debian
+//! --no-agents --packages openssh-server`, then the hidden setup steps of that page, and then
+//! `cargo xtask cluster shell h4`.
 
 pub(crate) mod prose;
 

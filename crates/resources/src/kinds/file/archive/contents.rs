@@ -1,4 +1,6 @@
 //! Lists what an archive would put into its directory, and refuses all that could leave it.
+//!
+//! A symbolic link may point anywhere, unless a collect rule with `within` confines the archive.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ffi::OsStr;
