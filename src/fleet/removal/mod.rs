@@ -220,9 +220,9 @@ impl Removal {
         if self.situation.is_known {
             self.recipient.site(site::Request::Expel { host: host.to_string() }).await?;
             done(if self.situation.has_certificate {
-                "is removed, and its certificates are revoked"
+                "cannot rejoin, and its certificates are revoked"
             } else {
-                "is removed"
+                "cannot rejoin"
             });
             let purge = site::Request::Purge { from: Some(host.to_string()), dry: false };
             let site::Answer::Purged(purged) = self.recipient.site(purge).await? else {
