@@ -38,8 +38,8 @@ sudo without a password. On each server, the command installs quorate if necessa
 `quorate init` or `quorate join`. Your machine must be able to reach the voters on ports 2379 and \
 2381.
 
-It is safe to repeat the command. It leaves a host alone if that host is already online in the \
-cluster, and otherwise tries to repair its setup.
+You can safely run the command again. It skips hosts that are already online in the cluster, \
+and tries to repair the setup of the others.
 
 Exit codes:
   0    all hosts are in the cluster, and have applied their deploy

@@ -44,7 +44,7 @@ On a server, the command keeps its state in /var/lib/quorate, and a copy of this
 /var/cache/quorate. Each server receives only the secrets that it needs. If the ssh connection \
 breaks, the server finishes the resources that are running, but starts no new ones.
 
-With several hosts, the command exits with the highest of their codes.
+With several hosts, the command exits with the highest exit code of any host.
 
 Exit codes:
   0    success
@@ -88,14 +88,16 @@ pub(super) struct Args {
     /// installed
     #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
     age_identity: Option<PathBuf>,
-    /// Apply the site even though it has collect rules. Without a cluster, these rules find no
-    /// exports from other hosts, so a list of backends, for example, could become empty
+    /// Apply the site even though it has rules that collect resources from other hosts. Without a
+    /// cluster, these rules find nothing from other hosts, so a list of backends, for example,
+    /// could become empty
     #[arg(long)]
     alone: bool,
-    /// Run the undos that are held for your decision
+    /// Run the undos that wait for your decision. An undo reverses the changes of a resource that
+    /// no longer applies to the host
     #[arg(long, conflicts_with_all = ["dry_run", "forget_undos"])]
     apply_undos: bool,
-    /// Drop the undos that are held, and leave their resources in place
+    /// Drop the undos that wait for your decision, and leave their resources in place
     #[arg(long, conflicts_with = "dry_run")]
     forget_undos: bool,
     /// Apply the site even if a resource uses an incomplete file, such as an empty Git submodule, a
@@ -105,7 +107,7 @@ pub(super) struct Args {
     /// Take quorate from this Debian package or tarball [default: a copy of this program]
     #[arg(long, value_name = "FILE")]
     package: Option<PathBuf>,
-    /// How long to wait for each host to converge
+    /// How long to wait for each host to finish applying the site
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     #[arg(value_parser = flags::seconds(0..))]
     wait: Duration,

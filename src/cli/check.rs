@@ -37,17 +37,18 @@ Examples:
   quorate host list --json > hosts.json
   quorate check --hosts hosts.json    check the site for your real hosts
 
-The command needs no cluster. It works out the resources for each host, group and selector that \
-the site mentions, and looks for mistakes such as cycles and conflicts. If a mistake would only \
-affect a host that is in two groups at once, you get a warning. To find mistakes that depend on \
-the facts and labels of your real hosts, pass --hosts or run `quorate plan`.
+The command needs no cluster. It works out the resources for each host, group and host selector \
+(such as a label) that the site mentions, and looks for mistakes such as cycles and conflicts. If \
+a mistake would only affect a host that is in two groups at once, you get a warning. To find \
+mistakes that depend on the facts and labels of your real hosts, pass --hosts or run \
+`quorate plan`.
 
-The command treats a .mcl file, or a directory with main.mcl or metadata.yaml, as an mcl program. \
-It evaluates the program for this machine, without running the commands that the program reads \
-values from.
+The command treats a .mcl file, or a directory with main.mcl or metadata.yaml, as a program in \
+mcl, the language of mgmt. It evaluates the program for this machine, without running the commands \
+that the program reads values from.
 
-It treats a .pp file, or a directory with manifests/, as Puppet code, and lets Puppet compile it \
-for this machine. This applies nothing, but it does run Puppet's facts and functions.
+The command treats a .pp file, or a directory with manifests/, as Puppet code, and lets Puppet \
+compile it for this machine. Compiling applies nothing, but does run Puppet's facts and functions.
 
 Exit codes:
   0  there are no errors, although there may be warnings
@@ -61,7 +62,8 @@ pub(super) struct Args {
     /// The directory of a site, or a graph file [default: the current directory]
     #[arg(value_name = "SITE")]
     file: Option<PathBuf>,
-    /// Also check this file of collect rules, as used by `quorate run --collect`
+    /// Also check this file of rules for collecting other hosts' exports, as used by
+    /// `quorate run --collect`
     #[arg(long, value_name = "FILE")]
     collect: Option<PathBuf>,
     /// Check the site for the hosts in this file, which contains the output of `quorate host list

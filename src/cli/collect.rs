@@ -51,7 +51,7 @@ Keys of an export:
   kind:    kind of the resource
   name:    name of the resource
   fields:  fields of the resource, as an object
-  channel: (optional) channel of the export
+  channel: (optional) the named group that the export belongs to
   labels:  (optional) labels of the export, as an object
   to:      (optional) list of the hosts that may collect the export
 
@@ -92,13 +92,14 @@ Examples:
   quorate collect accept backends  let this rule continue with fewer exports
   quorate collect accept --store   continue after the store was restored
 
-When exports disappear, the agent cannot always tell whether you intended that. It therefore keeps \
-what it has collected if the store was emptied, restored or replaced, or if a rule finds fewer \
-exports than `expect` allows. It also leaves a file unchanged if it cannot read the export, for \
-example after losing its key. `quorate status` reports these cases.
+When exports disappear, the agent cannot always tell whether you meant to remove them. It \
+therefore keeps the collected resources if the store was emptied, restored or replaced, or if a \
+collect rule finds fewer exports than its key `expect` requires. The agent also leaves a collected \
+file unchanged if it cannot read the export, for example after losing its private key. \
+`quorate status` reports these cases.
 
 Run this command to continue without the missing exports. The agent then uses only the exports \
-that it can read now, even if there are fewer than `expect.min`.
+that it can read now, even if there are fewer than the rule's `expect.min`.
 
 Exit codes:
   0  success
@@ -108,14 +109,15 @@ Exit codes:
 #[derive(clap::Args)]
 #[command(after_help = ACCEPT_HELP)]
 struct AcceptArgs {
-    /// The collect rule that is waiting for exports, as `quorate status` names it
+    /// The name of the collect rule that is waiting for exports, as shown by `quorate status`
     #[arg(required_unless_present = "store", conflicts_with = "store")]
     rule: Option<String>,
-    /// Resume collecting after the store was replaced or restored from a backup
+    /// Resume collecting after the store (the cluster's data in etcd) was replaced or restored from
+    /// a backup
     ///
-    /// `quorate cluster restore` does this for you on each host. If you restored the store by hand
-    /// after the agents had already written to an empty one, also restart the agents, or they may
-    /// miss restored exports.
+    /// `quorate cluster restore` does this for you on each host. If you restored the store by hand,
+    /// and the agents had already written to an empty store, also restart the agents. Otherwise,
+    /// they may miss restored exports.
     #[arg(long)]
     store: bool,
     #[command(flatten)]

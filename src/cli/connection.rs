@@ -21,12 +21,12 @@ pub(super) struct Connection {
     /// this name [default: the host in --seeds]
     #[arg(long, value_name = "NAME", value_parser = parse_name, help_heading = CONNECTION)]
     cluster: Option<String>,
-    /// Connect to the cluster at these client URLs. Once this machine has a certificate, it
-    /// remembers them
+    /// Connect to the cluster at these client URLs. Once this machine has a certificate, later
+    /// commands reuse the URLs
     #[arg(long, value_name = "URL", value_delimiter = ',', help_heading = CONNECTION)]
     seeds: Vec<String>,
     /// File with a token from `quorate cluster token --deployer` or `--reader`. This machine needs
-    /// it only the first time, to get its certificate
+    /// the token only the first time, to get a certificate
     #[arg(long, value_name = "FILE", requires = "seeds", conflicts_with = "cert_file")]
     #[arg(help_heading = CONNECTION)]
     token_file: Option<PathBuf>,

@@ -34,9 +34,9 @@ Examples:
   quorate pause 1h --drain --on web1
 
 A paused agent still checks its resources and reports what differs from the site, but changes \
-nothing. It does not apply new deploys either, so they wait for it. The pause continues even if \
-the agent restarts. When the pause ends, the agent repairs the host, and saves a copy of each file \
-that you have edited.";
+nothing. New deploys also wait until the pause ends. The pause continues even if the agent \
+restarts. When the pause ends, the agent repairs the host, and saves a copy of each file that you \
+have edited.";
 
 /// The flags that the three commands share.
 #[derive(clap::Args)]
@@ -51,8 +51,8 @@ pub(super) struct Common {
 #[derive(clap::Args)]
 #[command(after_help = format!("{RETRY}\n\n{EXIT_CODES}"))]
 pub(super) struct Retry {
-    /// Also check and repair all other resources. Commands are included only if they have a guard
-    /// such as `ifcmd`
+    /// Also check and repair all other resources. An `exec` resource is included only if it has a
+    /// condition such as `ifcmd`
     #[arg(long)]
     pub(super) all: bool,
     #[command(flatten)]
@@ -75,16 +75,17 @@ pub(super) struct Pause {
     #[arg(value_name = "DURATION", value_parser = flags::seconds(1..=30 * flags::DAY_SECONDS))]
     time: Duration,
     /// The reason for the pause, which `quorate status` and `quorate deploy` show. Every host can
-    /// read it
+    /// read this text
     #[arg(long, short, value_name = "TEXT")]
     message: Option<String>,
-    /// Also take the host out of its load balancers. The agent withdraws the exports that have a
-    /// `while` health check, and waits until the collecting hosts have dropped them. The command
-    /// fails if a host still uses them
+    /// Also take the host out of its load balancers. The agent withdraws the exports that depend on
+    /// a health check (`while`), and waits until other hosts have stopped using them. The command
+    /// fails if a host still uses one of these exports
     ///
-    /// The exports stay withdrawn until the pause ends, even across a reboot. Draining does not
-    /// wait for restart locks. However, the host takes its locks as soon as they are free, so that
-    /// no other host restarts the service during your maintenance.
+    /// The exports stay withdrawn until the pause ends, even across a reboot. The host does not
+    /// wait for the locks that let hosts restart one at a time (see `quorate lock --help`).
+    /// However, it takes these locks as soon as they are free, so that no other host restarts the
+    /// service during your maintenance.
     #[arg(long)]
     drain: bool,
     #[command(flatten)]

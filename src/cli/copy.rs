@@ -18,10 +18,11 @@ Examples:
   quorate copy 7 --diff                compare the copy with the current file
   quorate copy 7 --on web1 >edited     fetch a copy from another host
 
-Before the agent overwrites a `file` that someone else has written, it saves a copy. It keeps up \
-to 1 MiB per file and 64 MiB in total, and deletes the oldest copies first. It saves no copy of a \
-file whose content comes from a secret, a sealed export or `recv`. Nor does it save a copy when it \
-deletes a file, or when a `line` or `setting` resource edits one.
+Before the agent overwrites a `file` that someone else has written, it saves a copy. When the \
+copies would exceed 64 MiB in total, the agent deletes the oldest. It saves no copy of a file that \
+is larger than 1 MiB, or whose content comes from a secret, an encrypted export or another \
+resource (`recv`). Nor does the agent save a copy when it deletes a file, or when a `line` or \
+`setting` resource edits one.
 
 Exit codes:
   0  success

@@ -75,8 +75,8 @@ pub(super) struct Args {
     /// Print one line of JSON for each event
     #[arg(shared = Flag::Json)]
     json: bool,
-    /// Also print the lines of `quorate status --json --watch`. Each one follows the events that
-    /// led to it
+    /// Also print the lines of `quorate status --json --watch`. Each status line follows the events
+    /// that caused it
     #[arg(long, requires_all = ["follow", "json"], conflicts_with = "on")]
     with_status: bool,
     #[command(flatten)]

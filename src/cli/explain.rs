@@ -29,8 +29,9 @@ Examples:
                                             try a host that does not exist yet
 
 The command gets the host's labels and facts from the agent on this machine. If no agent runs \
-here, pass --hosts. For an unknown host, the command uses the facts of this machine. Secrets and \
-outputs appear as <secret NAME> and <output NAME>.
+here, pass --hosts. For an unknown host, the command uses the facts of this machine. A secret \
+appears as <secret NAME>. A value that the host reads from a file or a command (an `output` \
+resource) appears as <output NAME>.
 
 Exit codes:
   0  success

@@ -25,16 +25,17 @@ Examples:
                                print a diagram for a Markdown page or a wiki
   quorate graph --json         print the graph of the running agent
 
-Solid lines are edges that you declared. Dashed lines are edges that quorate adds automatically. \
-Edges that send a refresh have the label `notify`. A dotted outline marks a resource that this \
-host does not apply.
+Each line is an edge: a dependency that makes one resource run before another. Solid lines are \
+edges that you declared, and dashed lines are those that quorate adds. The label `notify` means \
+that a change in the first resource refreshes the second, for example by reloading a service. A \
+dotted outline marks a resource that this host does not apply.
 
-The command treats a .mcl file, or a directory with main.mcl or metadata.yaml, as an mcl program. \
-It evaluates the program for this machine, without running the commands that the program reads \
-values from.
+The command treats a .mcl file, or a directory with main.mcl or metadata.yaml, as a program in \
+mcl, the language of mgmt. It evaluates the program for this machine, without running the commands \
+that the program reads values from.
 
-It treats a .pp file, or a directory with manifests/, as Puppet code, and lets Puppet compile it \
-for this machine. This applies nothing, but it does run Puppet's facts and functions.
+The command treats a .pp file, or a directory with manifests/, as Puppet code, and lets Puppet \
+compile it for this machine. Compiling applies nothing, but does run Puppet's facts and functions.
 
 JSON output: {\"v\": 1, \"graph\": NAME, \"resources\": [...], \"edges\": [...]}
 
@@ -50,14 +51,14 @@ Values of `standing`:
   local:     the resource comes from the graph file, and this host applies it
   collected: the resource comes from an export, and this host applies it
   hidden:    this host exports the resource, but does not apply it
-  awaited:   the resource appears in an edge, but is missing on this host.
+  awaited:   a dependency names the resource, but this host does not have it.
              For example, the host may not have collected the resource yet
 
 Keys of an edge:
   from:      id of the resource that runs first
   to:        id of the resource that runs afterwards
   automatic: true if quorate added the edge
-  notify:    true if the edge sends a refresh
+  notify:    true if a change in the first resource refreshes the second
   name:      name of the edge in the graph file, or null
 
 Later versions of quorate may add keys, but will not remove any.

@@ -39,8 +39,9 @@ Labels in a site:
   where: {host_labels: {role: web}}  collect only exports from web hosts
   {{ me.labels.role }}               use this host's label in a template
 
-The label quorate/vote controls which hosts can be voters. A host with quorate/vote=no stops being \
-a voter. If any host has quorate/vote=yes, only hosts with that label get a vote.";
+The label quorate/vote controls which hosts can be voters, which count towards etcd's quorum. A \
+host with quorate/vote=no stops being a voter. If any host has quorate/vote=yes, only hosts with \
+that label get a vote.";
 
 /// Arguments of `host`.
 #[derive(clap::Args)]
@@ -56,7 +57,7 @@ Examples:
 
 STATE is `present` if the host's agent is connected to the cluster. Otherwise, it is `offline`, \
 followed by the time when the host was last seen. A host that you have removed or locked out is \
-shown as `removed`. SEAL shows `key` if the host can receive encrypted exports.
+shown as `removed`. The column SEAL shows `key` if the host can receive encrypted exports.
 
 Keys of a host in the JSON output:
   host, labels:   name and labels of the host
@@ -65,8 +66,8 @@ Keys of a host in the JSON output:
   decommissioned: true if the host was removed
   exports:        number of its exports
   sealable:       true if it can receive encrypted exports
-  facts:          its facts, once its agent has stored them
-  language:       the newest `language` of sites that its agent supports";
+  facts:          properties such as its address, once its agent reports them
+  language:       the newest version of the site format that its agent supports";
 
 #[derive(Subcommand)]
 enum Verb {
@@ -108,12 +109,13 @@ enum Verb {
     #[command(after_help = format!(
         "Examples:\n  quorate host decommission web9\n  quorate host decommission web9 \
          --undo\n\nThis command is one part of `quorate host remove`, which you should normally \
-         use instead. It marks the host as removed, but does not stop its agent, which still \
-         applies deploys. To lock out a stolen host, use `quorate cluster expel`.\n\nThe host \
-         loses its vote, its facts are deleted, and its certificate is no longer renewed. Its \
-         agent stops publishing exports and writing `kv` resources. If authentication is enabled, \
-         etcd rejects all of its writes. Other hosts stop collecting its exports, and delete the \
-         collected resources if their rule has `gone: remove`.\n\n{EXIT_CODES}"
+         use instead. Decommissioning marks the host as removed, but does not stop its agent, \
+         which still applies deploys. To lock out a stolen host, use `quorate cluster \
+         expel`.\n\nThe host loses its vote, its facts are deleted, and its certificate is no \
+         longer renewed. Its agent stops publishing exports and writing shared values (`kv` \
+         resources) to etcd. If authentication is enabled, etcd rejects all of the host's writes. \
+         Other hosts stop collecting its exports, and delete the collected resources if the \
+         collect rule has `gone: remove`.\n\n{EXIT_CODES}"
     ))]
     Decommission {
         /// The host

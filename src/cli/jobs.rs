@@ -54,7 +54,7 @@ Examples:
   quorate exec --on db1 --force -- df -h
 
 Your command runs in the directory `/`, without a shell and without standard input. Each host \
-returns the last 64 KiB of standard output and of standard error.";
+returns at most the last 64 KiB of standard output, and the last 64 KiB of standard error.";
 
 const REBOOT_HELP: &str = "\
 Examples:
@@ -63,9 +63,9 @@ Examples:
 
 A host reboots only while all etcd members are healthy. The members themselves reboot one at a \
 time, and the leader comes last among them. Each host is first taken out of its load balancers, as \
-with `quorate exec --drain`. The job continues only if each host comes back and converges without \
-a new failure. You can also reboot a host that you have paused with `quorate pause --drain`. It \
-then stays drained until the pause ends.";
+with `quorate exec --drain`. The job continues only if each host comes back and applies its \
+resources without a new failure. You can also reboot a host that you have paused with \
+`quorate pause --drain`. That host stays out of its load balancers until the pause ends.";
 
 const UPGRADE_HELP: &str = "\
 Examples:
@@ -95,13 +95,14 @@ struct Manner {
     #[arg(long)]
     skip_unavailable: bool,
     /// Continue the job with this ID on the hosts that have not started it, and print its earlier
-    /// results. This works for 28 days
+    /// results. You can resume a job for 28 days after it started
     #[arg(long, value_name = "ID", conflicts_with = "dry_run")]
     resume: Option<JobId>,
     /// Only print the order of the hosts
     #[arg(shared = Flag::DryRun)]
     dry_run: bool,
-    /// How long to wait for the cluster to be healthy, and for each host to come back and converge
+    /// How long to wait for the cluster to be healthy, and for each host to come back and finish
+    /// applying its resources
     #[arg(long, value_name = "DURATION", default_value = "10m")]
     #[arg(value_parser = flags::seconds(0..))]
     wait: Duration,
@@ -142,19 +143,20 @@ pub(super) struct Exec {
     /// Run the command even on a host that is paused, or whose disk is full
     ///
     /// A paused host stays paused. A host with a full disk cannot record the job permanently, so
-    /// --resume would run it again after a reboot.
+    /// --resume would run the job there again after a reboot.
     #[arg(long)]
     force: bool,
     /// Run the command on a host only while the cluster is healthy, and then wait until that host
-    /// has converged. Use this for commands that could interrupt etcd
+    /// has finished applying its resources. Use this flag for commands that could interrupt etcd
     #[arg(long)]
     converge: bool,
     /// Take each host out of its load balancers before the command, and wait until it is healthy
     /// again afterwards
     ///
-    /// The host first waits for its restart locks, and withdraws the exports that have a `while`
-    /// health check. If a health check does not pass again within its `timeout`, the job fails on
-    /// that host. It also fails there if the host does not get its locks within ten minutes.
+    /// The host first waits for its turn to restart (see `quorate lock --help`). It then withdraws
+    /// the exports that depend on a health check (`while`), such as its entry in a load balancer.
+    /// If a health check does not pass again within its `timeout`, the job fails on that host. The
+    /// job also fails there if the host's turn does not come within ten minutes.
     #[arg(long)]
     drain: bool,
     #[command(flatten)]
@@ -187,8 +189,8 @@ pub(super) struct Upgrade {
     /// Install this version from the apt repositories of each host
     #[arg(long, conflicts_with = "package")]
     version: Option<String>,
-    /// Install etcd from this release tarball. It may be at most one minor version newer, such as
-    /// 3.5 after 3.4
+    /// Install etcd from this release tarball. The release may be at most one minor version newer
+    /// than the running etcd, such as 3.5 after 3.4
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
     #[command(flatten)]

@@ -15,9 +15,9 @@ Examples:
   quorate lock list          show who holds each lock, and who waits
   quorate lock release web2  let the other hosts continue without web2
 
-If a `svc` or `exec` has the same `lock` on several hosts, these hosts restart it one at a time. \
-Each host releases the lock when its service is healthy again. If the service stays broken or the \
-host dies, the other hosts keep waiting.";
+If a `svc` or `exec` resource has the same value in its key `lock` on several hosts, these hosts \
+restart the service one at a time. Each host releases the lock when its service is healthy again. \
+If the service stays broken or the host dies, the other hosts keep waiting.";
 
 const LIST_HELP: &str = "\
 Examples:
@@ -36,14 +36,15 @@ Examples:
 If HOST holds a lock, this command passes the lock to the next host, even if the service on HOST \
 is still down. If a deploy has broken that service, run `quorate deploy rollback` instead.
 
-A host may also be waiting because no other host is serving, or because the same change has failed \
-on another host. This command then lets it restart once anyway. For example, you need this if the \
-service is broken on all hosts, and one restart has not fixed it. You also need it if the only \
-other backend is gone, or does not export the service.
+A host may also be waiting because no other host currently provides the service, or because the \
+same change has failed on another host. This command then lets the waiting host restart once \
+anyway. For example, use the command if the service is broken on all hosts, and one restart has \
+not fixed it. Also use the command if the only other backend is gone, or does not export the \
+service.
 
 After `quorate cluster auth enable`, you can run this command only on a voter, on the host itself, \
-or with a login that may deploy. Even then, a compromised host can take any lock, and keeps it \
-until you lock that host out with `quorate cluster expel`.";
+or with a login that may deploy. Even with authentication, a compromised host can take any lock, \
+and keeps the lock until you lock that host out with `quorate cluster expel`.";
 
 /// Arguments of `lock`.
 #[derive(clap::Args)]

@@ -90,6 +90,10 @@ Examples:
                                       turn three servers into a cluster
   quorate cluster status              show the hosts and their roles
 
+A site is a directory that describes your hosts as resources, such as files and services. A graph \
+file is one YAML file of resources. An export is a resource that one host offers for others to \
+collect. Voters are the hosts whose etcd servers count towards the quorum.
+
 Many commands share these flags: --on selects hosts, --dry-run shows what would happen without \
 changing anything, and --json prints output for scripts. --yes skips a confirmation prompt, but it \
 does not confirm the harmful changes of a deploy, which need --confirm. Write durations with a \
@@ -161,7 +165,7 @@ enum Command {
     Copy(Box<copy::Args>),
     /// Run the failed resources again
     Retry(Box<control::Retry>),
-    /// List, run or drop the undos that wait for your decision
+    /// Decide whether to undo resources that no longer apply to a host
     Undo(Box<undo::Args>),
     /// Stop the agent from changing its host for a while
     Pause(Box<control::Pause>),

@@ -19,12 +19,12 @@ Examples:
   quorate host remove h3 --dry-run    only show the steps
   quorate host remove h3              remove h3, whether it is running or dead
   quorate host remove h3 --uninstall  also uninstall quorate from the server
-  quorate host remove ssh://admin@h3  use ssh, if the agent cannot run jobs
+  quorate host remove ssh://admin@h3  use ssh, if the agent accepts no commands
 
 The host loses its vote, its certificates and its exports, and its quorate service is stopped and \
-disabled. The files that it has managed stay in place. So does its state directory, but the \
-private keys of the host and of the CA are deleted from it. It is safe to repeat the command. To \
-bring the host back later, run `quorate host add`.
+disabled. The files that quorate has managed there stay in place. The state directory also stays, \
+but the private keys of the host and of the cluster's certificate authority (CA) are deleted. It \
+is safe to repeat the command. To bring the host back later, run `quorate host add`.
 
 Exit codes:
   0    the host is removed

@@ -27,7 +27,7 @@ Examples:
 
 You rarely type this command, because `quorate host add` installs a service that runs it. The \
 agent creates or joins a cluster if you pass --seeds, --ideal-cluster-size, --client-urls or \
---server-urls. Otherwise, it runs without a cluster.
+--server-urls. Otherwise, the agent runs without a cluster.
 
 The variable QUORATE_LOG filters the log, as in `warn,quorate::agent=debug`.
 
@@ -52,7 +52,8 @@ pub(super) struct Args {
     #[command(subcommand)]
     front_end: FrontEnd,
 
-    /// Read more collect rules from this file. The rules of the graph file take precedence
+    /// Read more collect rules from this file. Collect rules select which exports of other hosts
+    /// this host applies. The rules in the graph file take precedence
     #[arg(
         long,
         global = true,
@@ -204,7 +205,7 @@ pub(super) struct Args {
         help_heading = "Cluster"
     )]
     on_term: OnSignal,
-    /// Do not rejoin automatically after the cluster has dropped this member
+    /// Do not rejoin automatically after the cluster has removed this host's etcd member
     #[arg(long, global = true, env = "QUORATE_NO_REJOIN", help_heading = "Cluster")]
     no_rejoin: bool,
     /// Size limit of etcd's database in MiB. Use the same value on all hosts [default: 2048]
@@ -312,11 +313,11 @@ pub(super) struct Args {
     /// though this host runs a local graph file
     #[arg(long, global = true, env = "QUORATE_ANSWER_QUESTIONS", help_heading = "Behaviour")]
     answer_questions: bool,
-    /// Withdraw this host's exports as soon as the agent stops. By default, they stay for a minute,
-    /// so that they survive a restart
+    /// Remove this host's exports from the cluster as soon as the agent stops. By default, the
+    /// exports stay for a minute, so that they survive a restart of the agent
     #[arg(long, global = true, env = "QUORATE_WITHDRAW", help_heading = "Behaviour")]
     withdraw: bool,
-    /// Flush changes to disk before reporting that the host has converged
+    /// Flush changes to disk before reporting that the host has finished its work
     #[arg(long, global = true, env = "QUORATE_DURABLE", help_heading = "Behaviour")]
     durable: bool,
     /// Run at most this many resources at once; 0 or less means no limit
@@ -343,8 +344,8 @@ pub(super) struct Args {
         help_heading = "Behaviour"
     )]
     log_format: LogFormat,
-    /// Serve Prometheus metrics at http://ADDR/metrics. ADDR is IP:PORT, IP or :PORT; without it,
-    /// the agent uses 127.0.0.1:9233
+    /// Serve Prometheus metrics at http://ADDR/metrics. ADDR is IP:PORT, IP or :PORT. If you omit
+    /// ADDR, the agent uses 127.0.0.1:9233
     #[arg(
         long,
         alias = "metrics",

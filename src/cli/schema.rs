@@ -14,7 +14,7 @@ Examples:
 To use a schema in an editor, put a comment with its path on the first line of the file:
   # yaml-language-server: $schema=site.json
 
-`quorate new` does all of this for a new site.
+For a new site, `quorate new` writes the schemas and adds these comments.
 
 Editors use the schema to complete and check keys and values. `quorate check` finds more mistakes, \
 such as references to missing resources, cycles and conflicts.
@@ -39,11 +39,11 @@ pub(super) struct Args {
 /// The files that a schema describes.
 #[derive(Clone, Copy, clap::ValueEnum)]
 pub(super) enum Subject {
-    /// Sites, and graph files without `language`
+    /// Sites, and graph files without the key `language`
     Any,
-    /// Graph files without `language`
+    /// Graph files without the key `language`
     Graph,
-    /// Graph files that start with `language`
+    /// Graph files that start with the key `language`
     Site,
     /// The files roles/ROLE/role.yaml of a site
     Role,

@@ -66,8 +66,8 @@ Exit codes:
 #[derive(clap::Args)]
 pub(super) struct HostFlags {
     /// IP address at which other hosts reach this host. By default, a joining host uses the address
-    /// from which it reaches the cluster, and the first host uses its main address if that is a
-    /// private one
+    /// from which it reaches the cluster, and the cluster's first host uses its main address,
+    /// provided that the address is private
     #[arg(long, value_name = "IP")]
     pub(super) address: Option<IpAddr>,
     /// Name of the host in the cluster [default: the name that it had before, or the machine's
@@ -80,8 +80,8 @@ pub(super) struct HostFlags {
     /// Let the host keep running its local graph file, instead of receiving deploys
     #[arg(long)]
     pub(super) keep_graph: bool,
-    /// Install etcd from this release tarball. Ubuntu 22.04 and RHEL need this, because they have
-    /// no usable etcd package [default: use the installed etcd, or install the distribution's
+    /// Install etcd from this release tarball. Ubuntu 22.04 and RHEL need this flag, because they
+    /// have no usable etcd package [default: use the installed etcd, or install the distribution's
     /// package]
     #[arg(long, value_name = "FILE")]
     pub(super) etcd: Option<PathBuf>,
@@ -120,8 +120,8 @@ impl HostFlags {
 #[derive(clap::Args)]
 #[group(required = true, multiple = false)]
 struct TokenSource {
-    /// A token from `quorate cluster token --with-seeds`. Other users of this machine can see it in
-    /// the process list
+    /// A token from `quorate cluster token --with-seeds`. Other users of this machine can see this
+    /// argument in the process list
     token: Option<String>,
     /// Read the token from this file; `-` is standard input
     #[arg(long, value_name = "FILE")]

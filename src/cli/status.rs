@@ -41,19 +41,19 @@ The column CONVERGED shows `no` while a host is still applying resources. It sho
 host has finished, but some resources have failed or are blocked.
 
 For a single host, the lines below `converged no` explain which work is still to come. Lines that \
-start with `waiting` are only for your information. They list things that the agent has chosen to \
-keep or skip, for example because of `expect`, `gone: forget` or `ifcmd`.
+start with `waiting` are only for your information. These lines list things that the agent has \
+chosen to keep or skip, for example because the site uses `expect`, `gone: forget` or `ifcmd`.
 
 With --on, the JSON output has the key `hosts`. Each entry has `host`, `state` and either `status` \
 or `text`. `state` is `answered`, `offline`, `too-old`, `own-file`, `late` or `error`. An offline \
-host has `last_seen`, in Unix seconds, if that is known.
+host has `last_seen`, in Unix seconds, if the time is known.
 
 Main keys of the JSON output:
   host, role:  name of this host, and its role in the cluster
   converged:   true if nothing is running or pending
   paused:      null, or the pause with the keys `until`, `by` and `message`
   drift:       how many resources a pause or `noop` leaves unrepaired
-  health:      `ok`, or `degraded` if exports have a problem or undos are held
+  health:      `ok`, or `degraded` if exports have a problem or an undo waits
   problems:    what is wrong, each with `kind` and `text`
   waits:       what the host waits for, each with `cause`, `subject`, `why`,
                `since_ms` and `end`; `delays` is set if work is still to come
@@ -67,7 +67,7 @@ Main keys of the JSON output:
 Keys that are absent if they are empty or false:
   roles, groups: the roles and groups of this host in its site
   collects_from: the hosts whose exports this host uses
-  drained:       true if an export with `while` is withdrawn
+  drained:       true if an export with a `while` health check is withdrawn
 
 Main keys of a resource:
   id:            KIND[NAME]
@@ -110,7 +110,7 @@ pub(super) struct Args {
     /// List only resources whose id (KIND[NAME]) matches PATTERN; `*` matches any text
     #[arg(long, value_name = "PATTERN")]
     resource: Option<String>,
-    /// List only resources that failed or are blocked
+    /// List only resources that failed, or are blocked by a failed dependency
     #[arg(long)]
     failed: bool,
     #[command(flatten)]

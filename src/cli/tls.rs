@@ -9,12 +9,12 @@ use quorate_cluster::tls::{Secret, TlsFlags};
 #[command(next_help_heading = "Security")]
 #[group(skip)]
 pub(super) struct Args {
-    /// Join token from `quorate cluster token`. Prefer --token-file or the variable, because other
-    /// users can see arguments in the process list
+    /// Join token from `quorate cluster token`. Prefer --token-file or the environment variable,
+    /// because other users can see arguments in the process list
     #[arg(long, global = true, env = "QUORATE_TOKEN", value_name = "TOKEN",
         hide_env_values = true, value_parser = secret)]
     token: Option<Secret>,
-    /// File with the join token. It must not be readable by other users
+    /// File with the join token. Other users must not be able to read the file
     #[arg(long, global = true, env = "QUORATE_TOKEN_FILE", value_name = "FILE")]
     token_file: Option<PathBuf>,
     /// Port on which voters issue certificates to new hosts. Use the same port on all hosts

@@ -30,16 +30,16 @@ const NODE_NAME_MAX: usize = 63;
 // A doc comment would replace the help of the commands.
 #[derive(clap::Args)]
 pub(super) struct NodeFlags {
-    /// Allow containers that run systemd. They are less isolated, so the site's commands could take
-    /// control of this machine
+    /// Allow containers that run systemd. Such containers are less isolated, so the site's commands
+    /// could take control of this machine
     #[arg(long, required = true)]
     allow_systemd: bool,
     /// Let the containers change their own addresses, routes and firewalls
     ///
-    /// If your site sets up a firewall, it must allow ports 2379 to 2381 from 10.91.0.0/16, so that
-    /// the containers can reach each other. Test the firewall from another container, because the
-    /// ports that `quorate dev` forwards bypass it. With this flag, the button "Cut off" in the
-    /// browser needs `nft` and `tc` on this machine.
+    /// If your site sets up a firewall, the firewall must allow ports 2379 to 2381 from
+    /// 10.91.0.0/16, so that the containers can reach each other. Test the firewall from another
+    /// container, because the ports that `quorate dev` forwards bypass the firewall. With this
+    /// flag, the button "Cut off" in the browser needs `nft` and `tc` on this machine.
     #[arg(long)]
     pub(super) allow_net_admin: bool,
     /// A host to start, with its labels
@@ -52,8 +52,8 @@ pub(super) struct NodeFlags {
     /// Use the content of FILE for the secret NAME, instead of a dummy value
     #[arg(long, value_name = "NAME=FILE", value_parser = parse_secret)]
     secret: Vec<(String, PathBuf)>,
-    /// Let the containers reach other networks, such as the internet. They can install the site's
-    /// Debian packages even without this flag
+    /// Let the containers reach other networks, such as the internet. The containers can install
+    /// the site's Debian packages even without this flag
     #[arg(long)]
     pub(super) online: bool,
     /// Do not look for this package in Debian, because it comes from a repository that the site

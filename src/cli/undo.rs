@@ -18,11 +18,11 @@ Examples:
 
 This command does not roll back a deploy. For that, use `quorate deploy rollback`.
 
-If a site has `gone: remove`, each host undoes the resources that no longer apply to it. When that \
-might be an accident, the undo is held until you decide. For example, this happens if more than 10 \
-resources would be undone, if a changed label caused the removal, or if the undo would lock out \
-the administrators. An empty role file also looks like an accident, so write `resources: {}` to \
-empty a role on purpose.
+An undo reverses the changes that a resource has made. If a site has `gone: remove`, each host \
+undoes the resources that no longer apply to it. When an undo might be an accident, the host waits \
+for your decision. For example, it waits if more than 10 resources would be undone, if a changed \
+label caused the removal, or if the undo would lock out the administrators. An empty role file \
+also looks like an accident, so write `resources: {}` to empty a role on purpose.
 
 The list gives the reason for each undo, and includes undos that have failed or are blocked by a \
 failure. --apply does not wait for the results, so check them with `quorate events`.

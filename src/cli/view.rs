@@ -59,7 +59,8 @@ pub(super) struct Args {
     /// The port of the page on 127.0.0.1 [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// The URL of a proxy that forwards to this port [default: detected in a GitHub codespace]
+    /// If you open the live view through a proxy, the proxy's URL [default: detected in a GitHub
+    /// codespace]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,
     /// Print the link as one line of JSON, with the key `url`

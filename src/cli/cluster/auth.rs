@@ -22,17 +22,17 @@ Examples:
                                 also allow exports to the channel `vhosts`
   quorate cluster auth disable  let every host with a certificate write all data
 
-Run these commands on a voter, or on a machine that is logged in. They work only if the cluster \
-uses its built-in certificate authority (CA). With authentication, etcd identifies each host by \
-the name in its certificate, so one host cannot pretend to be another.
+Run these commands on a voter, or on a machine that is logged in. The commands work only if the \
+cluster uses its built-in certificate authority (CA). With authentication, etcd identifies each \
+host by the name in its certificate, so one host cannot pretend to be another.
 
 When you enable authentication, each host publishes its exports again under its own etcd user, so \
-that other hosts can trust where they come from. The export policy (`quorate exports policy`) \
-defines what each host may export. Dangerous kinds of resources, such as `exec`, need an `allow` \
-rule in that policy.
+that other hosts can be sure which host an export comes from. The export policy \
+(`quorate exports policy`) defines what each host may export. Dangerous kinds of resources, such \
+as `exec`, need an `allow` rule in that policy.
 
 `enable` also saves a certificate for etcdctl in the state directory. This certificate expires \
-together with the host's certificate. To renew it, run `enable` again.";
+together with the host's certificate. To renew the etcdctl certificate, run `enable` again.";
 
 /// Arguments of `cluster auth`.
 #[derive(clap::Args)]
@@ -50,8 +50,8 @@ enum Verb {
     /// Enable authentication
     #[command(after_help = format!("{EXAMPLES}\n\n{EXIT_CODES}"))]
     Enable {
-        /// Also let hosts publish exports in this channel. You need not list channels that are
-        /// already in use, or that appear in the export policy
+        /// Also let hosts publish exports in this channel (a named group of exports). Channels that
+        /// are already in use, or named in the export policy, are allowed automatically
         #[arg(long, value_name = "CHANNEL")]
         channel: Vec<String>,
         #[command(flatten)]
@@ -59,7 +59,7 @@ enum Verb {
     },
     /// Create a long-lived login for a CI job, and print it
     Issue(issue::Args),
-    /// Revoke a login, and all logins that were created with it
+    /// Revoke a login, and all logins that were created from that login
     #[command(after_help = format!(
         "Examples:\n  quorate cluster auth revoke ann-laptop\n\nThe command also invalidates all \
          join tokens that were created from a logged-in machine, even if that machine used a \

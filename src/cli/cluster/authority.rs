@@ -22,10 +22,10 @@ Examples:
   quorate cluster authority change  replace the CA, for example after a voter
                                     was stolen
 
-Run `change` on a voter. It first makes all hosts trust both the old and the new certificate \
-authority (CA). Then each host gets a new certificate, and all hosts stop trusting the old CA. \
-Each agent restarts twice, but only one restarts at a time, so the cluster keeps working. If the \
-command is interrupted, run it again.
+Run `change` on a voter. The command first makes all hosts trust both the old and the new \
+certificate authority (CA). Then each host gets a new certificate, and all hosts stop trusting the \
+old CA. Each agent restarts twice, but only one restarts at a time, so the cluster keeps working. \
+If the command is interrupted, run it again.
 
 All earlier tokens become invalid, so everyone who deploys must log in again with a new token. A \
 host that is offline during the change also needs a new join token, which you pass to `quorate run \

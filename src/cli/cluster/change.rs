@@ -48,8 +48,9 @@ Examples:
   quorate cluster remove h3 --force --dry-run
                                      only print the plan
 
-You rarely need this command, because the cluster automatically replaces a dead voter if it has a \
-spare. To remove a host permanently, use `quorate host remove` instead.";
+You rarely need this command, because the cluster automatically replaces a dead voter if a spare \
+host is available. A voter counts as dead once it has been unreachable for the time in \
+`quorate run --dead-after`. To remove a host permanently, use `quorate host remove` instead.";
 
 /// The options that `size`, `leave` and `remove` share.
 #[derive(clap::Args)]

@@ -18,8 +18,8 @@ Examples:
   quorate cluster explain seen.json  show the decision for the saved state
 
 The agent that runs on the same host as etcd's leader decides all membership changes. To see what \
-it would decide in another situation, save the output of --json to a file, edit the file, and pass \
-it to this command.";
+that agent would decide in another situation, save the output of --json to a file, edit the file, \
+and pass it to this command.";
 
 /// Arguments of `cluster explain`.
 #[derive(clap::Args)]

@@ -26,8 +26,8 @@ Examples:
 
 The command prints the login as one line. Store it as a secret in your CI system, and pass it in \
 the variable QUORATE_LOGIN. The login contains the addresses of the current voters, so you must \
-add --seeds if all of them are later replaced. It stops working if you replace the cluster's CA, \
-or revoke the login that created it.";
+add --seeds if all of these voters are later replaced. The login stops working if you replace the \
+cluster's CA, or revoke the login that you used to create this one.";
 
 /// How long the token lasts that this command itself uses.
 const TOKEN_SECONDS: u64 = 60;

@@ -78,7 +78,7 @@ enum Verb {
     Size(change::Size),
     /// Make a host leave the cluster until its agent starts again
     Leave(change::Leave),
-    /// Take away the vote of a dead host
+    /// Take away a dead host's vote in etcd
     Remove(change::Remove),
     /// Make another voter the leader
     MoveLeader(change::MoveLeader),
@@ -88,7 +88,7 @@ enum Verb {
     /// Restart all agents one at a time, without losing the quorum
     #[command(visible_alias = "rolling-restart")]
     Roll(roll::Args),
-    /// Save, list, verify and restore snapshots of the store
+    /// Save, list, verify and restore snapshots of the cluster's data
     Snapshot(snapshot::Args),
     /// Restore a whole cluster from a snapshot, over ssh
     Restore(restore::Args),
@@ -96,9 +96,9 @@ enum Verb {
     Recover(recover::Args),
     /// Make this host forget its cluster, so that it can join another cluster
     Rejoin(rejoin::Args),
-    /// List the latest membership changes
+    /// List the latest changes to etcd's membership
     History(history::Args),
-    /// Show the last membership decision and why it was made
+    /// Show the last decision about etcd's members, and its reasons
     Explain(explain::Args),
     /// Manage logins, and the authentication of hosts
     Auth(auth::Args),

@@ -32,13 +32,14 @@ Examples:
   quorate cluster recover --snapshot FILE
                                          create a new cluster from a snapshot
 
-Run this command on one host only, and only if you cannot start the lost hosts again. It fails if \
-this host can still reach enough voters for a quorum. The command first copies this host's etcd \
-data to archive/ in the state directory, and restarts the agent if it is running.
+Run this command on one host only, and only if you cannot start the lost hosts again. The command \
+fails if this host can still reach enough voters for a quorum. Otherwise, it first copies this \
+host's etcd data to archive/ in the state directory, and restarts the agent if it is running.
 
-If a lost host comes back later, it normally rejoins by itself. It cannot do so if you recover \
-from a snapshot, or if you run this command on a learner, which has no vote yet. In these cases, \
-the output explains how to make the other hosts rejoin.
+If a lost host comes back later, it normally rejoins by itself. Lost hosts cannot rejoin by \
+themselves if you recover from a snapshot, or if you run this command on a learner (a new etcd \
+member that has no vote yet). In these cases, the output explains how to make the other hosts \
+rejoin.
 
 With --snapshot, the command tests the restore on a temporary copy before it stops the agent. To \
 restore a snapshot on several servers, use `quorate cluster restore` instead.";
@@ -56,8 +57,8 @@ pub(super) struct Args {
     /// Use the data of HOST even if another host has newer data. You must run the command on HOST
     #[arg(long, value_name = "HOST", requires = "lost_quorum")]
     from: Option<String>,
-    /// New peer URLs of this host. You can omit this option if you have already restarted the agent
-    /// with the new URLs
+    /// New URLs at which other etcd members reach this host. You can omit this option if you have
+    /// already restarted the agent with the new URLs
     #[arg(
         long,
         visible_alias = "peer-urls",

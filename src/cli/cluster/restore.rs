@@ -33,9 +33,9 @@ Pass every host that still exists as an argument. The command connects to the se
 temporary copy. It then stops the old members, restores the data, lets the other hosts join, and \
 logs this machine in. The old data stays in archive/ in each state directory.
 
-The snapshot may be older than what the hosts are running. So they keep their current deploy, \
-labels and collected exports until you have seen the differences and confirmed a second time. You \
-can repeat the command to finish an interrupted restore, or to add more hosts.
+The snapshot may be older than the deploy that the hosts run. The hosts therefore keep their \
+current deploy, labels and collected exports until you have seen the differences and confirmed a \
+second time. You can repeat the command to finish an interrupted restore, or to add more hosts.
 
 Exit codes:
   0    all hosts use the restored data, or wait because of --no-accept
@@ -66,7 +66,8 @@ pub(super) struct Args {
     /// site
     #[arg(long)]
     no_accept: bool,
-    /// Do not wait for these lost hosts to publish their exports again
+    /// Name the hosts that are permanently lost, so that the restore does not wait for their
+    /// exports
     #[arg(long, value_name = "HOST", value_delimiter = ',')]
     lost: Vec<String>,
     /// Restore the snapshot even if the cluster was already restored from it
@@ -75,8 +76,8 @@ pub(super) struct Args {
     /// Skip the test that first restores the snapshot to a temporary copy
     #[arg(long)]
     no_rehearsal: bool,
-    /// Skip three safety checks: for hosts that are unknown or were removed, for old voters that
-    /// still seem to run, and for servers whose etcd version cannot join
+    /// Restore even if a host is unknown or was removed, an old voter still seems to run, or a
+    /// server's etcd version cannot join the cluster
     #[arg(long)]
     force: bool,
     /// The name under which this machine remembers the cluster [default: its old name]
@@ -91,7 +92,7 @@ pub(super) struct Args {
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
     /// IP address at which other hosts reach the first new server [default: its main address, if
-    /// that is private]
+    /// the address is private]
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
     /// How long to wait for each step

@@ -36,10 +36,10 @@ To restore a cluster on several servers, use `quorate cluster restore`.
 Snapshots are stored in snapshots/ in the state directory. The agent keeps the five newest manual \
 snapshots and the five newest automatic ones, or fewer automatic ones if the disk is almost full.
 
-Each voter except the leader saves an automatic snapshot every six hours. If there is only one \
-voter, it saves them itself. The agent also tries to save a snapshot before `quorate cluster \
-remove` and before the cluster shrinks. If that fails, the agent reports the failure, but still \
-makes the change.";
+Each voter except the leader saves an automatic snapshot every six hours. In a cluster with only \
+one voter, that voter saves the automatic snapshots. The agent also tries to save a snapshot \
+before `quorate cluster remove` and before the cluster shrinks. If that snapshot fails, the agent \
+reports the failure, but still makes the change.";
 
 const FETCH_HELP: &str = "\
 Examples:

@@ -15,8 +15,8 @@ const EXAMPLES: &str = "\
 Examples:
   quorate cluster status  show all hosts and members
 
-In the table, STATE says whether a voter is the leader, is up or is down. LAG is the number of log \
-entries that the host's etcd is behind, and DATA is the size of its database. AGENT shows the \
+In the table, STATE says whether a voter is the leader, is up or is down. LAG shows by how many \
+log entries the host's etcd is behind, and DATA is the size of the etcd database. AGENT shows the \
 agent's version and uptime, or `missing`. Below the table, `pending` shows a membership change \
 that is in progress, and the `waiting` lines explain why a host keeps its role.
 
@@ -44,13 +44,14 @@ Keys of `cluster`:
   leader:    the host whose etcd is the leader
   decides:   name of the host whose agent adds and removes members
   pending:   the membership change that is in progress
-  readable:  true if the store answers
+  readable:  true if etcd answers
   note:      a remark about the state of the cluster
   hosts:     one entry for each host
   last_seen: when each offline host was last seen
 
 Keys of a host:
-  host, role:    name and role of the host; a spare has the role `volunteer`
+  host, role:    name and role of the host; `volunteer` means a spare, which
+                 can replace a dead voter
   why:           the reasons for this role
   agent.version: version of quorate
   agent.etcd:    version of etcd

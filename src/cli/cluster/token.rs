@@ -37,9 +37,9 @@ Examples:
                          join the cluster with a token
 
 A new host exchanges the token for its certificate. The token also identifies the cluster's \
-certificate authority (CA), so the host cannot be tricked into joining another cluster. The host \
-sends its request to the join port of a seed, which is the client port plus 2, and usually 2381. \
-To use another port, set --join-port on all hosts.";
+certificate authority (CA), so the host cannot be tricked into joining another cluster. The new \
+host sends its request to a host in --seeds, on the join port. That port is etcd's client port \
+plus 2, usually 2381. To use another port, set --join-port on all hosts.";
 
 /// Arguments of `cluster token`.
 #[derive(clap::Args)]

@@ -25,18 +25,18 @@ pub(super) struct Consent {
     // Released versions of `quorate-book` look for the old name in this help.
     /// Confirm harmful changes, such as stopping a service, without being asked
     ///
-    /// `quorate plan` prints the code, and so does a deploy that stops because it needs
-    /// confirmation. The code is valid only for the listed changes on the listed hosts. On a test
-    /// cluster, you can pass `all` to allow any change. The older name of this flag is
+    /// `quorate plan` prints the confirmation code, and so does a deploy that stops because it
+    /// needs confirmation. The code is valid only for the listed changes on the listed hosts. On a
+    /// test cluster, you can pass `all` to allow any change. The older name of this flag is
     /// --allow-undocmd.
     ///
     /// A deploy also counts as harmful if its Git history lacks the commit that is currently
-    /// deployed, because it would revert that commit. A shallow clone can trigger this by mistake,
-    /// so fetch the full history in CI.
+    /// deployed, because deploying would revert that commit. A shallow clone can cause a false
+    /// alarm, so fetch the full history in CI.
     #[arg(long, alias = "allow-undocmd", value_name = "CODE")]
     confirm: Option<String>,
-    /// Never prompt. This does not confirm harmful changes: if they need confirmation, the command
-    /// fails unless you pass --confirm
+    /// Never prompt. This flag does not confirm harmful changes: if they need confirmation, the
+    /// command fails unless you pass --confirm
     #[arg(shared = Flag::Yes)]
     yes: bool,
 }

@@ -69,7 +69,7 @@ executable, but no other permissions and no empty directories. A symbolic link i
 of its target, which must be inside the site.
 
 The command does not wait for offline hosts. However, a host that has only just lost power or its \
-network still appears to be online, so the command waits for it and then exits with code 6.
+network still appears to be online, so the command waits for that host and then exits with code 6.
 
 Some keys of the JSON output:
   undocmds:           the undo commands that would run
@@ -100,19 +100,19 @@ Exit codes:
 const STATUS_HELP: &str = "\
 Examples:
   quorate deploy status          show the current state of each host
-  quorate deploy status --check  exit with an error if a host has not converged
+  quorate deploy status --check  fail if a host is behind, offline or unhealthy
 
 JSON output:
   v:      version of the format (currently 1)
   newest: the number (`id`) and details (`record`) of the newest deploy
   unfinished_deploy: present while a deploy has steps left, with the keys
-          `deploy`, `step` (the current one) and `steps` (their number)
+          `deploy`, `step` (the current one) and `steps` (the total)
   unfinished_rollback: present while a rollback has steps left, with the keys
           `deploy`, `hosts` (those that wait) and `command` (to finish it)
   hosts:  one entry for each host, with the keys `host`, `state` and `text`,
           and `problem` if the host has a problem that `state` does not show.
           `paused` is null or describes the pause, and `drift` counts the
-          resources that differ because of a pause or `noop`. An offline host
+          resources left unrepaired by a pause or `noop`. An offline host
           may have `last_seen`, in seconds since 1970
 
 Values of `state`:
@@ -169,26 +169,28 @@ struct Submit {
     ///
     /// Each value says how many hosts have the deploy after that step, so `1,3` deploys to one
     /// host, and then to two more. Only hosts that are online and would change are counted. If the
-    /// last step contains a change that no host has tried yet, the command adds a step to try it
-    /// first.
+    /// last step contains a change that no host has tried yet, the command adds an earlier step
+    /// that tries this change.
     ///
-    /// Each step also waits until other hosts have collected the changed exports. A paused host
-    /// does not cause a rollback, and neither does an earlier failure that the deploy does not
-    /// affect. Ctrl-C pauses the deploy. To continue, run the same command again.
+    /// If a step changes resources that its hosts export, it also waits until other hosts have
+    /// collected the changes. A paused host does not cause a rollback, and neither does an earlier
+    /// failure that the deploy does not affect. Ctrl-C pauses the deploy. To continue, run the same
+    /// command again.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     steps: Vec<Step>,
     /// Require the hosts to stay healthy for this long after each step, such as 30s or 5m
     ///
-    /// The step fails as soon as a repeating probe becomes unhealthy, a service keeps crashing, a
-    /// resource fails, or a host goes offline. Without --steps, the command reports the failure,
-    /// but does not roll back. This time does not count towards --wait.
+    /// The step fails as soon as a repeating health check (`probe`) becomes unhealthy, a service
+    /// keeps crashing, a resource fails, or a host goes offline. Without --steps, the command
+    /// reports the failure, but does not roll back. The time in --healthy-for does not count
+    /// towards --wait.
     #[arg(long, value_name = "DURATION", value_parser = flags::seconds(1..=86_400))]
     healthy_for: Option<Duration>,
     /// Fail, and deploy nothing, if one of the selected hosts is offline
     #[arg(long)]
     require_online: bool,
-    /// Make a host return to its previous deploy if it cannot reach the cluster within this time
-    /// after applying the new one. The value 0 turns this off [default: 2m]
+    /// After applying the deploy, each host has this long to reach the cluster. A host that cannot
+    /// do so returns to its previous deploy. The value 0 turns this check off [default: 2m]
     #[arg(long, value_name = "DURATION", value_parser = flags::seconds(0..))]
     return_after: Option<Duration>,
     /// Description of the deploy, shown by `quorate deploy list`
@@ -197,9 +199,9 @@ struct Submit {
     /// Deploy even if an earlier deploy of the same files was rolled back or rejected
     #[arg(long)]
     again: bool,
-    /// Deploy only if this is still the newest deploy, so that you do not overwrite someone else's
-    /// changes. Use 0 if there are no deploys yet. Leave out this flag when you continue a paused
-    /// deploy, because that deploy is now the newest one
+    /// Deploy only if the newest deploy still has this number, so that you do not overwrite someone
+    /// else's changes. Use 0 if there are no deploys yet. Leave out this flag when you continue a
+    /// paused deploy, because that deploy is now the newest one
     #[arg(long, value_name = "NUMBER")]
     after: Option<u64>,
     /// Deploy even if a resource uses an incomplete file, such as an empty Git submodule, a Git LFS
@@ -207,7 +209,7 @@ struct Submit {
     #[arg(long)]
     allow_incomplete: bool,
     /// Let each host undo up to this many resources that you have removed from the site. If there
-    /// are more, the host waits for `quorate undo` [default: 10]
+    /// are more, the host waits for you to decide with `quorate undo` [default: 10]
     #[arg(long, value_name = "NUMBER")]
     allow_undo: Option<usize>,
     #[command(flatten)]
@@ -215,12 +217,12 @@ struct Submit {
     /// Decrypt the site's secrets with the private key in this file. The program `age` must be
     /// installed
     ///
-    /// The command encrypts each secret again for the hosts that may read it. It needs your key
-    /// only if a secret has changed, or if another host may now read it.
+    /// The command encrypts each secret again for the hosts that may read it. Your key is needed
+    /// only if a secret has changed, or if an additional host may now read a secret.
     #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
     age_identity: Option<PathBuf>,
     /// Encrypt the secrets for these hosts even though their keys have changed, for example because
-    /// you reinstalled them
+    /// you reinstalled the hosts
     #[arg(long, value_name = "HOST", value_delimiter = ',', value_parser = HostName::parse)]
     accept_new_key: Vec<HostName>,
 }
@@ -265,7 +267,8 @@ enum Verb {
     #[command(after_help = STATUS_HELP)]
     Status {
         /// Exit with code 6 if a host is offline, has not applied its deploy yet, or is unhealthy
-        /// according to `quorate status`. A deploy or rollback that has steps left also counts
+        /// according to `quorate status`. The exit code is also 6 while a deploy or rollback has
+        /// steps left
         #[arg(long)]
         check: bool,
         #[arg(shared = Flag::Json)]

@@ -40,9 +40,9 @@ pub(in crate::cli) struct Plan {
     /// Also show the changed lines
     #[arg(long)]
     diff: bool,
-    /// Also ask each host for a dry run, which compares the site with the host's actual state. This
-    /// runs guard commands such as `ifcmd`, so your login must be allowed to deploy. Hosts skip the
-    /// resources that you have not edited, if they already watch them for changes
+    /// Also ask each host for a dry run, which compares the site with the host's actual state. A
+    /// dry run executes the site's test commands, such as `ifcmd`, so your login must be allowed to
+    /// deploy. A host skips each unedited resource that it already watches for changes
     #[arg(long)]
     live: bool,
     /// With --live: decrypt new secrets with the private key in this file, so that the dry runs can

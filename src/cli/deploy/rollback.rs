@@ -31,17 +31,18 @@ pub(super) struct Options {
     /// The deploy to return to [default: the previous one]
     #[arg(value_name = "NUMBER")]
     pub(super) to: Option<u64>,
-    /// Roll back only this deploy, which must be the newest one. If it was already rolled back, the
-    /// command just finishes the remaining steps of that rollback. With this flag, reverting a Git
-    /// commit needs no confirmation
+    /// Roll back only this deploy, which must be the newest one. If that deploy was already rolled
+    /// back, the command just finishes the remaining steps of that rollback. With this flag,
+    /// reverting a Git commit needs no confirmation
     #[arg(long, value_name = "NUMBER")]
     from: Option<u64>,
     /// Roll back in steps, such as `1,10%,all`, instead of on all hosts at once
     ///
-    /// All broken hosts are rolled back first, at the same time. The values then count the healthy
-    /// hosts, as in `quorate deploy --steps`. If the list does not end with `all`, the command
-    /// continues with steps of the same size as the last one. A step ends when its hosts have
-    /// converged, or when --wait expires. The rollback continues even if a host fails.
+    /// All broken hosts are rolled back first, at the same time. The values in the list then count
+    /// only the healthy hosts, as in `quorate deploy --steps`. If the list does not end with `all`,
+    /// the command continues with steps of the same size as the last one. A step ends when its
+    /// hosts have applied the earlier deploy, or when --wait expires. The rollback continues even
+    /// if a host fails.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     pub(super) steps: Vec<Step>,
     /// Only show what the rollback would change on each host

@@ -34,9 +34,9 @@ Examples:
   quorate dev site/ --allow-systemd --host web1,role=web --host db1
 
 Each host runs as a container with Debian 13, so you need Docker or Podman, and the package \
-quorate-book. By default, the command starts the hosts that the site names, or h1, h2 and h3 if it \
-names none. If the site names more than eight hosts, at most three start for each combination of \
-groups and roles.
+quorate-book. By default, the command starts the hosts that the site names, or h1, h2 and h3 if \
+the site names none. If the site names more than eight hosts, the command starts at most three \
+hosts for each combination of groups and roles.
 
 Whenever you save a file, the command checks the site and deploys it, without asking you to \
 confirm harmful changes. If the check finds a mistake, the last good version keeps running. If a \
@@ -64,13 +64,14 @@ pub(super) struct Args {
     site: Option<PathBuf>,
     #[command(flatten)]
     nodes: NodeFlags,
-    /// Print the link to the live view, but do not open a browser
+    /// Print the link to the live view (a web page of the hosts), but do not open a browser
     #[arg(long)]
     no_open: bool,
     /// The port of the live view [default: a free port]
     #[arg(long)]
     port: Option<u16>,
-    /// The URL of a proxy that forwards to this port [default: detected in a GitHub codespace]
+    /// If you open the live view through a proxy, the proxy's URL [default: detected in a GitHub
+    /// codespace]
     #[arg(long, value_name = "URL")]
     forwarded_url: Option<String>,
     /// Print one line of JSON for each result and each forwarded port

@@ -46,7 +46,7 @@ enum Verb {
         /// Show only the exports of HOST
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
-        /// Show only exports in this channel
+        /// Show only exports in this channel (a named group of exports)
         #[arg(long)]
         channel: Option<String>,
         /// Show only exports of this kind
@@ -86,7 +86,7 @@ enum Verb {
         #[command(flatten)]
         which: Which,
     },
-    /// Remove the exports of offline hosts from the store
+    /// Remove the exports of offline hosts from the cluster
     #[command(after_help = format!(
         "Examples:\n  quorate exports purge --gone --dry-run\n  quorate exports purge --from \
          web9\n\nOther hosts normally keep the files that they collected from these exports. Such \
@@ -97,7 +97,7 @@ enum Verb {
         /// Remove the exports that `quorate exports list` shows as `gone` or `host removed`
         #[arg(long, required_unless_present = "from", conflicts_with = "from")]
         gone: bool,
-        /// Remove all exports of HOST, even those with `lifetime: permanent`
+        /// Remove all exports of HOST, even those that never expire (`lifetime: permanent`)
         #[arg(long, value_name = "HOST")]
         from: Option<String>,
         /// Only show what would be removed

@@ -36,11 +36,12 @@ Example of a policy file:
   - deny: {}
 
 This example forbids files whose names start with `secret-`. The web hosts may export other files \
-and `kv` resources in the channel `default`. Hosts with the label role=deploy may export commands.
+and shared values (`kv` resources), but only in the channel `default`. A channel is a named group \
+of exports. Hosts with the label role=deploy may export commands.
 
 The first matching rule decides whether an export is allowed. All conditions of a rule are \
-optional, so `deny: {}` matches every export. No collect rule can override the policy, not even \
-with `allow: [power, unauthenticated]`.
+optional, so `deny: {}` matches every export. No collect rule can override the policy, whatever \
+the rule lists in its own `allow`.
 
 ";
 
@@ -49,9 +50,9 @@ fn after_help() -> String {
     let powerful = kind::exportable().filter(|kind| kind.power() == Power::Powerful);
     let powerful: Vec<String> = powerful.map(|kind| format!("`{}`", kind.name())).collect();
     format!(
-        "{EXAMPLES}By default, hosts may not export these kinds: {}. To permit them, add an \
-         `allow` rule. All other kinds are allowed unless a rule denies them. A new policy takes \
-         effect immediately, on both exporting and collecting hosts.\n\n{EXIT_CODES}",
+        "{EXAMPLES}By default, hosts may not export these kinds: {}. To permit one of these kinds, \
+         add an `allow` rule. All other kinds are allowed unless a rule denies them. A new policy \
+         takes effect immediately, on both exporting and collecting hosts.\n\n{EXIT_CODES}",
         powerful.join(", ")
     )
 }

@@ -36,8 +36,8 @@ Examples:
   quorate new .         write a site into this directory, which must be empty
 
 The new site has two roles, and demonstrates groups, variables, facts, a template file and a loop. \
-It is safe to apply, because it only writes files below /tmp/quorate-demo. Your editor can use the \
-files in schema/ to complete and check keys. They are not deployed.
+It is safe to apply, because it only writes files below /tmp/quorate-demo. The files in schema/ \
+let your editor complete and check YAML keys, and are left out of deploys.
 
 Exit codes:
   0  success
