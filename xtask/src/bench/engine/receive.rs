@@ -120,8 +120,8 @@ pub(super) fn sent(
         value.display()
     );
     let receiver = format!(
-        "  file:\n  - name: receiver\n    path: {}\n    mode: '0644'\n    recv:\n      content: {{kind: \
-         exec, name: sender, key: stdout}}\n",
+        "  file:\n  - name: receiver\n    path: {}\n    mode: '0644'\n    recv:\n      \
+         content: {{kind: exec, name: sender, key: stdout}}\n",
         received.file.display()
     );
     let mut agent = Agent::new(program, folder, &[]);

@@ -1,5 +1,5 @@
-//! Generates the benchmark's configuration for CFEngine, Puppet and Salt, and in mgmt's format. Each
-//! tool must create the same N files with mode 0644. Each file has a different content of 100 bytes.
+//! Generates the benchmark's configuration for CFEngine, Puppet and Salt, and in mgmt's format.
+//! Each tool must create the same N files with mode 0644 and different contents of 100 bytes.
 
 use std::fmt::Write as _;
 use std::path::Path;
