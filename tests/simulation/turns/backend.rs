@@ -115,6 +115,8 @@ pub(super) struct Backend {
     /// The machine, with what survives the agent.
     on_disk: Release,
     started: Option<Release>,
+    /// The last release that has passed a check.
+    checked: Option<Release>,
     ready_at: u64,
     pub(super) owes_restart: bool,
     pub(super) is_hung: bool,
@@ -434,6 +436,7 @@ impl Backend {
             name,
             on_disk: Release::FIRST,
             started: Some(Release::FIRST),
+            checked: None,
             ready_at: 0,
             owes_restart: false,
             is_hung: false,
@@ -494,16 +497,14 @@ impl Backend {
         if works && self.started.is_some_and(|release| release.port() == view.monitored_port) {
             view.tally.pass();
             view.has_passed = true;
+            self.checked = self.started;
             return Ok(());
         }
 
         view.tally.fail(true);
-        let wanted_port = view.deploy.as_ref().map(|deploy| deploy.release.port());
-        if works
-            && view.held.contains(&view.ids.file)
-            && wanted_port == Some(view.monitored_port)
-            && !self.owes_restart
-        {
+        // A service that has passed stays healthy while its next release waits for a turn.
+        let is_waiting = view.held.contains(&view.ids.file) && !self.owes_restart;
+        if works && is_waiting && self.checked == self.started {
             return Err(format!("{} probes a release that it has not started", self.name));
         }
         Ok(())
