@@ -115,8 +115,8 @@ pub(super) struct Backend {
     /// The machine, with what survives the agent.
     on_disk: Release,
     started: Option<Release>,
-    /// The last release that has passed a check.
-    checked: Option<Release>,
+    /// Whether the service has passed a check since its start.
+    has_passed_check: bool,
     ready_at: u64,
     pub(super) owes_restart: bool,
     pub(super) is_hung: bool,
@@ -139,6 +139,8 @@ struct Agent {
     may_restart: bool,
     /// Whether the service was restarted since its last turn or drain began.
     has_restarted: bool,
+    /// Whether the probe has given up since that restart. The turn then ends without its export.
+    has_timed_out: bool,
     /// Whether the host served until the drain of its present turn.
     has_unlisted: bool,
     /// When the run of the probe gives up. `None` while it waits for the restart.
@@ -295,6 +297,7 @@ impl Agent {
             guarded: BTreeSet::new(),
             may_restart: false,
             has_restarted: false,
+            has_timed_out: false,
             has_unlisted: false,
             probe_deadline: None,
         }
@@ -436,7 +439,7 @@ impl Backend {
             name,
             on_disk: Release::FIRST,
             started: Some(Release::FIRST),
-            checked: None,
+            has_passed_check: false,
             ready_at: 0,
             owes_restart: false,
             is_hung: false,
@@ -463,6 +466,7 @@ impl Backend {
     }
 
     fn start_service(&mut self, cluster: &Cluster) {
+        self.has_passed_check = false;
         self.started = Some(self.on_disk);
         self.is_hung = false;
         self.ready_at = cluster.now + if self.on_disk.quality == Quality::Slow { 8 } else { 2 };
@@ -497,14 +501,14 @@ impl Backend {
         if works && self.started.is_some_and(|release| release.port() == view.monitored_port) {
             view.tally.pass();
             view.has_passed = true;
-            self.checked = self.started;
+            self.has_passed_check = true;
             return Ok(());
         }
 
         view.tally.fail(true);
         // A service that has passed stays healthy while its next release waits for a turn.
         let is_waiting = view.held.contains(&view.ids.file) && !self.owes_restart;
-        if works && is_waiting && self.checked == self.started {
+        if works && is_waiting && self.has_passed_check {
             return Err(format!("{} probes a release that it has not started", self.name));
         }
         Ok(())
@@ -631,6 +635,7 @@ impl Backend {
                 self.start_service(cluster);
                 self.owes_restart = false;
                 agent.has_restarted = true;
+                agent.has_timed_out = false;
                 agent.has_unlisted = false;
                 RunState::Done
             }
@@ -645,6 +650,7 @@ impl Backend {
                 view.probe = RunState::Done;
             } else if cluster.now >= deadline {
                 view.probe = RunState::Failed;
+                agent.has_timed_out = true;
             }
         }
     }
@@ -660,7 +666,8 @@ impl Backend {
         }
         if had_lock && !locker.holds(LOCK) && std::mem::take(&mut agent.has_restarted) {
             let is_back = !agent.view.is_confirmed() || cluster.exports.contains_key(&self.name);
-            deeds.push(Deed::ReleasesLock { is_back: is_back || self.is_in_maintenance });
+            let is_excused = agent.has_timed_out || self.is_in_maintenance;
+            deeds.push(Deed::ReleasesLock { is_back: is_back || is_excused });
         }
 
         let address = address(&self.name);

@@ -9,7 +9,8 @@
 //! 5. A change that has failed on a healthy host goes no further, and that host keeps the lock. A
 //!    change that has not passed anywhere is tried on one sick host at most.
 //! 6. Nothing blocks the cure. A host whose turn has failed takes a new one for new definitions,
-//!    one that is cut off needs none, and rules 4 and 5 apply only where the service has worked.
+//!    one that is cut off needs none, one that waits as the last backend keeps no lock, and rules
+//!    4 and 5 apply only where the service has worked.
 //!
 //! After each event, the agent calls [`Turns::settle`] and then [`Turns::step`], and carries out
 //! the effects of each before it goes on.
@@ -409,6 +410,19 @@ impl Turns {
         self.peers(tracked, host).filter(|_| is_listed)?.last_backend(&exports)
     }
 
+    /// The last backend gets its next turn only once another host serves, and that host may need
+    /// the lock to recover. If the last turn has failed, its record still holds that change back.
+    fn blocks_its_own_cure(
+        &self,
+        tracked: &TrackedService,
+        gate: &Gate,
+        host: &dyn TurnHost,
+    ) -> bool {
+        tracked.serves(host)
+            && tracked.wants_since.is_some()
+            && matches!(self.last_backend(tracked, gate, host), Some(TurnWait::LastBackend { .. }))
+    }
+
     /// What keeps a service from queueing for its lock.
     fn obstacle(
         &self,
@@ -443,7 +457,9 @@ impl Turns {
         let mut demand =
             Demand { keeps: self.inherited.clone().unwrap_or_default(), ..Demand::default() };
         for tracked in self.services.values().filter(|tracked| tracked.keeps_lock()) {
-            demand.keeps.extend(tracked.service.lock.clone());
+            if !self.blocks_its_own_cure(tracked, gate, host) {
+                demand.keeps.extend(tracked.service.lock.clone());
+            }
         }
 
         let mut waits = BTreeMap::new();

@@ -341,7 +341,8 @@ impl TrackedService {
         // A change that is replaced before it has passed must not go further either.
         let is_replaced =
             has_change && self.record.turn.as_ref().is_some_and(|turn| !turn.covers_wanted);
-        if is_replaced && self.condition(host) != Condition::Healthy {
+        if is_replaced && (self.has_unloaded_parts() || self.condition(host) != Condition::Healthy)
+        {
             self.note_failure();
         }
 
@@ -376,6 +377,13 @@ impl TrackedService {
         self.record.turn = Some(turn);
         self.is_revised = true;
         self.note_change(host);
+    }
+
+    /// Whether a turn may have written parts that no restart has loaded. The health of the service
+    /// says nothing about those.
+    fn has_unloaded_parts(&self) -> bool {
+        let running = self.record.running.as_ref();
+        running.is_some_and(|running| running.parts.values().any(String::is_empty))
     }
 
     /// The effect that lets an opened turn begin.
