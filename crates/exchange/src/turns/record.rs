@@ -113,6 +113,10 @@ pub(super) struct ServiceRecord {
     /// The change that the site wants, and the digests of its parts.
     pub(super) wanted: ServiceChange,
     pub(super) wanted_parts: BTreeMap<String, String>,
+    /// The changes that it wanted before, the newest last. After a rollback, their deploys tell
+    /// which failures of other hosts concern this one.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) wanted_before: Vec<ServiceChange>,
     pub(super) passed: Option<ServiceChange>,
     /// The newest comes last.
     pub(super) failures: Vec<FailedChange>,

@@ -15,8 +15,8 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
 use quorate_resources::kind::ledger::UNDO;
 
-/// How many failed changes a host remembers for one service.
-const FAILURES_MAX: usize = 8;
+/// How many failed changes, and how many earlier ones, a host remembers for one service.
+const CHANGES_MAX: usize = 8;
 
 /// How far the host has got with the wanted definitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,18 +93,13 @@ impl TrackedService {
         if self.service == service && !self.is_revised {
             return;
         }
-        let record = &mut self.record;
-        record.lock.clone_from(&service.lock);
-        let is_new_change = record.wanted_parts != service.definitions.parts;
+        self.record.lock.clone_from(&service.lock);
+        let is_new_change = self.record.wanted_parts != service.definitions.parts;
         if is_new_change {
-            record.wanted_parts.clone_from(&service.definitions.parts);
-            record.wanted = ServiceChange::default();
-            record.wanted.digest.clone_from(&service.public_digest);
-            if let Some(turn) = &mut record.turn {
-                turn.covers_wanted = false;
-            }
+            self.replace_wanted(&service);
         }
 
+        let record = &mut self.record;
         self.is_outdated = match &record.running {
             Some(running) => running.parts != service.definitions.parts,
             None => !service.is_command && (self.is_outdated || is_new_change),
@@ -114,6 +109,31 @@ impl TrackedService {
             record.running = Some(self.service.definitions.clone());
         }
         self.compare(me);
+    }
+
+    fn replace_wanted(&mut self, service: &Service) {
+        // Files that no restart has loaded are unproven, however healthy the old service is.
+        if self.has_unloaded_parts() {
+            self.note_failure();
+        }
+
+        let record = &mut self.record;
+        record.wanted_parts.clone_from(&service.definitions.parts);
+        if let Some(turn) = &mut record.turn {
+            turn.covers_wanted = false;
+        }
+
+        let digest = &service.public_digest;
+        let earlier = &mut record.wanted_before;
+        let wanted = match earlier.iter().position(|change| change.digest == *digest) {
+            Some(at) => earlier.remove(at),
+            None => ServiceChange { digest: digest.clone(), ..ServiceChange::default() },
+        };
+        let replaced = std::mem::replace(&mut record.wanted, wanted);
+        if !replaced.deploys.is_empty() && replaced.digest != *digest {
+            earlier.push(replaced);
+            earlier.drain(..earlier.len().saturating_sub(CHANGES_MAX));
+        }
     }
 
     /// The definitions that the probes and exports follow.
@@ -341,8 +361,7 @@ impl TrackedService {
         // A change that is replaced before it has passed must not go further either.
         let is_replaced =
             has_change && self.record.turn.as_ref().is_some_and(|turn| !turn.covers_wanted);
-        if is_replaced && (self.has_unloaded_parts() || self.condition(host) != Condition::Healthy)
-        {
+        if is_replaced && self.condition(host) != Condition::Healthy {
             self.note_failure();
         }
 
@@ -379,8 +398,7 @@ impl TrackedService {
         self.note_change(host);
     }
 
-    /// Whether a turn may have written parts that no restart has loaded. The health of the service
-    /// says nothing about those.
+    /// Whether a turn may have written parts that no restart has loaded.
     fn has_unloaded_parts(&self) -> bool {
         let running = self.record.running.as_ref();
         running.is_some_and(|running| running.parts.values().any(String::is_empty))
@@ -445,7 +463,7 @@ impl TrackedService {
             old.change.deploys.into_iter().for_each(|deploy| failure.change.add_deploy(deploy));
         }
         record.failures.push(failure);
-        record.failures.drain(..record.failures.len().saturating_sub(FAILURES_MAX));
+        record.failures.drain(..record.failures.len().saturating_sub(CHANGES_MAX));
     }
 
     fn enter(&mut self, stage: TurnStage) {
