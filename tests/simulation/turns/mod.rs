@@ -170,3 +170,12 @@ fn bad_release_stays_put_and_the_last_backend_serves() {
     println!("{count} seeds, {restarts} restarts, {bad_starts} of them into a bad release");
     assert!(count < SEEDS || (restarts > 4 * count && bad_starts > count / 2), "little happens");
 }
+
+/// These seeds have a last backend that holds the lock, maintenance between a write and its
+/// restart, and a rollback to a change that has failed under the number of another deploy.
+#[test]
+fn rare_combinations_of_faults_keep_the_promises() {
+    for seed in [1535, 2120, 2917, 5998, 16527, 17158] {
+        assert_eq!(Shop::new(seed, None).run(), Ok(()), "QUORATE_SEED={seed}");
+    }
+}
