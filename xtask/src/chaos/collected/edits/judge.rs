@@ -153,7 +153,11 @@ impl Judge {
             Some(Action::FailRollout(broken)) if broken != host => Some(broken),
             _ => return,
         };
-        let earlier: Vec<u8> = self.restarting.iter().copied().take(SINGLE_STEPS).collect();
+        // On the way back, an older agent takes up a step although its restart is not counted.
+        let is_forward = matches!(self.action, Some(Action::Deploy(..)));
+        let is_counted = |host: &u8| is_forward || self.layout.is_tested(*host);
+        let single_steps = (1..).take(SINGLE_STEPS).filter(is_counted).count();
+        let earlier: Vec<u8> = self.restarting.iter().copied().take(single_steps).collect();
         self.restarting.push(host);
 
         if let Some(other) = broken.iter().chain(&earlier).find(|it| !self.restarted.contains(it)) {
