@@ -1,5 +1,8 @@
 //! The `quorate` program. It passes its arguments to the library, and exits with the code that the
 //! library returns.
+//!
+//! It keeps the system's allocator. mimalloc would save about a quarter of the time of a run with
+//! nothing to do, but needs up to 35 MiB more memory.
 
 use std::ffi::OsString;
 use std::process::ExitCode;

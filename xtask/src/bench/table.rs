@@ -40,8 +40,7 @@ struct Goal {
 }
 
 /// The performance targets. Each entry sets the target for one scenario at one workload size
-/// (number of resources). `docs/performance.md` explains the scenarios and names the reference
-/// machine.
+/// (number of resources). They apply to the profile `dist` on 2 processors of an AMD EPYC.
 const GOALS: [(&str, usize, Goal); 78] = [
     ("apply", 10_000, goal("G1", 1200.0, Some(2.1))),
     ("apply", 100_000, goal("G4", 12_000.0, Some(2.1))),

@@ -131,7 +131,7 @@ pub struct Child<'a> {
     pub mode: Mode,
     /// Whether etcd itself checks membership changes (`--strict-reconfig-check`). With this check,
     /// etcd rejects a change until all voters have been connected for 5 s. Because of this wait, it
-    /// takes longer to add a voter.
+    /// takes 5.8 instead of 1.2 s to grow from one voter to three (etcd 3.4).
     pub strict: bool,
     /// The size limit of etcd's data in bytes.
     pub quota: u64,

@@ -5,7 +5,8 @@
 //! request a poll while the first is still polling. The second thread does not wait, but only sets
 //! a flag. The first thread then polls once more.
 //!
-//! Sending each result to another thread would cost about three context switches for each resource.
+//! Sending each result to another thread would cost about three context switches for each resource:
+//! 0.79 instead of 0.50 s of processor time to check a chain of 10,000 files on an AMD EPYC.
 //! In return, the loop must call `Runs::hand_over` before lengthy work, so that another thread
 //! takes the waiting runs.
 
