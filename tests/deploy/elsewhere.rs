@@ -367,6 +367,9 @@ fn deployer_manages_the_cluster_through_a_voter() {
     cluster.with_login(&login, "cluster snapshot list").says("run it on");
     cluster.on_host(&["events"]).says("asked to set the desired size to 3");
 
+    // After `auth enable`, each agent publishes its key anew.
+    let takes_jobs = || cluster.with_login(&login, "exec --on h2 -- true").code == 0;
+    support::wait_for("the key of h2", || takes_jobs().then_some(()));
     cluster.with_login(&login, "host remove h2 --yes").exits(0).says("certificates are revoked");
     assert_eq!(client.exit_code(), 0);
     assert!(!second.state().join("tls/host.key").exists());
