@@ -92,7 +92,7 @@ fn readme_command(words: &str) -> Command {
     command
 }
 
-/// The introduction starts no nodes, so the book's check does not run its commands.
+/// The book's check does not run the introduction's `sh` blocks.
 #[test]
 fn introduction_has_only_commands_of_the_readme() {
     let readme = include_str!("../../../README.md");
