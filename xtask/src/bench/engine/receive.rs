@@ -150,7 +150,8 @@ pub(super) fn exported(
              '0644'\n    content: \"{text}\\n\"\n"
         )
     };
-    let rule = format!("collect:\n- kind: file\n  pattern: {}/\n", received.folder.display());
+    let into = received.folder.display();
+    let rule = format!("collect:\n- rule: values\n  kind: file\n  into: {into}/\n");
     // Form a cluster whose only voter is the exporting host.
     let urls = [(); 4].map(|()| format!("http://127.0.0.1:{}", free_port()));
     let host = |name, client, peer, more: &[&str]| {
