@@ -55,7 +55,8 @@ fn group_by_codes(parent: &Command, path: &str, groups: &mut Vec<(Vec<String>, E
     commands.sort_by_key(|command| command.get_name());
 
     for command in commands {
-        let (name, codes) = (format!("{path}{}", command.get_name()), exit_codes(command));
+        let name = format!("{path}{}", command.get_name());
+        let codes = exit_codes(command);
         if codes != exit_codes(parent) {
             match groups.iter_mut().find(|(_, known)| *known == codes) {
                 Some((names, _)) => names.push(format!("`{name}`")),

@@ -19,7 +19,7 @@ const FEW_FILES: usize = 50;
 const MANY_FILES: usize = 5000;
 const DEPLOYS: usize = 9;
 /// Lets a host finish the work that follows its report.
-const REST: Duration = Duration::from_millis(1200);
+const REPORT_PAUSE: Duration = Duration::from_millis(1200);
 
 pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
     let few = cost(plan, FEW_FILES)?;
@@ -38,7 +38,8 @@ pub(super) fn measure(plan: &mut Plan) -> anyhow::Result<()> {
 
 /// The median processor time of a host that is no voter, and does not run the command.
 fn cost(plan: &Plan, n: usize) -> anyhow::Result<Duration> {
-    let (program, etcd) = (&plan.ours.program, crate::bench::etcd()?);
+    let program = &plan.ours.program;
+    let etcd = crate::bench::etcd()?;
     let folder = plan.fresh("deploy-")?;
     let urls = [(); 4].map(|()| format!("http://127.0.0.1:{}", free_port()));
     let agent = |name, client, peer, more: &[&str]| {
@@ -54,7 +55,8 @@ fn cost(plan: &Plan, n: usize) -> anyhow::Result<Duration> {
     let mut voter = agent("voter", &urls[0], &urls[1], &[])?;
     let mut host = agent("host", &urls[2], &urls[3], &["--seeds", &urls[0]])?;
 
-    let (source, target) = (folder.join("site"), folder.join("target"));
+    let source = folder.join("site");
+    let target = folder.join("target");
     fs::create_dir(&target)?;
     let site = BenchSite { shape: Shape::Flat, n, target: &target };
     let graph = site.write(&source, "")?;
@@ -82,6 +84,6 @@ fn deploy(program: &Path, voter: &Agent, source: &Path) -> anyhow::Result<()> {
     command.arg("deploy").arg(source).args(["--on", "host", "--prefix"]).arg(voter.path("state"));
     let output = command.output()?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    sleep(REST);
+    sleep(REPORT_PAUSE);
     Ok(())
 }
