@@ -607,6 +607,7 @@ impl Turns {
                 serves: tracked.serves(host),
                 has_exports: !tracked.exports().is_empty(),
                 symptoms: if is_sick { tracked.symptoms() } else { BTreeSet::new() },
+                ..ServiceReport::default()
             });
         }
 

@@ -18,6 +18,9 @@ pub struct TurnReport {
     pub is_waiting: bool,
     /// The hosts that could end that wait if they got the deploy too.
     pub needs: BTreeSet<String>,
+    /// The host on which the change that this one waits for has failed. It may have been removed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped_by: Option<String>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,6 +34,12 @@ pub struct ServiceReport {
     pub has_exports: bool,
     /// If the service is sick, although it has worked before: the resources that this makes fail.
     pub symptoms: BTreeSet<String>,
+    /// The deploys whose change has failed on this host, and is therefore stopped for all others.
+    /// The host may be healthy again. An older agent does not say.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub stopped_deploys: BTreeSet<u64>,
+    /// The longest `timeout` of the probes that judge the service's turn. 0 from an older agent.
+    pub probe_timeout_seconds: u64,
 }
 
 impl TurnReport {
