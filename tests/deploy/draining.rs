@@ -144,6 +144,31 @@ fn restart_waits_for_the_reload_even_across_a_kill() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn drain_ignores_rules_that_do_not_select_its_export() {
+    let database = "  value:\n  - {name: db, hosts: [h1], any: old, export: true}\n";
+    let rule = "- {rule: db, hosts: [h2, h3], kind: value, where: {name: db}, \
+                notify: 'exec[restart]', gather: {kind: file, name: db, \
+                path: 'OUT/{{ me.host }}/db', content: '{{ exports[0].fields.any }}'}, \
+                expect: {min: 1, block: true}}\n";
+    let site = SITE.replace("  value:\n", database) + rule;
+    let cluster = farm(&site);
+    cluster.all_converge();
+    put(&cluster, "h2", "restarts", "");
+
+    // Each backend's own rule waits for its restart, which waits for the drain.
+    cluster.write("site.yaml", &site.replace("any: old", "any: new"));
+    let said = cluster.deploy(&[]).exits(0);
+    assert!(!said.all().contains("could not drain"), "{}", said.all());
+    cluster.gets("h2", "db", "new");
+    cluster.all_converge();
+    let restarts = cluster.file("h2", "restarts").unwrap();
+    assert!(!restarts.is_empty() && !restarts.contains("h2"), "{restarts}");
+    let events = on(&cluster, "h2", &["events"]).all();
+    assert!(events.contains("dropped by h1\n"), "{events}");
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn restart_goes_ahead_at_the_time_limit() {
     let cluster = farm(&SITE.replace("10m", "2s"));
     put(&cluster, "h1", "hook", HANG);

@@ -2,21 +2,31 @@
 //!
 //! A request first waits until its exports are in the graph, and then until the resources after
 //! them have run. Neither stage is ever taken back, so later exports cannot starve a request.
+//!
+//! A drain waits only for the rules that have had its exports. The host's other rules may notify a
+//! service that itself waits for that drain.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::Agent;
+use crate::agent::desired::ExchangeWait;
 use quorate_base::ident::{ResourceId, shown};
 use quorate_exchange::exchange::acks::{Ack, Request, reached};
+use quorate_exchange::exchange::collector::CollectorStep;
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, FAILED_MAX};
 use quorate_resources::engine::State;
 
 /// Stands among the names of failed resources if the exports give no valid graph.
 const GRAPH: &str = "the graph";
 
-/// The progress of each request, by the revision of its key.
 #[derive(Default)]
-pub(super) struct Acks(BTreeMap<i64, Progress>);
+pub(super) struct Acks {
+    /// The progress of each request, by the revision of its key.
+    requests: BTreeMap<i64, Progress>,
+    /// The last step of the collector after which the host has converged.
+    applied: Option<CollectorStep>,
+}
 
 #[derive(Default)]
 struct Progress {
@@ -25,6 +35,8 @@ struct Progress {
     /// [`Request::resources`] in the graph with this generation.
     resources: BTreeSet<ResourceId>,
     generation: Option<u64>,
+    /// The rules that count. `None` stands for all rules with the request's topics.
+    rules: Option<BTreeSet<Arc<str>>>,
 }
 
 impl Agent {
@@ -44,26 +56,45 @@ impl Agent {
             && engine.bad() == 0
             && self.desired.has_exchanged(false);
 
-        let mut earlier = std::mem::take(&mut self.convergence.acks.0);
+        if record.converged {
+            self.convergence.acks.applied = Some(self.desired.planner().last_step());
+        }
+        let mut earlier = std::mem::take(&mut self.convergence.acks.requests);
         for (id, request) in &self.desired.inputs().exports.requests {
             let mut progress = earlier.remove(id).unwrap_or_default();
             if !progress.ack.as_ref().is_some_and(|ack| ack.done) {
                 self.advance(*id, request, &mut progress);
             }
             record.acks.extend(progress.ack.clone());
-            self.convergence.acks.0.insert(*id, progress);
+            self.convergence.acks.requests.insert(*id, progress);
         }
     }
 
     fn advance(&self, id: i64, request: &Request, progress: &mut Progress) {
+        let planner = self.desired.planner();
+        let withdrawn = request.withdrawn();
+        let mut rules = None;
+        if !withdrawn.is_empty() {
+            rules = planner.rules_with_entries(&withdrawn, self.convergence.acks.applied);
+        }
+        if rules.as_ref().is_some_and(BTreeSet::is_empty)
+            && withdrawn.iter().all(|export| planner.keep_cause(export).is_none())
+        {
+            let ack = Ack { request: id, done: true, is_unaffected: true, ..Ack::default() };
+            progress.ack = Some(ack);
+            return;
+        }
+
         let running = &self.executor.running;
-        if progress.generation.replace(running.generation) != Some(running.generation) {
-            let rules = &self.desired.program().collect;
+        if progress.generation != Some(running.generation) || progress.rules != rules {
+            let all = &self.desired.program().collect;
             progress.resources =
-                request.resources(rules, self.desired.planner().collected(), &running.graph);
+                request.resources(all, rules.as_ref(), planner.collected(), &running.graph);
+            progress.generation = Some(running.generation);
+            progress.rules = rules;
         }
         let is_active = self.pause.ends.is_none() && self.shutdown.is_running();
-        progress.is_in_graph |= self.desired.has_exchanged(false);
+        progress.is_in_graph |= self.has_exports_for(progress.rules.as_ref());
         let done = is_active
             && progress.is_in_graph
             && !self.desired.has_work()
@@ -79,8 +110,6 @@ impl Agent {
         let held = problems.count.saturating_sub(problems.template_failures.len());
         let mut ack = Ack { request: id, done, failures, failed, held, ..Ack::default() };
 
-        let planner = self.desired.planner();
-        let withdrawn = request.withdrawn();
         if withdrawn.is_empty() {
             let rules = self.desired.program().full_rules().filter(|rule| request.concerns(rule));
             let kept = rules.filter_map(|rule| planner.kept_hosts().get(&rule.id));
@@ -93,6 +122,18 @@ impl Agent {
             }
         }
         progress.ack = Some(ack);
+    }
+
+    /// Whether the graph has the present exports. The `wait` of other rules does not matter.
+    fn has_exports_for(&self, rules: Option<&BTreeSet<Arc<str>>>) -> bool {
+        match (self.desired.exchange_wait(false), rules) {
+            (None, _) => true,
+            (Some(ExchangeWait::Rules), Some(rules)) => {
+                let mut delays = self.desired.planner().delays().iter();
+                !delays.any(|delay| delay.is_work() && rules.contains(delay.rule()))
+            }
+            (Some(_), _) => false,
+        }
     }
 
     fn have_run(&self, resources: &BTreeSet<ResourceId>) -> bool {

@@ -8,8 +8,8 @@ use std::time::Duration;
 use crate::exchange::collector::kept::KeepCause;
 use crate::exchange::collector::outcome::KeptHosts;
 use crate::exchange::collector::{
-    self, AwaitedExport, Collector, FirstResults, ImpliedEdges, KnownExports, Problems, RuleDelay,
-    SavedGuards, trace,
+    self, AwaitedExport, Collector, CollectorStep, FirstResults, ImpliedEdges, KnownExports,
+    Problems, RuleDelay, SavedGuards, trace,
 };
 use crate::exchange::publish::plan::{self, WantedExport};
 use crate::exchange::{Address, Collection, Export, Policy, Site};
@@ -389,6 +389,25 @@ impl Planner {
     /// Why this host still applies the entry of a withdrawn export.
     pub fn keep_cause(&self, export: &Address) -> Option<KeepCause> {
         self.collector.keep_cause(export, &self.collected)
+    }
+
+    /// See [`Collector::last_step`].
+    pub fn last_step(&self) -> CollectorStep {
+        self.collector.last_step()
+    }
+
+    /// The rules that may have an entry of one of these exports; see
+    /// [`Collector::rules_with_entry`].
+    pub fn rules_with_entries(
+        &self,
+        exports: &[Address],
+        applied: Option<CollectorStep>,
+    ) -> Option<BTreeSet<Arc<str>>> {
+        let mut rules = BTreeSet::new();
+        for export in exports {
+            rules.extend(self.collector.rules_with_entry(export, applied)?);
+        }
+        Some(rules)
     }
 
     /// See [`Collection::kept_hosts`].

@@ -90,20 +90,32 @@ impl Request {
         rule.channels.iter().any(|on| rule.kinds.iter().any(|kind| self.has_topic(on, kind)))
     }
 
-    /// The resources that the rules for these topics make, and all that follow them.
+    /// The resources that the rules for these topics make, and all that follow them. A drain gives
+    /// the names of the rules that have had its exports in `only`, and the others do not count.
     pub fn resources(
         &self,
         rules: &[CollectRule],
+        only: Option<&BTreeSet<Arc<str>>>,
         collected: &[Collected],
         graph: &Graph,
     ) -> BTreeSet<ResourceId> {
         let mut names = BTreeSet::new();
         let mut start = Vec::new();
+        let is_meant = |name: &str| only.is_none_or(|names| names.contains(name));
+        // A purge removes the files of a rule, but no entry of a gathered list.
+        let mut needs_purge = only.is_none();
         for rule in rules {
-            let CollectRule::Full(rule) = rule else { continue };
-            if !self.concerns(rule) {
+            let rule = match rule {
+                CollectRule::Full(rule) => rule,
+                CollectRule::Legacy { kind, .. } => {
+                    needs_purge |= is_meant(kind);
+                    continue;
+                }
+            };
+            if !self.concerns(rule) || !is_meant(&rule.id) {
                 continue;
             }
+            needs_purge |= rule.gather.is_none();
             names.insert(&*rule.id);
             // After a removal, no collected resource leads to these.
             for reference in rule.notify.iter().chain(&rule.before) {
@@ -117,14 +129,19 @@ impl Request {
         for one in collected {
             let counts = match &one.rule {
                 Some(rule) => names.contains(&**rule),
-                None => self.has_topic(super::DEFAULT_CHANNEL, one.id.kind()),
+                None => {
+                    self.has_topic(super::DEFAULT_CHANNEL, one.id.kind()) && is_meant(one.id.kind())
+                }
             };
             if counts {
                 start.push(&one.id);
             }
         }
-        let purges = graph.vertices.values().filter(|it| it.resource.depends_on_managed_paths());
-        start.extend(purges.map(|vertex| &vertex.id));
+        if needs_purge {
+            let vertices = graph.vertices.values();
+            let purges = vertices.filter(|vertex| vertex.resource.depends_on_managed_paths());
+            start.extend(purges.map(|vertex| &vertex.id));
+        }
         reached(&start, graph.dependencies()).into_iter().cloned().collect()
     }
 }
@@ -207,6 +224,9 @@ pub struct Ack {
     /// Why they are. Absent for a guard of an older agent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub keep_cause: Option<Lenient<KeepCause>>,
+    /// No rule of the host has had the withdrawn exports. Older agents leave this out.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_unaffected: bool,
 }
 
 /// Why nobody waits for the acknowledgement of a host.

@@ -44,6 +44,7 @@ impl Collectors {
                 continue;
             }
             let standing = match ack {
+                Some(ack) if ack.is_unaffected => continue,
                 Some(ack) if ack.kept.contains(me.as_str()) => {
                     let cause =
                         ack.keep_cause.as_ref().map_or(Some(KeepCause::Guard), Lenient::known);

@@ -71,6 +71,10 @@ impl RuleDelay {
         }
     }
 
+    pub fn rule(&self) -> &str {
+        &self.rule
+    }
+
     /// Whether the delay ends by itself soon, so that the host has not converged.
     pub fn is_work(&self) -> bool {
         matches!(self.cause, DelayCause::Quiet(_) | DelayCause::Incoming)

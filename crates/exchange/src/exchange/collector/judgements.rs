@@ -62,7 +62,7 @@ pub(super) struct Judgements(Vec<Judged>);
 
 impl Judgements {
     /// Calls `judge` for each export that has changed since the last update. Returns the number of
-    /// these calls, and the verdicts on the exports that have left.
+    /// these calls, and the earlier verdicts on the exports that have changed or left.
     pub(super) fn update(
         &mut self,
         exports: &[Arc<Export>],
@@ -87,9 +87,11 @@ impl Judgements {
             })
         });
         let new: Vec<Judged> = new.collect();
-        let mut left: Vec<Judged> = self.0.splice(between, new).collect();
-        left.retain(|(old, _)| self.find(&old.address).is_none());
-        (judged, left)
+        let mut replaced: Vec<Judged> = self.0.splice(between, new).collect();
+        replaced.retain(|(old, _)| {
+            !self.find(&old.address).is_some_and(|(new, _)| Arc::ptr_eq(old, new))
+        });
+        (judged, replaced)
     }
 
     pub(super) fn find(&self, address: &Address) -> Option<&Judged> {

@@ -12,7 +12,7 @@
 //! - removes resources that no host exports any more (`removal`)
 //! - adds the ordering and notification edges that the rules declare (`order`)
 //! - gives each rule its lasting place in the graph (`places`)
-//! - notes what the withdrawn exports leave behind (`kept`)
+//! - notes what the withdrawn exports leave behind (`kept`), and who had them (`former_rules`)
 //!
 //! The rules are checked in the order of the file, and the first rule that matches selects the
 //! export. If the matching rule has `last: false`, the following rules can select the export too.
@@ -38,6 +38,7 @@ mod delays;
 mod export;
 mod faulty;
 mod first_results;
+mod former_rules;
 mod gather;
 mod guard;
 mod hold;
@@ -64,6 +65,8 @@ pub use self::delays::RuleDelay;
 use self::export::Candidate;
 pub use self::first_results::FirstResults;
 use self::first_results::RuleResult;
+pub use self::former_rules::CollectorStep;
+use self::former_rules::FormerRules;
 use self::hold::Holds;
 use self::judgements::{Judgements, Sorted};
 use self::kept::Leftovers;
@@ -165,6 +168,9 @@ pub struct Collector {
     judgements: Judgements,
     holds: Holds,
     leftovers: Leftovers,
+    former_rules: FormerRules,
+    /// The verdicts that [`Collector::compile`] has discarded, until the step has compared them.
+    discarded: Option<(Arc<Rules>, Judgements)>,
     /// What the rules have held back in the last step.
     delays: Vec<RuleDelay>,
     /// Which rules have had a result. The agent saves this, and sets it before the first step.
@@ -213,8 +219,15 @@ impl Collector {
         let program = self.program_here(input.program);
         let context = Context::new(now, &input, &program, &self.rules, &self.local);
         let judge = |export: &Export| context.judge(export, &mut Trace::default());
-        let (judged, withdrawn) = self.judgements.update(input.exports, judge);
-        self.leftovers.note(&context, &withdrawn);
+        let (judged, mut replaced) = self.judgements.update(input.exports, judge);
+        let present = (&*self.rules, &self.judgements);
+        match self.discarded.take() {
+            Some((rules, earlier)) => self.former_rules.note((&rules, earlier.all()), present),
+            None => self.former_rules.note((&self.rules, &replaced), present),
+        }
+        replaced.retain(|(export, _)| self.judgements.find(&export.address).is_none());
+        self.leftovers.note(&context, &replaced);
+
         let all = self.judgements.all();
         let (collection, results, mut delays) =
             context.collect(all, &mut self.holds, &mut self.pending_removals);
@@ -293,7 +306,7 @@ impl Collector {
         };
         let rules = Rules::new(&self.program_here(program).collect, policy, &self.rules);
         if !(same_host && same_site && same_policy && rules.ask_as(&self.rules)) {
-            self.judgements = Judgements::default();
+            self.discarded = Some((Arc::clone(&self.rules), std::mem::take(&mut self.judgements)));
         }
         if !(same_program && same_host) {
             let declared: Vec<_> = rules.full().map(|rule| &rule.declared).collect();

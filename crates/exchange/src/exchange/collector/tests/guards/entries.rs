@@ -89,3 +89,35 @@ fn list_that_awaits_a_lost_export_keeps_a_drained_entry() {
     assert_eq!(lb.list(1, &["b"]), Some("a b "));
     assert_eq!(keep_cause(&lb, "a"), Some(KeepCause::LastResult));
 }
+
+fn rules_with_entry(lb: &Host, name: &str, applied: Option<CollectorStep>) -> Option<String> {
+    let rules = lb.collector.rules_with_entry(&file(name, name, "/").address, applied)?;
+    Some(Vec::from_iter(rules).join(" "))
+}
+
+#[test]
+fn drain_counts_only_the_rules_that_selected_its_export() {
+    let mut lb = Host::new(&format!("rule: r, where: {{labels: {{port: '1'}}}}, {GATHER}"));
+    lb.sees(0, &["a=1", "b=2"]);
+    for hosts in [&["a=1", "b=2"][..], &[]] {
+        lb.sees(1, hosts);
+        let applied = Some(lb.collector.last_step());
+        assert_eq!(rules_with_entry(&lb, "a", applied).unwrap(), "r");
+        assert_eq!(rules_with_entry(&lb, "b", applied).unwrap(), "");
+        assert_eq!(rules_with_entry(&lb, "unseen", applied).unwrap(), "");
+    }
+    assert_eq!(rules_with_entry(&lb, "unseen", None), None, "the agent has just started");
+}
+
+#[test]
+fn rule_that_lost_an_export_counts_until_that_is_applied() {
+    let mut lb = Host::new(&format!("rule: r, {GATHER}"));
+    lb.sees(0, &["a", "b"]);
+    let before = Some(lb.collector.last_step());
+    lb.edit(&format!("rule: r, where: {{host: b}}, {GATHER}"));
+    lb.sees(1, &["a", "b"]);
+    let after = Some(lb.collector.last_step());
+    lb.sees(2, &["b"]);
+    assert_eq!(rules_with_entry(&lb, "a", before).unwrap(), "r");
+    assert_eq!(rules_with_entry(&lb, "a", after).unwrap(), "");
+}
