@@ -3,6 +3,7 @@
 
 use clap::{Command, CommandFactory};
 
+use crate::agent::graph_file::handover;
 use crate::agent::own_service::{check, fallback};
 use crate::agent::temporary_state::STATE_DIR_VARIABLE;
 use quorate_base::diag;
@@ -15,9 +16,10 @@ const PREFIX: &str = "QUORATE_";
 const WITHOUT_FLAG: [&str; 2] = ["QUORATE_ETCD", "QUORATE_LOG"];
 
 /// The variables that an agent may inherit from another agent, from the toolkit or from tests.
-const INHERITED: [&str; 19] = [
+const INHERITED: [&str; 20] = [
     check::VARIABLE,
     fallback::VARIABLE,
+    handover::VARIABLE,
     AGENT_VARIABLE,
     STATE_DIR_VARIABLE,
     "QUORATE_AGENT",

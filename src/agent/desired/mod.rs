@@ -185,6 +185,11 @@ impl Desired {
         self.look_at_exports();
     }
 
+    /// Takes its programs from deploys from now on.
+    pub(super) fn follow_deploys(&mut self) {
+        self.inputs.options.follows_deploys = true;
+    }
+
     pub fn set_facts(&mut self, facts: Arc<Facts>) {
         self.inputs.facts = facts;
         self.retry_rejected();

@@ -23,6 +23,9 @@ impl Agent {
     }
 
     pub(super) async fn take_file(&mut self, loaded: Loaded) {
+        if let Some(handover) = self.graph_file.handover.take_if(|handover| handover.confirm()) {
+            return self.follow_deploys(handover);
+        }
         self.offer(loaded).await;
         match self.graph_file.read.ended() {
             AfterRead::ReadAgain => self.graph_file.read_again(self.desired.source()),

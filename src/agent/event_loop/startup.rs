@@ -19,6 +19,7 @@ use crate::agent::exchange::{self, Exchange, ExchangeTasks, site};
 use crate::agent::executor::threads::relay::Relay;
 use crate::agent::executor::{EventSources, Executor, RunSurroundings};
 use crate::agent::graph_file::GraphFile;
+use crate::agent::graph_file::handover::Handover;
 use crate::agent::graph_file::read::{self, Extras, ParsedFile};
 use crate::agent::live::{self, Live};
 use crate::agent::own_service::{self, OwnService, check, fallback};
@@ -285,6 +286,40 @@ fn ledger(settings: &Settings, state_dir: &Path) -> Result<Ledger, Refusal> {
     })
 }
 
+impl Agent {
+    /// Starts to answer the questions that operators ask through the store.
+    fn answer_questions(&self, name_claim: watch::Receiver<Option<NameClaim>>) {
+        let jobs = crate::agent::jobs::Jobs {
+            store: self.store.clone(),
+            host: self.settings.host.clone(),
+            state_dir: self.state_dir.clone(),
+            follows: self.deploys.is_some(),
+            noop: self.settings.noop,
+            pause: self.pause.current.subscribe(),
+        };
+        remote::start(self.requests.socket.answerer.clone(), jobs, name_claim);
+    }
+
+    /// Continues as if the agent had started without a graph file.
+    pub(super) fn follow_deploys(&mut self, handover: Handover) {
+        tracing::info!("graph file given up; applying deploys from now on");
+        self.settings.input = Input::Empty;
+        self.graph_file = GraphFile::new(&self.settings, self.graph_file.extras.clone(), None);
+        self.desired.follow_deploys();
+
+        let accepted = self.exchange.tasks.follower.accept.subscribe();
+        let following = (&[][..], accepted, self.pause.current.subscribe());
+        self.deploys = DeployFollower::start(
+            &self.settings,
+            &self.store,
+            &self.state_dir,
+            following,
+            self.cluster.clone(),
+        );
+        self.answer_questions(handover.name_claim);
+    }
+}
+
 /// The agent and the tasks that it needs.
 struct RunningAgent {
     agent: Agent,
@@ -370,6 +405,7 @@ impl RunningAgent {
         let own = (host.clone(), store.clone());
         let own_service = OwnService::start(own, membership.operator(), membership.status(), trial);
         executor.notes.set_own_restart(own_service.clone());
+        let handover = Handover::offered(&settings, membership.name_claim(&settings));
         let agent = Agent {
             locks: super::locks::Locks::recall(&state_dir),
             saved_probes: Default::default(),
@@ -380,7 +416,7 @@ impl RunningAgent {
             cluster: membership.status(),
             facts,
             live,
-            graph_file: GraphFile::new(&settings, extras),
+            graph_file: GraphFile::new(&settings, extras, handover),
             exchange: Exchange { tasks, sites: granted, heard },
             deploys,
             inputs: Default::default(),
@@ -408,22 +444,9 @@ impl RunningAgent {
     /// run the cluster.
     async fn run(mut self) -> End {
         self.temporary.iter().for_each(TemporaryState::mark);
-        let Agent { settings, state_dir, store, requests, .. } = &self.agent;
-        journal::open(state_dir);
-        if settings.answers() {
-            let jobs = crate::agent::jobs::Jobs {
-                store: store.clone(),
-                host: settings.host.clone(),
-                state_dir: state_dir.clone(),
-                follows: self.agent.deploys.is_some(),
-                noop: settings.noop,
-                pause: self.agent.pause.current.subscribe(),
-            };
-            remote::start(
-                requests.socket.answerer.clone(),
-                jobs,
-                self.membership.name_claim(settings),
-            );
+        journal::open(&self.agent.state_dir);
+        if self.agent.settings.answers() {
+            self.agent.answer_questions(self.membership.name_claim(&self.agent.settings));
         }
         // The agent's loop is a future, and a `Relay` lets any thread poll that future. So after
         // applying a resource, a thread can run the loop itself to start the next resource. This

@@ -3,12 +3,14 @@
 //! A separate thread reads the file, so that a large file does not block the event loop.
 
 pub(crate) mod directory;
+pub(crate) mod handover;
 mod parallel;
 pub mod read;
 pub mod site;
 
 use std::sync::Arc;
 
+use self::handover::Handover;
 use self::read::{Extras, FileChange, FileRefused, ParsedFile};
 use super::settings::{Input, Settings};
 use quorate_base::task::{self, BlockingTask};
@@ -21,6 +23,7 @@ pub(super) struct GraphFile {
     input: Input,
     pub(super) extras: Extras,
     pub(super) read: PendingRead,
+    pub(super) handover: Option<Handover>,
 }
 
 /// Tracks a read of the graph file while the read is in progress.
@@ -78,8 +81,8 @@ impl PendingRead {
 }
 
 impl GraphFile {
-    pub(super) fn new(settings: &Settings, extras: Extras) -> Self {
-        GraphFile { input: settings.input.clone(), extras, read: PendingRead::default() }
+    pub(super) fn new(settings: &Settings, extras: Extras, handover: Option<Handover>) -> Self {
+        GraphFile { input: settings.input.clone(), extras, read: PendingRead::default(), handover }
     }
 
     /// Starts to read the file again. Call this when the file may have changed.
