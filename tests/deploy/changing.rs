@@ -161,6 +161,20 @@ fn failed_deploy_says_that_it_stays_active() {
 
 #[test]
 #[ignore = "needs etcd"]
+fn rollback_advice_names_the_hosts_left_without_a_deploy() {
+    let cluster = Cluster::new();
+    cluster.also_runs(&[("h2", "false")]);
+    let said =
+        cluster.deploy(&["--on", "h2"]).exits(6).says("deploy 1 stays active; fix the cause");
+    said.says("the hosts would manage nothing if you run `quorate deploy rollback --from 1`");
+
+    cluster.also_runs(&[("h1", "false")]);
+    let said = cluster.deploy(&[]).exits(6).says("deploy 2 stays active");
+    said.says("had no earlier deploy, and would manage nothing after a rollback");
+}
+
+#[test]
+#[ignore = "needs etcd"]
 fn rollback_of_the_last_deploy_causes_a_warning() {
     let cluster = Cluster::before_second_deploy();
     cluster.ask(&["rollback"]).exits(0).says("warning: no deploy is left");

@@ -38,9 +38,11 @@ pub(super) fn broken_target_warning(from: u64, target: &BrokenTarget) -> String 
 /// The lines that tell how to take back the failed deploy `id`, which stays active.
 pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
     let command = show::rollback_command(id);
-    // The advice is still useful without the store: the rollback checks all this again.
+    // Without the store, only the preview can tell what a rollback would leave.
     let Ok(known) = Known::read(&*connected.store).await else {
-        return format!("deploy {id} stays active; to undo it, run `{command}`\n");
+        return format!(
+            "deploy {id} stays active; to preview a rollback, run `{command} --dry-run`\n"
+        );
     };
 
     let (purpose, to) = match BrokenTarget::of(&[id], &known.deploys, &known.hosts) {
@@ -65,8 +67,37 @@ pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
         lines = format!("the rollback below needs your consent:\n{}", listed_harms(&harms));
         flag = consent::flag(&harms);
     }
-    let to = to.map(|to| format!(" {to}")).unwrap_or_default();
-    format!("{lines}deploy {id} stays active{purpose}, run `{command}{flag}{to}`\n")
+    let (emptied, is_only_deploy) = emptied_hosts(id, to, &known);
+    let target = to.map(|to| format!(" {to}")).unwrap_or_default();
+    let rollback = format!("{command}{flag}{target}");
+    if is_only_deploy {
+        return format!(
+            "{lines}deploy {id} stays active; fix the cause, and then deploy again, or run \
+             `quorate retry --on all`\n\
+             there is no earlier deploy, so the hosts would manage nothing if you run `{rollback}`\n"
+        );
+    }
+    if !emptied.is_empty() {
+        let hosts = listed(emptied.iter().map(|host| shown(host)));
+        lines +=
+            &format!("{hosts} had no earlier deploy, and would manage nothing after a rollback\n");
+    }
+    format!("{lines}deploy {id} stays active{purpose}, run `{rollback}`\n")
+}
+
+/// The hosts that have a deploy now, and would have none after the rollback. Also says whether no
+/// deploy would be left at all.
+fn emptied_hosts(from: u64, to: Option<u64>, known: &Known) -> (Vec<&str>, bool) {
+    let ids = known.deploys.roll_back_from(from, to).unwrap_or_default();
+    let after = known.deploys.with_finished_rollbacks().without(&ids);
+    let mut emptied = Vec::new();
+    for (name, host) in &known.hosts {
+        if host.follows() && known.deploys.of_host(name).is_some() && after.of_host(name).is_none()
+        {
+            emptied.push(name.as_str());
+        }
+    }
+    (emptied, after.newest().is_none())
 }
 
 fn listed_harms(harms: &Harms) -> String {
