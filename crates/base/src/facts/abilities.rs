@@ -46,6 +46,9 @@ pub enum Ability {
     Headers,
     /// Reading a quoted number, a duration such as `1h30m`, and a text in place of a list.
     Spellings,
+    /// Reading one item without brackets in `hosts`, `to`, `allow` and other such keys.
+    #[serde(rename = "single-items")]
+    SingleItems,
     /// An ability that a kind names itself. See [`FactsRecord::named_abilities`].
     #[serde(skip)]
     Named(AbilityName),
@@ -57,7 +60,7 @@ pub struct AbilityName(pub &'static str);
 
 impl Ability {
     /// The abilities of this program, apart from those that its kinds name.
-    pub const OWN: [Ability; 17] = [
+    pub const OWN: [Ability; 18] = [
         Ability::Undo,
         Ability::Jobs,
         Ability::Puppet,
@@ -75,6 +78,7 @@ impl Ability {
         Ability::Confirm,
         Ability::Headers,
         Ability::Spellings,
+        Ability::SingleItems,
     ];
 
     /// The ability for a new kind such as `firewall`, or a new field such as `firewall.zone`.
@@ -101,6 +105,9 @@ impl Ability {
             Ability::Puppet => "`puppet`",
             Ability::Removal => "`host remove` and `--etcd`",
             Ability::SecretValues => "a `value` that is sealed or has a secret",
+            Ability::SingleItems => {
+                "one item without brackets in a key such as `hosts`, `to`, `seal` or `allow`"
+            }
             Ability::Spellings => {
                 "a number or `true` in quotes, a duration such as `1h30m` or `5 min`, or a text \
                  in place of a list or of mount options"

@@ -215,6 +215,22 @@ pub enum Matcher {
     Not(Box<Matcher>),
 }
 
+impl Matcher {
+    /// A site turns each group in `host_groups` into a list of host patterns. For messages, that
+    /// list starts with this text and the names of all these groups, which no host can match. A
+    /// variant of [`Where`] would break programs that match on that type.
+    #[doc(hidden)]
+    pub const GROUPS: &'static str = "groups: ";
+
+    /// The groups of the `host_groups` that this matcher comes from.
+    #[doc(hidden)]
+    pub fn groups(&self) -> Option<Vec<&str>> {
+        let Matcher::Any(all) = self else { return None };
+        let Matcher::Is(first) = all.first()? else { return None };
+        Some(first.strip_prefix(Matcher::GROUPS)?.split(' ').collect())
+    }
+}
+
 /// Selects hosts.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HostSelector {

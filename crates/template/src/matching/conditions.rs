@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::pattern::Test;
 use super::{Expression, Pattern, Subject, ThisHost, Vars};
 use crate::Bindings;
+use quorate_base::ident::listed;
 use quorate_base::spec::Value;
 use quorate_base::spec::rule::{LabelTest, Matcher, Where};
 
@@ -33,6 +34,8 @@ pub enum Part {
     Name,
     /// The exporting host.
     Host,
+    /// The exporting host, for one of the groups in `host_groups`.
+    Group,
     /// A field.
     Field(String),
 }
@@ -92,7 +95,16 @@ impl Filter {
             Where::Any(list) => all(list).map(Filter::Any),
             Where::Not(one) => inner(one).map(|one| Filter::Not(Box::new(one))),
             Where::Name(matcher) => part(Part::Name, matcher),
-            Where::Host(matcher) => part(Part::Host, matcher),
+            Where::Host(matcher) => match matcher.groups().as_deref() {
+                None => part(Part::Host, matcher),
+                Some(groups) => {
+                    let wanted = match groups {
+                        [group] => format!("the group {group}"),
+                        _ => format!("all of the groups {}", listed(groups)),
+                    };
+                    Ok(Filter::Part(Part::Group, Pattern::new(matcher)?, wanted))
+                }
+            },
             Where::Field(name, matcher) => part(Part::Field(name.clone()), matcher),
             Where::Label(key, test) => label(Whose::Export, key, test),
             Where::HostLabel(key, test) => label(Whose::Host, key, test),
@@ -199,6 +211,11 @@ impl Asked<'_> {
         match part {
             Part::Name => miss("name", self.subject.name, pattern, wanted),
             Part::Host => miss("host", self.subject.host.as_str(), pattern, wanted),
+            Part::Group => {
+                let host = self.subject.host;
+                let miss = || Miss::no("host_groups", format!("{host} is not in {wanted}"));
+                (!pattern.matches(host.as_str())).then(miss)
+            }
             Part::Field(name) => {
                 let value = self.subject.fields.get(name);
                 let holds = value.is_some_and(|value| any_text(value, pattern));
