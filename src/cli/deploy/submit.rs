@@ -11,17 +11,18 @@ use super::{
     EXIT_HOSTS, Output, Submit, advice, chosen, consent, outcome, read_source, show,
     some_host_follows, with_new,
 };
-use crate::cli::flags;
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
+use crate::cli::{flags, remote};
 use crate::colour::Palette;
 use crate::fleet::connection::Connected;
 use crate::fleet::deploy::check::{Change, Depth, check};
 use crate::fleet::deploy::driver::RolloutDriver;
 use crate::fleet::deploy::secrets::Secrets;
-use crate::fleet::deploy::source;
+use crate::fleet::deploy::{inquiry, source};
 use crate::fleet::known::Known;
 use crate::stderr::tell;
+use quorate_base::ident::HostName;
 use quorate_base::task;
 use quorate_exchange::deploy::harm::Harms;
 use quorate_exchange::deploy::progress::HostState;
@@ -140,11 +141,23 @@ async fn answer(
     // A paused host causes no rollback, but the deploy has not reached it.
     let waits = step.states.values().any(|state| matches!(state, HostState::Busy(_)));
     let code = if holds || waits || result.has_failed() { EXIT_HOSTS } else { 0 };
+
+    // The deploy is over, so a failure to learn about its rules is no error.
+    let mut rules = Vec::new();
+    if !output.wait.is_zero() {
+        rules = inquiry::unfulfilled_rules(connected).await.unwrap_or_default();
+    }
     if output.json {
-        return Completed::text(show::document(&document(result, deploy))).with_code(code);
+        let mut document = document(result, deploy);
+        if !rules.is_empty() {
+            document["rules"] = host_texts(&rules);
+        }
+        return Completed::text(show::document(&document)).with_code(code);
     }
 
     let mut text = outcome::deploy_text(result, Palette::stdout());
+    rules.retain(|line| !step.errors.contains(line));
+    text += &remote::lines(rules.iter().map(|(host, text)| (host, text.clone())));
     let mut judged = step.states.iter().filter(|(host, state)| !step.expected.excuses(host, state));
     if judged.any(|(_, state)| matches!(state, HostState::Failed { .. })) {
         text += &advice::after_failure(result.id, connected).await;
@@ -159,12 +172,8 @@ fn document(result: &DeployResult, deploy: &NewDeploy<'_>) -> Json {
     let mut document =
         json!({"v": 1, "deploy": result.id, "stored": result.is_new, "hosts": hosts});
 
-    let mut errors = Vec::new();
-    for (host, text) in &step.errors {
-        errors.push(json!({"host": host.as_str(), "text": text}));
-    }
-    if !errors.is_empty() {
-        document["errors"] = errors.into();
+    if !step.errors.is_empty() {
+        document["errors"] = host_texts(&step.errors);
     }
 
     let mut undoes = Vec::new();
@@ -179,4 +188,8 @@ fn document(result: &DeployResult, deploy: &NewDeploy<'_>) -> Json {
     outcome::add_collectors(&mut document, &result.collectors);
     consent::add_to(&mut document, &deploy.harms);
     document
+}
+
+fn host_texts(texts: &[(HostName, String)]) -> Json {
+    texts.iter().map(|(host, text)| json!({"host": host.as_str(), "text": text})).collect()
 }

@@ -1,5 +1,5 @@
-//! Asks hosts for what their reports leave out: why resources have failed, and what a rollback has
-//! undone.
+//! Asks hosts for what their reports leave out: why resources have failed, which rules lack their
+//! result, and what a rollback has undone.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,6 +14,7 @@ use quorate_base::events::{Action, Event, Listing, Selection};
 use quorate_base::ident::HostName;
 use quorate_exchange::deploy::rollout::RollbackResult;
 use quorate_exchange::questions::Query;
+use quorate_protocol::verdict::{ProblemKind, WaitCause};
 
 /// How long to wait for the answers. They delay a rollback, or the end of the command.
 pub(super) const ANSWER_LIMIT: Duration = Duration::from_secs(3);
@@ -31,6 +32,49 @@ pub(super) async fn statuses(
         }
     }
     Ok(statuses)
+}
+
+/// What each host says about the rules that lack their result, or a part of it. A deploy for some
+/// hosts can cause that on any other.
+pub(crate) async fn unfulfilled_rules(
+    connected: &Connected,
+) -> Result<Vec<(HostName, String)>, CommandError> {
+    let known = Known::read(&*connected.store).await?;
+    let mut troubled = BTreeMap::new();
+    for (name, host) in &known.hosts {
+        let report = host.record.as_ref().and_then(|record| record.deploy.as_ref());
+        // A report names only the most important problem, so any of them may hide a rule.
+        if let Some(report) = report.filter(|report| host.online && report.problem.is_some()) {
+            troubled.insert(name.clone(), report.reasons.clone());
+        }
+    }
+    let mut found = Vec::new();
+    if troubled.is_empty() {
+        return Ok(found);
+    }
+
+    let hosts = known.among(&Vec::from_iter(troubled.keys().cloned()));
+    for (host, answer) in ask(connected, &hosts, &Query::Status, None, ANSWER_LIMIT).await? {
+        if let Ok(status) = answer {
+            use ProblemKind::{ExpectationMissed, ExportRejected, TemplateFailed};
+            for problem in Status::from_json(&status).verdict().problems {
+                let kind = problem.kind.known();
+                if matches!(kind, Some(ExpectationMissed | ExportRejected | TemplateFailed))
+                    && !problem.text.is_empty()
+                {
+                    found.push((host.clone(), problem.text));
+                }
+            }
+        } else {
+            // The report of a host that answers no questions names at least one such rule.
+            for reason in troubled.remove(&host).unwrap_or_default() {
+                if reason.cause == WaitCause::Guard || reason.cause == WaitCause::UnusableExport {
+                    found.push((host.clone(), reason.summary()));
+                }
+            }
+        }
+    }
+    Ok(found)
 }
 
 /// The events of each host about what this rollback has undone or kept.
