@@ -12,6 +12,8 @@ use anyhow::{Context as _, ensure};
 use lab::paths::Exit;
 use lab::ui::{Ui, counted};
 use lab::{Debian, Event, Lab, Machines};
+use quorate_protocol::status::Status;
+use quorate_protocol::verdict::Purpose;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use viewer::trial::{self, COMMAND_LIMIT, DEPLOY};
@@ -43,18 +45,6 @@ struct Plan {
     keep: bool,
     junit: Option<PathBuf>,
     json: bool,
-}
-
-#[derive(Deserialize)]
-struct Status {
-    converged: bool,
-    resources: Vec<Resource>,
-}
-
-#[derive(Deserialize)]
-struct Resource {
-    id: String,
-    error: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -122,6 +112,19 @@ pub(crate) fn run(args: &Args, allows_systemd: bool, net_admin: bool) -> anyhow:
     Ok(if stages.iter().all(|stage| stage.ok) { ExitCode::SUCCESS } else { Exit::FAILED.into() })
 }
 
+/// Why `quorate status` fails on a host.
+fn problems(status: &Status) -> Vec<String> {
+    let verdict = status.verdict();
+    let mut texts = Vec::new();
+    for problem in verdict.failures(Purpose::Status).filter(|problem| !problem.text.is_empty()) {
+        texts.push(problem.text.clone());
+    }
+    if texts.is_empty() && verdict.fails(Purpose::Status) {
+        texts.push("`quorate status` fails; pass --keep, and run it on the node".to_owned());
+    }
+    texts
+}
+
 impl Test<'_> {
     fn stages(&self, archive: &[u8], ui: Ui) -> Vec<Stage> {
         let mut stages = Vec::new();
@@ -183,12 +186,13 @@ impl Test<'_> {
         self.sh(self.first, &format!("{DEPLOY} --wait 600 {consent} {site}/"))
     }
 
-    /// Waits until a host has converged, and returns its resources.
-    fn resources(&self, host: &str) -> anyhow::Result<Vec<Resource>> {
+    /// Waits until a host has converged, and returns its status.
+    fn status(&self, host: &str) -> anyhow::Result<Status> {
         let start = Instant::now();
         loop {
-            if let Some(Status { converged: true, resources }) = self.ask(host, "status")?.pop() {
-                return Ok(resources);
+            let status = self.ask(host, "status")?.last().map(Status::from_json);
+            if let Some(status) = status.filter(|status| status.converged) {
+                return Ok(status);
             }
             ensure!(start.elapsed() < COMMAND_LIMIT, "{host} does not converge");
             std::thread::sleep(Duration::from_millis(250));
@@ -204,9 +208,16 @@ impl Test<'_> {
             .iter()
             .map(|role| format!("\nno host uses role:{role}"))
             .collect();
+        let mut faults = Vec::new();
         for host in self.plan.hosts.keys() {
-            let resources = self.resources(host)?;
-            ensure!(!resources.is_empty(), "{host} has no resources; check its name and labels");
+            let status = self.status(host)?;
+            let problems = problems(&status);
+            if problems.is_empty() && status.resources.is_empty() {
+                faults.push(format!("{host} has no resources; check its name and labels"));
+            }
+            faults.extend(problems.iter().map(|problem| format!("{host}: {problem}")));
+
+            let resources = status.resources;
             counts.push(format!("{host} {}", counted(resources.len(), "resource")));
             let is_skipped = |id: &&String| {
                 let kind = id.split('[').next().unwrap_or_default();
@@ -215,6 +226,7 @@ impl Test<'_> {
             let skipped = resources.iter().map(|resource| &resource.id).filter(is_skipped);
             notes.extend(skipped.map(|id| format!("\n{host}: {id} is not tested")));
         }
+        ensure!(faults.is_empty(), "{}", faults.join("\n"));
         Ok(counts.join(", ") + &notes.concat())
     }
 
@@ -235,11 +247,14 @@ impl Test<'_> {
                 &Event::parse(&["restart".to_owned(), hosts]).map_err(anyhow::Error::msg)?,
             )?;
         }
+        // A host that collects is well only after the others have published their exports again.
+        for host in self.plan.hosts.keys() {
+            self.status(host)?;
+        }
         let mut faults = std::collections::BTreeSet::new();
         for (host, newest) in newest {
-            for Resource { id, error } in self.resources(host)? {
-                faults
-                    .extend(error.map(|why| format!("{host}: {id} fails after a restart: {why}")));
+            for problem in problems(&self.status(host)?) {
+                faults.insert(format!("{host}, after a restart: {problem}"));
             }
             for HostEvent { kind, action, subject, .. } in
                 self.ask(host, &format!("events --after {newest}"))?
