@@ -91,6 +91,7 @@ Exit codes:
   1  a probe is unhealthy, or a service is in a crash loop
   1  this host cannot apply a collected export, or cannot publish an export
   1  the graph file or a deploy was rejected, or undos wait for `quorate undo`
+  1  the host waits for an operator, for example because a restore has left it behind
   2  invalid command line
 
 With --watch, the command exits with 0 after Ctrl-C, and with 1 if the local agent stops.";
@@ -193,9 +194,15 @@ fn convergence(status: &Status, verdict: &HostVerdict, if_failed: &str) -> Strin
     let (tone, text) = match status.converged {
         false => (Tone::Changed, "no"),
         true if verdict.fails(Purpose::DeployStep) => (Tone::Bad, if_failed),
+        true if verdict.count(Problem::Stuck) > 0 => (Tone::Bad, "yes, but stuck"),
         true => (Tone::Good, "yes"),
     };
     Palette::stdout().paint(tone, text)
+}
+
+/// A wait for an operator is shown among the other waits.
+fn has_own_line(problem: &HostProblem) -> bool {
+    !problem.text.is_empty() && problem.kind != ProblemKind::OperatorNeeded
 }
 
 /// A table with one row for each host, and each distinct problem and wait with its hosts.
@@ -214,7 +221,7 @@ fn overview(answered: &[(HostName, Status)]) -> String {
             convergence(status, &verdict, "failed"),
             summary(status),
         ]);
-        let problems = verdict.problems.into_iter().filter(|problem| !problem.text.is_empty());
+        let problems = verdict.problems.into_iter().filter(has_own_line);
         notes.extend(problems.map(|problem| (host, problem.text)));
         waits.extend(verdict.waits.into_iter().map(|reason| (host, reason)));
     }
@@ -300,7 +307,7 @@ impl Lines {
     /// Adds the problems of one part of the status.
     fn problems(&mut self, verdict: &HostVerdict, section: Section) {
         for problem in &verdict.problems {
-            if Section::of(problem) != section || problem.text.is_empty() {
+            if Section::of(problem) != section || !has_own_line(problem) {
                 continue;
             }
             if problem.fails(Purpose::Status) {
@@ -348,7 +355,10 @@ fn render(status: &Status) -> String {
         for member in &cluster.members {
             out.add("member", member_line(member));
         }
-        if let Some(note) = &cluster.note {
+        // A lockout is shown as a wait.
+        if let Some(note) = &cluster.note
+            && !verdict.waits.iter().any(|reason| reason.detail.as_ref() == Some(note))
+        {
             out.add("note", note.clone());
         }
     }
@@ -388,10 +398,17 @@ fn render(status: &Status) -> String {
         verdict.waits.iter().partition(|reason| reason.delays);
     for reason in kept {
         let key = if reason.cause == WaitCause::Pause { "paused" } else { "waiting" };
-        out.highlight(key, Tone::Changed, reason.to_string());
+        let tone = if reason.needs_operator { Tone::Bad } else { Tone::Changed };
+        out.highlight(key, tone, reason.to_string());
     }
     out.add_painted("converged", convergence(status, &verdict, "yes, but with failures"));
-    work.into_iter().for_each(|reason| out.add("", reason.to_string()));
+    for reason in work {
+        if reason.needs_operator {
+            out.highlight("", Tone::Bad, reason.to_string());
+        } else {
+            out.add("", reason.to_string());
+        }
+    }
     out.0
 }
 

@@ -144,6 +144,42 @@ fn status_and_steps_fail_as_the_table_says() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
+fn deploy_names_each_rule_that_lacks_its_result() {
+    let cluster = one_host();
+    let rule = |name: &str| {
+        format!(
+            "- {{rule: {name}, kind: value, expect: {{min: 2}}, \
+             gather: {{kind: file, name: {name}, path: OUT/{name}, content: x}}}}\n"
+        )
+    };
+    let export = "resources: {value: [{name: v, any: x, export: true}]}";
+    cluster.write("site.yaml", &format!("{HEAD}{export}\ncollect:\n{}{}", rule("a"), rule("b")));
+
+    let deploy = cluster.deploy(&[]).exits(0);
+    deploy.says("rule `a` expects at least 2 exports").says("rule `b` expects at least 2 exports");
+    assert_eq!(cluster.deploy(&["--json"]).json()["rules"][1]["host"], "h1");
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn host_that_cannot_store_a_deploy_is_not_well() {
+    let cluster = one_host();
+    // A file in place of the folder fails each write, as a full disk does.
+    let folder = cluster.host("h1").state().join("deploy");
+    drop(fs::remove_dir_all(&folder));
+    fs::write(&folder, "").expect("a file");
+    cluster.write("site.yaml", &format!("{HEAD}resources: {{noop: [{{name: n}}]}}"));
+    cluster.deploy(&["--wait", "0"]).says("stored");
+    assert_eq!(status_code(&cluster, "h1", ProblemKind::OperatorNeeded), 1);
+
+    fs::remove_file(&folder).expect("a file");
+    cluster
+        .agent("h1")
+        .until(|status| status.converged && !status.verdict().fails(Purpose::Status));
+}
+
+#[test]
 fn run_fails_if_its_newest_graph_file_is_rejected() {
     let site = Site::new();
     let command = "echo [ > DIR/site.yaml; until test -e DIR/seen; do sleep 0.05; done";

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use quorate::protocol::status::verdict::{WaitCause, WaitReason};
+use quorate::protocol::status::verdict::{ProblemKind, WaitCause, WaitReason};
 use support::{PROGRAM, Said, wait_with};
 
 use crate::deploy::cluster::{Cluster, put};
@@ -223,4 +223,5 @@ fn loop_of_repairs_has_its_reason() {
 ",
     );
     explains(&cluster, "h2", WaitCause::Loop, "conf] is in a loop");
+    assert_eq!(super::verdicts::status_code(&cluster, "h2", ProblemKind::OperatorNeeded), 1);
 }

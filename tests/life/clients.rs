@@ -6,8 +6,9 @@ use std::os::unix::fs::PermissionsExt;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use quorate::protocol::status::verdict::Purpose;
 use support::host::{Host, healthy};
-use support::{Role, StatusExt, wait_with};
+use support::{PROGRAM, Role, Said, StatusExt, wait_with};
 
 #[test]
 #[ignore = "needs etcd"]
@@ -49,6 +50,10 @@ fn running_client_names_a_cluster_that_replaced_its_own() {
         note.is_some_and(|note| note.ends_with(next_step))
     });
     assert!(client.log().contains(next_step), "{}", client.log());
+
+    client.until(|status| status.verdict().fails(Purpose::Status));
+    let status = Said::run(PROGRAM.command().args(["status", "--prefix"]).arg(host.state()));
+    status.exits(1).says(next_step);
 }
 
 /// `QUORATE_ETCD` selects the etcd program. That program must exist, print its version, and be new

@@ -139,7 +139,7 @@ impl DryRun {
         directory: Option<Directory>,
         values: OutputValues,
     ) -> Result<ExpandedSite, String> {
-        let prepared = reader.load(None, directory).await?;
+        let prepared = reader.load(None, directory).await.map_err(|why| why.to_string())?;
         let (mut source, _) = prepared.loaded.map_err(|refused| refused.summary)?;
         let exports = read_all(&*self.around.store).await.map_err(|error| error.to_string())?;
         let first_error = |findings: Vec<Diagnostic>| {

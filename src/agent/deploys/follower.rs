@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
-use super::reader::Reader;
+use super::reader::{DeployTrouble, Reader};
 use super::selection::{Choice, PostponedDeploy, Selection, UndoneDeploy};
 use super::{Activity, DeployEvent, InForce, Prepared, record, trial};
 use quorate_base::deadline::until;
@@ -46,7 +46,7 @@ pub(super) struct Follower {
     /// deploy if the store is unreachable.
     pub(super) saved: watch::Sender<Option<RunningDeploy>>,
     /// Why the last attempt to get the wanted deploy failed.
-    pub(super) trouble: watch::Sender<Option<String>>,
+    pub(super) trouble: watch::Sender<Option<DeployTrouble>>,
     pub(super) postponed: watch::Sender<Option<PostponedDeploy>>,
     /// Counts how often an operator has run `quorate collect accept --store`.
     pub(super) accepted: watch::Receiver<u64>,
@@ -65,7 +65,7 @@ struct FollowerState {
     rolled_back: Option<u64>,
     /// The deploy that the `loading` future is fetching.
     wanted: Option<RunningDeploy>,
-    loading: Option<BoxFuture<'static, Result<Prepared, String>>>,
+    loading: Option<BoxFuture<'static, Result<Prepared, DeployTrouble>>>,
     trial: Option<BoxFuture<'static, bool>>,
     /// A starting agent waits for the store until this time. After this time, the agent falls back
     /// to the saved deploy in its state directory. The field becomes `None` at that point, or
@@ -213,7 +213,7 @@ impl Follower {
         }
     }
 
-    async fn loaded(&self, state: &mut FollowerState, loaded: Result<Prepared, String>) {
+    async fn loaded(&self, state: &mut FollowerState, loaded: Result<Prepared, DeployTrouble>) {
         match loaded {
             Ok(prepared) => self.send(state, prepared).await,
             Err(why) => {

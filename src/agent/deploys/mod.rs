@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 
 pub(super) use self::dry_run::DryRun;
 use self::follower::Follower;
-use self::reader::Reader;
+use self::reader::{DeployTrouble, Reader};
 use self::selection::PostponedDeploy;
 use self::storage::Storage;
 use super::graph_file::read::{FileRefused, ParsedFile};
@@ -133,7 +133,7 @@ pub(super) struct DeployFollower {
     in_force: watch::Sender<InForce>,
     activity: watch::Sender<Activity>,
     saved: watch::Receiver<Option<RunningDeploy>>,
-    trouble: watch::Receiver<Option<String>>,
+    trouble: watch::Receiver<Option<DeployTrouble>>,
     postponed: watch::Receiver<Option<PostponedDeploy>>,
     /// If this host has rejected the newest deploy, this field holds the deploy's ID and the error.
     pub(super) rejected: Option<RejectedDeploy>,
@@ -227,7 +227,7 @@ impl DeployFollower {
     }
 
     /// Why the host cannot get the deploy that it should run, such as a full disk.
-    pub(super) fn trouble(&self) -> Option<String> {
+    pub(super) fn trouble(&self) -> Option<DeployTrouble> {
         self.trouble.borrow().clone()
     }
 

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use thiserror::Error;
 
 use super::Prepared;
 use super::storage::Storage;
@@ -15,10 +18,36 @@ use quorate_base::task;
 use quorate_cluster::runtime::fault;
 use quorate_exchange::deploy::sealed::Sealed;
 use quorate_exchange::deploy::{DeployRecord, DeployedFiles, Directory, Input, RunningDeploy};
+use quorate_protocol::verdict::{WaitCause, WaitReason};
 use quorate_site::expand::{Roles, Source};
 
 /// A parsed graph file with its warnings, or the reason why it is rejected.
 type Loaded = Result<(ParsedFile, String), FileRefused>;
+
+/// Why an attempt to get a deploy has failed. The caller retries.
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
+pub(in crate::agent) enum DeployTrouble {
+    /// The state directory does not take the deploy, for example because its disk is full.
+    #[error("{0}")]
+    Unwritable(String),
+    /// A cause that can end by itself, such as an outage of the store.
+    #[error("{0}")]
+    Temporary(String),
+}
+
+impl DeployTrouble {
+    pub(in crate::agent) fn reason(&self, since: Duration) -> WaitReason {
+        let why = format!("cannot get the newest deploy, retrying: {self}");
+        let reason =
+            |end| WaitReason::new(WaitCause::DeployUnavailable, "this host", why, since, end);
+        match self {
+            DeployTrouble::Unwritable(_) => {
+                reason("you free space there, or make it writable").needing_operator()
+            }
+            DeployTrouble::Temporary(_) => reason("a retry succeeds"),
+        }
+    }
+}
 
 /// Fetches and reads deploys.
 #[derive(Clone)]
@@ -56,7 +85,7 @@ impl Reader {
         self,
         wanted: Option<RunningDeploy>,
         record: Option<DeployRecord>,
-    ) -> Result<Prepared, String> {
+    ) -> Result<Prepared, DeployTrouble> {
         let Some(deploy) = wanted else { return self.load(None, None).await };
         let (storage, of) = (self.storage.clone(), deploy.clone());
         let stored = task::spawn_blocking(move || storage.data(&of)).await.ok().flatten();
@@ -66,16 +95,21 @@ impl Reader {
         // The deploy is not on disk, so fetch it. That is possible only if the store still has the
         // deploy's record.
         let record = record.ok_or_else(|| {
-            format!("deploy {} is neither in the state directory nor in the store", deploy.id)
+            DeployTrouble::Temporary(format!(
+                "deploy {} is neither in the state directory nor in the store",
+                deploy.id
+            ))
         })?;
         let fetched = quorate_exchange::deploy::fetch(&*self.store, &deploy, &record).await;
-        match fetched.map_err(|error| error.to_string())? {
+        match fetched.map_err(|error| DeployTrouble::Temporary(error.to_string()))? {
             Ok(directory) => {
                 fault::point("deploy-fetched");
                 let (storage, id, data) = (self.storage.clone(), deploy.id, directory.clone());
                 let save = task::spawn_blocking(move || storage.save(id, &data));
                 let saved = save.await.unwrap_or_else(|failure| Err(io::Error::other(failure)));
-                saved.map_err(|why| format!("cannot write to the state directory: {why}"))?;
+                saved.map_err(|why| {
+                    DeployTrouble::Unwritable(format!("cannot write to the state directory: {why}"))
+                })?;
                 fault::point("deploy-saved");
                 self.load(Some(deploy), Some(directory)).await
             }
@@ -90,11 +124,12 @@ impl Reader {
         &self,
         deploy: Option<RunningDeploy>,
         data: Option<Directory>,
-    ) -> Result<Prepared, String> {
+    ) -> Result<Prepared, DeployTrouble> {
         let reader = self.clone();
         let read = move || reader.parse(data.as_ref());
         let read = task::spawn_blocking(read).await;
-        let (loaded, inputs) = read.map_err(|failure| failure.to_string())??;
+        let parsed = read.map_err(|failure| DeployTrouble::Temporary(failure.to_string()))?;
+        let (loaded, inputs) = parsed.map_err(DeployTrouble::Unwritable)?;
         fault::point("deploy-loaded");
         let loaded = loaded.map(|(mut source, warnings)| {
             source.forget_text();

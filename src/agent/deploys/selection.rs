@@ -93,6 +93,7 @@ impl PostponedDeploy {
             }
             PostponedDeploy::UnknownToStore(id) => {
                 reason(id, "stays, because the store went back to older data", "you deploy again")
+                    .needing_operator()
             }
         }
     }

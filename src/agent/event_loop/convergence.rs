@@ -264,7 +264,7 @@ fn shortfalls(verdict: &HostVerdict, purpose: Purpose) -> Vec<String> {
                 format!("{} not applied or not published", counted(count, "export"))
             }
             Problem::Stale => format!("a part is {}", problem.text),
-            Problem::Store | Problem::Graph | Problem::Undo | Problem::Offline => {
+            Problem::Store | Problem::Graph | Problem::Undo | Problem::Stuck | Problem::Offline => {
                 problem.text.clone()
             }
         };

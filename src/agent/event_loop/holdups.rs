@@ -11,12 +11,14 @@ use crate::agent::desired::ExchangeWait;
 use crate::agent::executor::disk_sync::DiskSync;
 use crate::protocol::status::StoreState;
 use quorate_base::ident::counted;
+use quorate_cluster::Role;
 use quorate_exchange::gate::Subject;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
 
 /// A mechanism that can hold a change back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Holdup {
+    Lockout,
     UnavailableDeploy,
     LiveValues,
     Resources,
@@ -55,7 +57,8 @@ enum Delay {
 }
 
 impl Holdup {
-    const ALL: [Holdup; 24] = [
+    const ALL: [Holdup; 25] = [
+        Holdup::Lockout,
         Holdup::UnavailableDeploy,
         Holdup::LiveValues,
         Holdup::Resources,
@@ -82,6 +85,11 @@ impl Holdup {
         Holdup::UncertainUndos,
     ];
 
+    /// The holdups whose reasons can have [`WaitReason::needs_operator`]. While one of them is
+    /// active, its reasons are built after each event.
+    const MAY_NEED_OPERATOR: [Holdup; 4] =
+        [Holdup::Lockout, Holdup::UnavailableDeploy, Holdup::DiskSync, Holdup::OtherDeploy];
+
     fn delay(self) -> Delay {
         match self {
             Holdup::UnavailableDeploy
@@ -98,7 +106,8 @@ impl Holdup {
             | Holdup::BusyInputs
             | Holdup::NewExports
             | Holdup::OwnRestart => Delay::InsideEngine,
-            Holdup::Pause
+            Holdup::Lockout
+            | Holdup::Pause
             | Holdup::Reboot
             | Holdup::HeldLocks
             | Holdup::WithheldExports
@@ -170,10 +179,23 @@ impl Agent {
         all
     }
 
+    /// The reasons that are problems of this host. Their times mean nothing.
+    pub(super) fn waits_for_operator(&self) -> Vec<WaitReason> {
+        let mut all = Vec::new();
+        for holdup in Holdup::MAY_NEED_OPERATOR {
+            if self.is_active(holdup) {
+                all.extend(self.explain(holdup, Duration::ZERO));
+            }
+        }
+        all.retain(|reason| reason.needs_operator);
+        all
+    }
+
     fn is_active(&self, holdup: Holdup) -> bool {
         let engine = &self.executor.engine;
         let deploys = self.deploys.as_ref();
         match holdup {
+            Holdup::Lockout => self.lockout_reason(Duration::ZERO).is_some(),
             Holdup::UnavailableDeploy => deploys.is_some_and(|deploys| deploys.trouble().is_some()),
             Holdup::LiveValues => self.desired.awaited_answers().next().is_some(),
             Holdup::Resources => !engine.is_quiescent() || engine.awaiting_rules() > 0,
@@ -212,10 +234,10 @@ impl Agent {
         };
         let deploys = self.deploys.as_ref();
         match holdup {
+            Holdup::Lockout => Vec::from_iter(self.lockout_reason(since)),
             Holdup::UnavailableDeploy => {
-                let trouble = deploys.and_then(|deploys| deploys.trouble()).unwrap_or_default();
-                let why = format!("cannot get the newest deploy, retrying: {trouble}");
-                vec![reason(WaitCause::DeployUnavailable, "this host", &why, "a retry succeeds")]
+                let trouble = deploys.and_then(|deploys| deploys.trouble());
+                Vec::from_iter(trouble.map(|trouble| trouble.reason(since)))
             }
             Holdup::LiveValues => (self.desired.awaited_answers())
                 .map(|query| reason(WaitCause::LiveValue, query, "has no answer yet", "it answers"))
@@ -255,7 +277,8 @@ impl Agent {
             Holdup::DiskSync => {
                 let why = "are being written to the disks, because of --durable";
                 let failure = self.executor.disk_sync.as_ref().and_then(DiskSync::failure);
-                let reason = reason(WaitCause::Durable, "changes", why, "the disks have them");
+                let mut reason = reason(WaitCause::Durable, "changes", why, "the disks have them");
+                reason.needs_operator = failure.is_some();
                 vec![reason.with_detail(failure.cloned())]
             }
             Holdup::OwnRestart => {
@@ -307,6 +330,20 @@ impl Agent {
                 vec![reason(WaitCause::Undo, "undos", why, end)]
             }
         }
+    }
+
+    /// Why this host cannot take part in its cluster until a person acts.
+    fn lockout_reason(&self, since: Duration) -> Option<WaitReason> {
+        let cluster = self.cluster.as_ref()?.borrow();
+        let (why, detail) = if cluster.lockout.is_some() {
+            ("gets no deploys and no exports", cluster.lockout.clone())
+        } else if cluster.role == Role::Blocked {
+            ("cannot take its place in the cluster", cluster.reason.clone())
+        } else {
+            return None;
+        };
+        let reason = WaitReason::new(WaitCause::Store, "this host", why, since, "you fix that");
+        Some(reason.with_detail(detail).needing_operator())
     }
 
     /// The engine knows why a resource is not running. The gate and the run itself may know more.

@@ -177,7 +177,7 @@ impl Agent {
             ..Status::default()
         };
         let Some(own) = &self.cluster else { return status };
-        let ClusterStatus { role, reason, instance, etcd, cluster } = own.borrow().clone();
+        let ClusterStatus { role, reason, instance, etcd, cluster, .. } = own.borrow().clone();
         Status { role: role.into(), reason, instance, cluster, etcd: Some(etcd), ..status }
     }
 

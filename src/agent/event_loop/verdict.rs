@@ -63,11 +63,16 @@ impl Agent {
             resources.push(ResourceStatus { id: id.to_string(), state, ..Default::default() });
         }
 
-        assess(HostFacts {
+        let mut facts = HostFacts {
             resources: &resources,
             unlisted_failures,
+            waits: self.waits_for_operator(),
             ..self.facts_without_resources()
-        })
+        };
+        if self.executor.brake.has_stopped_loop() {
+            facts.findings.push(HostProblem::counted(ProblemKind::OperatorNeeded, 1));
+        }
+        assess(facts)
     }
 
     fn facts_without_resources(&self) -> HostFacts<'static> {

@@ -79,10 +79,21 @@ pub(super) async fn run(agent: Arc<Context>) {
             _ = obstacles.wait_for(Obstacles::is_empty) => {}
             () = examine_outage(&agent) => {}
         }
-        if agent.signals.lockout.send_replace(None).is_some() {
+        if report(&agent, None).is_some() {
             agent.signals.asked.notify_one();
         }
     }
+}
+
+/// Passes a finding to the other tasks and to the status, and returns the previous one.
+fn report(agent: &Context, lockout: Option<Lockout>) -> Option<Lockout> {
+    let text = lockout.as_ref().map(Lockout::to_string);
+    agent.status.send_if_modified(|status| {
+        let is_new = status.lockout != text;
+        status.lockout = text;
+        is_new
+    });
+    agent.signals.lockout.send_replace(lockout)
 }
 
 /// Looks for the cause of an outage again and again, and logs each cause once.
@@ -104,7 +115,7 @@ async fn examine_outage(agent: &Context) {
                 }
             });
         }
-        agent.signals.lockout.send_replace(lockout);
+        report(agent, lockout);
     }
 }
 

@@ -133,12 +133,22 @@ pub struct ClusterStatus {
     pub etcd: Option<String>,
     /// The state of the cluster; `None` until this host has seen a cluster.
     pub cluster: Option<ClusterView>,
+    /// Why this host cannot use its store until an operator acts. The JSON has it as a problem.
+    #[serde(skip)]
+    pub lockout: Option<String>,
 }
 
 impl ClusterStatus {
     /// Creates the initial status, which has no information about etcd or the cluster yet.
     pub fn new(role: Role, instance: &str) -> Self {
-        ClusterStatus { role, reason: None, instance: instance.into(), etcd: None, cluster: None }
+        ClusterStatus {
+            role,
+            reason: None,
+            instance: instance.into(),
+            etcd: None,
+            cluster: None,
+            lockout: None,
+        }
     }
 }
 

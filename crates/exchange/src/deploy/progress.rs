@@ -275,6 +275,7 @@ pub fn describe(problem: &Lenient<Problem>) -> &'static str {
             "an export is not applied or not published; see `quorate status --on all`"
         }
         Some(Problem::Undo) => "undos are held; see `quorate undo --on all`",
+        Some(Problem::Stuck) => "it waits for an operator; see `quorate status --on all`",
         Some(Problem::Offline) => "it is offline",
         None => "it has a problem; see `quorate status --on all`",
     }

@@ -110,6 +110,8 @@ pub enum Problem {
     Exports,
     /// An undo is held, or the ledger cannot be written.
     Undo,
+    /// The host waits for something that only an operator can do.
+    Stuck,
     /// The agent is not running. No agent reports this problem itself.
     Offline,
 }

@@ -70,6 +70,11 @@ pub fn assess(facts: HostFacts<'_>) -> HostVerdict {
 
     verdict.waits.sort_by_key(|reason| reason.cause.known().unwrap_or(WaitCause::Running));
     verdict.waits = abridged(verdict.waits);
+
+    for reason in verdict.waits.iter().filter(|reason| reason.needs_operator) {
+        let problem = HostProblem::new(ProblemKind::OperatorNeeded, reason.to_string());
+        verdict.problems.push(problem.of(&reason.subject));
+    }
     verdict
 }
 
@@ -114,6 +119,7 @@ pub fn loop_reason(id: &str, members: &[String], since: Duration) -> WaitReason 
     };
     let why = format!("is in a loop, so the agent leaves it: {cause}");
     WaitReason::new(WaitCause::Loop, id, why, since, "you fix that, or run `quorate retry`")
+        .needing_operator()
 }
 
 /// Replaces all but the first reasons of each cause with their number.
@@ -134,6 +140,7 @@ fn abridged(waits: Vec<WaitReason>) -> Vec<WaitReason> {
             since_ms: others.iter().map(|reason| reason.since_ms).min().unwrap_or_default(),
             end: "each has its turn".to_owned(),
             until_ms: None,
+            needs_operator: others.iter().any(|reason| reason.needs_operator),
             advice: Some("`quorate status --wide` shows all resources".to_owned()),
             ..others[0].clone()
         });

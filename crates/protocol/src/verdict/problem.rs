@@ -50,6 +50,8 @@ pub enum ProblemKind {
     ExpectationMissed,
     /// An export of this host is not in the store.
     Unpublished,
+    /// The host has a wait with [`super::WaitReason::needs_operator`].
+    OperatorNeeded,
     /// A rule or an export may not do what its author meant.
     ExportWarning,
     /// A resource works now, but it keeps failing or changing, or its last job has failed.
@@ -80,6 +82,8 @@ impl ProblemKind {
             Self::ExpectationMissed => &[Status, SingleRun],
             // All other purposes wait for the end of the probe's run.
             Self::ProbeFailing => &[Status],
+            // A rollback would not cure a full disk, and a job may be the cure.
+            Self::OperatorNeeded => &[Status],
             Self::ExportWarning | Self::ResourceWarning => &[],
         };
         purposes.contains(&purpose)
@@ -99,6 +103,7 @@ impl ProblemKind {
             | Self::ExportRejected
             | Self::ExpectationMissed
             | Self::Unpublished => Some(Problem::Exports),
+            Self::OperatorNeeded => Some(Problem::Stuck),
             Self::ExportWarning | Self::ResourceWarning => None,
         }
     }

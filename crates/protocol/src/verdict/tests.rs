@@ -81,3 +81,20 @@ fn older_agent_keeps_the_words_of_its_waits() {
     let verdict = Status::from_json(&json!({"waits_for": ["exec[e] is running"]})).verdict();
     assert_eq!(verdict.main_wait().unwrap().to_string(), "exec[e] is running");
 }
+
+#[test]
+fn wait_for_an_operator_fails_only_the_status() {
+    let wait = WaitReason::new(WaitCause::Store, "this host", "waits", Duration::ZERO, "you act");
+    let judged = |waits| assess(HostFacts { waits, ..HostFacts::default() });
+    assert!(!judged(vec![wait.clone()]).fails(Purpose::Status));
+
+    // Even if the list leaves this reason out.
+    let mut waits = vec![wait.clone(); 20];
+    waits.push(wait.needing_operator());
+    let verdict = judged(waits);
+    assert_eq!(verdict.main_problem(), Some(Problem::Stuck));
+    use Purpose::{DeployStep, DryRun, Join, RollingJob, SingleRun};
+    for purpose in [SingleRun, DryRun, DeployStep, RollingJob, Join] {
+        assert!(!verdict.fails(purpose), "{purpose:?}");
+    }
+}

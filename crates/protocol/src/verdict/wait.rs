@@ -131,6 +131,10 @@ pub struct WaitReason {
     /// Whether work is still to come. A host has converged when no such reason is left.
     #[serde(default, skip_serializing_if = "is_default")]
     pub delays: bool,
+    /// Whether nobody has asked for this wait, and only a person can end it. The verdict then has
+    /// a problem too.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub needs_operator: bool,
 }
 
 fn milliseconds(time: Duration) -> u64 {
@@ -157,6 +161,7 @@ impl WaitReason {
             until_ms: None,
             advice: None,
             delays: false,
+            needs_operator: false,
         }
     }
 
@@ -176,6 +181,12 @@ impl WaitReason {
     #[must_use]
     pub fn with_advice(self, advice: impl Into<String>) -> Self {
         WaitReason { advice: Some(advice.into()), ..self }
+    }
+
+    /// Sets [`Self::needs_operator`].
+    #[must_use]
+    pub fn needing_operator(self) -> Self {
+        WaitReason { needs_operator: true, ..self }
     }
 
     /// Adds what only those may read who may ask the host itself.

@@ -409,6 +409,11 @@ impl Brake {
         }
     }
 
+    /// Whether any resource only checks, because it is in a loop.
+    pub fn has_stopped_loop(&self) -> bool {
+        !self.stopped.is_empty()
+    }
+
     /// The members of the loop in which this resource only checks.
     pub fn loop_of(&self, vertex: &VertexId) -> Option<&BTreeSet<ResourceId>> {
         Some(&self.stopped.get(vertex)?.members)
