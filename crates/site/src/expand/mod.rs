@@ -65,7 +65,7 @@ pub use self::explain::{ResourceStory, Step, Story, VariableStory};
 pub(crate) use self::fill::ansible_states;
 pub use self::read::role_of_path;
 pub use self::read::{ROLE_KEYS, SITE_KEYS};
-pub use self::samples::SampleHosts;
+pub use self::samples::{ExportOutline, SampleHosts};
 pub use self::survey::SurveyFinding;
 pub use self::variables::OVERRIDE_KEYS;
 pub use self::walk::Memo;
