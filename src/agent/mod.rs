@@ -11,6 +11,7 @@ mod event_loop;
 pub mod exchange;
 pub(crate) mod executor;
 pub(crate) mod facts;
+pub(crate) mod gathered;
 pub mod graph_file;
 pub(crate) mod jobs;
 mod live;

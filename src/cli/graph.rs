@@ -10,6 +10,7 @@ use super::check;
 use super::flags::{Flag, Shared as _};
 use super::inventory::Listed;
 use super::outcome::{CommandResult, Completed};
+use crate::agent::gathered::RunningPicture;
 use crate::fleet::CommandError;
 use crate::protocol::socket::Topic;
 use quorate_resources::graph;
@@ -61,6 +62,10 @@ Keys of an edge:
   notify:    true if a change in the first resource refreshes the second
   name:      name of the edge in the graph file, or null
 
+If the rules of the running agent gather files, the key `gathered` lists the `id`, `path` and \
+`content` of each. The content is null if the file has a secret, has a private mode, or is larger \
+than 64 KiB.
+
 Later versions of quorate may add keys, but will not remove any.
 
 Exit codes:
@@ -102,8 +107,8 @@ enum Format {
 
 /// Runs the command.
 pub(super) fn run(args: &Args) -> CommandResult {
-    let picture = match &args.file {
-        Some(file) => of_file(file, args)?,
+    let RunningPicture { picture, gathered } = match &args.file {
+        Some(file) => RunningPicture { picture: of_file(file, args)?, gathered: Vec::new() },
         None => running(&args.which).map_err(CommandError::failed)?,
     };
     let format = if args.json { Format::Json } else { args.format };
@@ -112,7 +117,7 @@ pub(super) fn run(args: &Args) -> CommandResult {
         Format::Dot => picture::dot(&picture),
         Format::Mermaid => picture::mermaid(&picture),
         Format::Svg => picture::svg(&picture),
-        Format::Json => return Completed::json(&picture),
+        Format::Json => return Completed::json(&RunningPicture { picture, gathered }),
     };
     Ok(Completed::text(text))
 }
@@ -133,7 +138,7 @@ fn of_file(file: &Path, args: &Args) -> Result<Picture, CommandError> {
     Ok(picture::of(&program, &compiled.graph, |_| None))
 }
 
-fn running(which: &Which) -> Result<Picture, String> {
+fn running(which: &Which) -> Result<RunningPicture, String> {
     let answer = which.answer(Topic::Graph)?;
     serde_json::from_str(&answer).map_err(|why| format!("{}: {why}", super::UNEXPECTED_ANSWER))
 }

@@ -12,6 +12,7 @@ use crate::agent::event_loop::Agent;
 use crate::agent::exchange;
 use crate::agent::exchange::convergence::Reports;
 use crate::agent::executor::disk_sync::DiskSync;
+use crate::agent::gathered::{self, RunningPicture};
 use crate::agent::requests::socket::Request;
 use crate::agent::settings::Input;
 use crate::protocol::socket::{Accepted, Topic};
@@ -277,7 +278,9 @@ impl Agent {
             .collect_map();
         let state = |id: &ResourceId| states.get(id).map(|state| (*state).to_owned());
         let picture = picture::of(self.desired.program(), &self.executor.running.graph, state);
-        serde_json::to_value(picture).unwrap_or_else(|why| json!({"error": why.to_string()}))
+        let gathered = gathered::files(self.desired.program(), &self.executor.running.graph);
+        serde_json::to_value(RunningPicture { picture, gathered })
+            .unwrap_or_else(|why| json!({"error": why.to_string()}))
     }
 
     /// The hosts that export a collected resource. Empty for local resources.
