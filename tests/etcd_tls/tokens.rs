@@ -231,6 +231,34 @@ async fn joining_host_waits_for_seed_that_is_not_up_yet() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs etcd"]
+async fn voters_ignore_a_reinstalled_seed_and_its_token() {
+    let ([first, second, third], handles) = three().await;
+    let seed = first.client_url();
+    let [of_first, of_second, of_third] = handles;
+    stop_all([of_first]).await;
+    std::fs::remove_dir_all(first.path("state")).unwrap();
+    let stranger = started(first.config(&[])).await;
+    healthy(&[&stranger], 1).await;
+    let foreign = token(&stranger, HOUR, 5).await;
+    let authority = || std::fs::read(second.path("state/tls/authority.crt")).unwrap();
+    let own = authority();
+
+    // While the second voter starts, only the stranger answers.
+    stop_all([of_second, of_third]).await;
+    let of_second = started(with(second.config(&[&seed]), &foreign)).await;
+    until(&of_second, "the advice", |status| {
+        let note = status.cluster.as_ref().and_then(|cluster| cluster.note.as_deref());
+        note.is_some_and(|note| note.contains("last copy") && !note.contains("state reset"))
+    })
+    .await;
+    let of_third = started(third.config(&[&seed])).await;
+    healthy(&[&of_second, &of_third], 2).await;
+    assert_eq!(authority(), own);
+    stop_all([stranger, of_second, of_third]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs etcd"]
 async fn certificates_are_renewed_before_they_expire() {
     let short = |mut config: Config| {
         config.flags.tls.lifetime = Some(Duration::from_secs(12));

@@ -5,6 +5,12 @@ use std::fmt;
 
 use super::state_folder::Phase;
 
+/// The next step for a member that meets another cluster. The other server may only have been
+/// reinstalled, so this must not advise a reset.
+pub(crate) const KEEP_THE_DATA: &str = "this host may have the last copy of its cluster's data: if \
+    the quorum is lost, start the other voters, or run `quorate cluster recover --lost-quorum` \
+    here; if you have restored the cluster, follow the output of the restore";
+
 /// The facts that determine the agent's first step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StartFacts {
@@ -103,6 +109,47 @@ pub enum Listed {
     Yes,
     /// The member list lacks this host's member ID, or this host has no such ID.
     No,
+}
+
+/// What one seed or remembered voter has answered at the start.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SeedReply {
+    Silent,
+    /// It is in another cluster.
+    Foreign,
+    /// Whether its member list has this host, and whether it knows a leader.
+    Ours {
+        listed: Listed,
+        led: bool,
+    },
+}
+
+impl Contact {
+    /// Sums up the replies. The flag of each says whether this host remembers that voter.
+    /// `has_member_id` says whether this host has been a member.
+    pub(crate) fn of(replies: &[(SeedReply, bool)], phase: Phase, has_member_id: bool) -> Contact {
+        let mut lists = Vec::new();
+        for (reply, _) in replies {
+            // Without a leader, a list that lacks this member may be out of date.
+            if let SeedReply::Ours { listed, led } = *reply
+                && (listed == Listed::Yes || led || !has_member_id)
+            {
+                lists.push(listed);
+            }
+        }
+        // One list with this member is enough. If it was in fact removed, etcd detects that itself.
+        if lists.contains(&Listed::Yes) {
+            return Contact::Answers(Listed::Yes);
+        }
+        if !lists.is_empty() {
+            return Contact::Answers(Listed::No);
+        }
+
+        // A running client waits for its voters and repairs its host, whoever answers instead.
+        let can_wait = phase == Phase::None && replies.iter().any(|(_, is_voter)| *is_voter);
+        let has_stranger = replies.iter().any(|(reply, _)| *reply == SeedReply::Foreign);
+        if has_stranger && !can_wait { Contact::Foreign } else { Contact::Silent }
+    }
 }
 
 /// The first step of the membership state machine.
@@ -288,6 +335,48 @@ mod tests {
         let joined = |phase| matches!(phase, Phase::Joining | Phase::Member | Phase::Leaving);
         for facts in all().into_iter().filter(|f| f.data == DataOwner::Foreign && joined(f.phase)) {
             assert_ne!(decide(facts), Start::Spawn, "{facts:?}");
+        }
+    }
+
+    #[test]
+    fn one_foreign_seed_changes_no_start() {
+        let mut kinds = vec![SeedReply::Silent];
+        for listed in [Listed::Yes, Listed::No] {
+            kinds.extend([true, false].map(|led| SeedReply::Ours { listed, led }));
+        }
+        let hosts = [
+            (Phase::None, DataOwner::None),
+            (Phase::Joining, DataOwner::Ours),
+            (Phase::Member, DataOwner::Ours),
+            (Phase::Leaving, DataOwner::Ours),
+        ];
+        // Every combination of one to three remembered voters, with the seed at every place.
+        let mut clusters = Vec::from_iter(kinds.iter().map(|reply| vec![(*reply, true)]));
+        while let Some(voters) = clusters.pop() {
+            if voters.len() < 3 {
+                clusters.extend(kinds.iter().map(|next| [&voters[..], &[(*next, true)]].concat()));
+            }
+            for (phase, data) in hosts {
+                let start = |replies: &[(SeedReply, bool)]| {
+                    let contact = Contact::of(replies, phase, phase != Phase::None);
+                    let server = Server::Etcd;
+                    decide(StartFacts {
+                        phase,
+                        data,
+                        knows_cluster: true,
+                        seeds: true,
+                        contact,
+                        server,
+                    })
+                };
+                for place in 0..=voters.len() {
+                    for was_voter in [true, false] {
+                        let mut all = voters.clone();
+                        all.insert(place, (SeedReply::Foreign, was_voter));
+                        assert_eq!(start(&all), start(&voters), "{phase:?} {all:?}");
+                    }
+                }
+            }
         }
     }
 

@@ -11,6 +11,7 @@ use super::Context;
 use crate::address::{CLIENT_PORT, Url};
 use crate::etcd_store::{Obstacle, Obstacles};
 use crate::member_id::show_id;
+use crate::startup::{DataOwner, KEEP_THE_DATA};
 use crate::tls::TlsError;
 use quorate_base::store::retry::Backoff;
 
@@ -27,6 +28,15 @@ pub(super) enum Lockout {
          restored or replaced, stop the agent, run `quorate cluster rejoin`, and start it again"
     )]
     OtherCluster { url: String, theirs: String, ours: String },
+    /// The same for a host with etcd data, which must not be advised to give it up.
+    #[error("{url} is in another cluster; {KEEP_THE_DATA}")]
+    OtherClusterBesideData { url: String },
+    /// Like [`Self::OtherAuthority`], for a host with etcd data.
+    #[error(
+        "{url} uses a different CA than this host; if you have replaced the CA, restart the agent \
+         with a new join token; otherwise, {KEEP_THE_DATA}"
+    )]
+    OtherAuthorityBesideData { url: String },
     /// etcd rejects the user or the password.
     #[error("{0}, and restart the agent")]
     Password(TlsError),
@@ -67,6 +77,15 @@ impl Lockout {
             }
             TlsError::SeedRefusesOurs { .. } => Lockout::OwnCertificate(error),
             other => Lockout::Tls(other),
+        }
+    }
+
+    /// Replaces the advice to forget the cluster.
+    fn beside_data(self) -> Lockout {
+        match self {
+            Lockout::OtherCluster { url, .. } => Lockout::OtherClusterBesideData { url },
+            Lockout::OtherAuthority { url } => Lockout::OtherAuthorityBesideData { url },
+            other => other,
         }
     }
 }
@@ -127,7 +146,8 @@ async fn find(agent: &Context) -> Option<Lockout> {
         obstacles.retain(|url, _| voters.contains(url));
     }
     let examined = obstacles.into_iter().map(|(url, obstacle)| examine(agent, url, obstacle));
-    join_all(examined).await.into_iter().flatten().next()
+    let lockout = join_all(examined).await.into_iter().flatten().next()?;
+    Some(if agent.folder.data() == DataOwner::Ours { lockout.beside_data() } else { lockout })
 }
 
 async fn examine(agent: &Context, url: String, obstacle: Obstacle) -> Option<Lockout> {

@@ -44,6 +44,11 @@ impl Validity {
         self.until - self.until.saturating_sub(self.from) / 3
     }
 
+    /// The seconds between two renewals if each new certificate seems to be due at once.
+    pub(crate) fn least_pause(&self) -> u64 {
+        (self.until.saturating_sub(self.from) / 10).clamp(1, HOUR)
+    }
+
     /// Returns the seconds until the next check of the certificate.
     pub fn look_again(&self, now: u64) -> u64 {
         // Check at least once an hour, since the clock may change or a file may be replaced.

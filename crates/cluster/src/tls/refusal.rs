@@ -240,6 +240,17 @@ pub enum TlsError {
 }
 
 impl TlsError {
+    /// Whether the server may belong to another cluster, which has another CA or no TLS at all.
+    pub(crate) fn is_of_stranger(&self) -> bool {
+        matches!(
+            self,
+            TlsError::SeedOtherAuthority { .. }
+                | TlsError::SeedRefusesOurs { .. }
+                | TlsError::SeedPlain { .. }
+                | TlsError::SeedSpeaksTls { .. }
+        )
+    }
+
     /// The exit code: 2 for wrong options, else 3.
     pub fn exit_code(&self) -> u8 {
         match self {

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::StartError;
-use crate::address::{Addresses, Url};
+use crate::address::{Addresses, CLIENT_PORT, Url};
 use crate::runtime::etcd::rpc::{Member, Rpc};
-use crate::runtime::{state_folder, tls};
-use crate::startup::{Contact, Listed};
+use crate::runtime::{Context, state_folder, tls};
+use crate::startup::{Contact, Listed, SeedReply};
 use crate::state_folder::StateIdentity;
 
 /// How long a restarting member waits for the other members to answer. If they have no quorum, they
@@ -24,14 +24,56 @@ use crate::state_folder::StateIdentity;
 /// member is running. Without the answer, the agent would start a second etcd for the same member.
 const COLD: Duration = Duration::from_millis(700);
 
-/// Returns the client URLs to contact: first the stored URLs of the voters, then the seeds.
-pub(crate) fn remembered(folder: &state_folder::StateFolder, addresses: &Addresses) -> Vec<String> {
-    let mut urls = folder.remembered_endpoints();
-    urls.extend(addresses.seeds.iter().map(|s| s.text.clone()));
-    urls.retain(|url| !addresses.client.contains(url));
-    let mut seen = HashSet::new();
-    urls.retain(|url| seen.insert(url.clone()));
-    urls
+/// The other hosts that a starting agent can ask.
+pub(crate) struct KnownHosts {
+    /// The client URLs that the state directory has of the other voters.
+    voters: Vec<Url>,
+    /// These URLs, and then the seeds.
+    pub(crate) all: Vec<String>,
+}
+
+impl KnownHosts {
+    pub(crate) fn new(folder: &state_folder::StateFolder, addresses: &Addresses) -> KnownHosts {
+        let mut all = folder.remembered_endpoints();
+        all.retain(|url| !addresses.client.contains(url));
+        let voters = all.iter().filter_map(|url| Url::parse("", url, CLIENT_PORT).ok()).collect();
+        let seeds = addresses.seeds.iter().map(|seed| seed.text.clone());
+        all.extend(seeds.filter(|url| !addresses.client.contains(url)));
+        let mut seen = HashSet::new();
+        all.retain(|url| seen.insert(url.clone()));
+        KnownHosts { voters, all }
+    }
+
+    /// Whether one of the hosts answers as a member of the cluster `ours`.
+    pub(crate) async fn has_member_of(&self, ours: Option<u64>, rpc: &Rpc) -> bool {
+        let answers = join_all(self.all.iter().map(|url| rpc.members(url))).await;
+        answers.into_iter().flatten().any(|(cluster, _)| Some(cluster) == ours)
+    }
+
+    /// Whether one of the remembered voters is down, or accepts these credentials.
+    pub(crate) async fn has_usable_voter(&self, tls: &tls::Credentials) -> bool {
+        let errors = join_all(self.voters.iter().map(|url| tls.examine_member(url))).await;
+        errors.iter().any(Option::is_none)
+    }
+}
+
+/// Warns of each seed that has left this host's cluster. The start does not wait for that.
+pub(crate) async fn warn_about_seeds(agent: &Context) {
+    let Some(ours) = agent.folder.identity().cluster_id else { return };
+    let check = async |seed: &Url| {
+        let is_foreign = match agent.rpc.members(&seed.text).await {
+            Some((cluster, _)) => cluster != ours,
+            None => agent.tls.examine_member(seed).await.is_some_and(|it| it.is_of_stranger()),
+        };
+        if is_foreign {
+            tracing::warn!(
+                "seed {} is in another cluster, so this host uses the voters that it remembers; \
+                 correct `--seeds`, or let that host join this cluster",
+                seed.text
+            );
+        }
+    };
+    join_all(agent.addresses.seeds.iter().map(check)).await;
 }
 
 /// The result of contacting the known hosts. If a contacted host belongs to another cluster, the
@@ -52,23 +94,37 @@ pub(crate) struct Contacted {
 /// limited to [`COLD`].
 pub(crate) async fn make(
     rpc: &Rpc,
-    known: &[String],
+    known: &KnownHosts,
     (addresses, identity): (&Addresses, &StateIdentity),
     tls: &tls::Credentials,
     cold: bool,
 ) -> Result<Contacted, StartError> {
     let ask = |patience| contact(rpc, known, addresses, identity, patience);
     let any_answers = async {
-        let asked = addresses.seeds.iter().map(|seed| rpc.members(&seed.text));
+        let asked = known.all.iter().map(|url| rpc.members(url));
         join_all(asked).await.iter().any(Option::is_some)
     };
-    let examined = tls.examine(addresses, any_answers);
+    let examined = async {
+        let error = match tls.examine(addresses, any_answers).await {
+            Err(error) if error.is_of_stranger() && identity.is_of_cluster() => error,
+            examined => return examined,
+        };
+        // The seed may have been reinstalled, and the cluster may need this host for its quorum.
+        // But if all voters fail with the operator's own CA file, that file is the mistake.
+        let trusts_voters = match tls.by_authority() {
+            true => cold || !known.voters.is_empty(),
+            false => known.has_usable_voter(tls).await,
+        };
+        if trusts_voters { Ok(()) } else { Err(error) }
+    };
+    let issuers = known.voters.iter().filter(|voter| !addresses.seeds.contains(voter));
+    let issuers = Vec::from_iter(addresses.seeds.iter().chain(issuers).cloned());
     if !cold {
         examined.await?;
-        tls.admit(&addresses.seeds).await?;
+        tls.admit(&issuers).await?;
         return ask(Duration::MAX).await;
     }
-    tls.admit(&addresses.seeds).await?;
+    tls.admit(&issuers).await?;
     let (examined, contact) = tokio::join!(timeout(COLD, examined), ask(COLD));
     if let Ok(examined) = examined {
         examined?;
@@ -86,12 +142,12 @@ pub(crate) async fn make(
 /// and waits up to `patience` for each host.
 async fn contact(
     rpc: &Rpc,
-    known: &[String],
+    known: &KnownHosts,
     addresses: &Addresses,
     identity: &StateIdentity,
     patience: Duration,
 ) -> Result<Contacted, StartError> {
-    let asked = known.iter().map(|url| async move {
+    let asked = known.all.iter().map(|url| async move {
         let both = async {
             let list = rpc.members(url).await?;
             Some((list, rpc.probe(url).await))
@@ -103,33 +159,31 @@ async fn contact(
     if answers.iter().all(|(_, answer)| answer.is_none()) && !identity.is_of_cluster() {
         silent_peer_ports(rpc, &addresses.seeds).await?;
     }
-    let mut contacted = Contacted { answer: Contact::Silent, stranger: None, ours, led: false };
+    let (mut replies, mut stranger) = (Vec::new(), None);
     for (url, answer) in answers {
-        let Some(((cluster, members), probe)) = answer else { continue };
-        if let Some(seed) = addresses.seeds.iter().find(|s| s.text == *url) {
-            peer_port(seed, &members).await?;
-        }
-        if identity.cluster_id.is_some_and(|ours| ours != cluster) {
-            contacted.stranger = Some((url.clone(), cluster));
-            if contacted.answer == Contact::Silent {
-                contacted.answer = Contact::Foreign;
+        let reply = match answer {
+            None => SeedReply::Silent,
+            Some(((cluster, _), _)) if ours.is_some_and(|ours| ours != cluster) => {
+                stranger = Some((url.clone(), cluster));
+                SeedReply::Foreign
             }
-            continue;
-        }
-        let listed = identity.member.is_some_and(|own| members.iter().any(|m| m.id == own));
-        let led = probe.is_some_and(|probe| probe.leader != 0);
-        if identity.member.is_some() && !listed && !led {
-            // Ignore this answer. The local member is missing from the list, but the contacted etcd
-            // did not report a leader. Its list may therefore be out of date.
-            continue;
-        }
-        // Try to start etcd if this member is in the member list of at least one host. If the
-        // member was in fact removed, etcd detects the removal itself.
-        let listed = listed || contacted.answer == Contact::Answers(Listed::Yes);
-        contacted.answer = Contact::Answers(if listed { Listed::Yes } else { Listed::No });
-        contacted.led |= led;
+            Some(((_, members), probe)) => {
+                if let Some(seed) = addresses.seeds.iter().find(|s| s.text == *url) {
+                    peer_port(seed, &members).await?;
+                }
+                let is_listed = members.iter().any(|member| Some(member.id) == identity.member);
+                SeedReply::Ours {
+                    listed: if is_listed { Listed::Yes } else { Listed::No },
+                    led: probe.is_some_and(|probe| probe.leader != 0),
+                }
+            }
+        };
+        replies.push((reply, known.voters.iter().any(|voter| voter.text == *url)));
     }
-    Ok(contacted)
+
+    let answer = Contact::of(&replies, identity.phase, identity.member.is_some());
+    let led = replies.iter().any(|(reply, _)| matches!(reply, SeedReply::Ours { led: true, .. }));
+    Ok(Contacted { answer, stranger, ours, led })
 }
 
 /// From etcd 3.6 on, a peer port answers no client request, so it looks like a seed that is down.

@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 
+use self::contact::{Contacted, KnownHosts};
 use self::delay::Delay;
 use self::listen::ListenUrls;
 use super::etcd::rpc::Rpc;
@@ -21,6 +22,7 @@ use super::etcd::{old_entries, process, snapshots};
 use super::membership::{self, steps};
 use super::name_claim::{self, ClaimError};
 use super::tasks::Tasks;
+use super::tls::{Credentials, PreferredAuthority};
 use super::topology::status;
 use super::{
     AgentOrder, ClusterHandle, Config, Context, DEAD_AFTER, GraphSource, IDEAL_SIZE, Listen,
@@ -30,7 +32,7 @@ use super::{
 use crate::address::{self, Addresses, Typed, Url};
 use crate::etcd::flags::Version;
 use crate::etcd_store::{Endpoints, EtcdStore};
-use crate::startup::{self, Contact, DataOwner, Start, StartFacts};
+use crate::startup::{self, Contact, DataOwner, KEEP_THE_DATA, Start, StartFacts};
 use crate::state_folder::Phase;
 use crate::tls::{TlsError, TlsFlags};
 use crate::{ClusterStatus, Role, StartError};
@@ -63,7 +65,9 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     let seeds::Sorted { others, mistaken } =
         seeds::sort(addresses.seeds, &listen.addresses(), &names).await;
     addresses.seeds = others;
-    let tls = tls::prepare(&config, &addresses, &listen.addresses())?;
+    let own = listen.addresses();
+    let credentials = |preferred| tls::prepare(&config, &addresses, &own, preferred);
+    let tls = credentials(PreferredAuthority::OfToken)?;
     if !tls.by_authority() {
         listen.join.clear();
         urls = urls.without_join();
@@ -94,10 +98,14 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         }
         (delay, listen) = (Some(Delay::Network(Box::new(urls))), Listen::default());
     }
-    let (identity, known) = (folder.identity(), contact::remembered(&folder, &addresses));
-    let (rpc, data) = (Rpc::new(Arc::clone(&tls.access)), folder.data());
-    let cold = identity.phase == Phase::Member && data == DataOwner::Ours && !tls.changes_authority;
-    let contact = contact::make(&rpc, &known, (&addresses, &identity), &tls, cold).await?;
+    let (identity, data) = (folder.identity(), folder.data());
+    let known = KnownHosts::new(&folder, &addresses);
+    let mut former = None;
+    if tls.changes_authority {
+        former = credentials(PreferredAuthority::OfCertificate).ok();
+    }
+    let FirstContact { tls, rpc, contact, has_asked } =
+        meet((tls, former), &known, &addresses, &folder).await?;
     let facts = StartFacts {
         phase: identity.phase,
         data,
@@ -108,10 +116,10 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
     };
     let mut first = startup::decide(facts);
     // The certificate of another cluster must not replace the one that fits this host's data.
-    if tls.changes_authority && facts.contact == Contact::Foreign {
+    if has_asked && contact.stranger.is_some() && !matches!(facts.contact, Contact::Answers(_)) {
         first = Start::RefuseForeign;
     }
-    let foreign_seeds = foreign_seeds(&contact, &addresses);
+    let foreign_seeds = foreign_seeds(&contact, &addresses, data);
     // Do not start etcd if the existing data is too old for a direct upgrade to this etcd version.
     // If the cluster has no leader, the other members may need this one for a quorum. etcd then
     // checks the data itself, unless it is certain to crash.
@@ -145,7 +153,7 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
 
     let ours = !config.flags.no_server;
     let endpoints =
-        Endpoints::with_access(known, identity.cluster_id, ours, Arc::clone(&tls.access));
+        Endpoints::with_access(known.all, identity.cluster_id, ours, Arc::clone(&tls.access));
     let (orderer, ordered) = mpsc::channel(ORDERS);
     let agent = agent(&config, addresses, listen, server, folder, (endpoints, rpc, tls, orderer))?;
     let agent = Arc::new(Context { foreign_seeds, ..agent });
@@ -163,6 +171,47 @@ pub async fn start(config: Config) -> Result<ClusterHandle, StartError> {
         steps::resign(&agent);
     }
     Ok(run(agent, (first, delay), ordered))
+}
+
+/// What the other hosts have answered, and to which credentials.
+struct FirstContact {
+    tls: Credentials,
+    rpc: Rpc,
+    contact: Contacted,
+    /// Whether this host has asked for a certificate with its join token.
+    has_asked: bool,
+}
+
+/// Contacts the other hosts. `former` has the stored certificate if the join token names another
+/// CA. Then either the cluster has replaced its CA, or the token is from a reinstalled seed.
+async fn meet(
+    (tls, former): (Credentials, Option<Credentials>),
+    known: &KnownHosts,
+    addresses: &Addresses,
+    folder: &state_folder::StateFolder,
+) -> Result<FirstContact, StartError> {
+    let identity = folder.identity();
+    let has_data = identity.phase == Phase::Member && folder.data() == DataOwner::Ours;
+    let ask = async |tls: Credentials| {
+        let rpc = Rpc::new(Arc::clone(&tls.access));
+        let has_asked = tls.lacks_certificate();
+        let cold = has_data && !has_asked;
+        let contact = contact::make(&rpc, known, (addresses, &identity), &tls, cold).await?;
+        Ok(FirstContact { tls, rpc, contact, has_asked })
+    };
+    let Some(former) = former else { return ask(tls).await };
+
+    let rpc = Rpc::new(Arc::clone(&former.access));
+    if !known.has_member_of(identity.cluster_id, &rpc).await {
+        tracing::warn!("the join token is for a new CA; requesting a certificate from that CA");
+        let met = ask(tls).await;
+        let is_ours = met.as_ref().is_ok_and(|it| matches!(it.contact.answer, Contact::Answers(_)));
+        if is_ours || !known.has_usable_voter(&former).await {
+            return met;
+        }
+    }
+    tracing::warn!("ignoring the join token: no voter of this host's cluster uses its CA");
+    ask(former).await
 }
 
 /// Whether the agent has something to apply while it waits for the network. The wait ends with a
@@ -208,14 +257,17 @@ fn judge_seeds(first: Start, config: &Config, mistaken: Option<&Url>) -> Result<
 
 /// A member starts although only another cluster answers, because its own may be down. Returns the
 /// text that tells the user.
-fn foreign_seeds(contact: &contact::Contacted, addresses: &Addresses) -> Option<String> {
+fn foreign_seeds(contact: &Contacted, addresses: &Addresses, data: DataOwner) -> Option<String> {
     let (url, _) = contact.stranger.as_ref().filter(|_| contact.answer == Contact::Foreign)?;
-    addresses.seeds.iter().any(|seed| seed.text == *url).then(|| {
-        format!(
-            "seed {url} is in another cluster than this host; correct `--seeds`, or stop the \
-             agent and run `quorate cluster rejoin` to join the seed's cluster"
-        )
-    })
+    let next = match data {
+        DataOwner::Ours => KEEP_THE_DATA,
+        _ => {
+            "correct `--seeds`, or stop the agent and run `quorate cluster rejoin` to join the \
+              seed's cluster"
+        }
+    };
+    let is_seed = addresses.seeds.iter().any(|seed| seed.text == *url);
+    is_seed.then(|| format!("seed {url} is in another cluster than this host; {next}"))
 }
 
 /// Whether this host can run etcd.
@@ -298,7 +350,7 @@ fn refuse(
     first: Start,
     (server, data): (&Server, DataOwner),
     folder: &state_folder::StateFolder,
-    contact: &contact::Contacted,
+    contact: &Contacted,
 ) -> Result<(), StartError> {
     let path = folder.path().to_owned();
     match first {
@@ -482,6 +534,11 @@ fn begin(agent: &Arc<Context>, (first, delay): FirstStep) -> (Tasks, Tasks, Task
     loops.start("snapshots", snapshots::run(Arc::clone(agent)));
     loops.start("etcd-upgrade", old_entries::run(Arc::clone(agent)));
     loops.start("cluster-events", status::news(Arc::clone(agent)));
+    let asker = Arc::clone(agent);
+    loops.start("seed-check", async move {
+        contact::warn_about_seeds(&asker).await;
+        std::future::pending().await
+    });
     if agent.tls.has_duties() {
         loops.start("certificates", tls::run(Arc::clone(agent)));
     }

@@ -50,7 +50,7 @@ pub(super) use join::obtained;
 pub use mint::mint;
 pub(super) use mint::mint_like;
 pub use mint::trusts;
-pub(super) use prepare::prepare;
+pub(super) use prepare::{PreferredAuthority, prepare};
 pub(super) use renewal::become_member;
 pub(super) use revoked::forget_revocations;
 
@@ -119,6 +119,11 @@ impl Credentials {
     /// Whether this host uses TLS, and therefore has certificates to renew or reload.
     pub(super) fn has_duties(&self) -> bool {
         self.plan != Plan::Plain
+    }
+
+    /// Whether this host has yet to get a certificate from the cluster's CA.
+    pub(super) fn lacks_certificate(&self) -> bool {
+        self.by_authority() && self.material.borrow().is_none()
     }
 
     /// The current certificate and trusted CAs.
@@ -269,7 +274,7 @@ impl Credentials {
         addresses: &Addresses,
         any_answers: impl Future<Output = bool>,
     ) -> Result<(), TlsError> {
-        if self.by_authority() && self.material.borrow().is_none() {
+        if self.lacks_certificate() {
             return Ok(());
         }
         if any_answers.await {

@@ -23,12 +23,20 @@ use crate::tls::lifetime::{HOST, Validity, WARN};
 use crate::tls::token::Token;
 use crate::tls::{Plan, Secret, TlsError, TlsFlags, names, plan};
 
+/// Which CA a host uses if its join token names another one than its certificate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(in crate::runtime) enum PreferredAuthority {
+    OfToken,
+    OfCertificate,
+}
+
 /// Reads and checks all files given in the TLS flags. The parameter `listen` holds the addresses on
 /// which etcd will listen.
 pub(in crate::runtime) fn prepare(
     config: &Config,
     addresses: &Addresses,
     listen: &[SocketAddr],
+    preferred: PreferredAuthority,
 ) -> Result<Credentials, TlsError> {
     let flags = &config.flags.tls;
     let plan = plan::decide(flags, addresses.tls, !config.flags.no_server)?;
@@ -53,7 +61,7 @@ pub(in crate::runtime) fn prepare(
         Plan::Plain => {}
         Plan::Authority => {
             let names = names::wanted(&credentials.host, addresses, listen);
-            of_authority(&mut credentials, flags, names, !config.flags.no_server)?;
+            of_authority(&mut credentials, flags, names, !config.flags.no_server, preferred)?;
         }
         Plan::ClientFiles(_) | Plan::Files { .. } => of_files(&mut credentials, addresses)?,
     }
@@ -103,6 +111,7 @@ fn of_authority(
     flags: &TlsFlags,
     names: Vec<String>,
     server: bool,
+    preferred: PreferredAuthority,
 ) -> Result<(), TlsError> {
     if server {
         let files = super::own_files(&credentials.folder);
@@ -129,8 +138,9 @@ fn of_authority(
         Some((_, key)) => key.clone(),
         None => authority::key().map_err(|why| failed(credentials, why))?,
     };
-    if issued.as_ref().is_some_and(|material| is_replaced(credentials, material, flags)) {
-        tracing::warn!("the join token is for a new CA; requesting a certificate from that CA");
+    if preferred == PreferredAuthority::OfToken
+        && issued.as_ref().is_some_and(|material| is_replaced(credentials, material, flags))
+    {
         *credentials.key.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
         credentials.changes_authority = true;
         issued = None;

@@ -79,13 +79,8 @@ pub(super) async fn renew(agent: &Context) {
         };
         let Some(material) = material else { continue };
         let (now, validity) = (now_seconds(), material.validity());
-        let due = validity.is_none_or(|one| one.renewal() <= now) || !tls.names_all(&material, now);
-        if !due {
-            let wait = validity.map_or(1, |one| one.look_again(now));
-            tokio::select! {
-                () = tokio::time::sleep(Duration::from_secs(wait)) => {}
-                Some(()) = clock_is_set() => {}
-            }
+        if !tls.is_due(&material, now) {
+            pause(validity.map_or(1, |one| one.look_again(now))).await;
             continue;
         }
         match renewed(agent).await.and_then(|()| tls.save().map_err(|why| why.to_string())) {
@@ -93,6 +88,14 @@ pub(super) async fn renew(agent: &Context) {
                 failures = 0;
                 let until = tls.material().and_then(|one| one.validity()).map_or(0, |v| v.until);
                 tracing::info!(valid_until = %date_to_minute(until), "certificate renewed");
+                // By a clock that is far ahead, the new certificate is due as well.
+                if tls.material().is_some_and(|new| tls.is_due(&new, now_seconds())) {
+                    tracing::warn!(
+                        "the new certificate is already due for renewal; check this host's clock"
+                    );
+                    let lifetime = tls.material().and_then(|new| new.validity());
+                    pause(lifetime.map_or(1, |one| one.least_pause())).await;
+                }
             }
             Err(why) => {
                 if failures % TELL_AGAIN == 0 {
@@ -102,6 +105,14 @@ pub(super) async fn renew(agent: &Context) {
                 backoff.wait().await;
             }
         }
+    }
+}
+
+/// Waits for this many seconds, or until the clock jumps.
+async fn pause(seconds: u64) {
+    tokio::select! {
+        () = tokio::time::sleep(Duration::from_secs(seconds)) => {}
+        Some(()) = clock_is_set() => {}
     }
 }
 
@@ -243,6 +254,10 @@ pub(super) async fn anybody<T: serde::de::DeserializeOwned>(
 }
 
 impl Credentials {
+    fn is_due(&self, material: &Material, now: u64) -> bool {
+        material.validity().is_none_or(|one| one.renewal() <= now) || !self.names_all(material, now)
+    }
+
     /// Whether the certificate is valid for all names of this host.
     fn names_all(&self, material: &Material, now: u64) -> bool {
         let names = self.asking.iter().flat_map(|asking| &asking.names);

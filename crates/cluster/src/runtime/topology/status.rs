@@ -19,6 +19,7 @@ use crate::records::keys;
 use crate::runtime::etcd::rpc::{self, Member, PROBE};
 use crate::runtime::first_use::FORMS;
 use crate::runtime::{Context, fault, now_seconds};
+use crate::startup::KEEP_THE_DATA;
 use crate::state_folder::Phase;
 use crate::topology::last_members;
 use crate::topology::status::{
@@ -259,7 +260,9 @@ async fn look(agent: &Context, met: &[Member]) -> Option<ClusterView> {
     {
         add_records(&mut view, &records);
     }
-    let other = other_cluster(stranger.or_else(|| agent.endpoints.foreign()), &uuid, &view);
+    let stranger = stranger.or_else(|| agent.endpoints.foreign());
+    let is_member = agent.folder.identity().phase == Phase::Member;
+    let other = other_cluster(stranger, &uuid, &view, is_member);
     // Without a quorum, the diagnosis logs the cause.
     if let Some(other) = other.as_ref().filter(|_| view.quorum)
         && !earlier.note.is_some_and(|note| note.starts_with(other))
@@ -324,14 +327,14 @@ fn other_cluster(
     stranger: Option<(String, u64)>,
     ours: &str,
     view: &ClusterView,
+    is_member: bool,
 ) -> Option<String> {
     const REJOIN: &str = "if that cluster has replaced this host's, stop the agent, run `quorate \
         cluster rejoin`, and start it again";
     if let Some((url, stranger)) = stranger {
         let stranger = show_id(stranger);
-        return Some(format!(
-            "ignoring {url}: it belongs to another cluster ({stranger}; {REJOIN})"
-        ));
+        let next = if is_member { KEEP_THE_DATA } else { REJOIN };
+        return Some(format!("ignoring {url}: it belongs to another cluster ({stranger}; {next})"));
     }
     let theirs = &view.uuid;
     (theirs != ours).then(|| format!("the store now holds another cluster ({theirs}; {REJOIN})"))
