@@ -116,7 +116,8 @@ pub(super) const PUBLISHING: &[MessageCode] = &[
     },
     MessageCode {
         code: "XE03",
-        meaning: "The export policy denies the export, this host was removed, or the store has \
+        meaning: "The export policy does not allow the export or its channel, and the host \
+                  publishes only its other exports. Or this host was removed, or the store has \
                   rejected the write, for example because it is full.",
         remedy: "Change the policy, or let the host back in with `quorate host decommission HOST \
                  --undo`. The agent retries a rejected write by itself.",
@@ -137,7 +138,7 @@ pub(super) const PUBLISHING: &[MessageCode] = &[
     MessageCode {
         code: "XE06",
         meaning: "The host cannot encrypt the fields in `seal`, so it does not publish the new \
-                  version of the export.",
+                  version of the export. If only some recipients have no key, the others get it.",
         remedy: "Use a group or exact host names in `to`, and give each sealed field a value. If \
                  `quorate host list` shows no key for a recipient, start that host's agent.",
     },

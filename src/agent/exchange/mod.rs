@@ -35,6 +35,7 @@ pub(super) mod body_fetcher;
 pub(crate) mod convergence;
 pub(super) mod digests;
 mod follower;
+pub(crate) mod forbidden;
 mod here;
 mod instance;
 mod leases;

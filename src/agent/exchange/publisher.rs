@@ -18,6 +18,7 @@ use tokio::time::{Instant, timeout};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::forbidden::ForbiddenTopics;
 use super::leases::{Leases, renew};
 use super::sealer::Sealer;
 use super::tracker::OwnRecords;
@@ -38,6 +39,7 @@ use quorate_exchange::exchange::publish::presence::{
 use quorate_exchange::exchange::records::host::{Presence, SESSION_SECONDS};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::records::record::{Life, shown};
+use quorate_exchange::exchange::site::rights::{ExportRights, MissingRight};
 use quorate_exchange::exchange::{Address, ExportTopic, Site};
 
 /// How long the store keeps a host's exports after the host's agent has stopped.
@@ -122,6 +124,7 @@ pub struct PublisherState {
     backoff: Backoff,
     /// Set from a rejected write until all writes have succeeded.
     refusal: Option<Refusal>,
+    forbidden: ForbiddenTopics,
     /// The result of the last plan. The status shows it when there is no `refusal`.
     report: PublishView,
 }
@@ -241,7 +244,10 @@ impl Publisher {
                     Err(_) => return,
                 },
                 changed = self.own_convergence.changed() => if changed.is_err() { return },
-                Ok(()) = self.granted.changed() => state.start_over(),
+                Ok(()) = self.granted.changed() => {
+                    state.start_over();
+                    state.forbidden.check_soon();
+                }
                 Ok(()) = self.name_claim.changed() => {}
                 () = sealer.changed() => {}
                 () = until(next) => {}
@@ -257,25 +263,33 @@ impl Publisher {
     ) -> Result<NextLook, StoreError> {
         self.me.named_at = self.name_claim.borrow_and_update().map(|claim| claim.revision);
         let mut own = latest(&mut self.own, &mut state.clean);
-        let since = latest(&mut self.granted, &mut state.clean).proved;
-        if let Some(since) = since {
+        let site = latest(&mut self.granted, &mut state.clean);
+        if let Some(since) = site.proved {
             own.own.doubt_before(since);
         }
         let wanted = latest(&mut self.wanted, &mut state.clean);
         let wanted = wanted.map(|wanted| own.own.resolve(&self.host, wanted));
-        let sealed = wanted.map(|wanted| sealer.seal(wanted, since, &mut state.clean));
+        let sealed = wanted.map(|wanted| sealer.seal(wanted, &site, &mut state.clean));
         if let Some(None) = sealed {
             state.exported_at = Some(Instant::now());
         }
         let wanted = sealed.flatten();
         let own_convergence = self.own_convergence.borrow_and_update().clone();
 
+        let is_needed = |topic: &ExportTopic| {
+            own.own.records.keys().any(|address| address.slot() == *topic)
+                || wanted.as_deref().is_none_or(|all| all.iter().any(|one| one.slot() == *topic))
+        };
+        if state.forbidden.check(&*self.store, &self.host, is_needed).await {
+            state.clean = false;
+        }
+
         let next = self.step(state, sealer, &own, wanted.as_deref(), own_convergence).await;
         if next.is_err() {
             state.bodies = None;
             state.clean = false;
         }
-        next
+        Ok(next?.into_iter().chain(state.forbidden.next_check()).min())
     }
 
     /// Compares this host's records in the store with the wanted state. If there is a difference,
@@ -617,9 +631,22 @@ impl Publisher {
                 state.bodies.insert(bodies).clone()
             }
         };
-        let own = StoredExports { bodies, ..own.own.clone() };
+        let own =
+            StoredExports { bodies, forbidden: self.missing_rights(state), ..own.own.clone() };
         let session = Session { at: Some(unix_now()), ..self.me.session(session) };
         Ok(plan(&self.host, &own, wanted, &session))
+    }
+
+    /// Says for each topic that the store has rejected why it does so.
+    fn missing_rights(&self, state: &PublisherState) -> BTreeMap<ExportTopic, MissingRight> {
+        let mut all = BTreeMap::new();
+        for topic in state.forbidden.iter() {
+            let site = self.granted.borrow();
+            let why = ExportRights::new(&site.policy, BTreeSet::new())
+                .and_then(|rights| rights.check(&self.host, &site.labels(&self.host), topic).err());
+            all.insert(topic.clone(), why.unwrap_or(MissingRight::NotGranted));
+        }
+        all
     }
 
     /// Some exports stay published for a set time after this host goes offline. This method creates
@@ -714,7 +741,14 @@ impl Publisher {
             state.lifetimes.refresh(&*self.store, &self.host).await?;
             txn.when.push(guard.clone());
             let ops = txn.then.clone();
-            let committed = with_timeout(self.store.txn(txn)).await?;
+            let committed = with_timeout(self.store.txn(txn)).await;
+            if let Err(StoreError::Refused(Rejection::PermissionDenied(why))) = &committed
+                && state.forbidden.find(&*self.store, &self.host, &ops).await?
+            {
+                // The next plan leaves those topics out, so this is no reason to pause.
+                return Err(StoreError::Unavailable(why.clone()));
+            }
+            let committed = committed?;
             if !committed.applied {
                 // Another process has written to the store. The follower (the task that watches the
                 // store) will report what that process changed.
@@ -732,7 +766,9 @@ impl Publisher {
         }
         let problems = messages.len();
         let refused = Refused::These(refused);
-        state.report = PublishView { exports, stays, messages, problems, retrying: false, refused };
+        let retrying =
+            self.missing_rights(state).values().any(|it| *it == MissingRight::NotGranted);
+        state.report = PublishView { exports, stays, messages, problems, retrying, refused };
         // After a rejection, only the last write of a step shows that the store accepts writes.
         if state.refusal.is_none() {
             self.update_view(state.report.clone());

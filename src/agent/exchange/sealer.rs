@@ -2,7 +2,7 @@
 //! key. Exports are sealed again if a key changes. Nothing is sealed before the keys of all hosts
 //! have been read.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +15,7 @@ use quorate_base::ident::HostName;
 use quorate_base::seal::{PrivateKey, PublicKey};
 use quorate_base::spec::HostSelector;
 use quorate_base::store::Op;
+use quorate_exchange::exchange::Site;
 use quorate_exchange::exchange::publish::plan::{Sealing, WantedExport};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::sealing::{self, Keys};
@@ -24,6 +25,7 @@ use quorate_exchange::exchange::sealing::{self, Keys};
 const PAUSE: Duration = Duration::from_secs(1);
 
 /// The hosts that may decrypt this host's exports, each with its public key if it has one.
+/// Removed hosts are left out.
 type Recipients = BTreeMap<HostName, Option<PublicKey>>;
 
 pub struct Sealer {
@@ -59,15 +61,12 @@ impl Sealer {
     /// Encrypts the exports that have sealed fields. Returns `None` if the encryption keys are
     /// needed but not known yet.
     ///
-    /// The parameter `since` is the revision at which etcd authentication was enabled. Older public
-    /// keys are ignored, because any client could have written them.
-    ///
     /// The flag `clean` means that this host's exports in the store are up to date. Newly encrypted
     /// exports are not in the store yet, so this method sets `clean` to false after encrypting.
     pub(super) fn seal(
         &mut self,
         wanted: Vec<WantedExport>,
-        since: Option<i64>,
+        site: &Site,
         clean: &mut bool,
     ) -> Option<Arc<[WantedExport]>> {
         let known = self.keys.borrow_and_update().all.clone();
@@ -77,13 +76,14 @@ impl Sealer {
         }
         self.seals.send_replace(true);
         let (keys, key) = (known?, self.key.clone()?);
-        let recipients = recipients(&wanted, &keys, since);
+        let (since, removed) = (site.proved, &site.decommissioned());
+        let recipients = recipients(&wanted, &keys, since, removed);
         if let Some((of, by, made)) = &self.last
             && (of, by) == (&wanted, &recipients)
         {
             return Some(Arc::clone(made));
         }
-        let sealer = sealing::Sealer { host: &self.host, key: &key, keys: &keys, since };
+        let sealer = sealing::Sealer { host: &self.host, key: &key, keys: &keys, since, removed };
         let made: Arc<[WantedExport]> = wanted.iter().map(|one| sealer.seal(one)).collect();
         *clean = false;
         self.last = Some((wanted, recipients, Arc::clone(&made)));
@@ -110,12 +110,18 @@ impl Sealer {
     }
 }
 
-fn recipients(wanted: &[WantedExport], keys: &Keys, since: Option<i64>) -> Recipients {
+fn recipients(
+    wanted: &[WantedExport],
+    keys: &Keys,
+    since: Option<i64>,
+    removed: &BTreeSet<HostName>,
+) -> Recipients {
     let sealed = wanted.iter().filter(|one| one.sealing != Sealing::Open);
     let names = sealed.flat_map(|one| match &one.to {
         HostSelector::Names(names) => names.as_slice(),
         HostSelector::Labels(_) => &[],
     });
     let hosts = names.filter_map(|name| HostName::parse(name).ok());
+    let hosts = hosts.filter(|host| !removed.contains(host));
     hosts.map(|host| (host.clone(), keys.get(&host, since).copied())).collect_map()
 }

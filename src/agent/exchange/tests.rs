@@ -996,8 +996,8 @@ async fn sealed_export_waits_for_keys_and_follows_their_changes() {
     one.publish.send_replace(Some(vec![sealed_for(&["h2", "h3"], "secret")]));
     says(&one, "h3 has no public key yet").await;
     sleep(Duration::from_secs(30)).await;
-    let stays = sealed(&site, &["h2"]).await;
-    assert_eq!(stays, Some(first), "h2 keeps the export while h3 has no key");
+    let without_h3 = sealed(&site, &["h2"]).await.expect("h2 gets it while h3 has no key");
+    assert_ne!(without_h3, first, "it names both recipients");
     let three = site.start("h3", &[]);
     shows_count(&three, 1).await;
     sleep(Duration::from_secs(30)).await;
@@ -1107,7 +1107,7 @@ async fn large_sealed_export_stays_while_a_key_is_missing() {
     let pieces = async || site.store.inner.range("/quorate/1/xb/").await.unwrap().entries.len();
     let before = pieces().await;
     assert!(before >= 1);
-    one.publish.send_replace(Some(vec![sealed_for(&["h2", "h9"], "another")]));
+    one.publish.send_replace(Some(vec![sealed_for(&["h9"], "another")]));
     says(&one, "h9 has no public key yet").await;
     sleep(Duration::from_secs(30)).await;
     assert_eq!(pieces().await, before);

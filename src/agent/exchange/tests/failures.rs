@@ -348,3 +348,22 @@ async fn rejected_write_is_retried_with_pauses_and_one_message() {
     *site.store.refused.lock().unwrap() = None;
     timeout(PATIENCE, published.wait_for(|view| view.messages.is_empty())).await.unwrap().unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn forbidden_export_waits_alone_for_its_right() {
+    let site = Site::new();
+    let line = of_kind("line", "x");
+    *site.store.refused.lock().unwrap() = Some(keys::slot_prefix(&line.slot()));
+    let one = site.start("h1", &[published("a", "1"), published("b", "1"), line.clone()]);
+    let two = site.start("h2", &[]);
+    shows(&two, &["h1 a 1", "h1 b 1"]).await;
+    says(&one, "XE03 line[x] is not published: the export policy does not allow `line`").await;
+
+    one.publish.send_replace(Some(vec![published("a", "2"), line]));
+    shows(&two, &["h1 a 2"]).await;
+
+    *site.store.refused.lock().unwrap() = None;
+    let mut view = one.published.clone();
+    let is_whole = |view: &PublishView| view.messages.is_empty() && view.exports == 2;
+    timeout(PATIENCE, view.wait_for(is_whole)).await.unwrap().unwrap();
+}

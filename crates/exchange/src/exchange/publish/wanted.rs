@@ -35,6 +35,8 @@ pub struct WantedExport {
     pub sealing: Sealing,
     /// The reason why the export cannot be published, as a line `CODE SUBJECT: TEXT`.
     pub problem: Option<String>,
+    /// Such a line for the recipients that a sealed export lacks. It is published for the others.
+    pub left_out: Option<String>,
     /// The local resource that the export waits for, if any. The export is published only after
     /// that resource has started to run. Until then, the store keeps the earlier version of the
     /// export.
@@ -71,6 +73,7 @@ impl WantedExport {
             life: Life::Session,
             sealing: Sealing::Open,
             problem: None,
+            left_out: None,
             awaits: None,
         }
     }

@@ -253,6 +253,7 @@ impl Roster {
                 .collect(),
             bodies: BTreeMap::new(),
             lifetimes: known.lifetimes.keys().copied().collect(),
+            forbidden: BTreeMap::new(),
         }
     }
 

@@ -1,6 +1,6 @@
 //! Sealed fields are export fields that only certain hosts can read. The exporting host seals
-//! (encrypts) them, and the collecting hosts open (decrypt) them. Sealing needs the public key of
-//! every recipient.
+//! (encrypts) them, and the collecting hosts open (decrypt) them. A recipient without a public key
+//! is left out until it has one.
 //!
 //! Sealing always gives the same bytes for the same fields and keys. An unchanged export is
 //! therefore not written again.
@@ -118,6 +118,8 @@ pub struct Sealer<'a> {
     /// The store revision at which etcd authentication was enabled. A public key in `keys` is
     /// ignored if it was written before this revision.
     pub since: Option<i64>,
+    /// The decommissioned hosts. Nothing is sealed for them, even if `to` still names them.
+    pub removed: &'a BTreeSet<HostName>,
 }
 
 impl Sealer<'_> {
@@ -139,20 +141,31 @@ impl Sealer<'_> {
         export: &WantedExport,
         names: &BTreeSet<String>,
     ) -> Result<WantedExport, String> {
-        let recipients = self.recipients(&export.to)?;
+        let (mut recipients, mut missing) = self.recipients(&export.to)?;
         let mut sealed = without(export, names);
         let context = context(&export.address(self.host), &sealed, names);
         let mut secret = export.fields.clone();
         secret.retain(|name, _| names.contains(name));
         let mut plain = fields_json(&secret);
         plain.resize(plain.len().next_multiple_of(PAD), b' ');
-        let SealedData { keys, bytes } =
-            self.key.seal(&context, &plain, &recipients).map_err(|host| {
-                format!(
-                    "its recipient {host} has an invalid \
-                     public key"
-                )
-            })?;
+        let SealedData { keys, bytes } = loop {
+            if recipients.is_empty() {
+                return Err(without_keys(&missing));
+            }
+            match self.key.seal(&context, &plain, &recipients) {
+                Ok(data) => break data,
+                // A key that is no valid point counts as none.
+                Err(host) => {
+                    recipients.remove(&host);
+                    missing.insert(shown(&host));
+                }
+            }
+        };
+        if !missing.is_empty() {
+            let id = shown(&export.address(self.host).id().to_string());
+            let why = without_keys(&missing);
+            sealed.left_out = Some(format!("XE06 {id} reaches only the other hosts: {why}"));
+        }
         let keys = keys.into_iter().map(|(host, key)| (host, BASE64.encode(key))).collect_map();
         sealed.fields.insert(SEALED, Value::Str(BASE64.encode(bytes)));
         sealed.sealing = Sealing::Done(Seal { fields: names.clone(), keys });
@@ -168,40 +181,41 @@ impl Sealer<'_> {
         }
     }
 
-    fn recipients(&self, to: &HostSelector) -> Result<BTreeMap<String, PublicKey>, String> {
+    /// Returns the recipients with their keys, and the names of those that have none.
+    fn recipients(
+        &self,
+        to: &HostSelector,
+    ) -> Result<(BTreeMap<String, PublicKey>, BTreeSet<String>), String> {
         let HostSelector::Names(names) = to else {
             return Err("an encrypted export needs host names in `to`, not labels".to_owned());
         };
         let (mut found, mut missing) = (BTreeMap::new(), BTreeSet::new());
         for name in names {
-            let key = HostName::parse(name).ok().and_then(|host| self.key_of(&host));
-            match key {
+            let host = HostName::parse(name).ok();
+            if host.as_ref().is_some_and(|host| self.removed.contains(host)) {
+                continue;
+            }
+            match host.and_then(|host| self.key_of(&host)) {
                 Some(key) => drop(found.insert(name.clone(), key)),
                 None => drop(missing.insert(shown(name))),
             }
         }
-        let missing: Vec<String> = missing.into_iter().collect();
-        match (missing.len(), found.len()) {
-            (0, 1..=HOSTS_MAX) => Ok(found),
-            (0, hosts) => Err(format!(
+        match found.len() + missing.len() {
+            0 if !names.is_empty() => Err("all hosts in `to` were removed".to_owned()),
+            1..=HOSTS_MAX => Ok((found, missing)),
+            hosts => Err(format!(
                 "`to` lists {hosts} hosts; an encrypted export must have 1 to {HOSTS_MAX} \
                  recipients"
             )),
-            (1, _) => {
-                let host = &missing[0];
-                Err(format!(
-                    "its recipient {host} has no public key \
-                     yet"
-                ))
-            }
-            _ => {
-                let hosts = quorate_base::ident::listed(&missing);
-                Err(format!(
-                    "its recipients {hosts} have no public \
-                     keys yet"
-                ))
-            }
         }
+    }
+}
+
+fn without_keys(hosts: &BTreeSet<String>) -> String {
+    let names = quorate_base::ident::listed(&Vec::from_iter(hosts.iter().cloned()));
+    match hosts.len() {
+        1 => format!("its recipient {names} has no public key yet"),
+        _ => format!("its recipients {names} have no public keys yet"),
     }
 }
 

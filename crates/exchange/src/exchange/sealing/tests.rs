@@ -50,7 +50,8 @@ fn wanted(to: &[&str]) -> WantedExport {
 
 fn sealed(export: &WantedExport) -> WantedExport {
     let (from, key, keys) = (host("web1"), key(9), keys());
-    Sealer { host: &from, key: &key, keys: &keys, since: None }.seal(export)
+    Sealer { host: &from, key: &key, keys: &keys, since: None, removed: &BTreeSet::new() }
+        .seal(export)
 }
 
 /// Encodes a sealed export as a record and decodes it again, as a collecting host would.
@@ -189,10 +190,7 @@ fn sealed_export_is_ignored_without_matching_key() {
     };
     let lead = "XE06 file[app] is not published: ";
     let unpublished = format!("{lead}its");
-    assert_eq!(
-        waits(&["lb1", "lb9"]),
-        format!("{unpublished} recipient lb9 has no public key yet")
-    );
+    assert_eq!(waits(&["lb9"]), format!("{unpublished} recipient lb9 has no public key yet"));
     let two = waits(&["lb8", "lb9"]);
     assert_eq!(two, format!("{unpublished} recipients lb8 and lb9 have no public keys yet"));
     assert_eq!(waits(&["lb*"]), format!("{unpublished} recipient lb* has no public key yet"));
@@ -201,7 +199,8 @@ fn sealed_export_is_ignored_without_matching_key() {
         format!("{lead}`to` lists 0 hosts; an encrypted export must have 1 to 64 recipients")
     );
     let (from, key, keys) = (host("web1"), key(9), keys());
-    let since = Sealer { host: &from, key: &key, keys: &keys, since: Some(6) };
+    let removed = &BTreeSet::new();
+    let since = Sealer { host: &from, key: &key, keys: &keys, since: Some(6), removed };
     let Sealing::Waits(why) = since.seal(&wanted(&["lb1"])).sealing else { panic!("sealed") };
     assert!(
         why.contains("lb1 has no public key yet"),
@@ -414,5 +413,62 @@ proptest! {
             let export = Export { content: Content::Sealed(Arc::new(one)), ..whole.clone() };
             prop_assert!(refused(&me("lb1", Some(1)), export).starts_with("XC13"));
         }
+    }
+}
+
+/// What is wrong with one recipient.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum BadRecipient {
+    NoKey,
+    KeyFromBeforeAuthentication,
+    InvalidKey,
+    Removed,
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(32))]
+
+    #[test]
+    fn one_bad_recipient_stops_no_other(
+        (count, bad) in (2..6u8).prop_flat_map(|count| (Just(count), 0..count)),
+        fault in proptest::sample::select(&[
+            BadRecipient::NoKey,
+            BadRecipient::KeyFromBeforeAuthentication,
+            BadRecipient::InvalidKey,
+            BadRecipient::Removed,
+        ][..]),
+    ) {
+        let names = Vec::from_iter((0..count).map(|number| format!("lb{number}")));
+        let mut keys = Keys::default();
+        for (seed, name) in (0..).zip(&names) {
+            keys.0.insert(host(name), (key(seed).public(), 5));
+        }
+        let bad_host = host(&names[usize::from(bad)]);
+        let mut removed = BTreeSet::new();
+        match fault {
+            BadRecipient::NoKey => drop(keys.0.remove(&bad_host)),
+            BadRecipient::KeyFromBeforeAuthentication => keys.0.get_mut(&bad_host).unwrap().1 = 1,
+            BadRecipient::InvalidKey => {
+                let valid = key(bad).public().to_string();
+                let (form, _) = valid.split_once(':').unwrap();
+                let zero = PublicKey::parse(&format!("{form}:{}", "00".repeat(32))).unwrap();
+                keys.0.insert(bad_host.clone(), (zero, 5));
+            }
+            BadRecipient::Removed => drop(removed.insert(bad_host.clone())),
+        }
+
+        let (from, own) = (host("web1"), key(9));
+        let sealer = Sealer { host: &from, key: &own, keys: &keys, since: Some(3), removed: &removed };
+        let plain = wanted(&Vec::from_iter(names.iter().map(String::as_str)));
+        let result = sealer.seal(&plain);
+
+        let stored = export(&result);
+        let Content::Sealed(content) = &stored.content else { panic!("{stored:?}") };
+        for (seed, name) in (0..).zip(&names) {
+            let opened = open(&stored, content, &me(name, Some(seed))).ok();
+            prop_assert_eq!(opened, (seed != bad).then(|| plain.fields.clone()), "{}", name);
+        }
+        let is_named = result.left_out.is_some_and(|text| text.contains(bad_host.as_str()));
+        prop_assert_eq!(is_named, fault != BadRecipient::Removed);
     }
 }

@@ -1,20 +1,95 @@
-//! Lists which resource kinds each host may export, and to which channels. A channel is a namespace
-//! for exports. The host's etcd permissions are derived from this list.
+//! Decides which resource kinds each host may export, and to which channels, once etcd
+//! authenticates the hosts. etcd's permissions, a plan and the publisher all use
+//! [`ExportRights::check`].
 //!
-//! Powerful kinds such as `exec` are listed only if a rule of the export policy allows them. The
-//! list ignores resource names, even if a policy rule allows only certain names. If a kind is
-//! listed, the etcd permissions cover all resources of that kind.
+//! Powerful kinds such as `exec` need a rule of the export policy that allows them. The rights
+//! ignore resource names, even if a policy rule allows only certain names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::policy::{self, Policy};
-use crate::exchange::DEFAULT_CHANNEL;
+use super::policy::{self, Judge, Policy};
 use crate::exchange::records::keys;
 use crate::exchange::requests::listing::StoredSite;
+use crate::exchange::{DEFAULT_CHANNEL, ExportTopic};
 use quorate_base::collections::CollectMap as _;
-use quorate_base::ident::HostName;
+use quorate_base::ident::{HostName, shown};
 use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_resources::kind::{self, Power};
+
+/// Why a host may not write the exports of a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum MissingRight {
+    /// A rule of the policy denies the whole topic.
+    Denied,
+    /// The kind is powerful, and no rule allows it.
+    Kind(String),
+    /// No host has a right to this channel.
+    Channel(String),
+    /// The policy allows the topic, but the voters have not told etcd yet.
+    NotGranted,
+}
+
+impl std::fmt::Display for MissingRight {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        match self {
+            MissingRight::Denied => {
+                f.write_str("the export policy denies it; see `quorate exports policy show`")
+            }
+            MissingRight::Kind(kind) => write!(
+                f,
+                "the export policy does not allow `{kind}`; add `- allow: {{kinds: [{kind}]}}` to \
+                 its `rules`, and run `quorate exports policy set FILE`",
+                kind = shown(kind)
+            ),
+            MissingRight::Channel(channel) => write!(
+                f,
+                "no host may write to the channel `{channel}`; run `quorate cluster auth enable \
+                 --channel {channel}` on a voter",
+                channel = shown(channel)
+            ),
+            MissingRight::NotGranted => {
+                f.write_str("etcd has not granted this host the right yet; retrying")
+            }
+        }
+    }
+}
+
+/// What the hosts may export.
+#[derive(Debug)]
+pub struct ExportRights {
+    judge: Judge,
+    channels: BTreeSet<String>,
+}
+
+impl ExportRights {
+    /// `channels` are those in use and those of `auth enable --channel`. The default channel and
+    /// the channels that the policy names are added. Returns `None` for an unreadable policy.
+    pub fn new(policy: &Policy, mut channels: BTreeSet<String>) -> Option<Self> {
+        channels.insert(DEFAULT_CHANNEL.to_owned());
+        if let Policy::Rules(rules) = policy {
+            let named = rules.iter().flat_map(|rule| &rule.channels);
+            let plain = |name: &&String| !name.contains(['*', '?', '[', '{', '\\']);
+            channels.extend(named.filter(plain).cloned());
+        }
+        Some(ExportRights { judge: policy.judge().ok()?, channels })
+    }
+
+    /// Whether a host with these labels may export in a topic.
+    pub fn check(
+        &self,
+        host: &HostName,
+        labels: &BTreeMap<String, String>,
+        ExportTopic { channel, kind }: &ExportTopic,
+    ) -> Result<(), MissingRight> {
+        let is_powerful = kind::find(kind).is_some_and(|kind| kind.power() == Power::Powerful);
+        match self.judge.permits((channel, kind), host, labels) {
+            Some(false) => Err(MissingRight::Denied),
+            None if is_powerful => Err(MissingRight::Kind(kind.clone())),
+            _ if !self.channels.contains(channel) => Err(MissingRight::Channel(channel.clone())),
+            _ => Ok(()),
+        }
+    }
+}
 
 /// Returns what each host in `hosts` may export, as pairs of a channel and a resource kind.
 pub fn slots(
@@ -24,9 +99,14 @@ pub fn slots(
 ) -> BTreeMap<HostName, BTreeSet<(String, String)>> {
     let policy = parts.policy.get(&policy::key());
     let policy = policy.map_or(Policy::Absent, |entry| Policy::decode(&entry.value));
-    let channels = channels(parts, &policy, more_channels);
+    let mut channels = more_channels.clone();
+    for entry in &parts.records.entries {
+        if let Some(keys::Key::Record(address)) = keys::parse(&entry.key) {
+            channels.insert(address.channel);
+        }
+    }
     // If the policy cannot be read, no host gets new permissions.
-    let Ok(judge) = policy.judge() else { return BTreeMap::new() };
+    let Some(rights) = ExportRights::new(&policy, channels) else { return BTreeMap::new() };
     let said: BTreeMap<HostName, HostSettings> = parts
         .hosts
         .entries
@@ -38,35 +118,17 @@ pub fn slots(
     let of_host = |host: &HostName| {
         let said = said.get(host).cloned().unwrap_or_default();
         let mut slots = BTreeSet::new();
-        for channel in channels.iter().filter(|_| !said.decommissioned) {
+        for channel in rights.channels.iter().filter(|_| !said.decommissioned) {
             for kind in kind::exportable() {
-                let ruled = judge.permits((channel.as_str(), kind.name()), host, said.labels());
-                if ruled.unwrap_or(kind.power() != Power::Powerful) {
-                    slots.insert((channel.clone(), kind.name().to_owned()));
+                let topic = ExportTopic::new(channel, kind.name());
+                if rights.check(host, said.labels(), &topic).is_ok() {
+                    slots.insert((topic.channel, topic.kind));
                 }
             }
         }
         (host.clone(), slots)
     };
     hosts.iter().map(of_host).collect_map()
-}
-
-/// Lists all known channels: the default channel, the channels of stored exports, the channels
-/// named in the policy, and the channels that the caller passes in `more`.
-fn channels(parts: &StoredSite, policy: &Policy, more: &BTreeSet<String>) -> BTreeSet<String> {
-    let mut channels = more.clone();
-    channels.insert(DEFAULT_CHANNEL.to_owned());
-    for entry in &parts.records.entries {
-        if let Some(keys::Key::Record(address)) = keys::parse(&entry.key) {
-            channels.insert(address.channel);
-        }
-    }
-    if let Policy::Rules(rules) = policy {
-        let named = rules.iter().flat_map(|rule| &rule.channels);
-        let plain = |name: &&String| !name.contains(['*', '?', '[', '{', '\\']);
-        channels.extend(named.filter(plain).cloned());
-    }
-    channels
 }
 
 #[cfg(test)]

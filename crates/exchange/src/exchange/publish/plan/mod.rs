@@ -12,7 +12,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use super::wanted::{Sealing, WantedExport, wanted};
-use crate::exchange::Address;
 use crate::exchange::records::host::Publisher;
 pub use crate::exchange::records::host::Session;
 use crate::exchange::records::keys;
@@ -20,6 +19,8 @@ use crate::exchange::records::record::{
     self, BODY_BYTES_MAX, Body, Life, RECORD_BYTES_MAX, Record,
 };
 use crate::exchange::records::set_sum::Sum;
+use crate::exchange::site::rights::MissingRight;
+use crate::exchange::{Address, ExportTopic};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::{HostName, NAME_BYTES_MAX};
 use quorate_base::spec::{Fields, HostSelector, Value};
@@ -74,6 +75,8 @@ pub struct StoredExports {
     /// out. For example, the entry 60 means that the key for 60 seconds still exists, so this
     /// host's exports with that lifetime are still valid.
     pub lifetimes: BTreeSet<u64>,
+    /// The topics in which the store rejects this host's writes. Their records stay as they are.
+    pub forbidden: BTreeMap<ExportTopic, MissingRight>,
 }
 
 impl StoredExports {
@@ -143,6 +146,10 @@ pub fn plan(
     let mut named = BTreeSet::new();
     let (mut exports, mut stays, mut total) = (0, 0, 0);
     for (address, export) in &wanted {
+        if let Some(why) = own.forbidden.get(&address.slot()) {
+            messages.push(format!("XE03 {} is not published: {why}", address.id()));
+            continue;
+        }
         if export.awaits.is_some() {
             let Some((sum, body)) = writer.stays(address, export) else { continue };
             gone.remove(address);
@@ -178,6 +185,7 @@ pub fn plan(
                 continue;
             }
         };
+        messages.extend(export.left_out.clone());
         gone.remove(address);
         refused.remove(address);
         exports += 1;
@@ -189,6 +197,22 @@ pub fn plan(
         }
         let sum = sums.entry(address.slot().to_string()).or_default();
         sum.add(Sum::of(&address.name, export.life, &digest));
+    }
+    // The summary must cover a record that cannot be deleted. Otherwise, collecting hosts would
+    // wait for the rest of this host's exports.
+    for (address, known) in &own.records {
+        let Some(why) = own.forbidden.get(&address.slot()) else { continue };
+        gone.remove(address);
+        exports += 1;
+        named.extend(known.body.clone());
+        let sum = sums.entry(address.slot().to_string()).or_default();
+        if let Some(digest) = &known.digest {
+            sum.add(Sum::of(&address.name, known.life, digest));
+        }
+        // No host collects a denied export.
+        if !wanted.contains_key(address) && *why != MissingRight::Denied {
+            messages.push(format!("XE03 {} cannot be withdrawn: {why}", address.id()));
+        }
     }
     set.deletes =
         gone.into_iter().map(|address| Op::Delete { key: keys::record(address) }).collect();
@@ -431,14 +455,17 @@ impl WantedExport {
 }
 
 impl StoredExports {
-    /// Whether a stored record with this lifetime is still live (not expired). `session` is the
-    /// agent's current session ID.
-    fn lives(&self, life: Life, session: &str) -> bool {
-        let written = self.publisher.as_ref().map(|publisher| publisher.session.as_str());
+    /// Whether a stored record with this lifetime is still live (not expired) in the agent's
+    /// current session.
+    fn lives(&self, life: Life, session: &Session) -> bool {
+        let publisher = self.publisher.as_ref();
+        let is_of_session = publisher.is_some_and(|it| it.session == session.session);
         match life {
             Life::Permanent => true,
-            Life::Session => written == Some(session),
-            Life::For(seconds) => written == Some(session) || self.lifetimes.contains(&seconds),
+            // A rebuilt host continues the session, but does not run the old host's services.
+            _ if publisher.is_some_and(|it| it.instance != session.instance) => false,
+            Life::Session => is_of_session,
+            Life::For(seconds) => is_of_session || self.lifetimes.contains(&seconds),
         }
     }
 }
@@ -458,7 +485,7 @@ impl Writer<'_> {
         if export.sealing != Sealing::Open && !known.sealed {
             return None;
         }
-        let lives = self.own.lives(known.life, &self.session.session);
+        let lives = self.own.lives(known.life, self.session);
         let digest = known.digest.as_deref().filter(|_| lives)?;
         Some((Sum::of(&address.name, known.life, digest), known.body.clone()))
     }

@@ -396,6 +396,20 @@ fn expired_export_is_not_published_before_it_is_ready() {
     assert_eq!(shown(&model.roster), set(&[permanent]));
 }
 
+#[test]
+fn rebuilt_host_inherits_only_permanent_exports() {
+    for (life, stays) in [(Life::Session, 0), (Life::For(600), 0), (Life::Permanent, 1)] {
+        let mut model = Model::default();
+        model.present("s");
+        model.publish(&[WantedExport { life, ..published("a", "1") }], "s", 9);
+        lives(&mut model, 600, true);
+        let rebuilt = Session { instance: "other".into(), ..session("s") };
+        let waits = WantedExport { life, ..awaiting("a", "1") };
+        let plan = plan(&me(), &model.own(), &[waits], &rebuilt);
+        assert_eq!((plan.stays, plan.deleted), (stays, 1 - stays), "{life:?}");
+    }
+}
+
 fn lives(model: &mut Model, seconds: u64, is: bool) {
     let key = keys::lifetime(&me(), seconds);
     let op = match is {
@@ -568,5 +582,71 @@ fn exports_stay_readable_after_the_highest_generation() {
     for wanted in [many(0..3, "a"), many(0..2, "b")] {
         model.publish(&wanted, "s", 9);
         assert_eq!(shown(&model.roster), set(&wanted));
+    }
+}
+
+/// What is wrong with one export.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum BadExport {
+    Forbidden,
+    ForbiddenAndDropped,
+    Denied,
+    Nameless,
+    Unsealable,
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(64))]
+
+    #[test]
+    fn one_bad_export_stops_no_other(
+        rounds in prop::collection::vec(
+            prop::collection::btree_map(0..8usize, 0..3usize, 0..8), 1..5),
+        fault in prop::sample::select(&[
+            BadExport::Forbidden,
+            BadExport::ForbiddenAndDropped,
+            BadExport::Denied,
+            BadExport::Nameless,
+            BadExport::Unsealable,
+        ][..]),
+        was_published in any::<bool>(),
+    ) {
+        let mut bad = WantedExport { kind: "line".into(), ..published("bad", "1") };
+        let mut model = Model::default();
+        model.present("s");
+        if was_published {
+            model.publish(std::slice::from_ref(&bad), "s", 9);
+        }
+        let mut forbidden = BTreeMap::new();
+        match fault {
+            BadExport::Forbidden | BadExport::ForbiddenAndDropped => {
+                forbidden.insert(bad.slot(), MissingRight::Kind("line".into()));
+            }
+            BadExport::Denied => bad.problem = Some("XE03 line[bad] is denied".into()),
+            BadExport::Nameless => bad.name.clear(),
+            BadExport::Unsealable => bad.sealing = Sealing::Waits("XE06 line[bad] waits".into()),
+        }
+        bad.fields.insert("content", Value::Str("2".into()));
+
+        for round in rounds {
+            let good = of_two_kinds(&Vec::from_iter(round));
+            let mut wanted = good.clone();
+            wanted.extend((fault != BadExport::ForbiddenAndDropped).then(|| bad.clone()));
+            let own = StoredExports { forbidden: forbidden.clone(), ..model.own() };
+            let plan = plan(&me(), &own, &wanted, &session("s"));
+            for txn in &plan.txns {
+                for Op::Put { key, .. } | Op::Delete { key } in &txn.then {
+                    let covers = |topic| key.starts_with(&keys::slot_prefix(topic));
+                    prop_assert!(!forbidden.keys().any(covers), "etcd rejects {}", key);
+                }
+                prop_assert!(model.commit(txn));
+            }
+
+            let mut collected = by_name(&model.roster);
+            collected.retain(|(name, _)| name != "bad");
+            prop_assert_eq!(collected, set(&good));
+            let is_reported = fault != BadExport::ForbiddenAndDropped || was_published;
+            prop_assert_eq!(plan.messages.len(), usize::from(is_reported), "{:?}", plan.messages);
+        }
     }
 }
