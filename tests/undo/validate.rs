@@ -122,6 +122,22 @@ fn output_is_hidden_if_a_member_may_have_a_secret() {
 }
 
 #[test]
+fn lines_about_a_public_file_are_shown_beside_a_secret() {
+    let site = site();
+    site.write("judge", "! grep -r -e typo -e secret DIR/o/b DIR/o/a || ! grep -rq typo DIR/o");
+    let text = |content: &str| {
+        format!(
+            "resources: {{value: [{{name: v, any: a-secret}}], file: [{{name: DIR/o/a, validate: sh \
+             DIR/judge, recv: {{content: {{kind: value, name: v, key: any}}}}}}, {{name: DIR/o/b, \
+             validate: sh DIR/judge, content: {content}}}]}}"
+        )
+    };
+    once(&site, &text("good"), 0);
+    let log = once(&site, &text("typo"), 5);
+    assert!(log.contains("b:typo") && !log.contains("a-secret"), "{log}");
+}
+
+#[test]
 fn undo_passes_the_command_too() {
     for argument in ["%s", ""] {
         let site = site();

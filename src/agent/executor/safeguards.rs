@@ -93,6 +93,6 @@ impl Safeguards {
             Origin::Local => self.owners.has_secret(vertex) || vertex.fields.contains_key(SECRET),
             Origin::Collected { .. } => self.collects_secrets,
         };
-        self.sets.wrap((&vertex.id, &vertex.fields), resource, is_secret)
+        self.sets.wrap(vertex, resource, is_secret)
     }
 }

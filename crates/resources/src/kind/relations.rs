@@ -145,6 +145,9 @@ struct SharedNotes {
     has_returned: std::sync::atomic::AtomicBool,
     /// The current runs that follow a failure or have failed themselves, with the cause.
     attempts: Mutex<Attempts>,
+    /// The current runs whose `validate` has rejected a change, with the members of their set that
+    /// were put back.
+    rejections: Mutex<BTreeMap<ResourceId, BTreeSet<ResourceId>>>,
     stopping: CancellationToken,
     health: HealthBoard,
     permits: super::Permits,
@@ -236,6 +239,11 @@ impl Notes {
         self.attempts().remove(id)?.1
     }
 
+    /// What the run which has just ended has passed to [`InGraph::note_rejection`].
+    pub fn take_rejection(&self, id: &ResourceId) -> Option<BTreeSet<ResourceId>> {
+        self.0.rejections.lock().unwrap_or_else(PoisonError::into_inner).remove(id)
+    }
+
     fn attempts(&self) -> MutexGuard<'_, Attempts> {
         self.0.attempts.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -324,6 +332,13 @@ impl InGraph {
     /// Says that the agent must not repeat this run if it fails, unless `meta.retry` asks for that.
     pub fn forbid_retry(&self) {
         self.note_cause(FailureCause::Unrepeatable);
+    }
+
+    /// Says that this run fails only because `validate` has rejected a change, and that the old
+    /// files are in place. For a set, `put_back` has the members with such a change.
+    pub(crate) fn note_rejection(&self, put_back: BTreeSet<ResourceId>) {
+        let mut all = self.notes.0.rejections.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(self.id.clone(), put_back);
     }
 
     /// Says why this run fails, which decides about its retry. A ban on retries stays.

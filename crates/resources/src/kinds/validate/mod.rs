@@ -97,6 +97,8 @@ pub struct Validation {
     command: String,
     /// Whether the output of the command could quote a secret.
     is_secret: bool,
+    /// The changed files without a secret. The lines that name them are shown in any case.
+    public_files: Vec<String>,
     /// See [`Sets::is_rollback`].
     is_rollback: bool,
     state_dir: Arc<Path>,
@@ -107,17 +109,18 @@ pub struct Validation {
 }
 
 impl Validation {
-    fn new(command: &str, is_secret: bool, is_rollback: bool, cx: &Context) -> Arc<Validation> {
-        Arc::new(Validation {
+    fn new(command: &str, is_secret: bool, is_rollback: bool, cx: &Context) -> Validation {
+        Validation {
             command: command.to_owned(),
             is_secret,
+            public_files: Vec::new(),
             is_rollback,
             state_dir: cx.state_dir.clone(),
             in_graph: cx.in_graph.clone(),
             cancel: cx.cancel.clone(),
             runtime: tokio::runtime::Handle::current(),
             callbacks: Mutex::default(),
-        })
+        }
     }
 
     fn is_in_place(&self) -> bool {
@@ -133,6 +136,16 @@ impl Validation {
         let hidden = || format!("`{name}` has failed; its output is hidden, because of a secret");
         match process::run(&line, LIMITS, &self.cancel).await {
             Ok(ended) if ended.code == Some(0) => Ok(()),
+            Ok(ended) if self.is_secret => {
+                let is_public =
+                    |line: &&str| self.public_files.iter().any(|file| names_file(line, file));
+                let tail = Vec::from_iter(ended.tail.lines().filter(is_public)).join("\n");
+                if tail.is_empty() {
+                    return Err(hidden());
+                }
+                let shown = process::Ended { tail, ..ended }.describe(&name);
+                Err(format!("{shown}; any other output is hidden, because of a secret"))
+            }
             _ if self.is_secret && Path::new(&line.program).is_file() => Err(hidden()),
             Ok(ended) => Err(ended.describe(&name)),
             Err(why) => Err(why),
@@ -169,6 +182,7 @@ impl Validation {
         }
         verdict.map_err(|why| {
             self.in_graph.forbid_retry();
+            self.in_graph.note_rejection(BTreeSet::new());
             let own = target.file_name().unwrap_or_default().to_string_lossy();
             let why = why.replace(&*name.to_string_lossy(), &own);
             io::Error::other(format!("`validate` rejects the new content: {why}"))
@@ -188,6 +202,12 @@ impl Validation {
         }
         self.callbacks.lock().unwrap_or_else(PoisonError::into_inner).push(Box::new(then));
     }
+}
+
+/// Whether a line of output has this path, and not only a longer one such as `PATH.key`.
+fn names_file(line: &str, path: &str) -> bool {
+    let continues = |next: char| next.is_alphanumeric() || "./-_".contains(next);
+    line.split(path).skip(1).any(|rest| !rest.starts_with(continues))
 }
 
 /// The hidden name `temporary`, followed by as much of the end of the target's name as fits.
@@ -239,6 +259,7 @@ struct Validated {
     resource: Arc<dyn Resource>,
     command: String,
     is_secret: bool,
+    is_collected: bool,
     is_rollback: bool,
     /// `None` with `%s`.
     set: Option<Arc<set::Set>>,
@@ -268,8 +289,8 @@ impl Resource for Validated {
     }
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
-        let validation =
-            cx.apply.then(|| Validation::new(&self.command, self.is_secret, self.is_rollback, cx));
+        let validation = || Validation::new(&self.command, self.is_secret, self.is_rollback, cx);
+        let validation = cx.apply.then(validation).map(Arc::new);
         let cx = Context { validation, ..cx.clone() };
         match &self.set {
             Some(set) => set.offer(self, cx).await,

@@ -3,8 +3,11 @@
 //! A member only finds out whether it has a change. The resource `validate[COMMAND]` follows all
 //! members. It makes their changes, runs the command, and puts the files back after a failure. So
 //! no file changes while another member is still blocked.
+//!
+//! The site's files are one release, and go back together. A collected file belongs to no release,
+//! so after a rejection the set finds the collected files that pass without the rest.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 
@@ -13,14 +16,17 @@ use tokio::sync::Mutex;
 
 use super::pending::{self, PutBack};
 use super::{Validated, Validation, inputs, run_apart, set_of};
+use crate::graph::{Origin, Vertex};
 use crate::kind::fields::{list, text};
 use crate::kind::{Context, Outcome, Resource, VALIDATE, Watch};
 use crate::machine::atomic_write::blocking;
-use quorate_base::ident::{ResourceId, counted};
-use quorate_base::spec::Fields;
+use quorate_base::ident::{ResourceId, counted, shown};
 
 /// The field of `validate[COMMAND]` that lists the members, in their order.
 pub(crate) const MEMBERS: &str = "members";
+
+/// How many rejected members an error names.
+const NAMED_MAX: usize = 5;
 
 /// The sets of an agent, by their commands.
 #[derive(Default)]
@@ -50,6 +56,8 @@ impl std::fmt::Debug for Set {
 struct Candidate {
     resource: Arc<dyn Resource>,
     cx: Context,
+    is_collected: bool,
+    is_secret: bool,
     /// The result of [`inputs`] after the files were put back.
     rejected_at: Option<u64>,
 }
@@ -58,7 +66,7 @@ impl Sets {
     /// Returns what runs in the place of a resource, if `validate` concerns it.
     pub fn wrap(
         &mut self,
-        (id, fields): (&ResourceId, &Fields),
+        Vertex { id, fields, origin, .. }: &Vertex,
         resource: &Arc<dyn Resource>,
         is_secret: bool,
     ) -> Option<Arc<dyn Resource>> {
@@ -79,6 +87,7 @@ impl Sets {
             resource: resource.clone(),
             command: command.trim().to_owned(),
             is_secret,
+            is_collected: *origin != Origin::Local,
             is_rollback: self.is_rollback,
             set: set_of(fields).map(set),
         }))
@@ -119,7 +128,9 @@ impl Set {
             Outcome::NotYet(_) => "changed".to_owned(),
             Outcome::Changed(what) | Outcome::WouldChange(what) => what,
         };
-        waiting.insert(name, Candidate { resource, cx, rejected_at: None });
+        let Validated { is_collected, is_secret, .. } = *member;
+        waiting
+            .insert(name, Candidate { resource, cx, is_collected, is_secret, rejected_at: None });
         Ok(Outcome::Changed(format!("{what}, if {VALIDATE}[{}] accepts it", member.command)))
     }
 }
@@ -132,15 +143,42 @@ struct Judge {
     is_rollback: bool,
 }
 
+/// Why some changes do not stay.
+struct Setback {
+    why: String,
+    /// Whether the command has rejected them. Otherwise, a change itself has failed.
+    is_verdict: bool,
+    /// Whether the files are back, and the command has not rejected those too.
+    is_clean: bool,
+}
+
+/// The members that change or go back together.
+type Unit = Vec<String>;
+
 impl Judge {
+    /// Each collected member, and then the release, which may refer to collected files.
+    fn units(&self, waiting: &HashMap<String, Candidate>) -> Vec<Unit> {
+        let (mut units, mut release) = (Vec::new(), Unit::new());
+        for (name, member) in self.members.iter().filter_map(|it| waiting.get_key_value(it)) {
+            if member.is_collected {
+                units.push(vec![name.clone()]);
+            } else {
+                release.push(name.clone());
+            }
+        }
+        if !release.is_empty() {
+            units.push(release);
+        }
+        units
+    }
+
     /// Makes the changes, and returns how many there are.
     async fn change(
-        &self,
-        waiting: &HashMap<String, Candidate>,
+        members: &[(&String, &Candidate)],
         validation: &Arc<Validation>,
     ) -> Result<usize, String> {
         let mut changes = 0;
-        for (name, member) in self.members.iter().filter_map(|it| waiting.get_key_value(it)) {
+        for (name, member) in members {
             let cx = Context {
                 validation: Some(validation.clone()),
                 cancel: validation.cancel.clone(),
@@ -153,6 +191,76 @@ impl Judge {
             changes += usize::from(outcome != Outcome::Unchanged);
         }
         Ok(changes)
+    }
+
+    /// Changes the members of these units, and either keeps or takes back all of that. Returns the
+    /// number of changes.
+    async fn try_together(
+        &self,
+        units: &[Unit],
+        waiting: &HashMap<String, Candidate>,
+        cx: &Context,
+    ) -> Result<usize, Setback> {
+        let chosen = BTreeSet::from_iter(units.iter().flatten());
+        let members = self.members.iter().filter(|name| chosen.contains(name));
+        let members = Vec::from_iter(members.filter_map(|name| waiting.get_key_value(name)));
+        let has_secret = self.set.has_secret.load(Ordering::Relaxed);
+        let mut validation =
+            Validation::new(cx.in_graph.id().name(), has_secret, self.is_rollback, cx);
+        // Edits share their files, so only a whole file is known to be public.
+        if members.iter().all(|(_, member)| !member.is_secret) {
+            let files = members.iter().filter(|(_, it)| it.cx.in_graph.id().kind() == "file");
+            let paths = files.filter_map(|(_, member)| member.resource.hints().path);
+            validation.public_files.extend(paths.map(|path| path.display().to_string()));
+        }
+        let validation = Arc::new(validation);
+
+        let is_overruled = validation.is_overruled("").await;
+        let changes = Judge::change(&members, &validation).await;
+        let verdict = match &changes {
+            Ok(0) => Ok(0),
+            Ok(count) if is_overruled => Ok(*count),
+            Ok(count) => validation.run("").await.map(|()| *count),
+            Err(why) => Err(why.clone()),
+        };
+        let mut why = match verdict {
+            Ok(count) => {
+                let state_dir = cx.state_dir.clone();
+                let accepted = blocking(move || pending::accept(&state_dir)).await;
+                accepted.map_err(|why| Setback { why, is_verdict: false, is_clean: false })?;
+                let callbacks = validation.callbacks.lock();
+                callbacks.unwrap_or_else(PoisonError::into_inner).drain(..).for_each(|then| then());
+                return Ok(count);
+            }
+            Err(why) => why,
+        };
+
+        let mut is_clean = !cx.cancel.is_cancelled();
+        let state_dir = cx.state_dir.clone();
+        why += &match blocking(move || pending::put_back(&state_dir)).await {
+            Ok(PutBack { files, foreign }) => {
+                let recorders = members.iter().filter_map(|(_, it)| it.cx.recorder.as_ref());
+                recorders.for_each(|recorder| recorder.retract());
+                let others =
+                    if foreign.is_empty() { "" } else { ", although others had just edited one" };
+                foreign
+                    .into_iter()
+                    .filter(|_| !has_secret)
+                    .for_each(|file| cx.outbox.replaced(file));
+                format!("; {} put back{others}", counted(files, "file"))
+            }
+            Err(failure) => {
+                is_clean = false;
+                format!("; {failure}")
+            }
+        };
+        if changes.is_ok() && !cx.cancel.is_cancelled() && validation.run("").await.is_err() {
+            // The change is not the cause. For example, `sshd -t` fails while `/run/sshd/` is
+            // missing.
+            why += "; the old files fail too";
+            is_clean = false;
+        }
+        Err(Setback { why, is_verdict: changes.is_ok(), is_clean })
     }
 }
 
@@ -172,56 +280,53 @@ impl Resource for Judge {
             return Ok(Outcome::WouldChange(format!("{} tried", counted(waiting.len(), "change"))));
         }
         let _turn = self.set.turn.lock().await;
-        let on_disk = |work: fn(&std::path::Path) -> Result<PutBack, String>| {
-            let state_dir = cx.state_dir.clone();
-            blocking(move || work(&state_dir))
-        };
-        on_disk(pending::put_back_untouched).await?;
-        let has_secret = self.set.has_secret.load(Ordering::Relaxed);
-        let validation = Validation::new(cx.in_graph.id().name(), has_secret, self.is_rollback, cx);
-        let is_overruled = validation.is_overruled("").await;
-        let changes = self.change(&waiting, &validation).await;
-        let verdict = match &changes {
-            Ok(0) => Ok(()),
-            Ok(_) if is_overruled => Ok(()),
-            Ok(_) => validation.run("").await,
-            Err(why) => Err(why.clone()),
-        };
-        let Err(mut why) = verdict else {
-            let state_dir = cx.state_dir.clone();
-            blocking(move || pending::accept(&state_dir)).await?;
-            waiting.clear();
-            let callbacks = validation.callbacks.lock();
-            callbacks.unwrap_or_else(PoisonError::into_inner).drain(..).for_each(|then| then());
-            return Ok(match changes? {
+        let state_dir = cx.state_dir.clone();
+        blocking(move || pending::put_back_untouched(&state_dir)).await?;
+
+        // Halving finds one bad file among many with few runs of the command.
+        let units = self.units(&waiting);
+        let mut batches = vec![&units[..]];
+        let (mut changes, mut setbacks) = (0, Vec::new());
+        while let Some(batch) = batches.pop() {
+            match self.try_together(batch, &waiting, cx).await {
+                Ok(count) => {
+                    changes += count;
+                    batch.iter().flatten().for_each(|name| drop(waiting.remove(name)));
+                }
+                Err(setback) if batch.len() > 1 && setback.is_clean => {
+                    let (first, second) = batch.split_at(batch.len() / 2);
+                    batches.extend([second, first]);
+                }
+                Err(setback) => {
+                    let is_clean = setback.is_clean;
+                    setbacks.push(setback);
+                    if !is_clean {
+                        break;
+                    }
+                }
+            }
+        }
+
+        waiting.values_mut().for_each(|it| it.rejected_at = Some(inputs(&*it.resource)));
+        let Some(last) = setbacks.last() else {
+            return Ok(match changes {
                 0 => Outcome::Unchanged,
                 count => Outcome::Changed(format!("{} accepted", counted(count, "change"))),
             });
         };
-        if changes.is_ok() {
+        if setbacks.iter().all(|setback| setback.is_verdict) {
             cx.in_graph.forbid_retry();
         }
-        why += &match on_disk(pending::put_back).await {
-            Ok(PutBack { files, foreign }) => {
-                waiting
-                    .values()
-                    .filter_map(|it| it.cx.recorder.as_ref())
-                    .for_each(|it| it.retract());
-                let others =
-                    if foreign.is_empty() { "" } else { ", although others had just edited one" };
-                foreign
-                    .into_iter()
-                    .filter(|_| !has_secret)
-                    .for_each(|file| cx.outbox.replaced(file));
-                format!("; {} put back{others}", counted(files, "file"))
-            }
-            Err(failure) => format!("; {failure}"),
-        };
-        waiting.values_mut().for_each(|it| it.rejected_at = Some(inputs(&*it.resource)));
-        if changes.is_ok() && !cx.cancel.is_cancelled() && validation.run("").await.is_err() {
-            // The change is not the cause. For example, `sshd -t` fails while `/run/sshd/` is
-            // missing.
-            why += "; the old files fail too";
+        let mut why = last.why.clone();
+        if last.is_clean {
+            let put_back = waiting.values().map(|member| member.cx.in_graph.id().clone());
+            cx.in_graph.note_rejection(put_back.collect());
+        }
+        if units.len() > 1 {
+            let names = self.members.iter().filter(|name| waiting.contains_key(*name));
+            let names = Vec::from_iter(names.take(NAMED_MAX).map(|name| shown(name)));
+            let more = if waiting.len() > NAMED_MAX { ", and more" } else { "" };
+            why += &format!("; not applied: {}{more}", names.join(", "));
         }
         Err(why)
     }
