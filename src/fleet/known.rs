@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::CommandError;
 use crate::protocol::host_list::HostList;
@@ -9,6 +10,7 @@ pub(crate) use crate::protocol::host_list::update_host;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::facts::{self, Ability, Facts, FactsRecord, Needs};
 use quorate_base::ident::HostName;
+use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::host_settings::{self, HostSettings};
 use quorate_base::store::{Compare, Entry, Rejection, Snapshot, Store, StoreError};
 use quorate_cluster::etcd::flags::Version;
@@ -17,12 +19,17 @@ use quorate_cluster::records::keys::{self as records, HostRecord, MemberRecord, 
 use quorate_exchange::deploy::accepted::AcceptedKeys;
 use quorate_exchange::deploy::progress::{self, HostState, KnownHost};
 use quorate_exchange::deploy::{self, Deploys, Directory, RunningDeploy, fetch};
+use quorate_exchange::exchange::records::keys::seal_keys_prefix;
 use quorate_exchange::exchange::roster::{export_prefixes, roster_of};
+use quorate_exchange::exchange::sealing::Keys;
 use quorate_exchange::exchange::site::hosts::SiteRecords;
 use quorate_exchange::exchange::site::policy;
 use quorate_exchange::exchange::{Exports, Site};
 use quorate_site::expand::Host;
 use quorate_template::matching::ThisHost;
+
+/// How long a command waits for hosts to publish their keys again after `auth enable`.
+const KEY_PATIENCE: Duration = Duration::from_secs(10);
 
 /// The deploys and the hosts of a cluster at one moment.
 pub(crate) struct Known {
@@ -49,6 +56,10 @@ pub(crate) struct Known {
     pub(crate) facts: BTreeMap<HostName, FactsRecord>,
     /// The revision at which authentication was enabled.
     pub(crate) auth_since: Option<i64>,
+    /// With authentication, the channels of `auth enable --channel`.
+    pub(crate) granted_channels: Option<BTreeSet<String>>,
+    /// The hosts that run etcd.
+    pub(crate) members: BTreeSet<HostName>,
     /// The members whose etcd is known not to enforce permissions.
     pub(crate) unenforced: Vec<HostName>,
 }
@@ -64,9 +75,11 @@ impl Known {
         let prefixes = [&site[..], &hosts, &export_prefixes(), &last];
         let mut snapshots = store.ranges(&prefixes.concat()).await.map_err(silent)?.into_iter();
         let mut next = || snapshots.next().unwrap_or_default();
-        let (site, auth_since) = site_of(site.map(|_| next()));
+        let (site, auth) = site_of(site.map(|_| next()));
+        let (auth_since, granted_channels) = auth.unzip();
         let hosts = hosts.map(|_| next());
-        let unenforced = unenforced(&hosts);
+        let members = members(&hosts);
+        let unenforced = unenforced(&hosts, &members);
         let HostList { mut hosts, last_seen } = HostList::new(hosts);
         let exchange = export_prefixes().map(|_| next());
         let [_, publishers, ..] = &exchange;
@@ -97,6 +110,8 @@ impl Known {
             present: roster.present_hosts(),
             facts,
             auth_since,
+            granted_channels,
+            members,
             unenforced,
         })
     }
@@ -120,6 +135,34 @@ impl Known {
         let needs = Needs { abilities: [ability].into(), ..Needs::default() };
         let lack = needs.lack(self.facts.get(name))?;
         Some(format!("its agent {lack}; run `quorate host upgrade --package FILE ssh://{name}`"))
+    }
+
+    /// Reads the public keys. A key from before authentication does not count, and its host is
+    /// about to publish it again. So this waits a little for the online ones among `hosts`.
+    pub(super) async fn keys_of(
+        &self,
+        hosts: &[HostName],
+        store: &Arc<dyn Store>,
+    ) -> Result<Keys, CommandError> {
+        let is_coming = |keys: &Keys, name: &HostName| {
+            self.hosts.get(name).or(self.retired.get(name)).is_some_and(|host| host.online)
+                && keys.get(name, None).is_some()
+                && keys.get(name, self.auth_since).is_none()
+        };
+        let mut keys = Keys::of(store.range(&seal_keys_prefix()).await.map_err(silent)?);
+        let mut events = None;
+        let deadline = tokio::time::Instant::now() + KEY_PATIENCE;
+        while hosts.iter().any(|host| is_coming(&keys, host)) {
+            let events =
+                events.get_or_insert_with(|| follow(Arc::clone(store), &seal_keys_prefix()));
+            match tokio::time::timeout_at(deadline, events.recv()).await {
+                Ok(Some(FollowEvent::Reset(all))) => keys = Keys::of(all),
+                Ok(Some(FollowEvent::Changes(batch))) => keys.apply(batch.changes),
+                Ok(Some(FollowEvent::Lost(_))) => {}
+                Ok(None) | Err(_) => break,
+            }
+        }
+        Ok(keys)
     }
 
     /// The hosts with these names.
@@ -175,8 +218,8 @@ pub(crate) async fn read_deploys(store: &dyn Store) -> Result<Deploys, CommandEr
     Ok(Deploys::new(&store.range(&deploy::prefix()).await.map_err(silent)?.entries))
 }
 
-/// Also returns the revision at which authentication was enabled.
-fn site_of([hosts, rules, users]: [Snapshot; 3]) -> (Arc<Site>, Option<i64>) {
+/// With authentication, also returns the revision at which it was enabled, and its channels.
+fn site_of([hosts, rules, users]: [Snapshot; 3]) -> (Arc<Site>, Option<(i64, BTreeSet<String>)>) {
     let mut records = SiteRecords::default();
     records.replace(&host_settings::prefix(), hosts);
     records.replace(&policy::key(), rules);
@@ -186,18 +229,22 @@ fn site_of([hosts, rules, users]: [Snapshot; 3]) -> (Arc<Site>, Option<i64>) {
     // before that revision count as unauthenticated until their host writes them again. The check
     // of a deploy assumes that every host has already rewritten its exports. So pretend that
     // authentication began at revision 0, before all exports were written.
-    let proved = record.filter(|record| record.on).map(|_| 0);
-    let since = users.filter(|_| proved.is_some()).map(|entry| entry.revision);
-    (Arc::new(Site { proved, complete: true, ..records.grants() }), since)
+    let record = record.filter(|record| record.on);
+    let proved = record.as_ref().map(|_| 0);
+    let auth = users.zip(record).map(|(entry, record)| (entry.revision, record.channels));
+    (Arc::new(Site { proved, complete: true, ..records.grants() }), auth)
 }
 
-fn unenforced([_, claims, members, _]: &[Snapshot; 4]) -> Vec<HostName> {
+fn members([_, _, members, _]: &[Snapshot; 4]) -> BTreeSet<HostName> {
     let members = members.entries.iter().filter_map(|it| records::read::<MemberRecord>(&it.value));
-    let members: BTreeSet<String> = members.map(|member| member.host).collect();
+    members.filter_map(|member| HostName::parse(&member.host).ok()).collect()
+}
+
+fn unenforced([_, claims, ..]: &[Snapshot; 4], members: &BTreeSet<HostName>) -> Vec<HostName> {
     let host = |claim: &Entry| {
-        let name = PerHost::Host.host(&claim.key).filter(|name| members.contains(name))?;
+        let name = HostName::parse(&PerHost::Host.host(&claim.key)?).ok()?;
         let version = Version::parse(&records::read::<HostRecord>(&claim.value)?.etcd?)?;
-        HostName::parse(&name).ok().filter(|_| !version.enforces_permissions())
+        (members.contains(&name) && !version.enforces_permissions()).then_some(name)
     };
     claims.entries.iter().filter_map(host).collect()
 }

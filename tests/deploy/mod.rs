@@ -19,6 +19,7 @@ mod lasting_rules;
 mod locks;
 mod losing;
 mod mcl;
+mod moving;
 mod planning;
 mod probing;
 mod rejecting;

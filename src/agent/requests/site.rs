@@ -40,8 +40,6 @@ use quorate_protocol::verdict::WaitCause;
 /// The maximum number of attempts to update a record in the store. An attempt fails if another
 /// agent writes the record at the same time.
 const TRIES: usize = 5;
-/// How many records are removed in one transaction. etcd allows 128 operations.
-const AT_ONCE: usize = 100;
 /// How many bytes the agent may fetch for the large exports in one listing. The fields of a large
 /// export must be fetched separately. If fetching them would exceed the limit, the export is listed
 /// without its fields. The limit helps to keep the answer below the 64 MiB that a client accepts.
@@ -574,53 +572,18 @@ impl SiteRequests {
     /// Removes the export records listed in `rows`. Fails if the agent of a host in `rows` has
     /// started since `parts` was read.
     async fn remove(&self, parts: &StoredSite, rows: &[Row]) -> Result<(), Refusal> {
-        let online: BTreeMap<&str, i64> = parts
-            .presences
-            .entries
-            .iter()
-            .map(|one| (one.key.as_str(), one.revision))
-            .collect_map();
         for of_host in rows.chunk_by(|a, b| a.from == b.from) {
             let Some(first) = of_host.first() else { continue };
             let host = name(&first.from)?;
-            let presence = keys::presence(&host);
-            // Do not remove the exports if the host's agent has started since `parts` was read. An
-            // agent writes its presence key when it starts. So each transaction below has a
-            // condition, `guard`: the presence key must be unchanged since `parts` was read. Do not
-            // build `guard` from a fresh read. If the agent started between the two reads, `guard`
-            // would expect the key that the agent wrote. The condition would then hold,
-            // although the agent is running.
-            let guard = match online.get(presence.as_str()).copied() {
-                // The host is online, but `Self::purge` did not skip it. That happens only if the
-                // host is decommissioned. Nobody collects the exports of a decommissioned host, so
-                // it is safe to remove them.
-                Some(revision) => Compare::Revision(presence, revision),
-                None => Compare::Missing(presence),
-            };
             let record = |row: &Row| {
                 let (channel, kind, name) =
                     (row.channel.clone(), row.kind.clone(), row.name.clone());
                 keys::record(&Address { channel, kind, from: host.clone(), name })
             };
             let all: Vec<String> = of_host.iter().map(record).collect();
-            let gone = all.iter().map(String::as_str).collect();
-            let mut closing = purge::closing(parts, &host, &gone);
-            let named = purge::bodies(parts, &host, &gone);
-            let bodies = self.store.keys(&keys::bodies_prefix(&host)).await?.entries.into_iter();
-            let bodies: Vec<String> = bodies
-                .map(|one| one.key)
-                .filter(|key| keys::chunk_of(&host, key).is_none_or(|(of, _)| !named.contains(&of)))
-                .collect();
-            let last = all.chunks(AT_ONCE).len();
-            for (at, some) in all.chunks(AT_ONCE).chain(bodies.chunks(AT_ONCE)).enumerate() {
-                let mut then: Vec<Op> =
-                    some.iter().map(|key| Op::Delete { key: key.clone() }).collect();
-                let mut when = vec![guard.clone()];
-                if let Some((unchanged, op)) = closing.take_if(|_| at + 1 == last) {
-                    when.push(unchanged);
-                    then.push(op);
-                }
-                if !self.store.txn(Txn { when, then }).await?.applied {
+            let chunks = self.store.keys(&keys::bodies_prefix(&host)).await?;
+            for txn in purge::transactions(parts, &host, &all, chunks) {
+                if !self.store.txn(txn).await?.applied {
                     return Err(Refusal::Refused(format!(
                         "the agent of {host} started in the meantime; try again"
                     )));

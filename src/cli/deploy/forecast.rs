@@ -1,4 +1,5 @@
-//! Prints what the hosts warn about before an undo, and which lines are only a guess.
+//! Prints what the hosts warn about before an undo, which lines are only a guess, and which
+//! exports move.
 
 use serde_json::{Value as Json, json};
 
@@ -7,6 +8,7 @@ use crate::fleet::ask::plain;
 use crate::fleet::deploy::check::Checked;
 use crate::fleet::deploy::source::shown_path;
 use quorate_base::ident::{HostName, ResourceId};
+use quorate_exchange::deploy::preview::ExportMove;
 use quorate_exchange::deploy::progress::grouped;
 
 /// What stays although the change seems to end it or to bring it back.
@@ -47,11 +49,31 @@ pub(super) fn lines(checked: &Checked) -> String {
         }
     }
     let line = |(hosts, text)| format!("warning: on {hosts}: {text}\n");
-    grouped(rows).into_iter().map(line).collect()
+    checked.moves.iter().map(move_line).chain(grouped(rows).into_iter().map(line)).collect()
+}
+
+fn move_line(ExportMove { old, new }: &ExportMove) -> String {
+    format!(
+        "{} moves to {}: once it is published there, the export of the offline host {} is \
+         withdrawn\n",
+        shown_path(&old.id().to_string()),
+        new.from,
+        old.from
+    )
 }
 
 /// Adds the same to the document of a plan.
 pub(super) fn add_to(document: &mut Json, checked: &Checked) {
+    let mut moves = Vec::new();
+    for ExportMove { old, new } in &checked.moves {
+        let (from, to) = (old.from.as_str(), new.from.as_str());
+        let export = old.id().to_string();
+        moves.push(json!({"export": export, "channel": old.channel, "from": from, "to": to}));
+    }
+    if !moves.is_empty() {
+        document["moves"] = moves.into();
+    }
+
     let mut stays = Vec::new();
     for (host, id, text) in warnings(checked) {
         stays.push(json!({"host": host.as_str(), "resource": id.to_string(), "text": text}));

@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::time::{Instant, timeout};
 
 use super::check::{ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check};
+use super::moves::ExportMover;
 use super::source::Source;
 use super::watch::{OPTIONAL_REQUEST_LIMIT, RolloutWatch};
 use super::writer::{self, Upload, Writer};
@@ -53,6 +54,7 @@ pub(crate) struct RolloutDriver<'a> {
     pub(crate) checked: Checked,
     /// What the hosts have said about the undos of the deploy. Its later checks use that again.
     answers: Option<HostAnswers>,
+    mover: ExportMover,
     writer: Option<Writer>,
     watch: Option<RolloutWatch>,
     due: Instant,
@@ -70,6 +72,7 @@ impl<'a> RolloutDriver<'a> {
             known,
             checked: Checked::default(),
             answers: None,
+            mover: ExportMover::default(),
             writer: None,
             watch: None,
             due: start,
@@ -89,6 +92,7 @@ impl<'a> RolloutDriver<'a> {
             let mut answer = Ok(None);
             for effect in machine.step(self.start_time + self.start.elapsed(), event) {
                 if let RolloutEffect::Finish(result) = effect {
+                    self.mover.finish().await;
                     return *result;
                 }
                 answer = self.carry_out(effect, console).await;
@@ -207,6 +211,9 @@ impl<'a> RolloutDriver<'a> {
             }
             RolloutEffect::Finish(_) => return Ok(None),
         };
+        if matches!(answer, RolloutEvent::Stored) {
+            self.mover.start(store);
+        }
         Ok(Some(answer))
     }
 
@@ -242,7 +249,11 @@ impl<'a> RolloutDriver<'a> {
         self.checked = check(store, &self.known, change).await?;
         console.review(request.purpose, &self.checked)?;
         self.ask_about_undos(&request).await;
+        if depth != Depth::OneStep {
+            self.mover.plan(&self.checked.moves);
+        }
         if request.new.is_none() {
+            self.mover.abandon();
             // A failure to warn must not prevent a rollback.
             drop(secrets::warn_about_old_keys(&self.known, &request.after, store).await);
         }

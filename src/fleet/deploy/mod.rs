@@ -8,6 +8,7 @@ pub(crate) mod check;
 pub(crate) mod driver;
 mod healthy;
 pub(crate) mod inquiry;
+mod moves;
 pub(crate) mod secrets;
 pub(crate) mod source;
 pub(crate) mod watch;

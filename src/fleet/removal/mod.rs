@@ -27,9 +27,7 @@ use quorate_cluster::records::keys::{self, HistoryRecord, HostRecord, PerHost};
 use quorate_cluster::report::{Cluster, HostReport};
 use quorate_cluster::requests::{Answer, Request};
 use quorate_cluster::runtime::store_access;
-use quorate_exchange::exchange::records::keys::seal_keys_prefix;
 use quorate_exchange::exchange::requests as site;
-use quorate_exchange::exchange::sealing::Keys;
 use quorate_exchange::jobs::removal::{self, Progress};
 use quorate_exchange::jobs::{Job, JobId, JobState, Task, VERSION};
 
@@ -313,9 +311,9 @@ impl Removal {
 
     async fn stop_by_job(&self, turn: &Turn<'_>) -> Result<Option<Progress>, CommandError> {
         let (host, store) = (&self.host, &*self.link.store);
-        let since = Known::read(store).await?.auth_since;
-        let published = Keys::of(store.range(&seal_keys_prefix()).await.map_err(silent)?);
-        let Some(key) = published.get(host, since) else {
+        let known = Known::read(store).await?;
+        let published = known.keys_of(std::slice::from_ref(host), &self.link.store).await?;
+        let Some(key) = published.get(host, known.auth_since) else {
             return Err(CommandError::failed(format!("{host} has no key yet; pass ssh://{host}")));
         };
         let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();

@@ -34,8 +34,6 @@ use quorate_base::seal::PublicKey;
 use quorate_cluster::report::Report;
 use quorate_cluster::requests::{StoreAccess, roll};
 use quorate_cluster::runtime::store_access;
-use quorate_exchange::exchange::records::keys::seal_keys_prefix;
-use quorate_exchange::exchange::sealing::Keys;
 use quorate_exchange::jobs::{Job, JobState, Outcome, Task};
 use quorate_protocol::verdict::Purpose;
 
@@ -194,7 +192,7 @@ impl Roll<'_> {
     /// Checks that each host can take the job, and returns their keys.
     async fn admit(&mut self) -> Result<BTreeMap<HostName, PublicKey>, CommandError> {
         let known = Known::read(&*self.link.store).await?;
-        let published = Keys::of(self.link.store.range(&seal_keys_prefix()).await.map_err(silent)?);
+        let published = known.keys_of(&self.hosts(Stage::NotStarted), &self.link.store).await?;
         let ability = match self.job.task {
             Task::Etcd(_) => Ability::Removal,
             _ if self.job.drain => Ability::Drain,

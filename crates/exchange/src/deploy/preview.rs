@@ -7,6 +7,7 @@
 
 mod failures;
 mod mismatch;
+mod moves;
 mod purge;
 
 use std::cell::LazyCell;
@@ -15,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::mismatch::Mismatch;
+pub use self::moves::{ExportMove, StrandedExports};
 use self::purge::{Deleted, below_files, deleted};
 use super::Changes;
 use super::directory::digest;
@@ -232,6 +234,12 @@ impl<'s> Preview<'s> {
         let places = Vec::from_iter(hosts.keys().map(|host| this_host(site, host)));
         let programs = hosts.values().map(|programs| &programs.after);
         drain_traps::find(&Vec::from_iter(places.iter().zip(programs)), site)
+    }
+
+    /// The exports that the hosts of the scene declare after the deploy.
+    pub fn exported(&self) -> impl Iterator<Item = &crate::exchange::Address> {
+        let all = self.after.iter().map(|export| &export.address);
+        all.filter(|address| self.scene.hosts.contains_key(&address.from))
     }
 
     /// The rules that a host has after the deploy.

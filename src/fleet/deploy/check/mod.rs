@@ -4,6 +4,7 @@
 mod answers;
 mod commands;
 mod describe;
+mod exports;
 mod gather;
 mod harms;
 mod parallel;
@@ -36,7 +37,7 @@ use quorate_base::store::Store;
 use quorate_exchange::deploy::collectors::Forecasts;
 use quorate_exchange::deploy::harm::{Harms, Inventory, NewAccess};
 use quorate_exchange::deploy::preview::{
-    self, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
+    self, ExportMove, HostChanges, HostPreview, Inputs, Preview, Programs, ResourceChange, Scene,
 };
 use quorate_exchange::deploy::progress::grouped;
 use quorate_exchange::deploy::rollout::OldFailures;
@@ -69,6 +70,8 @@ pub(crate) struct Checked {
     pub(crate) old_failures: BTreeMap<HostName, OldFailures>,
     /// The hosts that have collect rules afterwards.
     pub(crate) collectors: Forecasts,
+    /// The exports of offline hosts that the change withdraws.
+    pub(crate) moves: Vec<ExportMove>,
     /// The deploys whose files are damaged.
     pub(crate) damaged: BTreeSet<u64>,
     /// The host that undoes the most resources, and their number.
@@ -267,6 +270,7 @@ pub(crate) async fn check(
     let mut checked = compare(known, &change, &switches, &deploys);
     checked.warnings.insert_str(0, &unreadable);
     checked.warn_about_consent();
+    checked.keep_permitted_moves(store).await;
     checked.note_returning_access(store, known, &switches, change.new.is_none()).await?;
     // Only the ledgers know what the deploys between the two compared ones have left behind.
     for (id, record) in known.deploys.active().filter(|(_, record)| record.allow_undo.is_some()) {
@@ -366,7 +370,10 @@ fn compare(
     checked.collectors = rules::forecasts(&preview, &results);
     let mismatches =
         rules::note_mismatches(&preview, &mut checked.collectors, change.new.is_some());
+    let mut stranded = String::new();
     if change.depth != Depth::OneStep {
+        stranded = checked.note_stranded(&preview, known);
+        problems.extend(exports::forbidden(&preview, known));
         let deadlocks = preview.deadlocks().into_iter();
         let deadlocks = deadlocks.map(|deadlock| (deadlock.host.clone(), deadlock.diagnostic()));
         for (host, finding) in deadlocks.chain(preview.drain_traps()) {
@@ -448,6 +455,7 @@ fn compare(
         }
     }
     checked.warnings += &mismatches;
+    checked.warnings += &stranded;
     for (hosts, problem) in grouped(problems) {
         checked.warnings +=
             &format!("warning: on {hosts}: {}\n", shown_up_to(&problem, PROBLEM_MAX));

@@ -1,6 +1,6 @@
-//! Updates a host's publisher record after an operator has removed some of the host's export
-//! records. The publisher record holds checksums over the host's export records. Without the
-//! update, collecting hosts would wait forever for the removed records.
+//! Plans how an operator removes export records of a host. The host's publisher record holds
+//! checksums over them, so it changes too. Otherwise, collecting hosts would wait forever for the
+//! removed records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,52 @@ use crate::exchange::records::record;
 use crate::exchange::records::set_sum::Sum;
 use quorate_base::collections::CollectMap as _;
 use quorate_base::ident::HostName;
-use quorate_base::store::{Compare, Entry, Op};
+use quorate_base::store::{Compare, Entry, Op, Snapshot, Txn};
+
+/// How many records are removed in one transaction. etcd allows 128 operations.
+const AT_ONCE: usize = 100;
+
+/// The transactions that remove the records with the keys `gone`, which belong to `host`. `chunks`
+/// has the keys of the host's large fields. Commit them in order, and stop if one is not applied.
+pub fn transactions(
+    parts: &StoredSite,
+    host: &HostName,
+    gone: &[String],
+    chunks: Snapshot,
+) -> Vec<Txn> {
+    // An agent writes its presence key when it starts. The condition comes from `parts`, on which
+    // the caller has based its decision. A fresh read could accept an agent that has started since.
+    let presence = keys::presence(host);
+    let guard = match parts.presences.get(&presence) {
+        Some(entry) => Compare::Revision(presence, entry.revision),
+        None => Compare::Missing(presence),
+    };
+    let purged = gone.iter().map(String::as_str).collect();
+    let mut closing = closing(parts, host, &purged);
+    let named = bodies(parts, host, &purged);
+    let mut unused = Vec::from_iter(chunks.entries.into_iter().map(|entry| entry.key));
+    unused.retain(|key| keys::chunk_of(host, key).is_none_or(|(of, _)| !named.contains(&of)));
+
+    let last = gone.chunks(AT_ONCE).len();
+    let mut all = Vec::new();
+    for (at, some) in gone.chunks(AT_ONCE).chain(unused.chunks(AT_ONCE)).enumerate() {
+        let then = some.iter().map(|key| Op::Delete { key: key.clone() }).collect();
+        let mut txn = Txn { when: vec![guard.clone()], then };
+        if let Some((unchanged, op)) = closing.take_if(|_| at + 1 == last) {
+            txn.when.push(unchanged);
+            txn.then.push(op);
+        }
+        all.push(txn);
+    }
+    all
+}
 
 /// Finds the separately stored data that a purge must keep.
 ///
 /// A large export stores its fields outside its record, in a "body". The remaining exports of
 /// `host` still need their bodies. This function returns the digests of these bodies. The parameter
 /// `gone` holds the keys of the purged records.
-pub fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
+fn bodies(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> BTreeSet<String> {
     let left = left(parts, host, gone);
     left.filter_map(|(address, entry)| record::decode(&address.kind, &entry.value).body)
         .map(|body| body.digest)
@@ -45,11 +83,7 @@ fn left<'a>(
 /// holds the keys of the purged records.
 ///
 /// Returns `None` if the host runs an older agent, which publishes no checksums.
-pub fn closing(
-    parts: &StoredSite,
-    host: &HostName,
-    gone: &BTreeSet<&str>,
-) -> Option<(Compare, Op)> {
+fn closing(parts: &StoredSite, host: &HostName, gone: &BTreeSet<&str>) -> Option<(Compare, Op)> {
     let key = keys::publisher(host);
     let entry = parts.publishers.get(&key)?;
     let publisher = Publisher::decode(&entry.value).filter(|one| one.sets.is_some())?;
@@ -85,7 +119,7 @@ mod tests {
     use crate::exchange::records::record::Life;
     use crate::exchange::roster::Roster;
     use quorate_base::spec::{Fields, Value};
-    use quorate_base::store::{Change, Snapshot};
+    use quorate_base::store::Change;
 
     fn host() -> HostName {
         HostName::parse("web1").unwrap()

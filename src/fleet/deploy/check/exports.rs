@@ -1,0 +1,51 @@
+//! Predicts which exports of a deploy do not get into the store, or not out of it.
+
+use std::collections::BTreeSet;
+
+use super::Checked;
+use crate::fleet::deploy::moves::{may_withdraw, stays};
+use crate::fleet::known::Known;
+use quorate_base::store::Store;
+use quorate_exchange::deploy::preview::Preview;
+use quorate_exchange::exchange::site::rights::ExportRights;
+
+/// The exports that etcd is going to reject, as pairs of a host and a message.
+pub(super) fn forbidden(preview: &Preview<'_>, known: &Known) -> Vec<(String, String)> {
+    let Some(mut channels) = known.granted_channels.clone() else { return Vec::new() };
+    channels.extend(known.exports.iter().map(|export| export.address.channel.clone()));
+    let Some(rights) = ExportRights::new(&known.site.policy, channels) else { return Vec::new() };
+
+    let mut problems = Vec::new();
+    // A member has etcd's data, and acts as `root`.
+    for address in preview.exported().filter(|address| !known.members.contains(&address.from)) {
+        let host = &address.from;
+        if let Err(why) = rights.check(host, &known.site.labels(host), &address.slot()) {
+            let text = format!("XE03 {} is not published: {why}", address.id());
+            problems.push((host.to_string(), text));
+        }
+    }
+    problems
+}
+
+impl Checked {
+    /// Notes what becomes of the exports that offline hosts no longer declare. Returns warnings.
+    pub(super) fn note_stranded(&mut self, preview: &Preview<'_>, known: &Known) -> String {
+        let offline = known.hosts.iter().filter(|(_, host)| !host.online);
+        let stranded = preview.stranded(&BTreeSet::from_iter(offline.map(|(name, _)| name)));
+        self.moves = stranded.moves;
+        let why = "that host is offline, and no other takes the export over";
+        stranded.staying.iter().map(|export| stays(export, why)).collect()
+    }
+
+    /// Turns each move that this login may not make into a warning.
+    pub(super) async fn keep_permitted_moves(&mut self, store: &dyn Store) {
+        for one in std::mem::take(&mut self.moves) {
+            if may_withdraw(store, &one.old).await {
+                self.moves.push(one);
+            } else {
+                let why = "that host is offline, and this login may not withdraw the export";
+                self.warnings += &stays(&one.old, why);
+            }
+        }
+    }
+}
