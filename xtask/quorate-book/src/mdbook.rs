@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use chapters::commands::build;
 use chapters::project::Project;
 use chapters::project::limit::{Limit, check_downward};
-use chapters::render::{self, Texts};
+use chapters::render::Texts;
 use lab::paths::Exit;
 use mdbook_driver::MDBook;
 use mdbook_driver::builtin_preprocessors::LinkPreprocessor;
@@ -49,7 +49,7 @@ pub(crate) fn build(project: &Project, texts: Option<Texts>, out: &Path) -> anyh
         book.with_preprocessor(Links { limit: project.limit().clone() });
     }
     if let Some(texts) = texts {
-        book.with_preprocessor(Recorded { texts, checked: render::checked_lines(project)? });
+        book.with_preprocessor(Recorded { texts });
     }
     book.build()?;
 
@@ -150,10 +150,7 @@ pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
     let [context, mut book]: [Value; 2] =
         serde_json::from_reader(std::io::stdin().lock()).context(NO_INPUT)?;
     let project = Project::at(Path::new(context["root"].as_str().context(NO_INPUT)?))?;
-    let recorded = Recorded {
-        texts: build::texts(&project, false)?,
-        checked: render::checked_lines(&project)?,
-    };
+    let recorded = Recorded { texts: build::texts(&project, false)? };
 
     let list = if book.get("sections").is_some() { "sections" } else { "items" };
     recorded.replace_in(book.get_mut(list).context(NO_INPUT)?);
@@ -164,26 +161,15 @@ pub(crate) fn preprocess(supports: Option<&str>) -> anyhow::Result<ExitCode> {
 /// A preprocessor that replaces the text of each page with its rendered text.
 struct Recorded {
     texts: Texts,
-    /// See [`render::checked_lines`].
-    checked: Texts,
 }
 
 impl Recorded {
-    /// The new text of the page at `path`, if it changes.
-    fn text(&self, path: &str, old: &str) -> Option<String> {
-        let path = path.trim_start_matches("./");
-        match self.checked.get(path) {
-            Some(line) => Some(render::with_checked_line(old, line)),
-            None => self.texts.get(path).cloned(),
-        }
-    }
-
     /// Replaces the texts in a list of mdBook's items, and below them.
     fn replace_in(&self, items: &mut Value) {
         for item in items.as_array_mut().into_iter().flatten() {
             let Some(chapter) = item.get_mut("Chapter") else { continue };
             let old = chapter["source_path"].as_str().zip(chapter["content"].as_str());
-            if let Some(text) = old.and_then(|(path, old)| self.text(path, old)) {
+            if let Some(text) = old.map(|(path, old)| self.texts.of(path, old)) {
                 chapter["content"] = text.into();
             }
             if let Some(below) = chapter.get_mut("sub_items") {
@@ -203,8 +189,8 @@ impl Preprocessor for Recorded {
         book.for_each_mut(|item| {
             let BookItem::Chapter(chapter) = item else { return };
             let path = chapter.source_path.as_ref().map(|path| path.to_string_lossy());
-            if let Some(text) = path.and_then(|path| self.text(&path, &chapter.content)) {
-                chapter.content = text;
+            if let Some(path) = path {
+                chapter.content = self.texts.of(&path, &chapter.content);
             }
         });
         Ok(book)

@@ -4,6 +4,7 @@
 //! leaves these tests out, so it does not compile mdBook.
 
 mod blocks;
+mod checked;
 mod honesty;
 mod nodes;
 mod pages;

@@ -8,13 +8,17 @@ use super::report::note;
 use super::select::Options;
 use crate::document::{self, Block, Chapter, Language, Making, Problem, problem};
 use crate::judge::{Drift, Policy, Verdict};
-use crate::project::{Page, Project, documents, examples, inputs, records};
-use crate::record::Observed;
+use crate::project::{Page, Project, checked, documents, examples, git, inputs, records};
+use crate::record::check::Circumstances;
+use crate::record::{Observed, software};
 use crate::run::{self, Cluster, Real, Run, requirements};
 use lab::paths::Exit;
 use lab::ui::Ui;
 
 const JOURNAL: &str = "journalctl --sync; journalctl --no-pager --lines 10000";
+
+/// Time limit for a question about a version. A server may ignore `--version`, and never end.
+const VERSION_LIMIT: Duration = Duration::from_secs(10);
 
 /// The result of one chapter.
 pub(crate) struct Trial {
@@ -23,6 +27,8 @@ pub(crate) struct Trial {
     /// The differences from the chapter's text, and from its record.
     pub(crate) drifts: Vec<Drift>,
     pub(crate) warnings: Vec<Drift>,
+    /// `None` if the chapter has not run, or its run was no check.
+    pub(crate) circumstances: Option<Circumstances>,
     /// Whether the chapter was skipped because it passed before and has not changed.
     pub(crate) known: bool,
     /// What this machine lacks to run the chapter.
@@ -37,6 +43,7 @@ impl Trial {
             observed: Observed::default(),
             drifts: Vec::new(),
             warnings: Vec::new(),
+            circumstances: None,
             known: false,
             lacking: None,
         }
@@ -79,6 +86,11 @@ pub(super) fn run(
     // After an error or a panic, dropping the cluster removes it.
     let cluster = Real::up(project, chapter).inspect(super::report::new_nodes)?;
     before(&cluster)?;
+    let is_check = !policy.writes_output;
+    let mut programs = Vec::new();
+    if is_check {
+        programs = software::of_image(&chapter.header, &|command| ask(&cluster, command));
+    }
     let observed = run::chapter(chapter, &cluster, &run);
     lab::wait_if_ending();
 
@@ -86,9 +98,36 @@ pub(super) fn run(
     if !drifts.is_empty() {
         keep_logs(project, chapter, &cluster, observed.logs.clone(), options);
     }
+    let circumstances = is_check.then(|| {
+        programs.extend(software::added(chapter, &|command| ask(&cluster, command)));
+        let commit = git::commit(project);
+        let file = chapter.source.at(0).file;
+        Circumstances {
+            date: checked::today(),
+            local_changes: commit.is_some() && git::has_local_changes(project, &file),
+            commit,
+            software: software::listed(&programs),
+            versions: software::versions(&programs),
+        }
+    });
     cluster.down()?;
     note(options, &format!("  {whose}done in {:.1} s", started.elapsed().as_secs_f64()));
-    Ok(Trial { observed, drifts, warnings, ..Trial::idle(page) })
+    Ok(Trial { observed, drifts, warnings, circumstances, ..Trial::idle(page) })
+}
+
+/// The first line that a command prints, on the first node on which it succeeds.
+fn ask(cluster: &dyn Cluster, command: &str) -> Option<String> {
+    let states = cluster.states().unwrap_or_default();
+    for node in states.iter().filter(|node| node.state == lab::engine::State::Running) {
+        match cluster.exec(&node.name, command, VERSION_LIMIT) {
+            Ok(output) if output.timed_out => return None,
+            Ok(output) if output.exit == 0 => {
+                return output.lines.into_iter().next().filter(|line| !line.is_empty());
+            }
+            _ => {}
+        }
+    }
+    None
 }
 
 /// Saves the logs of a failed chapter's nodes, and the output of its servers.

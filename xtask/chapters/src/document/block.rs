@@ -68,6 +68,8 @@ pub struct Block {
     pub at: At,
     /// The line indices of the opening and the closing fence.
     pub span: (usize, usize),
+    /// The index of the line at which readers see its code start. `None` if they see none.
+    pub(crate) shown_at: Option<usize>,
     /// How the block is written.
     pub(crate) frame: Frame,
     /// The language after the opening fence, such as `console`.
@@ -141,6 +143,9 @@ pub enum Action {
         event: lab::Event,
         /// The event as the chapter writes it.
         words: String,
+        /// Whether new nodes replace the old ones. For their processes, that is like `event`, a
+        /// restart of all nodes.
+        is_reset: bool,
     },
     /// Draws the state of the nodes, with roles and arrows that the author names.
     Picture(Picture),
@@ -276,6 +281,14 @@ impl Console {
     /// How long the block repeats its last command, if it does.
     pub(crate) fn waiting_time(&self) -> Option<Duration> {
         self.wait.or(self.eventually).filter(|_| self.mode == Mode::Run)
+    }
+
+    /// Whether a step must print some text. An empty output proves too little to count.
+    pub(crate) fn compares(&self, step: &Step) -> bool {
+        let has_text = |line: &String| {
+            !self.labels.contains(line) && !matches!(line.trim(), "" | "..." | "[..]")
+        };
+        step.is_checked && step.expected.iter().any(has_text)
     }
 
     pub(crate) fn client(&self) -> Option<&Client> {
@@ -474,6 +487,11 @@ impl Block {
             Action::Console(console) => Some(console),
             _ => None,
         }
+    }
+
+    /// Whether one of its commands must print some text.
+    pub(crate) fn compares_output(&self) -> bool {
+        self.console().is_some_and(|console| console.steps.iter().any(|it| console.compares(it)))
     }
 
     /// The block's name in messages: its ID, or else its file path or line number.

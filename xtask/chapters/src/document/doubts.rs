@@ -6,17 +6,18 @@ use std::sync::LazyLock;
 use regex::Regex;
 
 use super::syntax::Command;
-use super::{Action, Chapter, Console, Lifetime, Mode, Problem, markup};
+use super::{Action, Chapter, Console, Lifetime, Mode, Problem, Role, markup};
 
 /// These are only warnings, because a chapter with such a command can be right.
 pub(crate) fn of(chapter: &Chapter) -> Vec<Problem> {
     static NAMES: LazyLock<Regex> =
         LazyLock::new(|| Regex::new(r"(\$\{?)?([A-Za-z_][A-Za-z0-9_]*)").expect("a constant"));
+    let mut found = curly_quotes(chapter);
     if chapter.header.dialect.shell == Lifetime::Page {
-        return Vec::from_iter(output_in_comment(chapter));
+        found.extend(output_in_comment(chapter));
+        return found;
     }
 
-    let mut found = Vec::new();
     // The block and the line of each plain variable. `None` after an `export`.
     let mut variables: BTreeMap<String, Option<(usize, usize)>> = BTreeMap::new();
     for (index, block) in chapter.blocks.iter().enumerate() {
@@ -55,6 +56,22 @@ pub(crate) fn of(chapter: &Chapter) -> Vec<Problem> {
                     }
                 }
             }
+        }
+    }
+    found
+}
+
+/// Names the commands in which a word processor has replaced the quotes.
+fn curly_quotes(chapter: &Chapter) -> Vec<Problem> {
+    static TEXT: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r#"'[^']*'|"[^"]*"|\s#.*"#).expect("a constant"));
+    let mut found = Vec::new();
+    for step in chapter.blocks.iter().filter_map(|it| it.console()).flat_map(|it| &it.steps) {
+        // Further lines may be the text of a here-document.
+        let first = step.command.lines().next().filter(|_| step.role == Role::Command);
+        if TEXT.replace_all(first.unwrap_or_default(), "").contains(['“', '”', '‘', '„']) {
+            let text = "a shell takes curly quotes for ordinary letters; write \" or '";
+            found.push(Problem::new(chapter.source.at(step.line), text));
         }
     }
     found

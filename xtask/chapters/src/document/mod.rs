@@ -50,6 +50,9 @@ use lab::project::CHAPTER_HEADER;
 /// Time between two attempts of an `eventually` block.
 const EVERY: Duration = Duration::from_millis(200);
 
+/// The width and the height of the terminal for `tty` without a size.
+const TERMINAL: (u16, u16) = (80, 24);
+
 /// Reads a chapter. `defaults` holds the keys of the header that `book.toml` sets.
 pub fn chapter(
     name: &str,
@@ -305,7 +308,8 @@ impl Reader<'_> {
         let digest = digest(&self.source.lines[self.open..=self.close]);
         let span = (self.open, self.close);
         let (at, frame) = (self.at.clone(), self.frame);
-        Ok(Block { at, span, frame, language, id, digest, hide, place, action })
+        let shown_at = (!hide).then_some(self.open);
+        Ok(Block { at, span, shown_at, frame, language, id, digest, hide, place, action })
     }
 
     fn wrong(&mut self, message: &str) {
@@ -402,12 +406,23 @@ impl Reader<'_> {
             self.wrong("an event names its nodes itself, and has no `node`, `host` or `id`");
         }
         let words = self.text("event").unwrap_or_default();
-        match lab::Event::parse(&attributes::split(&words).unwrap_or_default()) {
-            Ok(event) => Action::Event { event, words },
+        let mut parts = attributes::split(&words).unwrap_or_default();
+        let is_reset = parts.first().is_some_and(|first| first == "reset");
+        if is_reset {
+            if parts.len() > 1 {
+                self.wrong("`reset` replaces all nodes, so it takes no names");
+            }
+            if self.header.needs_toolkit() {
+                self.wrong("`reset` works only for nodes without an agent");
+            }
+            parts = vec!["restart".to_owned(), "all".to_owned()];
+        }
+        match lab::Event::parse(&parts) {
+            Ok(event) => Action::Event { event, words, is_reset },
             Err(why) => {
                 self.wrong(&format!(
                     "attribute `event`: {why}; write it like event=\"kill web\", with kill, stop, \
-                     start, restart, pause, unpause, isolate, partition or heal"
+                     start, restart, pause, unpause, isolate, partition, heal or reset"
                 ));
                 Action::NotRun(String::new())
             }
@@ -632,7 +647,7 @@ impl Reader<'_> {
 
     /// The attribute `tty`: width and height of a terminal.
     fn terminal(&mut self) -> Option<(u16, u16)> {
-        let text = self.text("tty")?;
+        let Some(text) = self.take("tty")?.value else { return Some(TERMINAL) };
         let number = |text: &str| text.parse().ok().filter(|n| (20..=300).contains(n));
         let size = text.split_once('x').and_then(|(w, h)| Some((number(w)?, number(h)?)));
         if size.is_none() {

@@ -2,7 +2,7 @@
 
 use similar::TextDiff;
 
-use super::{Drift, advice};
+use super::{Drift, advice, lookalikes};
 use crate::document::pattern::{Checked, json};
 use crate::document::{Action, Block, Chapter, Console, Finding, Match, Op, Role, Step, colour};
 use crate::record::{Seen, StepRecord};
@@ -102,8 +102,12 @@ fn missing(chapter: &Chapter, console: &Console, step: &Step, actual: &[String])
 
     let with_text = actual.iter().rev().filter(|line| !line.trim().is_empty());
     let nearest = with_text.max_by(|a, b| likeness(a).total_cmp(&likeness(b)));
-    let first = format!("  missing: {}  ({place})", step.expected[at]);
-    [first].into_iter().chain(nearest.map(|line| format!("  nearest: {line}"))).collect()
+    let mut lines = vec![format!("  missing: {}  ({place})", step.expected[at])];
+    if let Some(nearest) = nearest {
+        lines.push(format!("  nearest: {nearest}"));
+        lines.extend(lookalikes::difference(&step.expected[at], nearest));
+    }
+    lines
 }
 
 /// The expected lines that match although their indentation differs, each with the line that it
@@ -134,7 +138,13 @@ pub(crate) fn is_misindented(expected: &str, lines: &[String], line: usize) -> b
         first.starts_with(|c: char| c.is_ascii_digit() || c == '[') || first.starts_with("{{re:");
     let is_cell = is_title || has_columns || is_value;
     let wanted = depth(expected);
-    !is_cell && wanted >= 2 && wanted != depth(&lines[line])
+    // The width of a tab depends on the program from which the author has copied the line.
+    let has_tab = |line: &str| line.trim_start_matches(' ').starts_with('\t');
+    !is_cell
+        && !has_tab(expected)
+        && !has_tab(&lines[line])
+        && wanted >= 2
+        && wanted != depth(&lines[line])
 }
 
 /// Whether `accept` can leave the expected output of a step as it is.
@@ -259,6 +269,7 @@ pub(crate) fn difference(
                 first.get_or_insert(at);
                 diff.push(format!("{:>5} - {}", number(at), expected[at]));
                 diff.push(format!("      + {}", actual[line]));
+                diff.extend(lookalikes::difference(&expected[at], &actual[line]));
             }
             Op::Drop(at) => {
                 first.get_or_insert(at);

@@ -4,20 +4,23 @@
 use super::servers::{SIGNALLED, has_request};
 use crate::document::syntax::Command;
 use crate::document::{Block, Finding, Mode, Step};
-use crate::record::{NodeClock, Orphan};
+use crate::record::{NodeClock, Orphan, RunningProcess, StepPlace};
 
 /// The exit code after SIGPIPE.
 const BROKEN_PIPE: i64 = 141;
-/// These helpers of ssh report a failure whenever their connection or their work ends.
-const SSH_HELPERS: [&str; 3] = ["ssh", "ssh-agent", "sshd-session"];
+/// Clients start these helpers, which report a failure whenever their connection or their work
+/// ends.
+const HELPERS: [&str; 7] =
+    ["ssh", "ssh-agent", "sshd-session", "gpg-agent", "dirmngr", "keyboxd", "scdaemon"];
+/// These processes outlive a command, but belong to the node or to the shell of a block.
+const NO_SERVERS: [&str; 6] = ["sh", "bash", "cat", "sleep", "sshd", REAPER];
+/// The name of [`lab::REAPER`] in a list of processes.
+const REAPER: &str = "node-reaper";
 /// A command with one of these words replaces the server that it names.
 const RENEWALS: [&str; 2] = ["restart", "reload"];
 /// Processes that end within this many hundredths of a second have followed the same request.
 const TOGETHER: u64 = 50;
 const ADVICE: &str = "read its log with `shell`; if it may end, add the word `lenient`";
-
-/// The position of a block, and the line of one of its steps.
-type StepPlace = (usize, usize);
 
 /// One run of a command on one node.
 #[derive(Clone, Debug)]
@@ -58,13 +61,36 @@ impl DaemonHistory<'_> {
         findings
     }
 
+    /// The commands whose daemons are among these processes of a node.
+    pub(crate) fn starters(&self, node: &str, processes: &[RunningProcess]) -> Vec<StepPlace> {
+        // The children of systemd are units, and the text shows where those start.
+        let adopts =
+            |it: &&RunningProcess| it.name == REAPER || (it.pid == 1 && it.name != "systemd");
+        let adopters = Vec::from_iter(processes.iter().filter(adopts).map(|it| it.pid));
+
+        let mut places = Vec::new();
+        for RunningProcess { pid, parent, started, name } in processes {
+            let is_server =
+                !NO_SERVERS.contains(&name.as_str()) && !HELPERS.contains(&name.as_str());
+            if is_server && adopters.contains(parent) {
+                places.extend(self.running_at(node, *pid, *started).map(|run| run.place));
+            }
+        }
+        places
+    }
+
+    /// The first command that has ended after the start of a process.
+    fn running_at(&self, node: &str, pid: i64, started: u64) -> Option<&CommandRun> {
+        self.runs.iter().find(|run| {
+            let is_newer = run.node == node && pid <= run.end.last_pid;
+            run.end.time > started || (run.end.time == started && is_newer)
+        })
+    }
+
     /// The command during which a process has started. It may have run on another node, with ssh.
     fn origin(&self, orphan: &Orphan) -> Option<&CommandRun> {
-        let is_over_later = |run: &&CommandRun| {
-            let is_newer = run.node == orphan.node && orphan.pid <= run.end.last_pid;
-            run.end.time > orphan.started || (run.end.time == orphan.started && is_newer)
-        };
-        let first = self.runs.iter().find(is_over_later).or(self.runs.last())?;
+        let first =
+            self.running_at(&orphan.node, orphan.pid, orphan.started).or(self.runs.last())?;
         let mut on_its_node =
             self.runs.iter().filter(|run| run.place == first.place && run.node == orphan.node);
         Some(on_its_node.next().unwrap_or(first))
@@ -73,7 +99,7 @@ impl DaemonHistory<'_> {
     fn has_died(&self, orphan: &Orphan, origin: &CommandRun) -> bool {
         let has_failed = ![0, BROKEN_PIPE].contains(&orphan.code)
             && !SIGNALLED.contains(&orphan.code)
-            && !SSH_HELPERS.contains(&orphan.name.as_str());
+            && !HELPERS.contains(&orphan.name.as_str());
         if !has_failed || !self.is_daemon(orphan, origin) {
             return false;
         }
@@ -93,6 +119,12 @@ impl DaemonHistory<'_> {
         let mut on_its_node = self.runs.iter().filter(|run| run.node == orphan.node);
         if on_its_node.clone().any(|run| run.jobs.contains(&orphan.pid)) {
             return false;
+        }
+        // On a terminal, `sudo` leaves a copy of itself in a new session. That copy ends with exit
+        // code 1 after each command.
+        if orphan.name == "sudo" && orphan.pid == orphan.session {
+            let step = self.steps().find(|(place, _)| *place == origin.place);
+            return step.is_some_and(|(_, step)| Command::of(&step.command).runs_any(&["setsid"]));
         }
         let has_own_session = on_its_node.all(|run| run.end.session != orphan.session);
         has_own_session || (orphan.ignores_terminal && origin.jobs.is_empty())
@@ -190,6 +222,9 @@ mod tests {
             ("101 101 0 1000 2500 256 shopd", &[2]),
             ("150 7 1 1500 2500 256 after-nohup", &[2]),
             ("150 7 0 1500 2500 256 forgotten", &[]),
+            ("150 150 0 1500 2500 256 sudo", &[]),
+            ("150 7 1 1500 2500 256 sudo", &[2]),
+            ("150 150 0 1500 2500 512 gpg-agent", &[]),
             ("150 150 0 1500 2500 0 shopd", &[]),
             ("150 150 0 1500 2500 15 shopd", &[]),
         ] {

@@ -11,8 +11,10 @@ pub(crate) mod compare;
 pub(crate) mod daemons;
 pub(crate) mod findings;
 pub(crate) mod http;
+mod lookalikes;
 #[cfg(test)]
 mod mutation_tests;
+pub(crate) mod proof;
 #[cfg(test)]
 mod real_chapter_tests;
 pub(crate) mod servers;

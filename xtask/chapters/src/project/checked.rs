@@ -9,18 +9,20 @@ use std::time::SystemTime;
 use serde::{Deserialize, Serialize};
 
 use super::{Project, directory, host_files, inputs, records};
-use crate::document::{Chapter, Making, Place, digest, sum};
-use crate::record::software;
+use crate::document::{Chapter, Header, Making, Place, digest, sum};
+use crate::record::StepPlace;
+use crate::record::check::{CheckRecord, Circumstances};
 
 /// What a check has noted about a chapter.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Note {
     /// See [`inputs`].
     pub(crate) inputs: String,
-    /// The day of the check, in UTC.
-    pub(crate) date: String,
-    /// See [`software`].
-    pub(crate) software: String,
+    #[serde(flatten)]
+    pub(crate) circumstances: Circumstances,
+    /// The commands that have left a server running.
+    #[serde(default)]
+    pub(crate) daemons: Vec<StepPlace>,
     /// See [`key`]. Without one, the next check runs the chapter again.
     pub(crate) key: Option<String>,
     /// The names of the redaction rules that matched.
@@ -29,7 +31,7 @@ pub(crate) struct Note {
 }
 
 /// Increase this version when you change how chapters are run or compared.
-const RUNNER: &str = concat!("7 ", env!("CARGO_PKG_VERSION"));
+const RUNNER: &str = concat!("8 ", env!("CARGO_PKG_VERSION"));
 
 /// A digest of what a result depends on besides the [`inputs`].
 pub(crate) fn key(project: &Project, chapter: &Chapter, image: &str, toolkit: &str) -> String {
@@ -72,20 +74,18 @@ pub(crate) fn has_passed(project: &Project, chapter: &Chapter) -> bool {
     chapter.header.making == Making::Nothing || current(project, chapter).is_some()
 }
 
-/// The line for a chapter. `None` for version 1, if nothing runs, and for a page that has not
-/// passed.
-pub(crate) fn line(project: &Project, chapter: &Chapter) -> Option<String> {
-    let header = &chapter.header;
-    if !header.dialect.shows_real_values || !chapter.blocks.iter().any(|it| it.action.has_output())
-    {
+/// What readers are told about a chapter. `None` for version 1, if nothing is meant to run, and for
+/// a page that has not passed.
+pub(crate) fn record(project: &Project, chapter: &Chapter) -> Option<CheckRecord> {
+    let Header { dialect, making, .. } = chapter.header;
+    let has_commands = chapter.blocks.iter().any(|block| block.action.has_output());
+    if !dialect.shows_real_values || making == Making::Nothing {
         return None;
     }
-    let machines = lab::ui::counted(header.nodes.into(), "machine");
-    Some(match current(project, chapter) {
-        Some(note) => format!("Checked on {} on {machines} with {}", note.date, note.software),
-        None if !header.dialect.is_recorded => return None,
-        None => format!("Recorded on {machines} with {}", software(header, &|_| None)),
-    })
+
+    let circumstances = current(project, chapter).map(|note| note.circumstances);
+    let is_known = if dialect.is_recorded { has_commands } else { circumstances.is_some() };
+    is_known.then(|| CheckRecord::passed(chapter, circumstances))
 }
 
 pub(crate) fn current(project: &Project, chapter: &Chapter) -> Option<Note> {

@@ -12,10 +12,20 @@ pub(crate) fn checkout(project: &Project) -> Option<&Path> {
     project.root.ancestors().find(|folder| folder.join(".git").exists())
 }
 
-/// The commit that is checked out. Reads the files in `.git` directly, so that building the book
-/// does not need to run git.
+/// The commit that is checked out. Building a book works without the program git, unless the
+/// repository keeps its references in the format reftable.
 pub(crate) fn commit(project: &Project) -> Option<String> {
     let root = checkout(project)?;
+    commit_in_files(root).or_else(|| answer(root, &["rev-parse", "--verify", "--quiet", "HEAD"]))
+}
+
+/// What git prints in this directory, if it succeeds.
+pub fn answer(directory: &Path, arguments: &[&str]) -> Option<String> {
+    let output = command().args(arguments).current_dir(directory).output().ok()?;
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+}
+
+fn commit_in_files(root: &Path) -> Option<String> {
     let mut folder = root.join(".git");
     if let Ok(link) = fs::read_to_string(&folder) {
         folder = root.join(link.strip_prefix("gitdir:")?.trim());
@@ -70,6 +80,14 @@ pub(crate) fn changed(project: &Project, path: &str) -> Option<bool> {
 /// assumes that there are changes.
 pub(crate) fn dirty(project: &Project) -> bool {
     changed(project, ".").unwrap_or_else(|| commit(project).is_some())
+}
+
+/// Whether the commit lacks this file or a change of another one. Other new files do not count,
+/// because the report of a check may be one.
+pub(crate) fn has_local_changes(project: &Project, file: &str) -> bool {
+    let Some(root) = checkout(project) else { return false };
+    let edits = answer(root, &["status", "--porcelain", "--untracked-files=no"]);
+    edits.is_none_or(|edits| !edits.is_empty()) || changed(project, file) != Some(false)
 }
 
 #[cfg(test)]

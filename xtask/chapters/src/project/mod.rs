@@ -5,7 +5,7 @@ pub(crate) mod checked;
 pub(crate) mod directory;
 pub mod documents;
 pub mod examples;
-pub(crate) mod git;
+pub mod git;
 pub(crate) mod host_files;
 pub(crate) mod inputs;
 pub mod limit;
@@ -70,6 +70,12 @@ impl Overrides {
     pub(crate) fn is_strict(&self, chapter: &Chapter) -> bool {
         self.strict || chapter.header.is_strict
     }
+}
+
+/// A text as one word of a command for the user, with quotes only if it needs them.
+pub(crate) fn as_word(text: &str) -> String {
+    let is_plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
+    if text.chars().all(is_plain) { text.to_owned() } else { lab::quoted(text) }
 }
 
 fn assignment(text: &str) -> Result<String, &'static str> {
@@ -211,9 +217,7 @@ impl Project {
         if !self.needs_flag {
             return text.to_owned();
         }
-        let folder = self.folder().display().to_string();
-        let plain = |c: char| c.is_alphanumeric() || "/._-+@".contains(c);
-        let folder = if folder.chars().all(plain) { folder } else { lab::quoted(&folder) };
+        let folder = as_word(&self.folder().to_string_lossy());
         text.replace(&format!("{} ", Hint::Book), &format!("{} --book {folder} ", Hint::Book))
     }
 

@@ -3,12 +3,14 @@
 //! A record changes only when its chapter does. Keep the struct fields in this file in alphabetical
 //! order, because the JSON keys are written in the same order.
 
+pub(crate) mod check;
 pub(crate) mod generated;
 pub(crate) mod help;
 mod observed;
 mod processes;
 pub(crate) mod real;
 pub(crate) mod recording;
+pub(crate) mod software;
 pub(crate) mod timeline;
 pub(crate) mod topology;
 
@@ -16,11 +18,12 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use self::observed::{Answer, InstalledPackage, Observed, Outputs, Seen, Sign, Unit};
-pub(crate) use self::processes::{NodeClock, Orphan};
+pub(crate) use self::observed::{
+    Answer, InstalledPackage, Observed, Outputs, Seen, Sign, StepPlace, Unit,
+};
+pub(crate) use self::processes::{NodeClock, Orphan, RunningProcess};
 pub(crate) use self::real::Line;
 use crate::document::{Block, Header, Language, Rules, digest, sum};
-use lab::project::{AGENT, VERSION};
 
 /// The format version of the record for a chapter of this version. Format 2 holds all output, with
 /// placeholders. Format 3 holds only the checked lines, with real values.
@@ -179,34 +182,8 @@ pub(crate) fn print(record: &ChapterRecord) -> String {
 
 /// Describes the nodes for a record, such as "web, db with Debian 13 and nginx".
 pub(crate) fn nodes(header: &Header) -> String {
-    format!("{} with {}", header.names.join(", "), software(header, &|_| None))
-}
-
-/// Names the software on the nodes, such as "Debian 13 and nginx". `ask` gives the first line
-/// that a command prints on a node, if there are nodes.
-pub(crate) fn software(header: &Header, ask: &dyn Fn(&str) -> Option<String>) -> String {
-    let debian = "Debian 13".to_owned();
-    let mut parts: Vec<String> = match &header.machines {
-        None => {
-            let agent = ask(VERSION).unwrap_or_else(|| AGENT.to_owned());
-            header.debian.iter().map(|_| debian.clone()).chain([agent]).collect()
-        }
-        Some(machines) if machines.image.is_some() => {
-            machines.image.iter().map(|image| format!("the image {image}")).collect()
-        }
-        Some(machines) => {
-            let versioned = |name: &String| {
-                let format = "'${source:Upstream-Version}'";
-                let version = ask(&format!("dpkg-query -W -f {format} {name}"));
-                version.map_or_else(|| name.clone(), |version| format!("{name} {version}"))
-            };
-            let files = machines.package_files.iter().filter_map(|path| path.rsplit('/').next());
-            let packages = machines.packages.iter().map(versioned);
-            [debian].into_iter().chain(packages).chain(files.map(str::to_owned)).collect()
-        }
-    };
-    let last = parts.pop().unwrap_or_default();
-    if parts.is_empty() { last } else { format!("{} and {last}", parts.join(", ")) }
+    let software = software::listed(&software::of_image(header, &|_| None));
+    format!("{} with {software}", header.names.join(", "))
 }
 
 /// The files shown in chapters, keyed by their paths.

@@ -10,6 +10,9 @@ use crate::document::Finding;
 /// The output of some blocks, by their indices in the chapter.
 pub(crate) type Outputs = BTreeMap<usize, Seen>;
 
+/// The position of a block, and the line of one of its steps.
+pub(crate) type StepPlace = (usize, usize);
+
 /// The results of a chapter.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
@@ -19,6 +22,8 @@ pub(crate) struct Observed {
     pub(crate) again: Outputs,
     /// What has happened to the servers of a block after its end, with the index of that block.
     pub(crate) late: Vec<(usize, Finding)>,
+    /// The commands that have left a server running.
+    pub(crate) daemons: Vec<StepPlace>,
     /// The output of the servers, by the name of a log file.
     pub(crate) logs: BTreeMap<String, Vec<String>>,
     /// The names of the redaction rules that matched some output.

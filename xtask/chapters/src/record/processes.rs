@@ -23,6 +23,30 @@ impl NodeClock {
     }
 }
 
+/// A process that still runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct RunningProcess {
+    pub(crate) pid: i64,
+    pub(crate) parent: i64,
+    pub(crate) started: u64,
+    pub(crate) name: String,
+}
+
+impl RunningProcess {
+    /// Reads `/proc/PID/stat`.
+    pub(crate) fn parse(stat: &str) -> Option<RunningProcess> {
+        let (pid, rest) = stat.split_once(" (")?;
+        let (name, rest) = rest.rsplit_once(") ")?;
+        let fields = Vec::from_iter(rest.split(' '));
+        Some(RunningProcess {
+            pid: pid.parse().ok()?,
+            parent: fields.get(1)?.parse().ok()?,
+            started: fields.get(19)?.parse().ok()?,
+            name: name.to_owned(),
+        })
+    }
+}
+
 /// A process that has lost its parent, and has then ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Orphan {

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use super::{ansi, escape, lines, picture, player, tables, timeline, topology};
+use super::{ansi, checked, escape, lines, picture, player, tables, timeline, topology};
 use crate::document::{Action, Block, Chapter, Console, Dialect, Mode, Rules, Shown};
 use crate::judge::{Drift, stale};
 use crate::project::provenance::Stamp;
+use crate::record::check::CheckRecord;
 use crate::record::real::{self, VARIES};
 use crate::record::{BlockRecord, ChapterRecord, Files, StepRecord};
 use lab::project::CHAPTER_HEADER;
@@ -28,10 +29,8 @@ pub(crate) struct Sources<'a> {
     /// When and how the whole book was last verified. `None` if the book was never verified. Also
     /// `None` if the commit or the recorded output changed after the verification.
     pub(crate) stamp: Option<&'a Stamp>,
-    /// The line under the title, which says what ran.
-    pub(crate) checked: Option<String>,
-    /// The command that opens the page in the tour.
-    pub(crate) tour: Option<String>,
+    /// What the last run has shown about each block.
+    pub(crate) checked: Option<CheckRecord>,
     /// Whether blocks may lack a record. The page then says that they have not run yet.
     pub(crate) is_draft: bool,
     /// The lines of the recordings that the chapter plays again, by ID.
@@ -43,16 +42,7 @@ impl<'a> Sources<'a> {
     /// The sources of a page that no run has checked.
     pub(crate) fn of(record: &'a ChapterRecord, files: &'a Files, rules: &'a Rules) -> Sources<'a> {
         let replayed = BTreeMap::new();
-        Sources {
-            record,
-            files,
-            rules,
-            stamp: None,
-            checked: None,
-            tour: None,
-            is_draft: false,
-            replayed,
-        }
+        Sources { record, files, rules, stamp: None, checked: None, is_draft: false, replayed }
     }
 }
 
@@ -66,7 +56,8 @@ pub(crate) fn page(chapter: &Chapter, sources: &Sources<'_>) -> Result<String, V
     let mut text = String::new();
     let mut blocks = chapter.blocks.iter().peekable();
     let mut line = 0;
-    let title = title_end(chapter);
+    let labels =
+        sources.checked.as_ref().map(|it| checked::labels(chapter, it)).unwrap_or_default();
     while line < chapter.source.lines.len() {
         if let Some(block) = blocks.next_if(|block| block.span.0 == line) {
             line = block.span.1 + 1;
@@ -88,41 +79,20 @@ pub(crate) fn page(chapter: &Chapter, sources: &Sources<'_>) -> Result<String, V
             continue;
         }
         let source = &chapter.source.lines[line];
-        let header = line == 0 && source.starts_with(CHAPTER_HEADER);
-        if !header {
+        let mut is_kept = !(line == 0 && source.starts_with(CHAPTER_HEADER));
+        // Only code without braces has its label here, and that has not run.
+        if let Some(label) = labels.get(&line) {
+            let edit = label.before(chapter, line);
+            text.extend(edit.lines.iter().flat_map(|line| [line, "\n"]));
+            is_kept = edit.remove == 0;
+        }
+        if is_kept {
             text.push_str(source);
             text.push('\n');
-        }
-        if let Some(checked) = sources.checked.as_ref().filter(|_| line == title) {
-            text.push_str(&format!("\n<p class=\"checked\">{}</p>\n\n", escape(checked)));
-        }
-        if let Some(command) = sources.tour.as_ref().filter(|_| line == title) {
-            text.push_str(&format!(
-                "\n<p class=\"tour\">To try the commands of this page on test machines, clone \
-                 this book's repository and run <code>{}</code> in it.</p>\n\n",
-                escape(command)
-            ));
         }
         line += 1;
     }
     Ok(text)
-}
-
-/// The index of the title's last line. Without a title, that of the header.
-fn title_end(chapter: &Chapter) -> usize {
-    let text = chapter.source.text();
-    after_title(&text).map_or(0, |end| text[..end].trim_end().matches('\n').count())
-}
-
-/// The offset after the heading with which a text starts.
-pub(super) fn after_title(text: &str) -> Option<usize> {
-    use pulldown_cmark::{Event, Parser, Tag};
-    let first = Parser::new(text).into_offset_iter().find_map(|(event, range)| match event {
-        Event::Start(Tag::Heading { .. }) => Some(Some(range.end)),
-        Event::Start(Tag::Paragraph | Tag::CodeBlock(_)) => Some(None),
-        _ => None,
-    });
-    first.flatten()
 }
 
 /// Indents the HTML of a block that is in a list, so that the list goes on after it. The text of a
@@ -196,10 +166,10 @@ pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> S
         action if record.is_none() && action.has_output() => {
             "<div class=\"event\"><p>This picture is not drawn yet.</p></div>\n\n".to_owned()
         }
-        Action::Console(console) => console_html(block, console, steps, dialect, sources.rules),
-        Action::Event { event, .. } => {
+        Action::Console(console) => console_html(block, console, steps, dialect, sources),
+        Action::Event { event, is_reset, .. } => {
             let text = block.frame.body.join("\n");
-            let text = if text.trim().is_empty() { sentence(event) } else { text };
+            let text = if text.trim().is_empty() { sentence(event, *is_reset) } else { text };
             format!("<div class=\"event\">\n\n{text}\n\n</div>\n\n")
         }
         Action::Picture(picture) => {
@@ -255,7 +225,10 @@ pub(crate) fn html(chapter: &Chapter, block: &Block, sources: &Sources<'_>) -> S
 }
 
 /// Tells an event whose block has no text.
-pub(crate) fn sentence(event: &Event) -> String {
+pub(crate) fn sentence(event: &Event, is_reset: bool) -> String {
+    if is_reset {
+        return "The next steps start on new machines.".to_owned();
+    }
     let list = |nodes: &[String], otherwise: &str| {
         let names: Vec<String> = nodes.iter().map(|node| format!("`{node}`")).collect();
         match names.split_last() {
@@ -372,7 +345,7 @@ fn console_html(
     console: &Console,
     steps: &[StepRecord],
     dialect: Dialect,
-    rules: &Rules,
+    sources: &Sources<'_>,
 ) -> String {
     let mut place = place(block, dialect);
     match &console.mode {
@@ -387,7 +360,10 @@ fn console_html(
     for exit in steps.iter().map(|step| step.exit).filter(|exit| *exit != 0) {
         place.push_str(&format!(" · exit code {exit}"));
     }
-    let text: Vec<String> = steps.iter().map(|step| step_html(step, dialect, rules)).collect();
+    if let Some(known) = sources.checked.as_ref().and_then(|record| record.at(block.span.0)) {
+        place.push_str(&format!(" · {}", checked::result(known)));
+    }
+    let text = Vec::from_iter(steps.iter().map(|step| step_html(step, dialect, sources.rules)));
     let text = text.concat();
     typed(&block.label(), &place, console, text.strip_suffix('\n').unwrap_or(&text))
 }

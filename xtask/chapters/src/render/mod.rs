@@ -2,6 +2,7 @@
 
 mod ansi;
 pub(crate) mod chapter;
+pub(crate) mod checked;
 pub(crate) mod lines;
 mod picture;
 pub mod plain;
@@ -14,22 +15,22 @@ pub(crate) mod tour;
 
 use std::collections::BTreeMap;
 
+use self::checked::PageLabels;
 use crate::document::{Action, Block, Chapter, Language, Problem, problem};
 use crate::judge::{Drift, stale};
-use crate::project::{Page, Project, checked, documents, inputs, provenance, records};
+use crate::project::{self, Page, Project, inputs, provenance, records};
 use lab::paths::Exit;
 
 /// The styles of the rendered blocks.
 pub const STYLE: &str = include_str!("style.css");
 
-/// Renders all pages, including the recorded output of their commands. Returns a map from each
-/// page's path to its text. The paths are relative to the book's `src` folder. Fails if any
-/// recorded output no longer matches its chapter, unless the pages are only a draft.
+/// Renders all pages, including the recorded output of their commands. Fails if any recorded output
+/// no longer matches its chapter, unless the pages are only a draft.
 pub(crate) fn render_all(project: &Project, all: &[Page], is_draft: bool) -> anyhow::Result<Texts> {
     let stamp = provenance::current(project);
     let rules = records::rules(project, Language::One)?;
     let hiding = records::rules(project, Language::Two)?;
-    let mut texts = BTreeMap::new();
+    let mut texts = Texts::default();
     let mut problems = Vec::new();
     // mdBook handles the other pages by itself.
     let is_ours = |page: &&Page| {
@@ -37,27 +38,41 @@ pub(crate) fn render_all(project: &Project, all: &[Page], is_draft: bool) -> any
             || page.chapter.source.lines[0].contains(lab::project::CHAPTER_HEADER)
             || !page.chapter.blocks.is_empty()
     };
-    for page in all.iter().filter(|page| page.chapter.header.dialect.is_recorded).filter(is_ours) {
+    for page in all.iter().filter(is_ours) {
+        let checked = project::checked::record(project, &page.chapter);
+        let mut notice = String::new();
+        if let Some(record) = &checked {
+            notice = checked::summary_html(&page.chapter, record) + "\n\n";
+        }
+        if page.chapter.header.dialect.is_recorded {
+            notice.extend(tour::command(project, &page.chapter).as_deref().map(tour_html));
+        }
+        // A book opens with its own words.
+        let is_at_foot = page.path == all[0].path;
+        texts.notices.insert(page.path.clone(), Notice { html: notice, is_at_foot });
+
+        if !page.chapter.header.dialect.is_recorded {
+            let labels = checked.map(|record| PageLabels::of(&page.chapter, &record));
+            texts.labels.extend(labels.map(|labels| (page.path.clone(), labels)));
+            continue;
+        }
         let record = records::read(project, &page.chapter.name)?;
         let files = inputs::files(project, &page.chapter);
         let (record, files) = (&record, &files);
         let secrets = stale::secrets(&page.chapter, record, &hiding);
         problems.extend(secrets.iter().map(|drift| report(project, drift)));
-        let checked = checked::line(project, &page.chapter);
         let stamp = stamp.as_ref();
         let replayed = replayed(project, all, &page.chapter)?;
-        let tour = tour::command(project, &page.chapter);
         let rules = &rules;
-        let sources =
-            chapter::Sources { record, files, rules, stamp, checked, tour, is_draft, replayed };
+        let sources = chapter::Sources { record, files, rules, stamp, checked, is_draft, replayed };
         match chapter::page(&page.chapter, &sources) {
             Ok(text) => {
-                texts.insert(page.path.clone(), with_styles(&text));
+                texts.whole.insert(page.path.clone(), with_styles(&text));
             }
             Err(drifts) => problems.extend(drifts.iter().map(|drift| report(project, drift))),
         }
     }
-    repository::link(project, all, &mut texts);
+    repository::link(project, all, &mut texts.whole);
     for orphan in records::orphans(project, all)? {
         let path = records::path(project, &orphan);
         problems.push(format!("{path} belongs to no chapter; remove it\n"));
@@ -81,26 +96,6 @@ pub(crate) fn replayed(
         }
     }
     Ok(replayed)
-}
-
-/// The line that says when it was checked, for each page with marks that has passed as it is. The
-/// keys are those of [`Texts`].
-pub fn checked_lines(project: &Project) -> anyhow::Result<BTreeMap<String, String>> {
-    let mut lines = BTreeMap::new();
-    for Page { path, chapter } in documents::all(project)? {
-        if !chapter.header.dialect.is_recorded {
-            lines.extend(checked::line(project, &chapter).map(|line| (path, line)));
-        }
-    }
-    Ok(lines)
-}
-
-/// Puts one of the [`checked_lines`] below the title. The page gets no style sheet, so that the
-/// rest of it looks as before.
-pub fn with_checked_line(text: &str, line: &str) -> String {
-    let (title, rest) = text.split_at(chapter::after_title(text).unwrap_or(0));
-    let style = "font-size: 0.85em; opacity: 0.8";
-    format!("{title}\n\n<p class=\"checked\" style=\"{style}\">{}</p>\n\n{rest}", escape(line))
 }
 
 /// Finds the lines of the recording that a block plays again.
@@ -150,8 +145,60 @@ pub(crate) fn escape(text: &str) -> String {
     safe
 }
 
-/// The text of each page, by its path below `src`.
-pub type Texts = BTreeMap<String, String>;
+/// What the pages of a book get, each by its path below `src`.
+#[derive(Debug, Default)]
+pub struct Texts {
+    /// The text of each chapter.
+    whole: BTreeMap<String, String>,
+    /// The labels of each page with marks, whose text otherwise stays.
+    labels: BTreeMap<String, PageLabels>,
+    notices: BTreeMap<String, Notice>,
+}
+
+/// The paragraphs that say how a page was checked, and how readers can run it.
+#[derive(Debug)]
+struct Notice {
+    html: String,
+    /// Otherwise they stand below the title.
+    is_at_foot: bool,
+}
+
+impl Texts {
+    /// The text to build the page at `path` from. `given` is the text that mdBook has for it.
+    pub fn of(&self, path: &str, given: &str) -> String {
+        let path = path.trim_start_matches("./");
+        let mut text = match self.labels.get(path) {
+            Some(labels) => labels.put_into(given),
+            None => self.whole.get(path).map_or(given, String::as_str).to_owned(),
+        };
+
+        if let Some(notice) = self.notices.get(path).filter(|notice| !notice.html.is_empty()) {
+            let at = if notice.is_at_foot { text.len() } else { after_title(&text).unwrap_or(0) };
+            text.insert_str(at, &format!("\n\n{}", notice.html));
+        }
+        text
+    }
+}
+
+/// The offset after the heading with which a text starts.
+fn after_title(text: &str) -> Option<usize> {
+    use pulldown_cmark::{Event, Parser, Tag};
+    let first = Parser::new(text).into_offset_iter().find_map(|(event, range)| match event {
+        Event::Start(Tag::Heading { .. }) => Some(Some(range.end)),
+        Event::Start(Tag::Paragraph | Tag::CodeBlock(_)) => Some(None),
+        Event::Html(html) if html.contains("<div class=") => Some(None),
+        _ => None,
+    });
+    first.flatten()
+}
+
+fn tour_html(command: &str) -> String {
+    format!(
+        "<p class=\"tour\">To try the commands of this page on test machines, clone this book's \
+         repository and run <code>{}</code> in it.</p>\n\n",
+        escape(command)
+    )
+}
 
 /// Formats a drift for the terminal. Adds `--book` to the suggested command if that needs it.
 pub(crate) fn report(project: &Project, drift: &Drift) -> String {
@@ -166,6 +213,7 @@ mod tests {
 
     use super::*;
     use crate::commands::build::{self, links};
+    use crate::project::documents;
     use crate::render::repository::MANUAL;
 
     /// Converts a page's Markdown to minimal HTML, with the same links and heading anchors that
@@ -228,9 +276,10 @@ mod tests {
     #[test]
     fn pages_show_their_records_with_working_links() {
         let project = Project::own().unwrap();
-        let mut texts = build::texts(&project, false).unwrap_or_else(|stale| panic!("{stale:#}"));
-        for page in documents::all(&project).unwrap() {
-            texts.entry(page.path).or_insert_with(|| page.chapter.source.text());
+        let built = build::texts(&project, false).unwrap_or_else(|stale| panic!("{stale:#}"));
+        let mut texts = BTreeMap::new();
+        for Page { path, chapter } in documents::all(&project).unwrap() {
+            texts.insert(path.clone(), built.of(&path, &chapter.source.text()));
         }
         let pages = texts.iter().map(|(path, text)| (path.replace(".md", ".html"), outline(text)));
         let mut pages: BTreeMap<String, String> = pages.collect();

@@ -113,7 +113,9 @@ fn form(
         }
         Action::NotRun(reason) => labelled(Some(format!("*Not run: {}*", as_text(reason)))),
         Action::File(shown) => listing(project, chapter, block, shown),
-        Action::Event { event, .. } if block.frame.body.is_empty() => instead(sentence(event)),
+        Action::Event { event, is_reset, .. } if block.frame.body.is_empty() => {
+            instead(sentence(event, *is_reset))
+        }
         Action::Event { .. } => labelled(None),
         Action::Made { made: Made::Fields(_), .. } => {
             let row = |line: &str| {

@@ -1,11 +1,11 @@
 //! Connects a built book to its repository, whose address is known only at the time of the build.
 
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::LazyLock;
 
 use regex::{Captures, Regex};
 
-use super::Texts;
 use crate::project::{Page, Project, git};
 
 /// A remote on any other server may be private, and its files have addresses of an unknown form.
@@ -40,7 +40,7 @@ pub fn settings(project: &Project, is_set: impl Fn(&str) -> bool) -> Vec<(&'stat
 
 /// In quorate's own book, points the links to other files at the repository, and those to the
 /// manual at its built pages.
-pub(crate) fn link(project: &Project, pages: &[Page], texts: &mut Texts) {
+pub(crate) fn link(project: &Project, pages: &[Page], texts: &mut BTreeMap<String, String>) {
     if !project.is_own() {
         return;
     }
@@ -81,7 +81,7 @@ fn address(project: &Project) -> Option<String> {
 }
 
 /// Builds the address from the server and the name alone, because a remote can contain a password.
-fn web_address(remote: &str) -> Option<String> {
+pub fn web_address(remote: &str) -> Option<String> {
     let (authority, path) = match remote.split_once("://") {
         Some((_, rest)) => rest.split_once('/')?,
         None => remote.split_once(':')?,

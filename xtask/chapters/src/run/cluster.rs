@@ -15,7 +15,7 @@ use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use super::addresses::{Addresses, BOOK_SUBNET};
-use super::machines::{self, StartedMachines};
+use super::machines::{self, NodeFiles, StartedMachines};
 use super::own_addresses::OwnAddresses;
 use crate::document::{Chapter, Making, colour, digest};
 use crate::project::Project;
@@ -52,6 +52,10 @@ pub(crate) trait Cluster: Sync {
     ) -> anyhow::Result<Process>;
     /// Makes an event happen.
     fn cause(&self, event: &Event) -> anyhow::Result<()>;
+    /// Replaces all nodes with new ones.
+    fn reset(&self) -> anyhow::Result<()> {
+        anyhow::bail!("these nodes cannot be replaced")
+    }
     /// The state of each node.
     fn states(&self) -> anyhow::Result<Vec<NodeState>>;
     /// Writes a file in a node.
@@ -94,6 +98,8 @@ pub(crate) struct Real {
     addresses: Addresses,
     /// The addresses of the text, if the nodes have them. Then nothing needs a translation.
     own: Option<OwnAddresses>,
+    /// What each new node gets from the project.
+    files: NodeFiles,
     /// What the user should know about these nodes.
     pub(crate) note: Option<String>,
 }
@@ -122,8 +128,9 @@ impl Real {
             let StartedMachines { lab, own, note } =
                 machines::start(project, chapter, settings, &name)?;
             let addresses = Addresses::of(header, &chapter.source.text());
-            let real = Real { addresses, own, note, ..Real::of(lab, root, packages)? };
-            machines::copy_files(project, chapter, settings, &real)?;
+            let files = NodeFiles::read(project, chapter, settings)?;
+            let real = Real { addresses, own, files, note, ..Real::of(lab, root, packages)? };
+            real.files.copy_to(&real)?;
             return Ok(real);
         }
         if header.making != Making::Fresh {
@@ -137,6 +144,7 @@ impl Real {
                 packages,
                 addresses,
                 own: None,
+                files: NodeFiles::default(),
                 note: None,
             });
         }
@@ -150,8 +158,7 @@ impl Real {
     }
 
     fn of(lab: Lab, root: PathBuf, packages: tempfile::TempDir) -> anyhow::Result<Real> {
-        let hosts = lab.exec(&lab.nodes()[0], "cat /etc/hosts", lab::STEP_LIMIT)?;
-        let subnet = Mutex::new(subnet_of(&hosts.lines));
+        let subnet = Mutex::new(ask_subnet(&lab)?);
         let addresses = Addresses::default();
         Ok(Real {
             recorder: OnceLock::new(),
@@ -161,6 +168,7 @@ impl Real {
             packages,
             addresses,
             own: None,
+            files: NodeFiles::default(),
             note: None,
         })
     }
@@ -220,6 +228,13 @@ impl Cluster for Real {
 
     fn cause(&self, event: &Event) -> anyhow::Result<()> {
         self.lab.cause(event)
+    }
+
+    fn reset(&self) -> anyhow::Result<()> {
+        self.lab.replace_machines()?;
+        let subnet = ask_subnet(&self.lab)?;
+        *self.subnet.lock().unwrap_or_else(PoisonError::into_inner) = subnet;
+        self.files.copy_to(self)
     }
 
     fn states(&self) -> anyhow::Result<Vec<NodeState>> {
@@ -310,6 +325,10 @@ fn cluster_name(chapter: &str, run: (u32, u32)) -> String {
     let short: String = chapter.chars().take(10).map(plain).collect();
     let digest = digest(&[chapter.to_owned(), format!("{run:?}")]);
     format!("book-{}-{}", short.trim_end_matches('-'), &digest[..4])
+}
+
+fn ask_subnet(lab: &Lab) -> anyhow::Result<Option<String>> {
+    Ok(subnet_of(&lab.exec(&lab.nodes()[0], "cat /etc/hosts", lab::STEP_LIMIT)?.lines))
 }
 
 /// Reads a node's address prefix, such as `10.91.12.`, from its `/etc/hosts`.

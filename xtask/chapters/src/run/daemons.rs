@@ -11,7 +11,7 @@ use super::survival::TRIAL;
 use super::{Cluster, Runner};
 use crate::document::{Action, Block, Step};
 use crate::judge::daemons::{CommandRun, DaemonHistory};
-use crate::record::{Observed, Orphan, Sign};
+use crate::record::{Observed, Orphan, RunningProcess, Sign};
 use lab::engine::State;
 
 /// On a node with systemd, the shells of the blocks run below this copy of the reaper.
@@ -78,7 +78,7 @@ impl Runner<'_> {
             return;
         }
         std::thread::sleep(TRIAL.saturating_sub(last_command.elapsed()));
-        self.collect_orphans();
+        self.collect_daemons(observed);
         if next.is_some() {
             return;
         }
@@ -90,14 +90,20 @@ impl Runner<'_> {
         }
     }
 
-    fn collect_orphans(&mut self) {
-        let take = format!("cat {0}; rm -f {0}", lab::REAPER_NOTES);
+    /// Asks the nodes which daemons have ended, and which ones still run.
+    fn collect_daemons(&mut self, observed: &mut Observed) {
+        let take = format!("cat {0} /proc/[0-9]*/stat; rm -f {0}", lab::REAPER_NOTES);
         for node in self.cluster.states().unwrap_or_default() {
             if node.state == State::Running
                 && let Ok(notes) = self.cluster.exec(&node.name, &take, lab::STEP_LIMIT)
             {
                 let orphans = notes.lines.iter().filter_map(|note| Orphan::parse(&node.name, note));
                 self.left.daemons.orphans.extend(orphans);
+
+                let running = notes.lines.iter().filter_map(|line| RunningProcess::parse(line));
+                let Daemons { runs, orphans, .. } = &self.left.daemons;
+                let history = DaemonHistory { blocks: &self.chapter.blocks, runs, orphans };
+                observed.daemons.extend(history.starters(&node.name, &Vec::from_iter(running)));
             }
         }
     }

@@ -60,7 +60,8 @@ impl Runner<'_> {
             }
             let script = self.script(&node, console, std::slice::from_ref(step))?;
             let is_wide = console.client().is_some_and(|client| client.session.is_some());
-            let size = if is_wide { WIDE_TERMINAL } else { TERMINAL };
+            let (width, height) = if is_wide { WIDE_TERMINAL } else { TERMINAL };
+            let size = (console.terminal.map_or(width, |(own, _)| own), height);
             let script = Script { terminal: Some(size), is_dumb: true, ..script };
             *running = Some(Arc::new(Mutex::new(Session::start(self.cluster, &node, &script)?)));
         }

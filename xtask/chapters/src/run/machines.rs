@@ -9,6 +9,7 @@ use crate::document::header::Machines;
 use crate::project::{Project, directory, inputs};
 use crate::record;
 use lab::Lab;
+use lab::engine::FileEntry;
 use lab::ui::Ui;
 
 /// Nodes that have just started.
@@ -72,34 +73,48 @@ pub(super) fn start(
     Ok(StartedMachines { lab: start(None)?, own: None, note: Some(note) })
 }
 
-/// Copies the programs and the directory of the project to each node.
-pub(super) fn copy_files(
-    project: &Project,
-    chapter: &Chapter,
-    settings: &Machines,
-    cluster: &Real,
-) -> anyhow::Result<()> {
-    for path in &settings.programs {
-        let bytes = inputs::read(project, chapter, path)?;
-        let to = format!("/usr/local/bin/{}", path.rsplit('/').next().unwrap_or(path));
-        for node in &chapter.header.names {
-            cluster.lab().upload(node, &to, &bytes, 0o755)?;
+/// The programs and the directory of the project.
+#[derive(Default)]
+pub(super) struct NodeFiles {
+    /// The content of each program, by its path on a node.
+    programs: Vec<(String, Vec<u8>)>,
+    directory: Vec<FileEntry>,
+}
+
+impl NodeFiles {
+    pub(super) fn read(
+        project: &Project,
+        chapter: &Chapter,
+        settings: &Machines,
+    ) -> anyhow::Result<NodeFiles> {
+        let mut programs = Vec::new();
+        for path in &settings.programs {
+            let to = format!("/usr/local/bin/{}", path.rsplit('/').next().unwrap_or(path));
+            programs.push((to, inputs::read(project, chapter, path)?));
         }
+        Ok(NodeFiles { programs, directory: directory::entries(project, chapter)? })
     }
 
-    let mut entries = directory::entries(project, chapter)?;
-    for entry in &mut entries {
-        entry.path = format!("{}/{}", HOME.trim_start_matches('/'), entry.path);
-        if record::is_text(&entry.bytes)
-            && let Ok(text) = str::from_utf8(&entry.bytes)
-        {
-            entry.bytes = cluster.localise(text).into_bytes();
+    /// Copies them to each node.
+    pub(super) fn copy_to(&self, cluster: &Real) -> anyhow::Result<()> {
+        let mut entries = self.directory.clone();
+        for entry in &mut entries {
+            entry.path = format!("{}/{}", HOME.trim_start_matches('/'), entry.path);
+            if record::is_text(&entry.bytes)
+                && let Ok(text) = str::from_utf8(&entry.bytes)
+            {
+                entry.bytes = cluster.localise(text).into_bytes();
+            }
         }
-    }
-    if !entries.is_empty() {
-        for node in &chapter.header.names {
-            cluster.lab().upload_all(node, &entries)?;
+
+        for node in cluster.nodes() {
+            for (path, bytes) in &self.programs {
+                cluster.lab().upload(&node, path, bytes, 0o755)?;
+            }
+            if !entries.is_empty() {
+                cluster.lab().upload_all(&node, &entries)?;
+            }
         }
+        Ok(())
     }
-    Ok(())
 }

@@ -73,6 +73,9 @@ pub(crate) struct Left {
     states: BTreeMap<Seat, String>,
     /// The lasting shells of a page.
     shells: BTreeMap<Seat, Shared>,
+    /// The exit code of a page's last command on a terminal, until the lasting shell has taken over
+    /// the state of that command.
+    terminal_exits: BTreeMap<Seat, i64>,
     /// The clients whose sessions a later block continues.
     clients: Vec<dialogue::OpenClient>,
     /// The background commands of version 2.
@@ -149,10 +152,7 @@ pub(crate) fn resume(
     };
     let clips: Vec<Range<usize>> = chapter.blocks.iter().filter_map(clip).collect();
     if left.is_empty() && chapter.header.machines.is_some() {
-        curl::watch(cluster);
-        if chapter.header.has_systemd() {
-            daemons::install_reaper(cluster);
-        }
+        runner.watch_new_nodes();
     }
     if left.is_empty() && !clips.is_empty() {
         cluster.record();
@@ -258,6 +258,7 @@ impl<'a> Runner<'a> {
         let mut seen = Seen::default();
         let result = match &block.action {
             Action::Console(console) => self.commands(block, console, is_new, &mut seen),
+            Action::Event { is_reset: true, .. } => self.reset(),
             Action::Event { event, .. } => self.cluster.cause(event),
             Action::Picture(picture) => self.picture(block, picture, &mut seen),
             Action::File(shown) => self.file(block, shown),
@@ -282,6 +283,25 @@ impl<'a> Runner<'a> {
         seen.elapsed = started.elapsed();
         seen.date = Some(checked::today());
         seen
+    }
+
+    /// Installs what notices the HTTP errors and the daemons on nodes without an agent.
+    fn watch_new_nodes(&self) {
+        curl::watch(self.cluster);
+        if self.chapter.header.has_systemd() {
+            daemons::install_reaper(self.cluster);
+        }
+    }
+
+    /// Replaces the nodes. As for the first ones, their start does not count for the time limit.
+    fn reset(&mut self) -> anyhow::Result<()> {
+        let started = Instant::now();
+        let result = self.cluster.reset();
+        self.is_stuck = result.is_err();
+        result?;
+        self.watch_new_nodes();
+        self.deadline += started.elapsed();
+        Ok(())
     }
 
     /// The time that the chapter still has.

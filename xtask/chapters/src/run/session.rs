@@ -39,6 +39,8 @@ pub(crate) struct Script {
     pub(crate) save: Option<String>,
     /// Whether another shell goes on with the block, and so needs all variables and functions.
     pub(crate) is_continued: bool,
+    /// The value of `$?` for the first command.
+    pub(crate) last_exit: i64,
     /// Whether programs must not redraw the lines of the terminal.
     pub(crate) is_dumb: bool,
     /// Another user than root.
@@ -56,6 +58,7 @@ impl Script {
             let _ok = write!(text, "__command_{number}=${name}; unset {name}; ");
         }
         text.push_str(&start(self.restore.as_deref(), self.user.as_deref(), mark));
+        let _ok = write!(text, "; __code={}", self.last_exit);
         if self.is_watched {
             let _ok = write!(text, "; {}", traps::install());
         } else {
@@ -106,10 +109,15 @@ impl Script {
 fn start(state: Option<&str>, user: Option<&str>, mark: &str) -> String {
     // The trap lets the shell survive Ctrl-C, so that it can report the command's exit code.
     format!(
-        "{}; __mark() {{ printf '\\n{mark} %s\\n' \"$*\"; }}; __status() {{ return $1; }}; \
+        "{}; {}; __status() {{ return $1; }}; \
          trap : INT TERM; trap '__mark exit $?' EXIT; __code=0; __mark pid $$",
-        restore(state, user)
+        restore(state, user),
+        define_mark(mark)
     )
+}
+
+fn define_mark(mark: &str) -> String {
+    format!("__mark() {{ printf '\\n{mark} %s\\n' \"$*\"; }}")
 }
 
 /// Shell text that runs a quoted command, then `before`, prints the mark, and runs `after`.
@@ -288,6 +296,13 @@ impl Session {
         let quoted = format!("{}{text} </dev/null", traps::replay(command));
         let before = [traps::REPORT, daemons::REPORT, curl::REPORT, &copy_state(save)].join(" ");
         self.type_in(&format!("{}{}\n", traps::depth(command), run(&quoted, stderr, &before, "")));
+    }
+
+    /// Lets a lasting shell go on from the state and the exit code that another shell has left.
+    pub(crate) fn take_over(&mut self, state: Option<&str>, user: Option<&str>, last_exit: i64) {
+        // The state has the other shell's functions, among them the one that prints its mark.
+        let (state, mark) = (restore(state, user), define_mark(&self.mark));
+        self.type_in(&format!("{state} || :; {mark}; __code={last_exit}\n"));
     }
 
     /// Moves what the jobs of a lasting shell have printed since its last command to `between`.

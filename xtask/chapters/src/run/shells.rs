@@ -63,6 +63,9 @@ impl Runner<'_> {
             _ if block.place == Place::Host => Ok(vec![ended(self.on_host(step, limit)?)]),
             Lifetime::Command => self.in_new_shells(block, console, step, limit),
             Lifetime::Block => Ok(shells.iter_mut().map(|shell| finish(shell, until)).collect()),
+            Lifetime::Page if console.terminal.is_some() => {
+                self.on_terminals(block, console, step, until)
+            }
             Lifetime::Page => self.in_lasting_shells(block, console, step, until),
         }
     }
@@ -99,6 +102,43 @@ impl Runner<'_> {
         })
     }
 
+    /// A lasting shell has no terminal. So the command gets a shell of its own, which starts from
+    /// the saved state and hands its own state back.
+    fn on_terminals(
+        &mut self,
+        block: &Block,
+        console: &Console,
+        step: &Step,
+        until: Instant,
+    ) -> anyhow::Result<Vec<Ended>> {
+        let mut started = Vec::new();
+        for node in self.nodes(block) {
+            let seat = self.seat(&node, console);
+            let save = self.state_file(&seat);
+            let script = Script {
+                save: Some(save.clone()),
+                is_continued: true,
+                is_watched: true,
+                last_exit: self.left.terminal_exits.get(&seat).copied().unwrap_or_default(),
+                ..self.script(&node, console, std::slice::from_ref(step))?
+            };
+            started.push((self.start_shell(&node, &script)?, seat, save));
+        }
+
+        let mut all = Vec::new();
+        for (mut shell, seat, save) in started {
+            let ended = finish(&mut shell, until);
+            if let Progress::Done(code) = ended.end {
+                self.left.terminal_exits.insert(seat.clone(), code);
+                self.left.states.insert(seat, save);
+            } else {
+                self.is_stuck = true;
+            }
+            all.push(ended);
+        }
+        Ok(all)
+    }
+
     fn in_lasting_shells(
         &mut self,
         block: &Block,
@@ -113,6 +153,10 @@ impl Runner<'_> {
                 let state = self.left.states.get(&seat).map(String::as_str);
                 let shell = Session::lasting(self.cluster, &node, seat.1.as_deref(), state)?;
                 self.left.shells.insert(seat.clone(), Arc::new(Mutex::new(shell)));
+            }
+            if let Some(code) = self.left.terminal_exits.remove(&seat) {
+                let state = self.left.states.get(&seat).map(String::as_str);
+                locked(&self.left.shells[&seat]).take_over(state, seat.1.as_deref(), code);
             }
             let save = self.state_file(&seat);
             locked(&self.left.shells[&seat]).enter(&command, console.stderr, &save);

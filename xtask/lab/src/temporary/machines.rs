@@ -149,11 +149,27 @@ impl Lab {
         };
         let internal = !machines.internet;
         let lab = Lab::start(spec, Some(machines), internal)?;
-        lab.wait_for_systemd(&lab.nodes())?;
-        if let Some(machines) = lab.machines.as_ref().filter(|machines| machines.ssh) {
-            lab.set_up_ssh(machines)?;
-        }
+        lab.finish_boot()?;
         Ok(lab)
+    }
+
+    /// Replaces all machines with new ones. Their network may get other addresses.
+    ///
+    /// # Errors
+    /// The same as for [`Lab::up`].
+    pub fn replace_machines(&self) -> anyhow::Result<()> {
+        let machines = self.machines.as_ref().context("the lab has no machines")?;
+        undisturbed(super::remove_cluster(&self.engine, self.name()))?;
+        undisturbed(super::make(&self.spec, Some(machines), !machines.internet))?;
+        self.finish_boot()
+    }
+
+    fn finish_boot(&self) -> anyhow::Result<()> {
+        self.wait_for_systemd(&self.nodes())?;
+        if let Some(machines) = self.machines.as_ref().filter(|machines| machines.ssh) {
+            self.set_up_ssh(machines)?;
+        }
+        Ok(())
     }
 
     /// Starts Debian nodes that have the program `agent`, but whose service is off. The image and

@@ -1,5 +1,5 @@
-//! Checks that all links between built pages have a target, and that no page loads anything from
-//! another machine. Also repairs the valid links that mdBook breaks.
+//! Checks that all links between built pages have a target, and that a page loads only pictures
+//! from other machines. Also repairs the links that mdBook breaks, or that fail below a path.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -37,8 +37,13 @@ fn repaired(path: &str, html: &str, source: Option<&str>, files: &BTreeSet<Strin
     let repair = |found: &Captures<'_>| {
         let link = &found[1];
         let (target, rest) = link.split_at(link.find(['#', '?']).unwrap_or(link.len()));
-        if target.is_empty() || target.starts_with('/') || has_scheme(target) {
+        let tag = &found[0][..found[0].len() - link.len() - 1];
+        if target.is_empty() || outside(target) || has_scheme(target) {
             return found[0].to_owned();
+        }
+        if let Some(from_root) = target.strip_prefix('/') {
+            let Some(file) = file_for(from_root, files) else { return found[0].to_owned() };
+            return format!("{tag}{}{file}{rest}\"", "../".repeat(path.matches('/').count()));
         }
 
         let mut target = match source.and_then(|source| source.rsplit_once('/')) {
@@ -54,10 +59,24 @@ fn repaired(path: &str, html: &str, source: Option<&str>, files: &BTreeSet<Strin
             target = index;
         }
 
-        let tag = &found[0][..found[0].len() - link.len() - 1];
         format!("{tag}{target}{rest}\"")
     };
     format!("{}{}{}", &html[..start], links().replace_all(text, repair), &html[end..])
+}
+
+/// The file of the book that a link from the root means. Other generators leave out the ending.
+fn file_for(link: &str, files: &BTreeSet<String>) -> Option<String> {
+    let stem = link.trim_end_matches('/');
+    let is_readme = |name: &str| name.eq_ignore_ascii_case("readme.html");
+    let directory = match stem.rsplit_once('/') {
+        Some((directory, name)) if is_readme(name) => directory,
+        None if is_readme(stem) => "",
+        _ => stem,
+    };
+    let index = format!("{directory}/index.html").trim_start_matches('/').to_owned();
+    [stem.to_owned(), index, format!("{stem}.html")]
+        .into_iter()
+        .find(|candidate| files.contains(&decoded(candidate)))
 }
 
 /// Returns one message for each dead link, and for each URL that a page loads from another machine.
@@ -73,6 +92,13 @@ pub(crate) fn check(pages: &BTreeMap<String, String>, files: &BTreeSet<String>) 
         }
         for link in values(html, links()) {
             if outside(link) || has_scheme(link) {
+                continue;
+            }
+            if link.starts_with('/') {
+                wrong.push(format!(
+                    "{path} links to {link}, which is not in the book; for another page of your \
+                     site, write its whole address"
+                ));
                 continue;
             }
             let (target, anchor) = link.split_once('#').unwrap_or((link, ""));
@@ -111,8 +137,8 @@ fn outside(url: &str) -> bool {
     ["http://", "https://", "//", "mailto:"].iter().any(|start| url.starts_with(start))
 }
 
-/// Returns the external URLs that a browser would load automatically, for scripts, styles, pictures
-/// or fonts.
+/// Returns the external URLs that a browser would load automatically, for scripts, styles or fonts.
+/// A picture, such as a badge, cannot change its page.
 fn loaded(html: &str) -> BTreeSet<&str> {
     let found = loads().captures_iter(html).filter_map(|one| one.get(1));
     found.map(|url| url.as_str()).filter(|url| outside(url)).collect()
@@ -138,7 +164,7 @@ fn links() -> &'static Regex {
 fn loads() -> &'static Regex {
     static LOADS: OnceLock<Regex> = OnceLock::new();
     let text = concat!(
-        r#"(?:<(?:script|link|img|iframe|source|video|audio)\s[^>]*?(?:href|src)="|"#,
+        r#"(?:<(?:script|link|iframe|source|video|audio)\s[^>]*?(?:href|src)="|"#,
         r#"url\(["']?|@import\s+["'])([^"')]+)"#
     );
     LOADS.get_or_init(|| Regex::new(text).expect("a constant that compiles"))
@@ -160,6 +186,7 @@ mod tests {
         let html =
             "<link href=\"x.css\"><a href=\"b/two.html#high\">x</a><a href=\"https://x.y/\">";
         assert_eq!(check_one(html), Vec::<String>::new());
+        assert_eq!(check_one("<img src=\"https://x.y/badge.svg\">"), Vec::<String>::new());
     }
 
     #[test]
@@ -173,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn links_to_a_readme_and_from_the_first_chapter_are_repaired() {
+    fn links_that_would_break_are_repaired() {
         let files = ["index.html", "a/index.html", "a/b.html"].map(str::to_owned).into();
         let page = |link: &str| format!("<a href=\"b.html\"><main><a href=\"{link}\"></main>");
         for (path, source, link, expected) in [
@@ -182,6 +209,12 @@ mod tests {
             ("index.html", Some("a/b.md"), "readme.html", "a/index.html"),
             ("index.html", Some("a/b.md"), "c.png", "a/c.png"),
             ("index.html", Some("a/b.md"), "#c", "#c"),
+            ("a/b.html", None, "/a/b.html#c", "../a/b.html#c"),
+            ("a/b.html", None, "/", "../index.html"),
+            ("a/b.html", None, "/a/README.html", "../a/index.html"),
+            ("index.html", Some("a/b.md"), "/a/b/", "a/b.html"),
+            ("a/b.html", None, "/none.html", "/none.html"),
+            ("a/b.html", None, "//x.y/a", "//x.y/a"),
             ("index.html", Some("a/b.md"), "https://x.y/README.html", "https://x.y/README.html"),
         ] {
             assert_eq!(repaired(path, &page(link), source, &files), page(expected));
@@ -193,6 +226,7 @@ mod tests {
         for (html, expected) in [
             ("<a href=\"none.html\">", "a.html links to none.html, which does not exist"),
             ("<a href=\"b/two.html#low\">", "b/two.html has no such anchor"),
+            ("<a href=\"/blog/\">", "a.html links to /blog/, which is not in the book"),
             ("<a class=\"x\" href=\"#low\">", "a.html has no such anchor"),
             ("<script src=\"https://x.y/z.js\">", "loads https://x.y/z.js from another machine"),
             ("<style>@import \"//x.y/z.css\"</style>", "loads //x.y/z.css"),

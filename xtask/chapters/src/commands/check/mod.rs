@@ -2,6 +2,7 @@
 //! record.
 
 mod junit;
+mod pages;
 mod second_try;
 mod stamp;
 mod summary;
@@ -18,14 +19,13 @@ pub use self::junit::junit_of;
 use super::report::{self, note};
 use super::select::Options;
 use super::trial::{self, Trial};
-use crate::document::{self, Chapter, Header, Language, Making, Need};
+use crate::document::{self, Chapter, Language, Making, Need};
 use crate::judge::{Drift, Policy, Stop, size, stale};
 use crate::project::checked::{self, Note};
 use crate::project::provenance::Stamp;
 use crate::project::{Page, Project, documents, inputs, records};
-use crate::record::{self, Observed};
+use crate::record::Observed;
 use crate::render::plain;
-use crate::run::Cluster;
 use crate::run::requirements::{self, Machine};
 use lab::paths::Exit;
 use lab::ui::Ui;
@@ -60,7 +60,7 @@ pub fn run(
     if let Some(file) = &options.junit {
         fs::write(file, junit::report(&all))?;
     }
-    let mut has_passed = summary::print(&all, &second, options.json, started.elapsed());
+    let mut has_passed = summary::print(project, &all, &second, options.json, started.elapsed());
     let has_run_all = all.iter().all(|trial| trial.lacking.is_none());
     if !has_run_all && std::env::var_os("CI").is_some() {
         eprintln!("error: this machine cannot run some chapters, but in CI all chapters must run");
@@ -132,8 +132,10 @@ impl<'a> Check<'a> {
             && outdated(project, &Trial::idle(page))?.is_empty()
         {
             note(options, &format!("chapter {}  unchanged since it last passed", chapter.name));
-            let observed = Observed { fired: known.fired, ..Observed::default() };
-            return Ok(Trial { known: true, observed, ..Trial::idle(page) });
+            let Note { fired, daemons, circumstances, .. } = known;
+            let observed = Observed { fired, daemons, ..Observed::default() };
+            let circumstances = Some(circumstances);
+            return Ok(Trial { known: true, observed, circumstances, ..Trial::idle(page) });
         }
         if let Some(why) = lacking(page, &self.machine) {
             note(options, &format!("chapter {}  not run here: {why}", chapter.name));
@@ -152,9 +154,11 @@ impl<'a> Check<'a> {
         let is_strict = project.overrides.is_strict(chapter);
         let policy = Policy { stop, is_strict, ..Policy::default() };
 
-        let mut software = String::new();
         let mut result = trial::run(project, page, options, &policy, |cluster| {
-            software = self.ask_versions(&chapter.header, cluster);
+            if chapter.header.needs_toolkit() {
+                let mut stamp = self.stamp.lock().unwrap_or_else(PoisonError::into_inner);
+                stamp::add_versions(&mut stamp, cluster);
+            }
             Ok(())
         });
         if let Ok(trial) = &mut result {
@@ -164,8 +168,8 @@ impl<'a> Check<'a> {
         let passed = result.as_ref().ok().filter(|trial| trial.drifts.is_empty());
         let note = passed.map(|trial| Note {
             inputs,
-            date: checked::today(),
-            software,
+            circumstances: trial.circumstances.clone().unwrap_or_default(),
+            daemons: trial.observed.daemons.clone(),
             key: key.filter(|_| trial.warnings.is_empty()),
             fired: trial.observed.fired.clone(),
         });
@@ -173,18 +177,6 @@ impl<'a> Check<'a> {
             checked::save(project, chapter, note);
         }
         result
-    }
-
-    /// Names the software on the nodes. The stamp gets the versions of quorate's programs.
-    fn ask_versions(&self, header: &Header, cluster: &dyn Cluster) -> String {
-        if header.needs_toolkit() {
-            let mut stamp = self.stamp.lock().unwrap_or_else(PoisonError::into_inner);
-            stamp::add_versions(&mut stamp, cluster);
-        }
-        record::software(header, &|command| {
-            let output = cluster.exec(header.names.first()?, command, lab::STEP_LIMIT).ok()?;
-            output.lines.into_iter().next().filter(|line| output.exit == 0 && !line.is_empty())
-        })
     }
 
     /// `None` if the result of this run says nothing about the next one.

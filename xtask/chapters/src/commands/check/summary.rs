@@ -3,10 +3,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::second_try;
+use super::{pages, second_try};
+use crate::commands::report;
 use crate::commands::trial::Trial;
-use crate::document::{Action, Block, Chapter, Making, Match, Mode, Step, printable};
-use crate::judge::Drift;
+use crate::document::{Action, Block, Chapter, Making, Mode, Problem, printable};
+use crate::judge::{Drift, proof};
+use crate::project::Project;
 
 /// How many blocks passed and how many failed. A block that fails several checks counts once.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,15 +54,10 @@ fn lacks_header(chapter: &Chapter) -> bool {
         && (chapter.header.dialect.has_marks || !chapter.skipped.is_empty())
 }
 
-/// Whether a wrong output would fail a block. `None` if readers see no commands in it.
+/// Whether a block must print some text. `None` if readers see no commands in it.
 fn is_compared(block: &Block) -> Option<bool> {
     let console = block.console().filter(|_| !block.hide)?;
-    let compares = |step: &Step| {
-        let demands_silence =
-            step.expected.is_empty() && console.how != Match::Subset && console.mode == Mode::Run;
-        step.is_checked && (step.expects_text() || demands_silence)
-    };
-    let is_compared = console.steps.iter().any(compares);
+    let is_compared = block.compares_output();
     (is_compared || !matches!(console.mode, Mode::Stop { .. })).then_some(is_compared)
 }
 
@@ -69,15 +66,27 @@ fn made_by_run(block: &Block) -> bool {
 }
 
 /// Whether the mismatch `drift` belongs to `block`.
-fn is_of(drift: &Drift, block: &Block) -> bool {
+pub(super) fn is_of(drift: &Drift, block: &Block) -> bool {
     drift.at == block.at
         || drift.label == format!("block {}", block.label())
         || drift.label == format!("file shown at {}", block.at)
 }
 
+/// Names the chapters that have passed, but prove little.
+fn notes(all: &[Trial]) -> Vec<Problem> {
+    let passed = all.iter().filter(|trial| trial.drifts.is_empty() && trial.lacking.is_none());
+    passed.flat_map(|trial| proof::notes(&trial.page.chapter, &trial.observed.daemons)).collect()
+}
+
 /// Prints the results as text or JSON. Returns whether all blocks passed. `second` lists the
 /// chapters that needed a second try.
-pub(crate) fn print(all: &[Trial], second: &[String], json: bool, took: Duration) -> bool {
+pub(crate) fn print(
+    project: &Project,
+    all: &[Trial],
+    second: &[String],
+    json: bool,
+    took: Duration,
+) -> bool {
     let drifted: Vec<&Drift> = all.iter().flat_map(|one| &one.drifts).collect();
     let blocks = || all.iter().flat_map(|one| &one.page.chapter.blocks);
     let hidden = blocks().filter(|block| block.hide).count();
@@ -95,7 +104,16 @@ pub(crate) fn print(all: &[Trial], second: &[String], json: bool, took: Duration
         .iter()
         .filter_map(|one| Some((one.page.chapter.name.as_str(), one.lacking.as_ref()?)))
         .collect();
+    let notes = notes(all);
+    for note in &notes {
+        report::annotate(project, "notice", &note.at, &note.message);
+    }
     if json {
+        let note = |Problem { at, message, .. }: &Problem| {
+            let file = &*at.file;
+            serde_json::json!({"file": file, "line": at.line, "what": message})
+        };
+        let pages = Vec::from_iter(all.iter().filter_map(|trial| pages::entry(project, trial)));
         let ran: usize = all.iter().map(|one| one.observed.seen.len()).sum();
         let entry = |drift: &&Drift| {
             serde_json::json!({"file": &*drift.at.file, "line": drift.at.line, "what": drift.what,
@@ -105,6 +123,7 @@ pub(crate) fn print(all: &[Trial], second: &[String], json: bool, took: Duration
             "hidden": hidden, "not_run": not_run, "exit_only": exit_only, "compared": compared,
             "without_header": without_header.len(), "lacking": BTreeMap::from_iter(absent),
             "warnings": warnings.iter().map(entry).collect::<Vec<_>>(),
+            "notes": notes.iter().map(note).collect::<Vec<_>>(), "pages": pages,
             "second_try": second, "drifted": drifted.iter().map(entry).collect::<Vec<_>>()});
         println!("{report}");
         return drifted.is_empty();
@@ -123,6 +142,9 @@ pub(crate) fn print(all: &[Trial], second: &[String], json: bool, took: Duration
     }
     for skipped in skipped() {
         println!("not run    {}", printable(&format!("{}  {}", skipped.at, skipped.command)));
+    }
+    for note in &notes {
+        println!("note: {}", printable(&note.to_string()));
     }
     for chapter in without_header.iter().filter(|it| !it.skipped.is_empty()) {
         println!("no header  {}", printable(&chapter.source.at(0).file));

@@ -71,6 +71,10 @@ pub(super) fn of(page: &Page<'_>) -> Machines {
         code.part.frame.body.iter().for_each(|line| machines.read_hosts_line(line));
     }
 
+    for code in &page.codes {
+        machines.read_table(&code.prose);
+    }
+
     let mut named = Vec::new();
     let mut count = None;
     for text in page.codes.iter().flat_map(|code| code.heading.iter().chain([&code.prose])) {
@@ -319,6 +323,27 @@ impl Machines {
         let Some(node) = self.add(names[0]).filter(|node| !self.has_address(node)) else { return };
         let others = [address].into_iter().chain(names).filter(|name| **name != node);
         self.hosts.extend(others.map(|name| ((*name).to_owned(), node.clone())));
+    }
+
+    /// Reads the rows of a table like `| infra0 | 10.0.1.10 | infra0.example.com |`.
+    fn read_table(&mut self, prose: &str) {
+        let mut rows = Vec::new();
+        for line in prose.lines().filter(|line| line.contains('|')) {
+            let cells = line.split('|').map(|cell| cell.trim_matches([' ', '`', '*']));
+            let (addresses, others): (Vec<_>, Vec<_>) = cells.partition(|it| is_of_machine(it));
+            let is_name = |cell: &&&str| {
+                cell.starts_with(|c: char| c.is_ascii_lowercase()) && !cell.contains([' ', '/'])
+            };
+            let mut names = others.iter().filter(is_name);
+            if let ([address], Some(name)) = (&addresses[..], names.next()) {
+                let is_full = |other: &&&str| other.starts_with(&format!("{name}."));
+                rows.push(format!("{address} {name} {}", names.find(is_full).unwrap_or(&"")));
+            }
+        }
+        // One such row may be the default of a setting.
+        if rows.len() > 1 {
+            rows.iter().for_each(|row| self.read_hosts_line(row));
+        }
     }
 
     /// Gives an address to a node if a line of the text has only these two.

@@ -1,4 +1,5 @@
-//! Chooses the mark of each block. Where the page does not state it, asks a question instead.
+//! Chooses the mark of each block. Where the page does not state it, asks a question instead. The
+//! block then gets a `skip` with that question, so that only what is settled runs.
 //!
 //! | The page has | The draft writes |
 //! |---|---|
@@ -23,7 +24,7 @@ use super::prose::{self, has_word, regex};
 use super::scan::{Code, Page};
 use super::site::Site;
 use crate::document::databases::{Database, ends_statement};
-use crate::document::marks::sessions;
+use crate::document::marks::{comments, sessions};
 use crate::document::markup::{self, FOR_CLIENTS, NamedPrompt};
 use crate::document::syntax::{self, Command};
 use crate::document::values::placeholders;
@@ -36,6 +37,7 @@ const MYSQL: &str = "into=mysql";
 /// What a draft says about a block.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Proposal {
+    /// While a question holds the block, this is only a guess. The header still follows it.
     pub(super) mark: Option<String>,
     pub(super) question: Option<OpenQuestion>,
 }
@@ -46,6 +48,8 @@ pub(super) struct OpenQuestion {
     pub(super) text: String,
     /// The marks, or keys of the header, that would answer it.
     pub(super) choices: Vec<String>,
+    /// Whether the block must not run before the question is answered.
+    holds_block: bool,
 }
 
 impl Proposal {
@@ -63,8 +67,33 @@ impl Proposal {
 
     /// Adds a question, unless there is one.
     fn asking(mut self, text: &str, choices: Vec<String>) -> Proposal {
-        self.question.get_or_insert(OpenQuestion { text: text.to_owned(), choices });
+        let text = text.to_owned();
+        self.question.get_or_insert(OpenQuestion { text, choices, holds_block: true });
         self
+    }
+
+    /// Like [`Self::asking`], for a question that is not about where or how a step runs.
+    fn suggesting(mut self, text: &str, choices: Vec<String>) -> Proposal {
+        let text = text.to_owned();
+        self.question.get_or_insert(OpenQuestion { text, choices, holds_block: false });
+        self
+    }
+
+    fn is_held(&self) -> bool {
+        self.question.as_ref().is_some_and(|question| question.holds_block)
+    }
+
+    /// The mark for the page. The reason of a held block keeps the guess, for the author to copy.
+    pub(super) fn written(&self) -> Option<String> {
+        let Some(question) = self.question.as_ref().filter(|question| question.holds_block) else {
+            return self.mark.clone();
+        };
+        let guess = self.mark.as_ref().filter(|mark| *mark != "run" && !mark.starts_with("skip"));
+        let reason = match guess {
+            Some(guess) => format!("{} ({guess})", question.text),
+            None => question.text.clone(),
+        };
+        Some(format!("skip reason={}", comments::quoted(&reason)))
     }
 
     /// Keeps a block from running, although a check would run it without a mark.
@@ -78,7 +107,11 @@ impl Proposal {
     /// Takes the place of a proposal that a check rejects for the reason `why`.
     pub(super) fn after_rejection(code: &Code, why: &str) -> Proposal {
         let choices = vec!["run node=NAME".to_owned(), SKIP.to_owned()];
-        Proposal::ask(why, choices).stopping(code, "a check cannot read it yet")
+        if code.runs_unmarked() {
+            Proposal::ask(why, choices).stopping(code, why)
+        } else {
+            Proposal::default().suggesting(why, choices)
+        }
     }
 
     /// Whether a check runs the commands of the block.
@@ -125,17 +158,27 @@ pub(super) fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Propo
         clients: BTreeMap::new(),
     };
 
-    let mut proposals = Vec::new();
+    let mut proposals: Vec<Proposal> = Vec::new();
     let mut lacks_output = false;
     for (index, code) in page.codes.iter().enumerate() {
         author.follow_text(code);
         let proposal = if author.note_client_for(code, page.codes.get(index + 1)) {
             Proposal::skip("the next block starts this client")
         } else if lacks_output && is_output(code) {
-            Proposal::of("output".to_owned())
+            let output = Proposal::of("output".to_owned());
+            if proposals.last().is_some_and(Proposal::is_held) {
+                output.asking("does the block before this one run?", vec!["output".to_owned()])
+            } else {
+                output
+            }
         } else {
             author.propose(code, page.codes[..index].last(), lacks_output)
         };
+
+        // No later block can continue the session of a client that does not start.
+        if let Some(session) = code.session.as_ref().filter(|_| proposal.is_held()) {
+            author.clients.retain(|prompt, command| *prompt != session.prompt || command.is_some());
+        }
 
         lacks_output = !code.has_mark
             && proposal.runs(code)
@@ -264,7 +307,8 @@ impl Author<'_> {
             Some(nodes) => Proposal::of(with_node(Some(nodes.join(",")))),
             None => {
                 let choice = with_node(Some(format!("{}|all", names.join("|"))));
-                Proposal::ask("which node is this block for?", vec![choice, SKIP.to_owned()])
+                Proposal::of(with_node(None))
+                    .asking("which node is this block for?", vec![choice, SKIP.to_owned()])
             }
         }
     }
@@ -283,7 +327,12 @@ impl Author<'_> {
         }
         choices.extend(may_be_output.then(|| "output".to_owned()));
         choices.push(SKIP.to_owned());
-        Proposal::ask("what should a check do with this block?", choices)
+        let text = "what should a check do with this block?";
+        if destination.paths.is_empty() {
+            // Nothing says that this is a step. It may be a log or a diagram.
+            return Proposal::default().suggesting(text, choices);
+        }
+        Proposal::ask(text, choices)
     }
 
     /// For a block of SQL or for Redis.
@@ -347,17 +396,16 @@ impl Author<'_> {
         }
 
         let mut proposal = self.placed_commands(code, steps, &words);
-        if proposal.mark.as_deref() == Some("run") && code.part.is_shell() {
+        let mark = proposal.mark.clone().unwrap_or_default();
+        if mark == "run" && code.part.is_shell() {
             proposal.mark = None;
-        } else if proposal.mark.is_none() && (!words.is_empty() || !code.part.is_shell()) {
-            proposal = proposal.stopping(code, "the page does not say where it runs");
         }
 
         let starts_job = steps.iter().any(|step| Command::of(&step.command).has_job());
         let follows_server =
             std::mem::replace(&mut self.has_new_server, server.is_some() || starts_job);
         if follows_server && !self.has_new_server {
-            let choices = vec!["run eventually=20s".to_owned(), "run wait=20s".to_owned()];
+            let choices = vec![format!("{mark} eventually=20s"), format!("{mark} wait=20s")];
             proposal = proposal.asking("must this block wait for the server?", choices);
         }
         self.with_doubts(code, steps, proposal)
@@ -412,7 +460,7 @@ impl Author<'_> {
         if !has_output && code.part.frame.body.iter().any(|line| markup::shows_output(line)) {
             let choices = vec!["expect, below the block; `accept --hidden` writes it".to_owned()];
             proposal =
-                proposal.asking("`# =>` is not compared; should a check compare it?", choices);
+                proposal.suggesting("`# =>` is not compared; should a check compare it?", choices);
         }
         proposal
     }

@@ -1,5 +1,5 @@
-//! Implements `draft`: writes the comments that a page states, and lists the open questions.
-//! It runs nothing.
+//! Implements `draft`: writes the comments that a page states, and its open questions. It runs
+//! nothing.
 
 mod clients;
 mod files;
@@ -79,7 +79,8 @@ pub fn run(project: &Project, args: &Args) -> anyhow::Result<ExitCode> {
     match questions.len() {
         0 => eprintln!("{result}"),
         count => eprintln!(
-            "{result}; open questions: {count}. Answer one with a comment above its block"
+            "{result}; open questions: {count}. To answer one, write its mark above the block, in \
+             place of any `skip`"
         ),
     }
     Ok(ExitCode::SUCCESS)
@@ -216,7 +217,7 @@ impl Draft<'_> {
     fn edits(&self, site: &Site) -> Vec<Edit> {
         let mut edits = Vec::new();
         for (code, proposal) in self.page.codes.iter().zip(&self.proposals) {
-            if let Some(mark) = &proposal.mark {
+            if let Some(mark) = &proposal.written() {
                 edits.push(comments::before(
                     self.source,
                     code.first_line,

@@ -56,7 +56,8 @@ fn draft_follows_prompts_comments_and_instructions() {
         (
             "On each node, run:|```sh|etcd --peer <node2-ip>|```|Then, on node 1:|```sh|a|```",
             r#"nodes = ["node1", "node2"] strict = true packages = ["etcd-server"] values = {
-            "<node2-ip>" = "${node2.address}" }; run node=all bg=etcd-1; run node=node1;"#,
+            "<node2-ip>" = "${node2.address}" }; run node=all bg=etcd-1;
+            skip reason="must this block wait for the server? (run node=node1)";"#,
         ),
         (
             "```|up: [mq@node2,mq@node1] 2001:db8::1|```|```sh|# on mq2|a|```|```sh|# on mq1|b|```",
@@ -73,7 +74,8 @@ fn draft_follows_prompts_comments_and_instructions() {
         ),
         (
             "On db1:|```sh|a|```|The shop now runs on db2.|```|ls|```",
-            r#"nodes = ["db1", "db2"], strict = true; run node=db1;"#,
+            r#"nodes = ["db1", "db2"], strict = true; run node=db1;
+            skip reason="which node is this block for?";"#,
         ),
     ] {
         assert_eq!(comments(text), Vec::from_iter(expected.split_whitespace()).join(" "));
@@ -118,7 +120,8 @@ fn block_is_saved_only_where_and_how_the_page_says() {
         ("Add to `a.conf`:|```|b|```", ""),
         ("Add to `/etc/c/*`:|```ini|d|```", ""),
     ] {
-        assert_eq!(marks_for_one_node(text), expected, "{text}");
+        let question = "skip reason=\"what should a check do with this block?\";";
+        assert_eq!(marks_for_one_node(text).replace(question, ""), expected, "{text}");
     }
 }
 
@@ -174,9 +177,37 @@ fn other_blocks_are_listed_with_the_marks_to_choose_from() {
 }
 
 #[test]
+fn open_question_keeps_its_block_from_running() {
+    let start = "On db1:|```sh|true|```|On db2:|```sh|true|```|# Later|";
+    for (text, expected) in [
+        ("```sh|rm -rf /srv/db|```", r#"skip reason="which node is this block for?";"#),
+        ("```sh|ssh db1 true|```", "ssh = true"),
+        ("```mysql|b;|```", r#"for? (run into=mysql)";"#),
+        ("On db2:|```sh|a <token>|```", r#"skip reason="what is token? (run node=db2)";"#),
+        ("```sh|a|```|It prints:|```|b|```", r#"before this one run? (output)";"#),
+    ] {
+        let text = format!("{start}{text}");
+        let found = comments(&text);
+        assert!(found.contains(expected), "{found}");
+
+        let page =
+            marks::read("p.md", &drafted("p.md", &text.replace('|', "\n")), &no_file).unwrap();
+        assert_eq!(page.blocks.iter().filter(|block| !block.action.is_idle()).count(), 2, "{text}");
+    }
+}
+
+#[test]
+fn table_of_names_and_addresses_gives_the_nodes() {
+    let text = "|Name|Address|\n|-|-|\n|infra0|10.0.1.10|\n|infra1|10.0.1.11|\n\n```sh\na\n```\n";
+    let page = marks::read("p.md", &drafted("p.md", text), &no_file).unwrap();
+    assert_eq!(page.header.names, ["infra0", "infra1"]);
+    assert_eq!(page.header.machines.unwrap().hosts["10.0.1.11"], "infra1");
+}
+
+#[test]
 fn mark_that_the_checker_rejects_is_withdrawn() {
     let prompts = "```console|a@web:~$ ls|```|```console|a@db:~$ ls|a@all:~$ ls|```";
-    assert!(comments(prompts).ends_with("skip reason=\"a check cannot read it yet\";"));
+    assert!(comments(prompts).contains("skip reason=\"the prompt names all; add that name"));
     assert!(questions(prompts).contains("the prompt names `all`"));
 
     let unclosed = "```sh|a|```|```sh|b";

@@ -19,6 +19,20 @@ pub(crate) fn signs(path: &str) -> [&'static str; 2] {
     if path.ends_with(".mdx") { ["{/* quorate:", "*/}"] } else { ["<!-- quorate:", "-->"] }
 }
 
+/// A text as the value of a word in a mark, without the signs that would end the value or the
+/// comment, or that a site generator would act on.
+pub(crate) fn quoted(text: &str) -> String {
+    static TAG: LazyLock<Regex> = LazyLock::new(|| Regex::new("<([^<>]*)>").expect("a constant"));
+    let mut text = TAG.replace_all(text, "$1").replace('"', "'").replace(char::is_control, " ");
+    text.retain(|c| c != '`' && c != '<');
+    for signs in ACTIVE.into_iter().chain(["]("]) {
+        while text.contains(signs) {
+            text = text.replace(signs, &format!("{} {}", &signs[..1], &signs[1..]));
+        }
+    }
+    format!("\"{text}\"")
+}
+
 fn is_empty(line: &str) -> bool {
     line.trim_matches([' ', '\t', '>']).is_empty()
 }
@@ -83,7 +97,7 @@ pub(crate) fn indented_code(lines: &[String], line: usize) -> Option<Part> {
 }
 
 /// What stands before a comment for the code that starts at this line.
-fn margin_for(lines: &[String], first: usize) -> String {
+pub(crate) fn margin_for(lines: &[String], first: usize) -> String {
     let column = content_column(lines, first);
     let depth = indentation(&lines[first]);
     if depth >= column + 4 {
@@ -119,9 +133,18 @@ fn is_prose(line: &str) -> bool {
 /// Puts a mark before the code that starts at the line `first`. `has_inline_fences` says that the
 /// generator keeps a fence in the paragraph that it touches.
 pub(crate) fn before(source: &Source, first: usize, mark: &str, has_inline_fences: bool) -> Edit {
+    let [open, close] = signs(&source.at(first).file);
+    line_before(source, first, &format!("{open} {mark} {close}"), has_inline_fences)
+}
+
+/// Like [`before`], for any line that starts with a comment.
+pub(crate) fn line_before(
+    source: &Source,
+    first: usize,
+    comment: &str,
+    has_inline_fences: bool,
+) -> Edit {
     let at = source.at(first);
-    let [open, close] = signs(&at.file);
-    let comment = format!("{open} {mark} {close}");
     let own = margin_for(&source.lines, first);
     let (prefix, text) = margin(&source.lines[first]);
 

@@ -3,6 +3,7 @@
 mod chain;
 pub(crate) mod comments;
 pub(crate) mod editors;
+mod includes;
 pub(crate) mod places;
 pub(crate) mod sessions;
 pub(crate) mod shared;
@@ -35,18 +36,20 @@ pub(super) const MARKS: [(&str, &str); 8] = [
     (
         "run",
         "node exit eventually every timeout match stderr capture bg prompt vary user split into \
-         lenient http wait session",
+         lenient http wait session tty",
     ),
     ("output", "match vary"),
     ("expect", "match vary"),
     ("file", "to node mode owner append replace"),
     ("skip", "reason"),
-    ("setup", "node exit eventually every timeout stderr capture bg user lenient http wait"),
+    ("setup", "node exit eventually every timeout stderr capture bg user lenient http wait tty"),
     ("event", "event"),
     ("stop", "stop signal exit timeout"),
 ];
 
 const NO_SHELL_BLOCK: &str = "it is no fenced shell block";
+
+const INCLUDED: &str = "it is included from another file";
 
 /// What a page without a header lacks.
 pub(crate) const NO_HEADER: &str = "the page has no header; add `<!-- quorate: nodes = 1 -->` \
@@ -58,6 +61,9 @@ pub(crate) fn read(path: &str, text: &str, read: Read<'_>) -> Result<Chapter, Ve
     let idle = Header { dialect: Dialect::PAGE, ..header::idle(Language::Two) };
     let mut page = Page {
         source: &source,
+        read,
+        code_line: None,
+        prelude: 0,
         lines: &[],
         header: idle.clone(),
         coming: None,
@@ -157,6 +163,11 @@ pub(crate) fn after_front_matter(lines: &[String]) -> usize {
 
 struct Page<'s> {
     source: &'s Source,
+    read: Read<'s>,
+    /// The first line of the code that is being read, unless it is in a comment.
+    code_line: Option<usize>,
+    /// How many blocks run before this page: the shared script, and those of earlier pages.
+    prelude: usize,
     /// The lines of the source, up to the end of this page.
     lines: &'s [String],
     header: Header,
@@ -250,13 +261,16 @@ impl Page<'_> {
     /// Reads what starts at this line, and returns its last line. Fails if the header is wrong.
     fn part(&mut self, line: usize) -> Result<usize, Vec<Problem>> {
         let (lines, at) = (self.lines, self.source.at(line));
+        self.code_line = None;
         if let Some(code) = Part::fence(lines, line) {
+            self.code_line = Some(line);
             let read = self.unmarked(&code, &at);
             self.problems.extend(read.err().unwrap_or_default());
             return Ok(code.span.1);
         }
         let Some((comment, is_alone)) = Part::comment(lines, line) else {
             let is_prompt = |line: &String| starts_commands(line);
+            self.note_included(line, &lines[line]);
             if is_prompt(&lines[line]) && !lines[..line].last().is_some_and(is_prompt) {
                 let command = markup::first_command(&[margin(&lines[line]).1.to_owned()]);
                 self.skipped.push(Skipped { at, command, why: NO_SHELL_BLOCK });
@@ -304,15 +318,43 @@ impl Page<'_> {
         if let Some(script) = self.setup.take() {
             self.run(Words::parse("node=all hide", "node hide", at)?, &script)?;
         }
+        self.prelude = self.blocks.len();
+        Ok(())
+    }
+
+    /// Counts the steps that `text` includes as not run, at this line. Returns whether it has any.
+    fn note_included(&mut self, line: usize, text: &str) -> bool {
+        let at = self.source.at(line);
+        let commands = includes::commands(&at.file, text, self.read);
+        let has_steps = !commands.is_empty();
+        for command in commands {
+            self.skipped.push(Skipped { at: at.clone(), command, why: INCLUDED });
+        }
+        has_steps
+    }
+
+    /// Adds the mark `event`. After a reset, the new nodes get what the first ones got before the
+    /// page.
+    fn add_event(&mut self, words: Words, comment: &Part) -> Result<(), Vec<Problem>> {
+        self.add(words, comment, None)?;
+        if matches!(
+            self.blocks.last(),
+            Some(Block { action: Action::Event { is_reset: true, .. }, .. })
+        ) {
+            // Whatever an earlier page did before its own last reset is gone anyway.
+            let is_reset = |it: &Block| matches!(it.action, Action::Event { is_reset: true, .. });
+            let first =
+                self.blocks[..self.prelude].iter().rposition(is_reset).map_or(0, |at| at + 1);
+            self.blocks.extend_from_within(first..self.prelude);
+        }
         Ok(())
     }
 
     fn unmarked(&mut self, code: &Part, at: &At) -> Result<(), Vec<Problem>> {
         const CHOICE: &str = "mark it with `run`, or with `skip reason=\"...\"`";
         let words = Words::parse("", "", at)?;
-        let is_include = |line: &String| {
-            ["--8<--", "{{#include", "{% include"].iter().any(|it| line.trim().starts_with(it))
-        };
+        let is_include =
+            |line: &String| line.trim().starts_with("--8<--") || includes::target(line).is_some();
         if self.has_header() {
             self.check_closed(code)?;
         }
@@ -326,7 +368,12 @@ impl Page<'_> {
             if code.looks_runnable() {
                 self.skipped.push(code.skipped(self.source, NO_SHELL_BLOCK));
             } else {
-                self.other_code.push((code.span.0, code.clone()));
+                // MyST names the file in the fence's line, and the others in the body.
+                let first = code.frame.body.first().filter(|_| code.is_bare());
+                let text = first.unwrap_or(&self.lines[code.span.0]);
+                if !self.note_included(code.span.0, text) {
+                    self.other_code.push((code.span.0, code.clone()));
+                }
             }
         } else if !self.has_header() {
             self.first_shell.get_or_insert_with(|| at.clone());
@@ -371,7 +418,7 @@ impl Page<'_> {
                 code.frame.body = expectation.lines;
                 return self.output(words(&expectation.words)?, &code, expectation.layout);
             }
-            "event" => return self.add(words("")?.with("event", Some(rest.trim())), comment, None),
+            "event" => return self.add_event(words("")?.with("event", Some(rest.trim())), comment),
             "stop" => {
                 let step = Step { is_checked: false, ..Step::new(String::new(), comment.span.0) };
                 let commands = Some((vec![step], InPage::default()));
@@ -386,6 +433,7 @@ impl Page<'_> {
         let text = format!("the mark `{name}` has no block; only empty lines may stand between");
         let code = code.ok_or_else(|| one(&at, text))?;
         *last = code.span.1;
+        self.code_line = next;
         self.check_closed(&code)?;
         let words = words(rest)?;
         let has = |key: &str| words.values.contains_key(key);
@@ -695,6 +743,7 @@ impl Page<'_> {
         // The mark counts for an edit too, but not the label of a file, which has a line number.
         let marked = Vec::from_iter(words.values.iter().filter(|(key, _)| *key != "file"));
         block.digest = digest(&[block.digest, format!("{marked:?} {client:?}")]);
+        block.shown_at = self.code_line;
         self.blocks.push(block);
         Ok(())
     }

@@ -3,7 +3,8 @@
 //! A line that contains only `...` matches any number of lines. `[..]` matches any text within a
 //! line. `[NAME]` matches the redaction placeholders `[NAME]`, `[NAME1]`, `[NAME2]` and so on.
 //! `{{re: REGEX}}` matches a regular expression. Column widths in tables vary, so all sequences of
-//! two or more spaces count as equal. All other text matches literally.
+//! two or more spaces count as equal. A tab equals the spaces that a terminal makes of it. All
+//! other text matches literally.
 
 #[cfg(test)]
 mod tests;
@@ -402,10 +403,15 @@ fn token<'a>(rest: &'a str, regex: &mut String) -> Result<&'a str, String> {
         regex.push_str(&format!("\\[{}[0-9]*\\]", name.as_str()));
         return Ok(&rest[name.end() + 1..]);
     }
-    let spaces = rest.len() - rest.trim_start_matches(' ').len();
-    if spaces >= 2 {
-        regex.push_str("[ ]{2,}");
-        return Ok(&rest[spaces..]);
+    let (gap, after) = rest.split_at(rest.len() - rest.trim_start_matches([' ', '\t']).len());
+    if !gap.is_empty() {
+        // Just before a tab stop, a tab is as wide as one space.
+        regex.push_str(match gap {
+            " " => r"[ \t]",
+            "\t" => r"[ \t]+",
+            _ => r"(?:[ \t]{2,}|\t)",
+        });
+        return Ok(after);
     }
     let mut chars = rest.chars();
     if let Some(first) = chars.next() {

@@ -118,3 +118,19 @@ proptest! {
         prop_assert!(!pattern.matches(&[other], Match::Exact));
     }
 }
+
+#[test]
+fn tab_matches_the_spaces_that_a_terminal_shows() {
+    for (expected, actual, matches) in [
+        ("a.test.  300", "a.test.\t300", true),
+        ("a.test. 300", "a.test.\t300", true),
+        ("a.test.\t300", "a.test. 300", true),
+        ("a\t\t300", "a     300", true),
+        ("        at main", "\tat main", true),
+        ("a 300", "a  300", false),
+        ("a\t300", "a300", false),
+    ] {
+        let pattern = Pattern::parse(&[expected.to_owned()]).unwrap();
+        assert_eq!(pattern.fits(0, actual), matches, "{expected:?} {actual:?}");
+    }
+}

@@ -45,7 +45,13 @@ pub(crate) fn edits(chapter: &Chapter, seen: &Outputs, again: &Outputs) -> Vec<E
     let of_each = seen.iter().map(|(index, seen)| {
         of_block(chapter, &chapter.blocks[*index], seen, again.get(index)).unwrap_or_default()
     });
-    of_each.flatten().collect()
+    // After a reset, the blocks of earlier pages run again. Their text must change only once.
+    let mut all: Vec<Edit> = Vec::new();
+    for mut edits in of_each {
+        edits.retain(|edit| all.iter().all(|earlier| earlier.at != edit.at));
+        all.extend(edits);
+    }
+    all
 }
 
 /// The positions of the blocks that [`edits`] changes.

@@ -18,7 +18,7 @@ use crate::document::block::Role as StepRole;
 use crate::document::{
     Action, Block, Chapter, Console, Language, Making, Mode, Place, markup, source,
 };
-use crate::project::{Page, Project, inputs, records};
+use crate::project::{Page, Project, as_word, git, inputs, records};
 use crate::render::{self};
 
 /// A larger image is left out.
@@ -64,7 +64,6 @@ pub(crate) fn of(project: &Project, all: &[Page], page: &Page) -> anyhow::Result
         rules: &records::rules(project, Language::One)?,
         stamp: None,
         checked: None,
-        tour: None,
         is_draft: true,
         replayed: render::replayed(project, all, chapter)?,
     };
@@ -236,14 +235,30 @@ pub(crate) fn command(project: &Project, chapter: &Chapter) -> Option<String> {
     if !has_buttons(chapter) {
         return None;
     }
-    let name = &chapter.name;
-    Some(if project.is_own() {
-        format!("cargo xtask tour {name}")
-    } else if chapter.header.needs_toolkit() {
-        format!("cargo xtask book --book DIR tour --chapter {name}")
-    } else {
-        format!("quorate-book tour --chapter {name}")
-    })
+    let name = as_word(&chapter.name);
+    if project.is_own() {
+        return Some(format!("cargo xtask tour {name}"));
+    }
+    let header = &chapter.header;
+    if header.needs_toolkit() {
+        return Some(format!("cargo xtask book --book DIR tour --chapter {name}"));
+    }
+
+    // The reader stands at the top of the clone.
+    let mut command = "quorate-book".to_owned();
+    let folder = project.folder();
+    let inside = git::checkout(project).and_then(|top| folder.strip_prefix(top).ok());
+    if let Some(path) = inside.filter(|path| !path.as_os_str().is_empty()) {
+        command.push_str(&format!(" --book {}", as_word(&path.to_string_lossy())));
+    }
+    command.push_str(&format!(" tour --chapter {name}"));
+    if header.has_systemd() {
+        command.push_str(" --allow-systemd");
+    }
+    if header.has_net_admin() {
+        command.push_str(" --allow-net-admin");
+    }
+    Some(command)
 }
 
 /// How many lines of the source are the page's own. The pages that run before it follow them.

@@ -1,0 +1,80 @@
+//! The entries of `pages` in `check --json`, from which a site generator can tell its readers what
+//! was checked.
+
+use serde::Serialize;
+
+use super::summary::is_of;
+use crate::commands::trial::Trial;
+use crate::document::marks::comments;
+use crate::document::{self, Making};
+use crate::project::Project;
+use crate::record::check::{CheckRecord, CheckedBlock, Circumstances, Reached, checked_blocks};
+use crate::render::checked;
+
+/// The record of one chapter or page, with the words for its readers.
+#[derive(Serialize)]
+pub(super) struct PageEntry {
+    file: String,
+    /// Of the file, so that a generator can tell whether it has changed since.
+    sha256: String,
+    passed: bool,
+    #[serde(flatten)]
+    circumstances: Option<Circumstances>,
+    nodes: Vec<String>,
+    summary: String,
+    blocks: Vec<BlockEntry>,
+}
+
+#[derive(Serialize)]
+struct BlockEntry {
+    #[serde(flatten)]
+    block: CheckedBlock,
+    hidden: bool,
+    /// The words that go above the block, if there is a place for them.
+    label: Option<String>,
+    /// The indentation that keeps those words in the block's list, tab or quotation.
+    margin: String,
+}
+
+/// `None` for a page without a header.
+pub(super) fn entry(project: &Project, trial: &Trial) -> Option<PageEntry> {
+    let chapter = &trial.page.chapter;
+    if chapter.header.making == Making::Nothing {
+        return None;
+    }
+
+    let reached = |index: usize| {
+        if trial.drifts.iter().any(|drift| is_of(drift, &chapter.blocks[index])) {
+            Reached::Failed
+        } else if trial.known || trial.observed.seen.contains_key(&index) {
+            Reached::Passed
+        } else {
+            Reached::No
+        }
+    };
+    let record = CheckRecord {
+        circumstances: trial.circumstances.clone(),
+        has_passed: trial.drifts.is_empty() && trial.lacking.is_none(),
+        blocks: checked_blocks(chapter, &reached),
+    };
+
+    let mut labels = checked::labels(chapter, &record);
+    let block_entry = |block: &CheckedBlock| BlockEntry {
+        block: block.clone(),
+        hidden: block.shown_at.is_none(),
+        label: block.shown_at.and_then(|line| labels.remove(&line)).map(|label| label.text),
+        margin: block
+            .shown_at
+            .map_or_else(String::new, |line| comments::margin_for(&chapter.source.lines, line)),
+    };
+    let file = chapter.source.at(0).file.to_string();
+    Some(PageEntry {
+        sha256: document::sum(project.read(&file).unwrap_or_default().as_bytes()),
+        file,
+        passed: record.has_passed,
+        nodes: chapter.header.names.clone(),
+        summary: checked::summary(chapter, &record),
+        blocks: record.blocks.iter().map(block_entry).collect(),
+        circumstances: record.circumstances,
+    })
+}

@@ -1,0 +1,123 @@
+//! Finds the pages that pass although they only show that their servers have started.
+
+use super::servers::{is_client, steps};
+use crate::document::syntax::{self, Command};
+use crate::document::{Action, Block, Chapter, Mode, Problem, Step};
+use crate::record::StepPlace;
+
+const ADVICE: &str =
+    "test the result in a hidden block: `setup`, and then `expect` with its output";
+const ADVICE_FOR_CHAPTER: &str = "add a block that tests the result, and shows its output";
+
+/// One note for each set of nodes on which nothing is compared after the last server has started.
+/// `daemons` holds the commands that have left a process behind.
+pub(crate) fn notes(chapter: &Chapter, daemons: &[StepPlace]) -> Vec<Problem> {
+    let mut notes = Vec::new();
+    if chapter.header.machines.is_none() {
+        return notes;
+    }
+    let advice = if chapter.header.dialect.has_marks { ADVICE } else { ADVICE_FOR_CHAPTER };
+    let own_file = chapter.source.at(0).file;
+
+    let blocks = Vec::from_iter(chapter.blocks.iter().enumerate());
+    for part in
+        blocks.split(|(_, block)| matches!(block.action, Action::Event { is_reset: true, .. }))
+    {
+        let mut last_start = None;
+        let mut last_comparison = None;
+        for (index, block) in part {
+            let Some(console) = block.console() else { continue };
+            for step in &console.steps {
+                let place = (*index, step.line);
+                if daemons.contains(&place) || starts_server(block, step) {
+                    last_start = Some(place);
+                }
+                if console.compares(step) {
+                    last_comparison = Some(place);
+                }
+            }
+        }
+
+        // What a server prints at its start does not show that it works.
+        let is_own = |block: &Block| !chapter.header.dialect.has_marks || block.at.file == own_file;
+        let last_own = part.iter().rfind(|(_, block)| is_own(block) && !steps(block).is_empty());
+        match (last_start, last_own) {
+            (_, None) => {}
+            (Some((index, line)), Some((_, last))) if last_comparison <= last_start => {
+                let start = chapter.source.at(line);
+                notes.push(if is_own(&chapter.blocks[index]) {
+                    let text = "nothing is compared after this server has started";
+                    Problem::new(start, format!("{text}; {advice}"))
+                } else {
+                    let text =
+                        format!("nothing is compared after the server at {start} has started");
+                    Problem::new(last.at.clone(), format!("{text}; {advice}"))
+                });
+            }
+            (None, Some((_, last))) if last_comparison.is_none() => {
+                let text = format!("nothing is compared up to this last block; {advice}");
+                notes.push(Problem::new(last.at.clone(), text));
+            }
+            _ => {}
+        }
+    }
+    notes
+}
+
+/// Whether the text shows that a step starts a server, or gives it a new configuration.
+fn starts_server(block: &Block, step: &Step) -> bool {
+    let command = Command::of(&step.command);
+    let is_background = block.console().is_some_and(|console| {
+        matches!(console.mode, Mode::Start(_)) && console.steps.last() == Some(step)
+    });
+    if is_background || command.has_job() {
+        return !is_client(step);
+    }
+
+    command.calls().any(|words| {
+        let (program, arguments) = syntax::program(words);
+        let has = |verbs: &[&str]| arguments.iter().any(|word| verbs.contains(&word.as_str()));
+        let is_manager = ["systemctl", "service", "ssh"].contains(&program)
+            || words.iter().any(|word| word.starts_with("/etc/init.d/"));
+        let starts = has(&["start", "restart", "reload", "reload-or-restart"])
+            || (has(&["enable"]) && has(&["--now"]));
+        program == "systemd-run" || (is_manager && starts)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    /// The lines with a note, in a page in which `|` is a line break. The header is line 1.
+    fn lines(text: &str, daemons: &[StepPlace]) -> Vec<usize> {
+        let text = format!("<!-- quorate: nodes = 2 -->\n{}\n", text.replace('|', "\n"));
+        let page = crate::document::marks::read("p.md", &text, &|_| Ok(String::new())).unwrap();
+        notes(&page, daemons).iter().map(|note| note.at.line).collect()
+    }
+
+    #[test]
+    fn page_must_compare_text_after_its_last_server() {
+        let start = "```sh|sudo systemctl enable --now shop|```";
+        let test = "```console|$ shop list|tea|```";
+        for (text, expected) in [
+            (start.to_owned(), &[3][..]),
+            (format!("{test}|{start}"), &[7]),
+            (format!("{start}|{test}"), &[]),
+            (format!("{start}|{test}|```sh|service shop restart|```"), &[10]),
+            (format!("{start}|```sh|shop list|```|<!-- quorate: expect [] -->"), &[3]),
+            (format!("{start}|<!-- quorate: run node=all -->|```console|$ a|h1:|h2:|```"), &[3]),
+            (format!("{start}|<!-- quorate: setup|shop list|-->|<!-- quorate: expect|a|-->"), &[]),
+            (format!("{start}|<!-- quorate: skip reason=a -->|{test}"), &[3]),
+            (format!("{start}|<!-- quorate: event reset -->|{start}|{test}"), &[3]),
+            ("<!-- quorate: run bg=a -->|```console|$ shopd|ready|```".to_owned(), &[4]),
+            (format!("{test}|```sh|shopd &|```"), &[7]),
+            ("```sh|true|```".to_owned(), &[2]),
+            (test.to_owned(), &[]),
+        ] {
+            assert_eq!(lines(&text, &[]), expected, "{text}");
+        }
+        assert_eq!(lines(&format!("{test}|```sh|nginx|```"), &[(1, 6)]), [7]);
+    }
+}

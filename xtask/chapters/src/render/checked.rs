@@ -1,0 +1,276 @@
+//! Tells readers what a check has shown: in one line for a chapter or a page, and in a label for
+//! each of its blocks.
+
+use std::collections::BTreeMap;
+
+use similar::{Algorithm, DiffOp};
+
+use super::escape;
+use crate::document::marks::comments;
+use crate::document::markup::Part;
+use crate::document::{Chapter, Edit, edit};
+use crate::record::check::{BlockResult, CheckRecord, CheckedBlock};
+use crate::record::software;
+use lab::ui::counted;
+
+/// A page keeps its own look and gets no style sheet, so each element has its style.
+const SMALL: &str = "font-size: 0.85em; opacity: 0.8";
+const LABEL: &str = "font-size: 0.8em; font-family: var(--mono-font); margin-block: 1em -0.8em";
+const WARNING: &str = "color: light-dark(#9a4a00, #f2b35c)";
+
+/// The sentences that say when a chapter was checked, on what, and how much of it.
+pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
+    let machines = counted(chapter.header.nodes.into(), "machine");
+    let has_run = record.blocks.iter().any(|block| block.result != BlockResult::NotRun);
+    let mut text = match &record.circumstances {
+        _ if !has_run => "Not checked".to_owned(),
+        Some(known) if record.has_passed => {
+            format!("Checked on {} on {machines} with {}", known.date, known.software)
+        }
+        Some(known) => format!("Did not pass its check on {}", known.date),
+        None => {
+            let software = software::listed(&software::of_image(&chapter.header, &|_| None));
+            format!("Recorded on {machines} with {software}")
+        }
+    };
+    if let Some(known) = record.circumstances.as_ref().filter(|_| has_run)
+        && let Some(commit) = &known.commit
+    {
+        text.push_str(&format!(", at commit {}", String::from_iter(commit.chars().take(8))));
+        if known.local_changes {
+            text.push_str(" with local changes");
+        }
+    }
+    text.push('.');
+
+    let mut parts = Vec::new();
+    for (result, words) in [
+        (BlockResult::Compared, "ran with the expected output"),
+        (BlockResult::Ran, "only ran"),
+        (BlockResult::Failed, "failed"),
+        (BlockResult::NotRun, "did not run"),
+    ] {
+        match record.count(result) {
+            0 => {}
+            count if parts.is_empty() => parts.push(format!("{} {words}", counted(count, "block"))),
+            count => parts.push(format!("{count} {words}")),
+        }
+    }
+    if !parts.is_empty() {
+        text.push_str(&format!(" {}.", parts.join(", ")));
+    }
+
+    let is_hidden_test = |block: &&CheckedBlock| {
+        let is_own = *block.file == *chapter.source.at(0).file;
+        is_own && block.shown_at.is_none() && block.result == BlockResult::Compared
+    };
+    let tests = record.blocks.iter().filter(is_hidden_test).count();
+    if tests > 0 {
+        text.push_str(&format!(" {} passed too.", counted(tests, "hidden test")));
+    }
+    text
+}
+
+/// The [`summary`] as a paragraph of HTML.
+pub(super) fn summary_html(chapter: &Chapter, record: &CheckRecord) -> String {
+    format!("<p class=\"checked\" style=\"{SMALL}\">{}</p>", escape(&summary(chapter, record)))
+}
+
+/// What the check has shown about a block, without its nodes.
+pub(super) fn result(block: &CheckedBlock) -> String {
+    let words = match block.result {
+        BlockResult::Compared if block.is_output_hidden => "output compared with a hidden copy",
+        BlockResult::Compared => "output compared",
+        BlockResult::Ran if block.is_file => "saved",
+        BlockResult::Ran => "only ran",
+        BlockResult::Failed => "failed",
+        BlockResult::NotRun => "not run",
+    };
+    match block.reason.as_ref().filter(|_| block.is_reason_public) {
+        Some(reason) => format!("{words}: {reason}"),
+        None => words.to_owned(),
+    }
+}
+
+/// The label of each piece of code that readers see, by the index of the line that it goes before.
+pub(crate) fn labels(chapter: &Chapter, record: &CheckRecord) -> BTreeMap<usize, Label> {
+    let lines = &chapter.source.lines;
+    let mut labels: BTreeMap<usize, Label> = BTreeMap::new();
+    for block in &record.blocks {
+        let Some(line) = block.shown_at else { continue };
+        let has_passed = block.result >= BlockResult::Ran;
+
+        // Single lines of a block may not run, and a label cannot stand among them.
+        let mut around = chapter.blocks.iter().filter(|it| it.span.0 < line && line < it.span.1);
+        if let Some(start) = around.find_map(|it| it.shown_at).filter(|start| *start != line) {
+            let text = format!(" · `{}` not run", block.command);
+            labels.entry(start).and_modify(|label| label.text.push_str(&text));
+            continue;
+        }
+        let is_indented =
+            lines[line].starts_with(['\t', ' ']) && Part::fence(lines, line).is_none();
+        let continues = line > 0 && lines[line - 1].starts_with(['\t', ' ']) && {
+            let above = lines[line - 1].trim();
+            !above.is_empty() && !above.ends_with("-->")
+        };
+        if is_indented && continues && !has_passed {
+            continue;
+        }
+
+        let text = match block.nodes.is_empty() {
+            true => result(block),
+            false => format!("{} · {}", block.nodes.join(", "), result(block)),
+        };
+        labels.entry(line).or_insert(Label { text, has_passed });
+    }
+    labels
+}
+
+/// The words above a block, such as "web · output compared".
+pub(crate) struct Label {
+    pub(crate) text: String,
+    has_passed: bool,
+}
+
+impl Label {
+    /// Puts the label before the code that starts at this line.
+    pub(super) fn before(&self, chapter: &Chapter, line: usize) -> Edit {
+        let colour = if self.has_passed { "opacity: 0.8" } else { WARNING };
+        // After a comment, Markdown ends the HTML with its line. After a `div` alone, it would need
+        // an empty line, which changes the look of a list.
+        let html = format!(
+            "<!-- checked --><div class=\"checked\" style=\"{LABEL}; {colour}\">{}</div>",
+            escape(&self.text)
+        );
+        comments::line_before(&chapter.source, line, &html, false)
+    }
+}
+
+/// The labels of a page with marks. They go into the text that mdBook passes, so that the work of
+/// its includes and of other preprocessors stays.
+#[derive(Clone, Debug)]
+pub(super) struct PageLabels {
+    source: Vec<String>,
+    edits: Vec<Edit>,
+}
+
+impl PageLabels {
+    pub(super) fn of(chapter: &Chapter, record: &CheckRecord) -> PageLabels {
+        let labels = labels(chapter, record);
+        let edits = labels.iter().map(|(line, label)| label.before(chapter, *line)).collect();
+        let own = chapter.source.origins.partition_point(|at| at.file == chapter.source.at(0).file);
+        PageLabels { source: chapter.source.lines[..own].to_vec(), edits }
+    }
+
+    pub(super) fn put_into(&self, text: &str) -> String {
+        let given = Vec::from_iter(text.lines().map(str::to_owned));
+        let changes = similar::capture_diff_slices(Algorithm::Patience, &self.source, &given);
+
+        let mut edits = Vec::new();
+        for edit in &self.edits {
+            let line = edit.at.line - 1;
+            let Some(change) = changes.iter().find(|it| it.old_range().contains(&line)) else {
+                continue;
+            };
+            let mut moved = edit.clone();
+            moved.at.line = change.new_range().start + 1;
+            if matches!(change, DiffOp::Equal { .. }) {
+                moved.at.line += line - change.old_range().start;
+            } else if edit.remove > 0 {
+                continue;
+            }
+            edits.push(moved);
+        }
+        edit::apply(text, &Vec::from_iter(&edits))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+    use crate::record::check::Circumstances;
+
+    /// A page in which `|` is a line break, with the record of a check that it has passed.
+    fn checked(text: &str) -> (Chapter, CheckRecord) {
+        let text =
+            format!("<!-- quorate: nodes = ['web', 'db'] -->\n{}\n", text.replace('|', "\n"));
+        let read = |path: &str| match path {
+            "steps.md" => Ok("```sh\na\n```\n```sh\nb\n```\n".to_owned()),
+            "words.md" => Ok("Only words.\n".to_owned()),
+            _ => Err(std::io::ErrorKind::NotFound.into()),
+        };
+        let page = crate::document::marks::read("p.md", &text, &read).unwrap();
+        let circumstances = Circumstances {
+            date: "2027-01-04".to_owned(),
+            commit: Some("0123456789abcdef".to_owned()),
+            software: "Debian 13".to_owned(),
+            ..Circumstances::default()
+        };
+        let record = CheckRecord::passed(&page, Some(circumstances));
+        (page, record)
+    }
+
+    #[test]
+    fn label_says_where_a_block_ran_and_what_was_compared() {
+        for (text, expected) in [
+            ("```sh|a|```", "web · only ran"),
+            ("<!-- quorate: run node=all -->|```console|$ a|b|```", "web, db · output compared"),
+            ("```console|root@db:~# a|root@web:~# b|c|```", "db, web · output compared"),
+            ("```sh|a|```|<!-- quorate: expect [] -->", "web · only ran"),
+            ("```console|$ a|...|```", "web · only ran"),
+            ("```sh|a|```|<!-- quorate: expect|b|-->", "web · output compared with a hidden copy"),
+            ("<!-- quorate: skip reason=slow -->|```console|$ a|b|```", "not run: slow"),
+            ("<!-- quorate: file to=/a node=db -->|```|a|```", "db · saved"),
+            ("```sql|select 1;|```", "not run"),
+            ("```console|# apt update|$ a|```", "web · only ran · `apt update` not run"),
+            ("<!-- quorate: setup|a|-->", ""),
+        ] {
+            let (page, record) = checked(text);
+            let labels = labels(&page, &record).into_values().map(|label| label.text);
+            assert_eq!(Vec::from_iter(labels).join("|"), expected, "{text}");
+        }
+    }
+
+    #[test]
+    fn summary_counts_included_steps_as_not_run() {
+        for (include, expected) in [
+            ("{{#include steps.md}}", ", 2 did not run."),
+            ("--8<-- \"steps.md\"", ", 2 did not run."),
+            ("{% include-markdown './steps.md' %}", ", 2 did not run."),
+            ("```{include} steps.md|```", ", 2 did not run."),
+            ("{{% include \"elsewhere\" %}}", ", 1 did not run."),
+            ("```|{{#include setup.sh}}|```", ", 1 did not run."),
+            ("{{#include words.md}}", "."),
+            ("```yaml|{{#include a.yaml}}|```", "."),
+            ("import Tabs from '@theme/Tabs';", "."),
+        ] {
+            let (page, record) = checked(&format!("```sh|a|```||{include}"));
+            let start = "Checked on 2027-01-04 on 2 machines with Debian 13, at commit 01234567.";
+            assert_eq!(summary(&page, &record), format!("{start} 1 block only ran{expected}"));
+        }
+    }
+
+    #[test]
+    fn labels_keep_lists_quotations_and_included_text() {
+        let html = |text: &str| {
+            let mut html = String::new();
+            pulldown_cmark::html::push_html(&mut html, pulldown_cmark::Parser::new(text));
+            let added = regex::Regex::new(r"<!--.*?-->|<div class=.checked.*?</div>|\s").unwrap();
+            (html.matches("only ran").count(), added.replace_all(&html, "").into_owned())
+        };
+        for text in [
+            "1. Run:|   ```sh|   a|   ```|2. Done",
+            "1. Run:||   ```sh|   a|   ```||2. Done",
+            "- ```sh|  a|  ```|- Done",
+            "> Run:|> ```sh|> a|> ```",
+            "Run:||<!-- quorate: run -->||    a",
+            "{{#include words.md}}||```sh|a|```",
+        ] {
+            let (page, record) = checked(text);
+            let given = page.source.text().replace("{{#include words.md}}", "Only\n\nwords.");
+            let labelled = PageLabels::of(&page, &record).put_into(&given);
+            assert_eq!(html(&labelled), (1, html(&given).1), "{labelled}");
+        }
+    }
+}
