@@ -11,6 +11,10 @@ updates:
       default-days: 7
     allow:
       - dependency-type: all
+    # Cargo.toml pins these two.
+    ignore:
+      - dependency-name: idna_adapter
+      - dependency-name: minijinja
     groups:
       crates:
         update-types: [minor, patch]

@@ -3,7 +3,7 @@ name: ci
 
 on:
   push:
-    branches: [main]
+    branches: ["**"]
   pull_request:
   workflow_call:
 
@@ -12,6 +12,8 @@ permissions:
 
 jobs:
   check:
+    # Other branches are checked in their pull requests.
+    if: github.event_name != 'push' || github.ref_type == 'tag' || github.ref == format('refs/heads/{0}', github.event.repository.default_branch)
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:
@@ -23,6 +25,7 @@ jobs:
 
   # A newcomer has the newest Rust, is not root, and tries cargo's own commands first.
   stable:
+    if: github.event_name != 'push' || github.ref_type == 'tag' || github.ref == format('refs/heads/{0}', github.event.repository.default_branch)
     runs-on: ubuntu-24.04
     timeout-minutes: 90
     steps:

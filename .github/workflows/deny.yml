@@ -1,14 +1,11 @@
 # Checks the dependencies against deny.toml: advisories, licences, duplicate versions and sources.
-# It also runs every day, because an advisory can appear without a commit.
 name: deny
 
 on:
   push:
-    branches: [main]
+    branches: ["**"]
   pull_request:
     paths: ["**/Cargo.toml", Cargo.lock, deny.toml, .github/workflows/deny.yml]
-  schedule:
-    - cron: "17 4 * * *"
   workflow_dispatch:
   workflow_call:
 
@@ -17,6 +14,8 @@ permissions:
 
 jobs:
   deny:
+    # Other branches are checked in their pull requests.
+    if: github.event_name != 'push' || github.ref_type == 'tag' || github.ref == format('refs/heads/{0}', github.event.repository.default_branch)
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     steps:

@@ -1,28 +1,35 @@
-# Runs the commands of the book for each change, and publishes the main branch on GitHub Pages.
+# Runs the commands of the book for each change, and publishes the default branch on GitHub Pages.
 # In the settings of the repository, set Pages > Source to "GitHub Actions".
 name: book
 
 on:
   push:
-    branches: [main]
   pull_request:
-  # The weekly run shows whether the book still fits today's packages.
-  schedule:
-    - cron: "17 4 * * 1"
   workflow_dispatch:
+  workflow_call:
+    inputs:
+      update:
+        description: Install today's packages
+        type: boolean
 
 permissions:
   contents: read
 
 jobs:
   check:
+    # Other branches are checked in their pull requests.
+    if: github.event_name != 'push' || github.ref == format('refs/heads/{0}', github.event.repository.default_branch)
     runs-on: ubuntu-24.04
     timeout-minutes: 90
+    outputs:
+      publishes: ${{ env.PUBLISHES }}
     env:
+      # A schedule always runs on the default branch.
+      PUBLISHES: ${{ github.event_name == 'schedule' || github.ref == format('refs/heads/{0}', github.event.repository.default_branch) }}
       # The tests check the book with this etcd and busybox too. Ubuntu has other builds.
       XTASK_PROGRAMS_FROM: bookworm
       CARGO_INCREMENTAL: "0"
-      UPDATE: ${{ github.event_name == 'schedule' && '--update' || '' }}
+      UPDATE: ${{ inputs.update && '--update' || '' }}
     steps:
       - uses: actions/checkout@v7
         with:
@@ -38,22 +45,23 @@ jobs:
           name: results
           path: ${{ runner.temp }}/book.xml
       - name: Build
-        if: github.ref == 'refs/heads/main'
+        if: env.PUBLISHES == 'true'
         run: cargo xtask book build --require-provenance --out "$RUNNER_TEMP/site"
       - name: Check the manual for authors
         run: cargo xtask book --book book/authors check --keep-going ${UPDATE:+"$UPDATE"}
       - name: Build the manual for authors
-        if: github.ref == 'refs/heads/main'
+        if: env.PUBLISHES == 'true'
         run: cargo xtask book --book book/authors build --require-provenance --out "$RUNNER_TEMP/site/authors"
       - uses: actions/upload-pages-artifact@v5
-        if: github.ref == 'refs/heads/main'
+        if: env.PUBLISHES == 'true'
         with:
           path: ${{ runner.temp }}/site
 
   publish:
     needs: check
-    if: github.ref == 'refs/heads/main'
+    if: needs.check.outputs.publishes == 'true'
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     concurrency: pages
     permissions:
       pages: write

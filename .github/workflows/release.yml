@@ -26,7 +26,10 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: sudo --preserve-env=RUSTUP_HOME env "PATH=$PATH" packaging/release build "$GITHUB_REF_NAME" "$RUNNER_TEMP/files"
+      - run: sudo --preserve-env=RUSTUP_HOME,QUORATE_BOOK_SOURCE env "PATH=$PATH" packaging/release build "$GITHUB_REF_NAME" "$RUNNER_TEMP/files"
+        env:
+          # `quorate-book new` writes this into its workflow.
+          QUORATE_BOOK_SOURCE: ${{ github.server_url }}/${{ github.repository }}#${{ github.sha }}
       - uses: actions/upload-artifact@v7
         with:
           name: files-${{ matrix.runner }}

@@ -10,6 +10,7 @@ mod mdbook;
 mod new;
 mod serve;
 mod site;
+mod source;
 
 use std::path::PathBuf;
 use std::process::ExitCode;

@@ -11,18 +11,19 @@ use chapters::project::Project;
 use lab::paths::Exit;
 use lab::ui::Ui;
 
+use crate::source::ProgramSource;
+
 /// The files of a new book, as path and text.
-const FILES: [(&str, &str); 4] = [
+const FILES: [(&str, &str); 5] = [
     ("book.toml", include_str!("../template/book.toml")),
     ("src/SUMMARY.md", include_str!("../template/src/SUMMARY.md")),
     ("src/first.md", include_str!("../template/src/first.md")),
     (WORKFLOW, include_str!("../template/publish.yml")),
+    (WEEKLY_WORKFLOW, include_str!("../template/publish-weekly.yml")),
 ];
 
 const WORKFLOW: &str = "publish.yml";
-
-/// In the workflow, this text stands for the address of quorate's repository.
-const REPOSITORY: &str = "ADDRESS_OF_QUORATE";
+const WEEKLY_WORKFLOW: &str = "publish-weekly.yml";
 
 /// Runs the command.
 pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
@@ -35,17 +36,26 @@ pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
     let full = fs::canonicalize(directory)?;
     let repository = full.ancestors().find(|folder| folder.join(".git").exists());
     let inside = repository.and_then(|root| full.strip_prefix(root).ok()).unwrap_or(Path::new(""));
+    let source = ProgramSource::find();
+    let (address, commit) = source.as_ref().map_or(("", ""), |it| (&it.address, &it.commit));
     for (path, text) in FILES {
         let text = text.replace("BOOK_DIRECTORY", &Path::new(".").join(inside).to_string_lossy());
-        let text = text.replace("VERSION_OF_QUORATE", concat!("v", env!("CARGO_PKG_VERSION")));
-        let text = match env!("CARGO_PKG_REPOSITORY") {
-            "" => text,
-            address => text.replace(REPOSITORY, address),
-        };
+        let text = text.replace("ADDRESS_OF_QUORATE", address).replace("COMMIT_OF_QUORATE", commit);
         fs::write(full.join(path), text).with_context(|| format!("cannot write {path}"))?;
     }
     let ui = Ui::new(false, false);
     ui.line("made", &FILES.map(|(path, _)| path).join(", "));
+    let both = format!("{WORKFLOW} and {WEEKLY_WORKFLOW}");
+    ui.line("publish", &format!("move {both} to .github/workflows/ in your repository"));
+    if !source.as_ref().is_some_and(ProgramSource::is_remote) {
+        let why = match source {
+            Some(ProgramSource { address, .. }) => format!("GitHub cannot reach {address}"),
+            None => "the source of this program is unknown".to_owned(),
+        };
+        let next = "set SOURCE and VERSION to a public clone of quorate, and one of its commits";
+        ui.line("", &format!("{why}; in {WORKFLOW}, {next}"));
+    }
+
     let options = Options { jobs: 1, ..Options::default() };
     let recorded = accept::run(
         &Project::at(directory)?,
@@ -58,15 +68,6 @@ pub(crate) fn run(directory: &Path) -> anyhow::Result<ExitCode> {
              {shown}"
         )
     })?;
-    ui.line("publish", &format!("move {WORKFLOW} to .github/workflows/ in your repository"));
-    let workflow = fs::read_to_string(full.join(WORKFLOW))?;
-    if let Some(index) = workflow.lines().position(|line| line.contains(REPOSITORY)) {
-        let text = format!(
-            "in its line {}, replace {REPOSITORY} with the address of quorate's repository",
-            index + 1
-        );
-        ui.line("", &text);
-    }
     ui.line("next", &format!("cd {shown} && quorate-book write"));
     Ok(code)
 }

@@ -1,36 +1,51 @@
-# Runs the commands of the book for each change, and publishes the main branch on GitHub Pages.
+# Runs the commands of the book for each change, and publishes the default branch on GitHub Pages.
 # In the settings of the repository, set Pages > Source to "GitHub Actions".
 name: book
 
 on:
   push:
-    branches: [main]
   pull_request:
-  # The weekly run shows whether the book still fits today's packages.
-  schedule:
-    - cron: "17 4 * * 1"
   workflow_dispatch:
+  workflow_call:
+    inputs:
+      update:
+        description: Install today's packages
+        type: boolean
 
 permissions:
   contents: read
 
 jobs:
   check:
+    # Other branches are checked in their pull requests.
+    if: github.event_name != 'push' || github.ref == format('refs/heads/{0}', github.event.repository.default_branch)
     runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    outputs:
+      publishes: ${{ env.PUBLISHES }}
     env:
+      # A schedule always runs on the default branch.
+      PUBLISHES: ${{ github.event_name == 'schedule' || github.ref == format('refs/heads/{0}', github.event.repository.default_branch) }}
       BOOK: "BOOK_DIRECTORY"
-      VERSION: VERSION_OF_QUORATE
-      UPDATE: ${{ github.event_name == 'schedule' && '--update' || '' }}
+      # The repository of quorate-book, and the commit to install.
+      SOURCE: "ADDRESS_OF_QUORATE"
+      VERSION: "COMMIT_OF_QUORATE"
+      UPDATE: ${{ inputs.update && '--update' || '' }}
     steps:
       - uses: actions/checkout@v7
       - id: program
-        uses: actions/cache@v5
+        uses: actions/cache/restore@v5
         with:
           path: ~/.cargo/bin/quorate-book
           key: quorate-book-${{ env.VERSION }}-${{ runner.arch }}
       - name: Install
         if: steps.program.outputs.cache-hit != 'true'
-        run: cargo install --locked --git ADDRESS_OF_QUORATE --tag "$VERSION" quorate-book
+        run: cargo install --locked --git "$SOURCE" --rev "$VERSION" quorate-book
+      - uses: actions/cache/save@v5
+        if: steps.program.outputs.cache-hit != 'true'
+        with:
+          path: ~/.cargo/bin/quorate-book
+          key: ${{ steps.program.outputs.cache-primary-key }}
       - name: Prepare
         run: |
           sudo apt-get update
@@ -39,7 +54,7 @@ jobs:
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       # The saved images keep the versions of the packages. Only the weekly run starts without them.
       - id: saved
-        if: github.event_name != 'schedule'
+        if: ${{ !inputs.update }}
         uses: actions/cache/restore@v5
         with:
           path: ~/nodes.tar
@@ -53,13 +68,15 @@ jobs:
         run: quorate-book --book "$BOOK" check --keep-going --junit "$RUNNER_TEMP/book.xml" ${UPDATE:+"$UPDATE"}
       - id: images
         name: Save the images
+        # Today's packages are kept only if the book passes with them.
+        if: success() || (failure() && !inputs.update)
         run: |
           ids=$(docker images --quiet localhost/quorate-book | sort)
           [ -n "$ids" ] || exit 0
           docker save --output ~/nodes.tar localhost/quorate-book
           echo "key=nodes-$VERSION-$(sha256sum <<<"$ids" | cut -c -16)" >>"$GITHUB_OUTPUT"
       - uses: actions/cache/save@v5
-        if: steps.images.outputs.key && steps.images.outputs.key != steps.saved.outputs.cache-matched-key
+        if: ${{ !cancelled() && steps.images.outputs.key && steps.images.outputs.key != steps.saved.outputs.cache-matched-key }}
         with:
           path: ~/nodes.tar
           key: ${{ steps.images.outputs.key }}
@@ -69,17 +86,18 @@ jobs:
           name: results
           path: ${{ runner.temp }}/book.xml
       - name: Build
-        if: github.ref == 'refs/heads/main'
+        if: env.PUBLISHES == 'true'
         run: quorate-book --book "$BOOK" build --require-provenance --out "$RUNNER_TEMP/site"
       - uses: actions/upload-pages-artifact@v5
-        if: github.ref == 'refs/heads/main'
+        if: env.PUBLISHES == 'true'
         with:
           path: ${{ runner.temp }}/site
 
   publish:
     needs: check
-    if: github.ref == 'refs/heads/main'
+    if: needs.check.outputs.publishes == 'true'
     runs-on: ubuntu-24.04
+    timeout-minutes: 15
     concurrency: pages
     permissions:
       pages: write

@@ -11,7 +11,9 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
     run(&mut book.shell("git init -q && quorate-book new docs"), 0);
     run(&mut book.shell("git add . && git -c user.name=a -c user.email=a@b commit -qm a"), 0);
     let workflow = book.read("docs/publish.yml");
-    assert_has(&workflow, &["BOOK: \"./docs\"", concat!("VERSION: v", env!("CARGO_PKG_VERSION"))]);
+    assert_has(&workflow, &["BOOK: \"./docs\"", "default_branch"]);
+    assert!(!workflow.contains("schedule:") && !workflow.contains("_OF_QUORATE"), "{workflow}");
+    assert_has(&book.read("docs/publish-weekly.yml"), &["schedule:", "workflows/publish.yml"]);
     let lines = workflow.lines().filter_map(|line| line.trim().strip_prefix("run: quorate-book "));
     let [check, build] = lines.collect::<Vec<_>>()[..] else { panic!("{workflow}") };
     let step = |line: &str, code| {
@@ -27,6 +29,8 @@ fn engine_new_book_passes_the_lines_of_its_workflow() {
         &page,
         &["Checked on ", "on 2 machines with Debian 13 and python3 3.", "power supply"],
     );
+    assert_has(&page, &["quorate-book --book docs tour --chapter first", " · output compared"]);
+    assert!(page.find("Checked on ") > page.find("power supply"), "the book opens with its text");
     assert!(!page.contains("cargo xtask") && !page.contains("href=\"/"), "{page}");
     assert_eq!(book.containers(), "");
 }
