@@ -15,7 +15,6 @@ mod runs;
 mod services;
 mod sites;
 mod store;
-mod turns;
 mod undo;
 mod world;
 

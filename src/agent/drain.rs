@@ -21,7 +21,7 @@ use quorate_exchange::exchange::acks::{self, Request};
 use quorate_exchange::exchange::convergence::{ConvergenceRecord, FailedDrain, WHY_MAX};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::gate::collectors::Collectors;
-use quorate_exchange::gate::{DrainReport, Round};
+use quorate_host::services::{DrainReport, Round};
 
 /// The request of a killed agent disappears after this time.
 const REQUEST_LEASE: Duration = Duration::from_secs(15);

@@ -1,5 +1,5 @@
-//! Connects a [`Locker`] to the store. The locker lives in the agent's loop, so no restart can
-//! begin between the decision to release a lock and the request.
+//! Connects the locker of the services to the store. It lives in the agent's loop, so no restart
+//! can begin between the decision to release a lock and the request.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
 use quorate_base::deadline::until;
-use quorate_base::ident::HostName;
 use quorate_base::store::follow::{FollowEvent, follow};
 use quorate_base::store::retry::Backoff;
-use quorate_base::store::{Committed, Store, StoreError};
+use quorate_base::store::{Committed, LeaseId, Store, StoreError};
 use quorate_base::task;
-use quorate_exchange::locks::{self, Demand, Locker, Request};
+use quorate_exchange::locks;
+use quorate_host::services::{LockEvent, LockRequest};
 
 /// How long a dead host keeps its place in the queue.
 const PLACE_LEASE: Duration = Duration::from_secs(10);
@@ -24,7 +24,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Follows the locks of all hosts, and writes those of this one.
 pub(super) struct LockClient {
-    pub(super) locker: Locker,
     store: Arc<dyn Store>,
     events: mpsc::Receiver<FollowEvent>,
     answer: Option<BoxFuture<'static, Result<Committed, StoreError>>>,
@@ -34,9 +33,8 @@ pub(super) struct LockClient {
 }
 
 impl LockClient {
-    pub(super) fn start(store: Arc<dyn Store>, host: HostName) -> LockClient {
+    pub(super) fn start(store: Arc<dyn Store>) -> LockClient {
         LockClient {
-            locker: Locker::new(host),
             events: follow(store.clone(), &locks::prefix()),
             store,
             answer: None,
@@ -46,9 +44,8 @@ impl LockClient {
         }
     }
 
-    /// Starts the next request, if one is due.
-    pub(super) fn pursue(&mut self, demand: &Demand) {
-        let Some(request) = self.locker.next_request(demand) else { return };
+    /// The request starts with the next call of [`LockClient::next`].
+    pub(super) fn send(&mut self, request: LockRequest) {
         let sent = timeout(REQUEST_TIMEOUT, send(self.store.clone(), request));
         let silence = |_| {
             let seconds = REQUEST_TIMEOUT.as_secs();
@@ -58,10 +55,9 @@ impl LockClient {
         self.pause_ends = None;
     }
 
-    /// Waits until the locker may have something new to decide. Cancel-safe.
-    pub(super) async fn changed(&mut self) {
+    /// Keeps the `lease` of the host's place in the queue alive meanwhile. Cancel-safe.
+    pub(super) async fn next(&mut self, lease: Option<LeaseId>) -> LockEvent {
         loop {
-            let lease = self.locker.place().and_then(|place| place.lease);
             let answer = async {
                 match &mut self.answer {
                     Some(answer) => answer.await,
@@ -69,15 +65,15 @@ impl LockClient {
                 }
             };
             tokio::select! {
-                Some(event) = self.events.recv() => return self.locker.observe(&event),
+                Some(event) = self.events.recv() => return LockEvent::Observed(event),
                 result = answer => {
                     self.answer = None;
                     self.pause_ends = Some(self.backoff.next_try());
-                    return self.locker.answered(result);
+                    return LockEvent::Answered(result);
                 }
                 () = until(self.pause_ends) => {
                     self.pause_ends = None;
-                    return self.locker.end_pause();
+                    return LockEvent::PauseEnded;
                 }
                 () = until(lease.map(|_| self.refresh_due)) => {}
             }
@@ -92,7 +88,7 @@ impl LockClient {
     }
 }
 
-async fn send(store: Arc<dyn Store>, request: Request) -> Result<Committed, StoreError> {
+async fn send(store: Arc<dyn Store>, request: LockRequest) -> Result<Committed, StoreError> {
     let lease = if request.needs_lease() { Some(store.grant(PLACE_LEASE).await?) } else { None };
     store.txn(request.txn(lease)).await
 }

@@ -8,11 +8,12 @@ use std::rc::Rc;
 
 use dice::Dice;
 use quorate::ident::HostName;
-use quorate::locks::{Claim, Demand, Locker, Names, Table, Wait, held_key, waiting_key};
+use quorate::locks::{Claim, Names, Table, Wait, held_key, waiting_key};
 use quorate::store::follow::FollowEvent;
 use quorate::store::{
     Batch, Change, Committed, Compare, Entry, LeaseId, Op, Snapshot, StoreError, Txn,
 };
+use quorate_host::services::{Demand, LockEvent, Locker};
 
 use super::asked;
 
@@ -166,7 +167,7 @@ impl World {
             return true;
         }
         let Some(answer) = host.answer.take() else { return false };
-        host.locker.as_mut().expect("the agent runs").answered(Ok(answer));
+        host.locker.as_mut().expect("the agent runs").take_event(LockEvent::Answered(Ok(answer)));
         true
     }
 
@@ -181,7 +182,7 @@ impl World {
             return true;
         };
         let Some(event) = watch.pop_front() else { return false };
-        host.locker.as_mut().expect("the agent runs").observe(&event);
+        host.locker.as_mut().expect("the agent runs").take_event(LockEvent::Observed(event));
         true
     }
 
@@ -190,16 +191,16 @@ impl World {
         let Some(locker) = &mut host.locker else { return };
         if host.request.is_some() || host.answer.take().is_some() {
             self.strays.extend(host.request.take());
-            locker.answered(Err(outage()));
+            locker.take_event(LockEvent::Answered(Err(outage())));
         }
-        locker.end_pause();
+        locker.take_event(LockEvent::PauseEnded);
     }
 
     fn lose_watch(&mut self, at: usize) {
         let host = &mut self.hosts[at];
         host.watch = None;
         if let Some(locker) = &mut host.locker {
-            locker.observe(&FollowEvent::Lost(outage()));
+            locker.take_event(LockEvent::Observed(FollowEvent::Lost(outage())));
         }
     }
 
@@ -264,7 +265,9 @@ impl World {
         for _ in 0..100 {
             let mut has_moved = false;
             for at in 0..self.hosts.len() {
-                self.hosts[at].locker.iter_mut().for_each(Locker::end_pause);
+                if let Some(locker) = &mut self.hosts[at].locker {
+                    locker.take_event(LockEvent::PauseEnded);
+                }
                 self.decide(at);
                 while self.carry_request(at) || self.carry_event(at) {
                     has_moved = true;

@@ -15,8 +15,8 @@ use quorate_base::ident::{HostName, ResourceId};
 use quorate_exchange::desired::{self, own_exports::OwnExport};
 use quorate_exchange::exchange::Address;
 use quorate_exchange::exchange::publish::plan::WantedExport;
-use quorate_exchange::gate::Offer;
 use quorate_exchange::gate::backends::{self, Backends};
+use quorate_host::services::Offer;
 use quorate_resources::engine::{Engine, State};
 use quorate_resources::kind::WAITS;
 

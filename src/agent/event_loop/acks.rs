@@ -142,7 +142,7 @@ impl Agent {
             engine.vertices().filter(|it| it.retry.is_some_and(|it| it.left.is_some()));
         !self.executor.brake.waiting().any(|id| resources.contains(id))
             && !resources.iter().rev().any(|id| engine.is_busy(id))
-            && self.executor.waiting.held.is_disjoint(resources)
+            && self.executor.services.held.changes().is_disjoint(resources)
             && !retried.any(|view| resources.contains(&view.id.resource))
     }
 

@@ -48,7 +48,7 @@ impl Agent {
         self.executor.surroundings.store = writable_store(&self.store, &site, host);
         if site.complete {
             self.executor.take_labels(&site.labels(host)).await;
-            self.publish_turns();
+            self.publish_started_exports();
         }
         self.desired.set_site(site);
         self.exports_changed().await;
@@ -73,7 +73,7 @@ impl Agent {
         let mut has_expanded = false;
         let mut needs_catalog = false;
         while let Some(effect) = self.desired.next_effect(start.elapsed(), &self.executor.engine) {
-            self.executor.report_turns(self.desired.has_delayed_exports());
+            self.executor.report_starts(self.desired.has_delayed_exports());
             match effect {
                 Effect::Ask(queries) => {
                     self.live.start(&queries);
@@ -112,7 +112,7 @@ impl Agent {
             }
         }
 
-        self.executor.report_turns(self.desired.has_delayed_exports());
+        self.executor.report_starts(self.desired.has_delayed_exports());
         if needs_catalog {
             self.compile_catalog_again().await;
         }
@@ -133,7 +133,7 @@ impl Agent {
         self.executor.engine.place_rules(run.rules);
         if self.executor.running.generation > 0 && Arc::ptr_eq(&run.graph, self.base_graph()) {
             if run.only_collected.is_none() {
-                self.guard_services(&self.executor.running.graph.clone());
+                self.executor.services.declare_graph(&self.executor.running.graph);
             }
             if self.executor.engine.has_new_rules() {
                 self.feed(Event::Due).await;
@@ -156,7 +156,7 @@ impl Agent {
         if run.may_change_paths {
             self.executor.managed_paths_changed().await;
         }
-        self.publish_turns();
+        self.publish_started_exports();
     }
 
     async fn reviewed(&mut self, has_become_whole: bool) {
@@ -168,7 +168,7 @@ impl Agent {
         }
         if has_become_whole {
             self.executor.managed_paths_changed().await;
-            self.publish_turns();
+            self.publish_started_exports();
         }
     }
 

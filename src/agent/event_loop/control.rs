@@ -64,7 +64,7 @@ impl Agent {
             return Ok("not paused".to_owned());
         };
         self.executor.set_paused(self.pause.ends.is_some()).await;
-        self.publish_turns();
+        self.publish_started_exports();
 
         let mut done = quorate_base::events::word(&action);
         let running = self.executor.engine.count(State::Running);

@@ -63,7 +63,7 @@ impl Agent {
     pub(super) fn report_deploy_activity(&self) {
         let Some(deploys) = &self.deploys else { return };
         let is_idle = self.executor.engine.is_quiescent()
-            && self.gate.turns.wanting_services().next().is_none()
+            && !self.executor.services.wants_turn()
             && self.exchange_wait().is_none();
         deploys.report_activity(self.desired.source().deploy.as_ref(), is_idle);
     }
@@ -78,7 +78,7 @@ impl Agent {
             return;
         }
         self.follow_other_hosts();
-        let turns = self.gate.turns.report(self);
+        let turns = self.executor.services.report(&self.executor.engine, &self.surroundings());
         self.note_turn_wait(turns.as_ref());
         self.update_reasons();
         let (generation, digest) =
@@ -95,7 +95,7 @@ impl Agent {
         self.describe_for_view(&mut record);
         let reasons = self.convergence.reasons.clone();
         let status = DeployStatus { reasons, ..self.deploy_status() };
-        record.failed_drain.clone_from(&self.gate.drain.last_failure);
+        record.failed_drain.clone_from(&self.draining.drain.last_failure);
         record.has_worked = self.convergence.deploy_memory.observe(&status, record.converged);
         self.exchange.publish_convergence(record.with_deploy(status));
     }
@@ -104,7 +104,7 @@ impl Agent {
         let first = |names: &[String]| names[..names.len().min(NAMES_MAX)].to_vec();
         record.roles = first(self.desired.source().roles());
         record.groups = first(self.desired.source().groups());
-        record.drained = self.gate.machine.is_drained();
+        record.drained = self.executor.services.gate().is_drained();
 
         let exporters = &mut self.convergence.exporters;
         if self.pause.ends.is_none() {
@@ -120,7 +120,7 @@ impl Agent {
     fn follow_other_hosts(&mut self) {
         let me = self.settings.host.as_str();
         let collects = self.desired.planner().exporters().iter().any(|host| host != me);
-        self.online_hosts.set_needed(&self.store, collects || self.gate.turns.competes());
+        self.online_hosts.set_needed(&self.store, collects || self.executor.services.competes());
     }
 
     /// The offline hosts whose exports this host applies, and since when they are offline.

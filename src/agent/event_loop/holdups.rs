@@ -12,7 +12,7 @@ use crate::agent::executor::disk_sync::DiskSync;
 use crate::protocol::status::StoreState;
 use quorate_base::ident::counted;
 use quorate_cluster::Role;
-use quorate_exchange::gate::Subject;
+use quorate_host::services::Subject;
 use quorate_protocol::verdict::{WaitCause, WaitReason};
 
 /// A mechanism that can hold a change back.
@@ -193,6 +193,7 @@ impl Agent {
 
     fn is_active(&self, holdup: Holdup) -> bool {
         let engine = &self.executor.engine;
+        let services = &self.executor.services;
         let deploys = self.deploys.as_ref();
         match holdup {
             Holdup::Lockout => self.lockout_reason(Duration::ZERO).is_some(),
@@ -200,9 +201,9 @@ impl Agent {
             Holdup::LiveValues => self.desired.awaited_answers().next().is_some(),
             Holdup::Resources => !engine.is_quiescent() || engine.awaiting_rules() > 0,
             Holdup::Brake => self.executor.brake.waiting().next().is_some(),
-            Holdup::Turn => self.gate.turns.wanting_services().next().is_some(),
-            Holdup::TurnChecks => self.gate.turns.checking_service().is_some(),
-            Holdup::FirstCheck => self.awaited_check().is_some(),
+            Holdup::Turn => services.wants_turn(),
+            Holdup::TurnChecks => services.checking_service().is_some(),
+            Holdup::FirstCheck => services.awaited_check(engine, &self.surroundings()).is_some(),
             Holdup::BusyInputs => self.inputs.is_waiting(),
             Holdup::Exchange => self.exchange_wait().is_some(),
             Holdup::NewExports => self.exchange.has_new_exports(),
@@ -210,15 +211,15 @@ impl Agent {
                 let running = self.desired.source().deploy.as_ref();
                 deploys.is_some_and(|deploys| !deploys.has_saved(running))
             }
-            Holdup::LockRelease => self.locks.is_releasing(),
+            Holdup::LockRelease => services.is_releasing_lock(),
             Holdup::DiskSync => {
                 self.executor.disk_sync.as_ref().is_some_and(|sync| !sync.is_done())
             }
             Holdup::OwnRestart => !self.shutdown.is_running() && self.own_service.is_restarting(),
             Holdup::Pause => self.pause.ends.is_some(),
-            Holdup::Reboot => self.gate.awaits_reboot(),
-            Holdup::HeldLocks => self.locks.holds_any(),
-            Holdup::WithheldExports => self.gate.machine.withholds_exports(),
+            Holdup::Reboot => self.draining.reboot_expires.is_some(),
+            Holdup::HeldLocks => services.holds_lock(),
+            Holdup::WithheldExports => services.gate().withholds_exports(),
             Holdup::DelayedExports => self.desired.has_delayed_exports(),
             Holdup::OtherDeploy => deploys.is_some_and(|deploys| deploys.postponed().is_some()),
             Holdup::Rules => self.desired.planner().delays().iter().any(|delay| !delay.is_work()),
@@ -232,6 +233,8 @@ impl Agent {
         let reason = |cause, subject: &str, why: &str, end: &str| {
             WaitReason::new(cause, subject, why, since, end)
         };
+        let services = &self.executor.services;
+        let around = &self.surroundings();
         let deploys = self.deploys.as_ref();
         match holdup {
             Holdup::Lockout => Vec::from_iter(self.lockout_reason(since)),
@@ -243,9 +246,9 @@ impl Agent {
                 .map(|query| reason(WaitCause::LiveValue, query, "has no answer yet", "it answers"))
                 .collect(),
             Holdup::Resources => self.resource_reasons(),
-            Holdup::Turn => self.turn_reasons(since),
+            Holdup::Turn => services.turn_reasons(since, around),
             Holdup::TurnChecks => {
-                let service = self.gate.turns.checking_service();
+                let service = services.checking_service();
                 let service = service.map_or("a service".to_owned(), ToString::to_string);
                 let end = "its checks have passed and its exports are in the store";
                 vec![reason(WaitCause::Order, &service, "is finishing its turn", end)]
@@ -257,7 +260,8 @@ impl Agent {
                 self.executor.brake.waiting().map(braked).collect()
             }
             Holdup::FirstCheck => {
-                let check = self.awaited_check().map_or("a check".to_owned(), ToString::to_string);
+                let check = services.awaited_check(&self.executor.engine, around);
+                let check = check.map_or("a check".to_owned(), ToString::to_string);
                 vec![reason(WaitCause::Probe, &check, "has no result yet", "its check ends")]
             }
             Holdup::BusyInputs => {
@@ -294,9 +298,9 @@ impl Agent {
                     pause.reason(since).ending_at(Some(until + Duration::from_millis(1)))
                 }))
             }
-            Holdup::Reboot => Vec::from_iter(self.gate_reason(&Subject::Reboot)),
-            Holdup::HeldLocks => Vec::from_iter(self.held_locks_reason(since)),
-            Holdup::WithheldExports => self.withheld_exports(),
+            Holdup::Reboot => Vec::from_iter(services.wait_reason(&Subject::Reboot, around)),
+            Holdup::HeldLocks => Vec::from_iter(services.held_locks_reason(since)),
+            Holdup::WithheldExports => services.export_reasons(around),
             Holdup::DelayedExports => {
                 let why = "is not exported yet, because it has not run";
                 let end = "the resources before it succeed";
@@ -350,7 +354,9 @@ impl Agent {
     fn resource_reasons(&self) -> Vec<WaitReason> {
         let mut all = Vec::new();
         for (id, mut reason) in self.executor.engine.wait_reasons() {
-            if let Some(reason) = self.gate_reason(&Subject::Resource(id.clone())) {
+            let subject = Subject::Resource(id.clone());
+            if let Some(reason) = self.executor.services.wait_reason(&subject, &self.surroundings())
+            {
                 all.push(reason);
                 continue;
             }

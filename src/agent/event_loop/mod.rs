@@ -10,16 +10,16 @@ mod catalog;
 mod control;
 mod convergence;
 mod expansion;
-mod gate;
 mod holdups;
 mod locks;
 mod probe_memory;
 mod sealed_values;
 mod secret_content;
+pub(super) mod services;
 mod serving;
 pub(super) mod startup;
 mod status;
-mod turn_host;
+mod surroundings;
 mod undos;
 mod verdict;
 
@@ -61,6 +61,7 @@ use quorate_base::store::follow::FollowEvent;
 use quorate_base::task;
 use quorate_cluster::ClusterStatus;
 use quorate_cluster::runtime::AgentOrder;
+use quorate_host::services::LockEvent;
 use quorate_resources::engine::Event;
 
 /// How many events the loop handles before it yields. The loop must yield because its thread may
@@ -96,7 +97,7 @@ struct Agent {
     saved_probes: probe_memory::ProbeMemory,
     own_service: Arc<OwnService>,
     executor: Executor,
-    gate: gate::Gating,
+    draining: services::Draining,
     holdups: holdups::Holdups,
     forgotten: verdict::Forgotten,
     online_hosts: OnlineHosts,
@@ -120,7 +121,7 @@ enum LoopEvent {
     Answers,
     Cluster,
     Collectors,
-    Locks,
+    Locks(Option<LockEvent>),
     OnlineHosts(FollowEvent),
     Request(Request),
     Control(Control),
@@ -143,10 +144,10 @@ impl Agent {
         self.report_completeness().await;
         let mut rounds = 0;
         while !self.executor.has_stopped() && self.shutdown.stage != ShutdownStage::Killed {
-            self.save_services().await;
             self.save_locks().await;
             self.save_probes().await;
             let due = self.next_due();
+            let lease = self.executor.services.locker().and_then(|locker| locker.place()?.lease);
             // All branches are cancel-safe: an event that is not selected stays for the next round.
             let event = tokio::select! {
                 event = self.executor.next() => LoopEvent::Executor(event),
@@ -158,31 +159,20 @@ impl Agent {
                     LoopEvent::Answers
                 }
                 () = changed(&mut self.cluster) => LoopEvent::Cluster,
-                () = self.locks.changed() => LoopEvent::Locks,
+                event = self.locks.next(lease) => LoopEvent::Locks(event),
                 event = self.online_hosts.next() => LoopEvent::OnlineHosts(event),
                 Some(request) = self.requests.socket.requests.recv() => LoopEvent::Request(request),
                 Some(order) = self.requests.socket.controls.recv() => LoopEvent::Control(order),
                 Some(order) = self.orders.recv() => LoopEvent::Order(order),
                 signal = self.signals.next() => LoopEvent::Signal(signal),
-                Ok(()) = self.gate.drain.answers.changed() => LoopEvent::Collectors,
+                Ok(()) = self.draining.drain.answers.changed() => LoopEvent::Collectors,
                 () = until(due) => LoopEvent::Due,
             };
             let only_reads =
                 matches!(event, LoopEvent::Request(_) | LoopEvent::Control(Control::OwnStatus(_)));
             self.handle(event).await;
-            self.apply_desired().await;
-            self.take_inputs().await;
-            self.review_gate().await;
-            self.desired.review_own_exports(&self.executor.engine);
-            self.apply_desired().await;
-            self.review_undos().await;
-            self.update_shutdown_hook();
-            self.executor.sync_at_rest();
-            self.report_deploy_activity();
-            self.report_completeness().await;
-            let end = self.log_convergence();
-            self.feed_all(end).await;
-            self.publish_convergence();
+            self.decide().await;
+            self.report().await;
             if !only_reads {
                 self.requests.note_change();
             }
@@ -191,10 +181,40 @@ impl Agent {
                 tokio::task::yield_now().await;
             }
         }
-        self.save_services().await;
         if self.executor.has_stopped() {
             self.end_undos();
         }
+    }
+
+    /// Lets each component act on the last event. Each reads what those before it have decided.
+    async fn decide(&mut self) {
+        // First the graph. Inputs that change often wait until the engine has the others.
+        self.apply_desired().await;
+        self.take_inputs().await;
+
+        // The services judge the runs of that graph, and say which exports may be published.
+        self.review_services().await;
+
+        // A host that collects its own exports gets a new graph from that answer.
+        self.desired.review_own_exports(&self.executor.engine);
+        self.apply_desired().await;
+
+        // An undo needs the final graph, and waits for a held change.
+        self.review_undos().await;
+        self.update_shutdown_hook();
+    }
+
+    /// Tells others how far the host has got. This comes last, because any decision can add work.
+    async fn report(&mut self) {
+        // A sync that begins here is work too.
+        self.executor.sync_at_rest();
+        self.report_deploy_activity();
+
+        // The engine converges only once it knows that no work is left outside it.
+        self.report_completeness().await;
+        let end = self.log_convergence();
+        self.feed_all(end).await;
+        self.publish_convergence();
     }
 
     /// The cause of the graph that this event may lead to.
@@ -204,7 +224,7 @@ impl Agent {
             LoopEvent::Deploy(DeployEvent::Prepared(_)) => Some(Cause::Deploy),
             // A site that has to wait for the labels keeps its cause.
             _ if self.executor.running.generation == 0 || self.desired.pending().is_some() => None,
-            LoopEvent::Locks | LoopEvent::OnlineHosts(_) => None,
+            LoopEvent::Locks(_) | LoopEvent::OnlineHosts(_) => None,
             LoopEvent::FileRead(_) => Some(Cause::Edit),
             LoopEvent::Answers | LoopEvent::Facts | LoopEvent::Executor(_) => Some(Cause::Fact),
             LoopEvent::Exchange(ExchangeEvent::Site) => Some(Cause::Label),
@@ -254,9 +274,9 @@ impl Agent {
             // the loop checks for convergence after every event.
             LoopEvent::Cluster
             | LoopEvent::Collectors
+            | LoopEvent::Locks(None)
             | LoopEvent::Deploy(DeployEvent::Saved | DeployEvent::RolledBack(_)) => {}
-            // The review of the gate follows each event.
-            LoopEvent::Locks => {}
+            LoopEvent::Locks(Some(event)) => self.executor.services.take_lock_event(event),
             LoopEvent::OnlineHosts(event) => {
                 self.online_hosts.observe(event, self.executor.now().0)
             }
@@ -292,10 +312,12 @@ impl Agent {
         let look =
             self.desired.next_due().and_then(|due| self.executor.clock.start.checked_add(due));
         let waits = self.convergence.waits_due;
-        let gate = self.gate.next_due(self.executor.clock.start);
-        let (runs, turn) =
-            (self.executor.next_due(), self.inputs.next_due(self.executor.clock.start));
-        [runs, turn, look, waits, gate, self.shutdown.deadline(), self.pause.ends]
+        let start = self.executor.clock.start;
+        let services = self.executor.services.next_due().map(|due| start + due);
+        let runs = self.executor.next_due();
+        let inputs = self.inputs.next_due(start);
+        let reboot = self.draining.reboot_expires;
+        [runs, inputs, look, waits, services, reboot, self.shutdown.deadline(), self.pause.ends]
             .into_iter()
             .flatten()
             .min()
@@ -342,7 +364,7 @@ impl Agent {
 
     /// Passes the executor's results on to the other components.
     async fn follow_up(&mut self) {
-        self.publish_turns();
+        self.publish_started_exports();
         let news = self.executor.take_news();
         let ExecutorNews { removed, is_graph_file_touched, .. } = &news;
         if *is_graph_file_touched {
@@ -364,7 +386,7 @@ impl Agent {
     /// Sends an event to the engine.
     async fn feed(&mut self, event: Event) {
         self.executor.feed(event).await;
-        self.publish_turns();
+        self.publish_started_exports();
     }
 
     async fn feed_all(&mut self, event: Option<Event>) {
@@ -374,12 +396,12 @@ impl Agent {
     }
 
     /// Publishes each waiting export whose resource has now started to run on this host.
-    fn publish_turns(&mut self) {
-        let turns = self.executor.take_turns();
-        if !turns.is_empty() {
-            let ready = turns.iter().filter_map(|id| self.desired.note_started(id));
+    fn publish_started_exports(&mut self) {
+        let started = self.executor.take_started();
+        if !started.is_empty() {
+            let ready = started.iter().filter_map(|id| self.desired.note_started(id));
             self.exchange.release(&Vec::from_iter(ready));
-            self.executor.report_turns(self.desired.has_delayed_exports());
+            self.executor.report_starts(self.desired.has_delayed_exports());
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Tells a job whether this host serves, and systemd what must outlast the drain at a shutdown.
+//! Tells a job whether this host is healthy, and systemd what must outlast the drain at a shutdown.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +12,7 @@ impl Agent {
     pub(super) fn service_gaps(&self, recheck: bool) -> Vec<ServiceGap> {
         let graph = &self.executor.running.graph;
         let board = self.executor.notes.health();
-        let backends = self.gate.machine.backends();
+        let backends = self.executor.services.gate().backends();
         let gap = |subject: &ResourceId, check: &ResourceId| {
             let limit = probe_timeout(graph.vertices.get(check).map(|vertex| &vertex.fields));
             ServiceGap { subject: subject.to_string(), limit_seconds: limit.as_secs() }
@@ -45,7 +45,7 @@ impl Agent {
         if !self.shutdown_hook.is_outdated(running.generation) || self.settings.noop {
             return;
         }
-        let terms = self.gate.machine.backends().values().map(|backend| &backend.terms);
+        let terms = self.executor.services.gate().backends().values().map(|backend| &backend.terms);
         let Some(limit) = terms.map(|terms| terms.drain_limit + terms.linger).max() else { return };
 
         let vertices = running.graph.vertices.values();

@@ -10,7 +10,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::Agent;
 use super::convergence::Convergence;
-use super::gate::Gating;
+use super::services::Draining;
 use crate::agent::deploys::DeployFollower;
 use crate::agent::desired::{Desired, Inputs, Options};
 use crate::agent::drain::Drain;
@@ -410,7 +410,7 @@ impl RunningAgent {
             locks: super::locks::Locks::recall(&state_dir),
             saved_probes: Default::default(),
             own_service,
-            gate: Gating::new(Drain::start(store.clone(), host.clone()), &state_dir),
+            draining: Draining::new(Drain::start(store.clone(), host.clone())),
             state_dir,
             instance: folder.identity().instance,
             cluster: membership.status(),

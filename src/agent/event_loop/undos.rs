@@ -128,7 +128,7 @@ impl Agent {
                     let graph = self.take_arrangement(arrangement);
                     if is_new_graph || graph != self.executor.running.graph {
                         self.executor.pass_on_refreshes(&graph);
-                        self.guard_services(&graph);
+                        self.executor.services.declare_graph(&graph);
                         self.start_graph(graph).await;
                     }
                 }
@@ -206,7 +206,7 @@ impl Agent {
         if !has_same_ids {
             self.executor.pass_on_refreshes(&graph);
         }
-        self.guard_services(&graph);
+        self.executor.services.declare_graph(&graph);
         self.start_graph(graph).await;
     }
 
@@ -225,7 +225,8 @@ impl Agent {
             let owners = self.take_owners(self.base_graph().clone());
             self.feed_undoer(Event::Changed(Inputs { owners, conditions })).await;
         }
-        let only_checks = self.pause.ends.is_some() || !self.executor.waiting.held.is_empty();
+        let only_checks =
+            self.pause.ends.is_some() || !self.executor.services.held.changes().is_empty();
         if !self.executor.engine.is_quiescent() || only_checks {
             return;
         }

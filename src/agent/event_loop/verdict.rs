@@ -172,7 +172,7 @@ impl Agent {
             let differing = engine.in_state(State::WouldChange);
             let differing = differing.filter(|view| {
                 self.executor.loop_of(view.id).is_empty()
-                    && !self.executor.waiting.held.contains(&view.id.resource)
+                    && !self.executor.services.held.changes().contains(&view.id.resource)
             });
             let resources = differing.map(|view| (&view.id.resource, view.since.0)).collect();
             add(WaitCause::Noop, resources, "only checked, because of `noop`", "you turn that off");

@@ -4,9 +4,9 @@
 mod batch;
 mod braking;
 mod causes;
-mod deferral;
 pub(crate) mod disk_sync;
 mod failed_changes;
+mod holding;
 #[cfg(test)]
 mod kept_tests;
 pub(crate) mod log_once;
@@ -21,7 +21,6 @@ pub(crate) mod runs;
 mod safeguards;
 pub(crate) mod threads;
 mod unrefreshed;
-mod waiting;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
@@ -43,8 +42,8 @@ use self::run_queue::QueuedRun;
 use self::runs::{RunEnd, Runs};
 use self::safeguards::Safeguards;
 use self::unrefreshed::{ChangeReviews, ReviewedRun};
-use self::waiting::WaitingChanges;
 use super::copies::Copies;
+use super::event_loop::services::recall_services;
 use super::settings::Settings;
 use super::watch::vertices::{WatchNews, Watches};
 use super::watch::{CommandEvents, FileWatcherError, WatchEvent};
@@ -55,8 +54,9 @@ use quorate_base::spec::Fields;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Change, Store};
 use quorate_exchange::exchange::{Address, Export};
+use quorate_host::services::{HostServices, RunTerms};
 use quorate_resources::engine::brake::{Brake, Start};
-use quorate_resources::engine::{Command, Engine, Event, Options, State, VertexId};
+use quorate_resources::engine::{Command, Engine, Event, Options, VertexId};
 use quorate_resources::graph::{Graph, Vertex, catalog};
 use quorate_resources::kind::ledger::Ledger;
 use quorate_resources::kind::{
@@ -71,6 +71,7 @@ const BATCH: usize = 256;
 /// The running graph, its engine, and everything that its resources need.
 pub(super) struct Executor {
     pub(super) engine: Engine,
+    pub(super) services: HostServices,
     pub(super) brake: Brake,
     pub(super) running: RunningGraph,
     pub(super) watches: Watches,
@@ -86,18 +87,13 @@ pub(super) struct Executor {
     failures: retries::Failures,
     reviews: ChangeReviews,
     prerequisites: Prerequisites,
-    pub(super) waiting: WaitingChanges,
     pub(super) causes: Causes,
     pub(super) copies: Copies,
     pub(super) safeguards: Safeguards,
     /// The sealed exports whose values are among the secrets of this host.
     pub(super) opened_exports: BTreeMap<Address, Arc<Export>>,
-    /// Whether runs only check, because of `quorate pause`.
-    is_paused: bool,
     /// Whether the agent exits once it has converged. It then makes no default retries.
     is_single_run: bool,
-    /// The resources that got a refresh while they could only check. They get it again afterwards.
-    held_refreshes: BTreeSet<ResourceId>,
     sources: EventSources,
     received: ReceivedValues,
     logged: LoggedResults,
@@ -198,10 +194,10 @@ struct EngineState {
 /// Events that other parts of the agent wait for.
 #[derive(Default)]
 struct Awaited {
-    /// If true, each resource is added to `turns` when it starts to run.
-    reports_turns: bool,
-    /// Resources that have started running since the last call of [`Executor::take_turns`].
-    turns: Vec<ResourceId>,
+    /// If true, each resource is added to `started` when it starts to run.
+    reports_starts: bool,
+    /// Resources that have started running since the last call of [`Executor::take_started`].
+    started: Vec<ResourceId>,
     /// Collected resources that are being removed, because their exports were withdrawn.
     removals: BTreeSet<ResourceId>,
 }
@@ -252,6 +248,7 @@ impl Executor {
         }
         Executor {
             engine,
+            services: recall_services(&surroundings.host, &surroundings.state_dir),
             brake: Brake::default(),
             running: RunningGraph::default(),
             watches,
@@ -262,9 +259,7 @@ impl Executor {
             copies: Copies::new(&surroundings.state_dir),
             opened_exports: BTreeMap::new(),
             safeguards: Safeguards::new(ledger),
-            is_paused: false,
             is_single_run: settings.converged.is_some_and(|converged| converged.exit),
-            held_refreshes: BTreeSet::new(),
             surroundings,
             monitors: Monitors::new(notes.health()),
             notes,
@@ -272,7 +267,6 @@ impl Executor {
             failures: retries::Failures::default(),
             reviews: ChangeReviews::default(),
             prerequisites: Prerequisites::default(),
-            waiting: WaitingChanges::default(),
             sources,
             received: ReceivedValues::default(),
             logged: LoggedResults::default(),
@@ -352,14 +346,14 @@ impl Executor {
     }
 
     /// If `wanted` is true, the executor keeps a list of the resources that start to run.
-    /// [`Executor::take_turns`] returns this list.
-    pub(super) fn report_turns(&mut self, wanted: bool) {
-        self.awaited.reports_turns = wanted;
+    /// [`Executor::take_started`] returns this list.
+    pub(super) fn report_starts(&mut self, wanted: bool) {
+        self.awaited.reports_starts = wanted;
     }
 
     /// Returns the resources that have started running since the last call.
-    pub(super) fn take_turns(&mut self) -> Vec<ResourceId> {
-        std::mem::take(&mut self.awaited.turns)
+    pub(super) fn take_started(&mut self) -> Vec<ResourceId> {
+        std::mem::take(&mut self.awaited.started)
     }
 
     /// Sets the list of collected resources that are being removed, and discards the previous list.
@@ -380,8 +374,8 @@ impl Executor {
 
     /// The time when the next timer is due.
     pub(super) fn next_due(&self) -> Option<Instant> {
-        let turn = self.brake.next_due().map(|due| self.clock.start + due.0);
-        [self.engine_says.wake_at, self.watches.next_tick(), turn].into_iter().flatten().min()
+        let braked = self.brake.next_due().map(|due| self.clock.start + due.0);
+        [self.engine_says.wake_at, self.watches.next_tick(), braked].into_iter().flatten().min()
     }
 
     /// Handles all timers that are due.
@@ -410,6 +404,7 @@ impl Executor {
     pub(super) async fn feed(&mut self, event: Event) {
         if matches!(event, Event::Stop | Event::Hurry) {
             self.engine_says.is_ending = true;
+            self.services.held.end();
             self.notes.announce_stop();
         }
         if matches!(event, Event::Revive) {
@@ -447,8 +442,8 @@ impl Executor {
             .with_copies(move || copying.copied_directories());
         self.prerequisites.mounts.expire();
         self.safeguards.take_graph(&graph);
-        self.monitors.take_graph(&graph);
-        self.waiting.take_graph(&graph);
+        self.monitor_recorded_probes();
+        self.services.held.take_graph(&graph);
         self.running.generation += 1;
         self.causes.graph(self.running.generation);
         self.running.since = since_1970();
@@ -480,22 +475,6 @@ impl Executor {
             self.causes.expect(&vertex.resource, self.causes.input);
             self.brake.grant(&vertex.resource);
             self.feed(Event::Touched(vertex)).await;
-        }
-    }
-
-    /// Begins or ends a pause. At its end, everything runs that was left alone.
-    pub(super) async fn set_paused(&mut self, is_paused: bool) {
-        if !std::mem::replace(&mut self.is_paused, is_paused) || is_paused {
-            return;
-        }
-        let left = self.engine.vertices().filter(|one| {
-            matches!(one.state, State::WouldChange | State::Running | State::Failed)
-                || self.held_refreshes.contains(&one.id.resource)
-        });
-        let touched: Vec<_> = left.map(|one| Event::Touched(one.id.clone())).collect();
-        // None may start before its predecessors are due too.
-        for event in [Event::Pause].into_iter().chain(touched).chain([Event::Resume]) {
-            self.feed(event).await;
         }
     }
 
@@ -621,12 +600,11 @@ impl Executor {
                     self.notes.forget(&vertex.resource);
                     self.failures.forget(&vertex.resource);
                     self.causes.take(&vertex.resource);
-                    self.held_refreshes.remove(&vertex.resource);
                 }
             }
             Command::Run { vertex, run, refresh, received } => {
-                if self.awaited.reports_turns {
-                    self.awaited.turns.push(vertex.resource.clone());
+                if self.awaited.reports_starts {
+                    self.awaited.started.push(vertex.resource.clone());
                 }
                 return self.start_or_queue(QueuedRun { vertex, run, refresh, received }).await;
             }
@@ -655,16 +633,13 @@ impl Executor {
     /// the resource's watch. If the old or the new watch has an error, the method returns an
     /// `Event::Watching`. That event clears the old error or reports the new one.
     async fn start(&mut self, queued: QueuedRun) -> Option<Event> {
-        let QueuedRun { vertex, run, mut refresh, received } = queued;
+        let QueuedRun { vertex, run, refresh, received } = queued;
         if let Err(why) = self.begin_attempt(&vertex) {
             return Some(Event::Finished { vertex, run, result: Err(why), sent: Fields::new() });
         }
-        let past = if self.waiting.is_unused() { None } else { Some(self.engine.past(&vertex)) };
+        let may_change = self.services.held.may_change(&mut self.engine, &vertex, run);
         let found = self.engine.vertex(&vertex)?;
-        let mut apply = !found.meta.noop && !self.is_paused;
-        let awaits_turn =
-            apply && past.is_some_and(|past| self.waiting.restricts(run, found, past));
-        apply &= !awaits_turn;
+        let mut apply = may_change && !found.meta.noop;
         let polled = found.meta.poll.is_some();
         let is_ordered = apply && found.meta.autoedge;
         let kept = (!received.is_empty()).then(|| received.clone());
@@ -698,9 +673,10 @@ impl Executor {
         if rearm {
             self.causes.expect(&vertex.resource, Cause::Refresh);
         }
-        match self.is_paused || awaits_turn {
-            true => self.held_refreshes.extend(refresh.then(|| vertex.resource.clone())),
-            false => refresh |= self.held_refreshes.remove(&vertex.resource),
+        let RunTerms { refresh, protected } =
+            self.services.held.start_run(&vertex.resource, run, refresh);
+        if let Some(services) = protected {
+            self.notes.permits().withhold(&vertex.resource, services);
         }
         let Start { delay, only_checks } = self.brake_start(&vertex, refresh, &*resource);
         apply &= !only_checks;

@@ -12,6 +12,7 @@ use quorate_base::events::{self, Action, Kind, journal};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 use quorate_base::{secrets, task};
+use quorate_host::services::RecordedProbes;
 use quorate_protocol::verdict::{HostProblem, ProblemKind};
 use quorate_resources::engine::{Event, State, Timestamp, VertexView};
 use quorate_resources::graph::Graph;
@@ -29,8 +30,6 @@ pub(super) struct Monitors {
     board: HealthBoard,
     pub(super) changes: watch::Receiver<()>,
     running: BTreeMap<ResourceId, Running>,
-    /// The probes of services that have not restarted yet, with the fields that they had before.
-    recorded: BTreeMap<ResourceId, Option<Fields>>,
     /// The alarms that the events have reported, and since when they last.
     reported: BTreeMap<ResourceId, (Alarm, Timestamp)>,
     /// The names of the probes that count as failed. This outlasts an edit, and the agent saves it.
@@ -69,17 +68,17 @@ impl Monitors {
             board: board.clone(),
             changes: board.subscribe(),
             running: BTreeMap::new(),
-            recorded: BTreeMap::new(),
             reported: BTreeMap::new(),
             failed_probes: BTreeSet::new(),
         }
     }
 
-    /// A resource keeps its monitor and its health unless its fields have changed.
-    pub(super) fn take_graph(&mut self, graph: &Graph) {
+    /// A resource keeps its monitor and its health unless its fields have changed. A service that
+    /// has not restarted yet keeps its `recorded` probes.
+    pub(super) fn take_graph(&mut self, graph: &Graph, recorded: &RecordedProbes) {
         let mut stopped = Vec::new();
         for (id, running) in &self.running {
-            let is_current = match (self.recorded.get(id), graph.vertices.get(id)) {
+            let is_current = match (recorded.get(id), graph.vertices.get(id)) {
                 (Some(fields), _) => fields.as_ref() == Some(&running.fields),
                 (None, Some(new)) => {
                     new.fields == running.fields
@@ -98,11 +97,11 @@ impl Monitors {
         self.failed_probes.retain(|name| {
             let id = ResourceId::new("probe", name.as_str());
             let probe = graph.vertices.get(&id);
-            self.recorded.contains_key(&id)
+            recorded.contains_key(&id)
                 || probe.is_some_and(|probe| probe.resource.monitor().is_some())
         });
 
-        for (id, fields) in self.recorded.clone() {
+        for (id, fields) in recorded.clone() {
             let Some(fields) = fields.filter(|_| !self.running.contains_key(&id)) else { continue };
             if let Some(Ok(probe)) = kind::find(id.kind()).map(|kind| kind.build(&id, &fields)) {
                 self.follow(&id, &fields, None, &*probe);
@@ -111,7 +110,7 @@ impl Monitors {
         for kind in MONITORED_KINDS {
             let from_kind = graph.vertices.range(ResourceId::new(kind, "")..);
             for (id, vertex) in from_kind.take_while(|(id, _)| id.kind() == kind) {
-                if vertex.receives.is_empty() && !self.recorded.contains_key(id) {
+                if vertex.receives.is_empty() && !recorded.contains_key(id) {
                     self.follow(id, &vertex.fields, None, &*vertex.resource);
                 }
             }
@@ -120,11 +119,6 @@ impl Monitors {
         for id in stopped.iter().filter(|id| !self.running.contains_key(id)) {
             self.board.remove(id);
         }
-    }
-
-    /// Takes effect with the next [`Self::take_graph`]. Returns whether anything has changed.
-    pub(super) fn set_recorded(&mut self, probes: BTreeMap<ResourceId, Option<Fields>>) -> bool {
-        std::mem::replace(&mut self.recorded, probes) != self.recorded
     }
 
     /// Lets a probe start over as an unhealthy one, so that it must pass `rise` times.

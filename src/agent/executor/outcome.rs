@@ -10,6 +10,7 @@ use super::runs::RunEnd;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
 use quorate_base::spec::Fields;
+use quorate_host::services::RunFate;
 use quorate_resources::engine::{self, Event, State, VertexId};
 use quorate_resources::graph::Origin;
 use quorate_resources::kind::ledger::UNDO;
@@ -138,11 +139,10 @@ impl Executor {
 
     /// Handles the result of a run.
     pub(super) async fn run_ended(&mut self, mut ended: RunEnd) {
-        if self.notes.permits().take_refusal(&ended.vertex.resource) {
-            return self.defer(ended).await;
+        let fate = self.judge_run(&mut ended);
+        if fate == RunFate::TakenBack {
+            return self.take_back(ended).await;
         }
-        self.notes.permits().end(&ended.vertex.resource);
-        let is_held = self.hold_change(&mut ended);
         self.note_change(&ended);
         let is_prerequisite = self.note_prerequisites(&mut ended);
         if let Some(limit) = self.runs.late.remove(&ended.run) {
@@ -161,7 +161,7 @@ impl Executor {
         }
         self.brake_end(&ended);
         let is_border = ended.resource.is_border();
-        if !is_border && !is_held {
+        if !is_border && fate != RunFate::Held {
             ended.span.in_scope(|| {
                 self.log_result(&ended.vertex, &ended.result, ended.refreshed, &ended.replaced)
             });

@@ -61,7 +61,7 @@ impl Executor {
     /// agent stops may be the reason for the stop, so it stays begun.
     pub(super) fn end_refresh(&self, to: &ResourceId, has_failed: bool) {
         let Some(refreshes) = self.notes.refreshes() else { return };
-        if (has_failed && self.engine_says.is_ending) || self.held_refreshes.contains(to) {
+        if (has_failed && self.engine_says.is_ending) || self.services.held.keeps_refresh(to) {
             return;
         }
         let vertex = self.running.graph.vertices.get(to);

@@ -77,7 +77,10 @@ impl Executor {
     /// Lets the engine retry a failed run, if its kind and its cause allow that.
     fn allow_default_retry(&mut self, vertex: &VertexId) {
         // A resource runs again anyway after a pause, and when its prerequisite arrives.
-        if self.is_single_run || self.is_paused || self.prerequisites.refused.contains(vertex) {
+        if self.is_single_run
+            || self.services.held.is_paused()
+            || self.prerequisites.refused.contains(vertex)
+        {
             return;
         }
 

@@ -12,20 +12,20 @@
 //! no earlier place, and no holder. Of two hosts, the one with the later place therefore sees one
 //! key of the other until that one has finished, however old its view is. No clock is involved.
 //!
-//! Two further keys serve [`crate::turns`]. `s/HOST/services` has the [`HostStanding`], which a
+//! Two further keys are for the turns. `s/HOST/services` has the [`HostStanding`], which a
 //! host writes no later than it releases a lock. `s/HOST/lock-pass` tells it that an operator has
 //! released it: from waiting for the locks that the key lists, or with an empty list from its
 //! failures.
 //!
-//! [`Table`] is the content of these keys, and [`Locker`] decides what one host writes.
+//! [`Table`] is the content of these keys, and the locker in `quorate_host` decides what one host writes.
 
-mod locker;
 mod standing;
 mod table;
 
-pub use self::locker::{Demand, Locker, Request};
-pub use self::standing::{FailedChange, HostStanding, ServiceChange, ServiceStanding};
+pub use self::standing::{
+    FailedChange, HostStanding, ServiceChange, ServiceStanding, encode_standing,
+};
 pub use self::table::{
-    Claim, LockRelease, LockRow, Names, Table, Wait, held_key, host_keys, mention, offline_advice,
-    prefix, waiting_key,
+    Claim, LockRelease, LockRow, Names, Table, Wait, encode, held_key, host_keys, mention,
+    offline_advice, pass_key, prefix, standing_key, waiting_key,
 };

@@ -66,7 +66,7 @@ struct StandingRecord {
     services: HostStanding,
 }
 
-pub(super) fn encode(services: &HostStanding) -> Vec<u8> {
+pub fn encode_standing(services: &HostStanding) -> Vec<u8> {
     let record = StandingRecord { v: VERSION, services: services.clone() };
     serde_json::to_vec(&record).expect("a record has only text keys, so encoding cannot fail")
 }

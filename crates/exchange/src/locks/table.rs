@@ -49,11 +49,11 @@ pub fn waiting_key(host: &HostName) -> String {
     keys::presence(host) + WAITING_SUFFIX
 }
 
-pub(super) fn pass_key(host: &HostName) -> String {
+pub fn pass_key(host: &HostName) -> String {
     keys::presence(host) + PASS_SUFFIX
 }
 
-pub(super) fn standing_key(host: &HostName) -> String {
+pub fn standing_key(host: &HostName) -> String {
     keys::presence(host) + STANDING_SUFFIX
 }
 
@@ -75,7 +75,7 @@ struct Record {
     locks: Names,
 }
 
-pub(super) fn encode(locks: &Names) -> Vec<u8> {
+pub fn encode(locks: &Names) -> Vec<u8> {
     let record = Record { v: VERSION, locks: locks.clone() };
     serde_json::to_vec(&record).expect("a record has only text keys, so encoding cannot fail")
 }
@@ -179,7 +179,7 @@ impl Table {
         table
     }
 
-    pub(super) fn change(&mut self, change: &Change) {
+    pub fn change(&mut self, change: &Change) {
         match change {
             Change::Put(entry) => self.set(&entry.key, Some(entry)),
             Change::Delete { key } => self.set(key, None),
@@ -211,7 +211,7 @@ impl Table {
     }
 
     /// Another host that holds one of these locks.
-    pub(super) fn holder(&self, host: &HostName, locks: &Names) -> Option<Wait> {
+    pub fn holder(&self, host: &HostName, locks: &Names) -> Option<Wait> {
         let mut others = self.held.iter().filter(|(holder, _)| *holder != host);
         others.find_map(|(holder, claim)| {
             Some(Wait::Held { lock: claim.shared(locks)?.clone(), holder: holder.clone() })
@@ -262,7 +262,7 @@ impl Table {
     }
 
     /// What keeps a host in the queue from taking its locks.
-    pub(super) fn obstacle(&self, host: &HostName) -> Option<Wait> {
+    pub fn obstacle(&self, host: &HostName) -> Option<Wait> {
         let place = self.waiting.get(host)?;
         if let Some(wait) = self.holder(host, &place.locks) {
             return Some(wait);

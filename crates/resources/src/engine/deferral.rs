@@ -3,7 +3,7 @@
 
 use super::phase::Phase;
 use super::view::SuccessorGate;
-use super::{Engine, RunId, State, VertexId};
+use super::{Engine, RunId, State, Timestamp, VertexId};
 use quorate_base::ident::ResourceId;
 
 impl Engine {
@@ -27,14 +27,28 @@ impl Engine {
         true
     }
 
+    /// Whether the resource waits for [`Engine::run_again`].
+    pub fn is_deferred(&self, id: &ResourceId) -> bool {
+        self.position(id)
+            .is_some_and(|at| self.slots[at].deferred_reasons >= self.slots[at].reasons)
+    }
+
     /// Lets a deferred resource run with the next step. Returns whether it was deferred.
     pub fn admit(&mut self, id: &ResourceId) -> bool {
-        let Some(at) = self.position(id) else { return false };
-        let was_deferred = std::mem::take(&mut self.slots[at].deferred_reasons) > 0;
-        if was_deferred {
-            self.mark(at);
+        let Some(at) = self.position(id).filter(|_| self.is_deferred(id)) else { return false };
+        self.slots[at].deferred_reasons = 0;
+        self.mark(at);
+        true
+    }
+
+    /// Lets a resource run with the next step, whether it was deferred or has ended. So several
+    /// resources can become due together, and none starts before its predecessors.
+    pub fn run_again(&mut self, now: Timestamp, id: &ResourceId) {
+        if !self.admit(id)
+            && let Some(at) = self.position(id)
+        {
+            self.touched(now, &self.slots[at].id.clone());
         }
-        was_deferred
     }
 
     /// Whether any version of the resource runs, or is going to.

@@ -13,6 +13,7 @@
 pub mod brake;
 mod convergence;
 mod deferral;
+mod edit_queues;
 mod event;
 mod graph_amend;
 mod graph_change;
@@ -26,7 +27,6 @@ mod run_end;
 mod tests;
 mod timeouts;
 mod timers;
-mod turns;
 mod vertex;
 mod view;
 mod waits;
@@ -35,13 +35,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use self::convergence::ConvergenceTimer;
+use self::edit_queues::EditQueues;
 pub use self::event::{Command, Event, Options, RunId, Timestamp, VertexId};
 use self::locks::Locks;
 use self::rule_places::RulePlaces;
 pub use self::run_end::timeout_message;
 use self::run_end::{RemovedVertex, RunEnd};
 use self::timers::Timers;
-use self::turns::Turns;
 use self::vertex::{VertexState, Watch};
 use self::view::Tally;
 pub use self::view::{Attempt, Blockage, Failure, Past, State, Summary, VertexView};
@@ -81,7 +81,7 @@ pub struct Engine {
     /// resource waits for the old run, so that a resource never has two runs at once.
     removed_runs: BTreeMap<ResourceId, RemovedVertex>,
     locks: Locks,
-    turns: Turns,
+    edits: EditQueues,
     rules: RulePlaces,
     /// The slots that the newest graph has added or replaced.
     newest_slots: Vec<usize>,
@@ -122,7 +122,7 @@ impl Engine {
             marked: BTreeSet::new(),
             removed_runs: BTreeMap::new(),
             locks: Locks::default(),
-            turns: Turns::default(),
+            edits: EditQueues::default(),
             rules: RulePlaces::default(),
             newest_slots: Vec::new(),
             timers: Timers::default(),
@@ -191,7 +191,7 @@ impl Engine {
         }
         self.follow_rules();
         self.update_states(now);
-        self.pass_turns();
+        self.start_next_edits();
         let open = matches!(self.mode, Mode::Going | Mode::Paused);
         if open {
             if std::mem::take(&mut self.check_found_work) {

@@ -62,8 +62,8 @@ pub(super) struct VertexState {
     pub(super) phase: Phase,
     /// The vertex must wait, because an earlier version of its resource is still running.
     pub(super) awaits_old_run: bool,
-    /// The vertex must wait, because another edit of its file has the turn.
-    pub(super) awaits_turn: bool,
+    /// The vertex must wait, because another edit of its file goes first.
+    pub(super) awaits_edit: bool,
     /// The vertex must wait, because a collect rule before it has no result yet.
     pub(super) awaits_rule: bool,
     /// Counts the triggers that this vertex has received, such as watch events and refreshes. A
@@ -155,7 +155,7 @@ impl VertexState {
             watch: Watch::Arming,
             phase: Phase::Idle,
             awaits_old_run: false,
-            awaits_turn: false,
+            awaits_edit: false,
             awaits_rule: false,
             reasons: 1,
             covered_reasons: 0,
@@ -406,7 +406,7 @@ impl VertexState {
             && self.is_dirty()
             && self.reasons > self.deferred_reasons
             && !self.awaits_old_run
-            && !self.awaits_turn
+            && !self.awaits_edit
             && !self.awaits_rule
             && self.unfinished_predecessors == 0
             && self.failed_predecessors == 0

@@ -233,7 +233,7 @@ impl Engine {
         let mut later = BTreeSet::new();
         while let Some(at) = next.pop() {
             let successors = self.slots[at].successors.iter().map(|it| it.to);
-            let successors = successors.chain(self.turns.follower(at));
+            let successors = successors.chain(self.edits.follower(at));
             next.extend(successors.filter(|to| later.insert(*to)));
         }
         later

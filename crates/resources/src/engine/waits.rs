@@ -57,7 +57,7 @@ impl Engine {
             let next = slot.bucket.as_ref().map(|bucket| bucket.next().0);
             reason(slot, WaitCause::Limit, "is delayed by its `limit`", "it may run again")
                 .ending_at(next)
-        } else if slot.awaits_turn {
+        } else if slot.awaits_edit {
             let why = "is waiting for another edit of its file";
             reason(slot, WaitCause::Order, why, "that edit is done")
         } else if slot.watch == Watch::Arming {

@@ -53,7 +53,7 @@ pub use self::managed_object::{Aspect, Conflict, conflict};
 pub use self::needs::{KnownFields, NewValue, named_abilities};
 pub use self::own_moves::{MoveAnnouncer, OwnMoves};
 pub use self::path_filter::PathFilter;
-pub use self::permits::{Permits, gives_access};
+pub use self::permits::{Permits, ProtectedServices, RunReport, gives_access};
 pub use self::preview::{Preview, Previews};
 pub use self::refreshes::Refreshes;
 pub(crate) use self::relations::OtherPackageFile;

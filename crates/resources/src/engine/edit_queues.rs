@@ -1,7 +1,7 @@
-//! Lets the edits of one file take turns, in the order of their ranks.
+//! Lets the edits of one file run one at a time, in the order of their ranks.
 //!
 //! Each edit causes an event for all others. If the first pending edit always went next, a file
-//! with n new lines would need n² runs. So the turn moves on to the end before it starts over.
+//! with n new lines would need n² runs. So the queue moves on to its end before it starts over.
 //!
 //! The order uses no edges. With edges, one failed `line` would block all later ones, including one
 //! that revokes somebody's access.
@@ -12,10 +12,10 @@ use super::{Engine, State};
 
 /// The queues of all files with several edits. Vertices are given by their slots.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct EditQueues {
     queues: Vec<FileQueue>,
     seats: BTreeMap<usize, Seat>,
-    /// The queues whose turn may have to move.
+    /// The queues whose next edit may have changed.
     changed: BTreeSet<usize>,
 }
 
@@ -44,7 +44,7 @@ impl FileQueue {
     }
 }
 
-impl Turns {
+impl EditQueues {
     /// The edit that follows this one in its file.
     pub(super) fn follower(&self, slot: usize) -> Option<usize> {
         let seat = self.seats.get(&slot)?;
@@ -53,11 +53,11 @@ impl Turns {
 }
 
 impl Engine {
-    /// Builds the queues for a new graph. Ranks follow all edges, so no turn contradicts an edge.
+    /// Builds the queues for a new graph. Ranks follow all edges, so no queue contradicts an edge.
     pub(super) fn seat_edits(&mut self) {
         let mut files: BTreeMap<String, Vec<usize>> = BTreeMap::new();
         for (at, slot) in self.slots.iter_mut().enumerate() {
-            if std::mem::take(&mut slot.awaits_turn) {
+            if std::mem::take(&mut slot.awaits_edit) {
                 self.marked.insert((slot.rank, at));
             }
             if let Some(file) = slot.vertex.edited_file() {
@@ -65,24 +65,24 @@ impl Engine {
             }
         }
 
-        self.turns = Turns::default();
+        self.edits = EditQueues::default();
         for mut members in files.into_values().filter(|members| members.len() > 1) {
             members.sort_by_key(|at| self.slots[*at].rank);
-            let queue = self.turns.queues.len();
+            let queue = self.edits.queues.len();
             for (place, &at) in members.iter().enumerate() {
-                self.turns.seats.insert(at, Seat { queue, place });
-                self.slots[at].awaits_turn = true;
+                self.edits.seats.insert(at, Seat { queue, place });
+                self.slots[at].awaits_edit = true;
                 self.mark(at);
             }
-            self.turns.queues.push(FileQueue { members, ..FileQueue::default() });
+            self.edits.queues.push(FileQueue { members, ..FileQueue::default() });
         }
     }
 
     /// The edits that get an event together with this one. Their own events arrive in any order,
     /// which must not decide the order in which a file gets its lines back.
     pub(super) fn edits_woken_with(&self, at: usize) -> Vec<usize> {
-        let Some(seat) = self.turns.seats.get(&at) else { return Vec::new() };
-        let queue = &self.turns.queues[seat.queue];
+        let Some(seat) = self.edits.seats.get(&at) else { return Vec::new() };
+        let queue = &self.edits.queues[seat.queue];
         if !queue.is_idle() {
             return Vec::new();
         }
@@ -96,8 +96,8 @@ impl Engine {
 
     /// Tells the queue of a vertex about its state.
     pub(super) fn update_seat(&mut self, at: usize) {
-        let Some(seat) = self.turns.seats.get(&at) else { return };
-        let queue = &mut self.turns.queues[seat.queue];
+        let Some(seat) = self.edits.seats.get(&at) else { return };
+        let queue = &mut self.edits.queues[seat.queue];
         queue.pending.remove(&seat.place);
         queue.running.remove(&seat.place);
 
@@ -113,13 +113,13 @@ impl Engine {
         {
             queue.pending.insert(seat.place);
         }
-        self.turns.changed.insert(seat.queue);
+        self.edits.changed.insert(seat.queue);
     }
 
-    /// Gives the turn to the next edit in each queue that has changed.
-    pub(super) fn pass_turns(&mut self) {
-        while let Some(changed) = self.turns.changed.pop_first() {
-            let queue = &mut self.turns.queues[changed];
+    /// Lets the next edit start in each queue that has changed.
+    pub(super) fn start_next_edits(&mut self) {
+        while let Some(changed) = self.edits.changed.pop_first() {
+            let queue = &mut self.edits.queues[changed];
             if queue.is_idle() {
                 queue.next_place = 0;
             }
@@ -133,7 +133,7 @@ impl Engine {
 
             let previous = std::mem::replace(&mut queue.holder, holder);
             for at in previous.into_iter().chain(holder) {
-                self.slots[at].awaits_turn = Some(at) != holder;
+                self.slots[at].awaits_edit = Some(at) != holder;
                 self.update_queues(at);
             }
         }

@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use super::TurnHost;
-use crate::exchange::Address;
-use crate::locks::{ServiceChange, ServiceStanding, Table, Wait, offline_advice};
+use super::view::{HostSurroundings, HostView};
 use quorate_base::ident::{HostName, listed, shown};
+use quorate_exchange::exchange::Address;
+use quorate_exchange::locks::{ServiceChange, ServiceStanding, Table, Wait, offline_advice};
 
 /// Why a host may not take its turn yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TurnWait {
+pub(super) enum TurnWait {
     Lock(Wait),
     /// The host does not know yet whether its service works.
     FirstCheck,
@@ -34,7 +34,7 @@ impl TurnWait {
     }
 
     /// Continues the word "until".
-    pub fn end(&self) -> String {
+    pub(super) fn end(&self) -> String {
         match self {
             TurnWait::Lock(_) => "the lock is free".to_owned(),
             TurnWait::FirstCheck => "that check ends".to_owned(),
@@ -51,9 +51,11 @@ impl TurnWait {
 
     /// What the operator of the waiting host `me` can do. Only a holder knows whether it restarts,
     /// is in maintenance or has a bad release, so a release is proposed only for an offline one.
-    pub fn advice(&self, me: &HostName, host: &dyn TurnHost) -> Option<String> {
+    pub(super) fn advice(&self, me: &HostName, around: &dyn HostSurroundings) -> Option<String> {
         Some(match self {
-            TurnWait::Lock(Wait::Held { holder, .. }) if host.is_online(holder) == Some(false) => {
+            TurnWait::Lock(Wait::Held { holder, .. })
+                if around.is_online(holder) == Some(false) =>
+            {
                 offline_advice(holder)
             }
             TurnWait::Lock(Wait::Held { holder, .. }) => {
@@ -100,12 +102,12 @@ pub(super) struct LockPeers<'a> {
     pub(super) me: &'a HostName,
     pub(super) lock: &'a str,
     pub(super) table: &'a Table,
-    pub(super) host: &'a dyn TurnHost,
+    pub(super) host: HostView<'a>,
 }
 
 impl LockPeers<'_> {
     fn services(&self) -> impl Iterator<Item = (&HostName, &ServiceStanding)> {
-        let counts = |name: &HostName| name != self.me && !self.host.is_decommissioned(name);
+        let counts = |name: &HostName| name != self.me && !self.host.around.is_decommissioned(name);
         let hosts = self.table.standings.iter().filter(move |(name, _)| counts(name));
         let all =
             hosts.flat_map(|(name, stored)| stored.services.iter().map(move |own| (name, own)));
@@ -122,7 +124,7 @@ impl LockPeers<'_> {
         let others: BTreeSet<&HostName> = self.services().map(|(name, _)| name).collect();
         let sick = self.sick();
         for other in others.difference(&sick) {
-            match self.host.is_online(other) {
+            match self.host.around.is_online(other) {
                 Some(true) => return None,
                 Some(false) => {}
                 None => return Some(TurnWait::Lock(Wait::Asking)),
@@ -133,13 +135,13 @@ impl LockPeers<'_> {
         }
 
         // An older agent has no standing. It serves if its export is in the store.
-        let Some(stored) = self.host.stored_exports() else {
+        let Some(stored) = self.host.around.stored_exports() else {
             return Some(TurnWait::Lock(Wait::Asking));
         };
         let is_older = |other: &&Address| {
             other.from != *self.me
                 && !self.table.standings.contains_key(&other.from)
-                && !self.host.is_decommissioned(&other.from)
+                && !self.host.around.is_decommissioned(&other.from)
         };
         if stored.iter().filter(is_older).any(|other| exports.iter().any(|own| is_twin(own, other)))
         {
@@ -181,7 +183,8 @@ impl LockPeers<'_> {
         let is_queued = |name: &HostName| {
             self.table.waiting.get(name).is_some_and(|place| place.locks.contains(self.lock))
         };
-        let may_queue = |name: &HostName| is_early && self.host.is_online(name) != Some(false);
+        let may_queue =
+            |name: &HostName| is_early && self.host.around.is_online(name) != Some(false);
         let first = self.sick().into_iter().find(|name| is_queued(name) || may_queue(name))?;
         Some(TurnWait::SickHostFirst(first.clone()))
     }

@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use super::declared::Service;
+use super::gate::{Gate, Offer, Subject};
 use super::record::{Definitions, ServiceRecord, Turn, TurnStage, fields_from_json, resource_id};
-use super::services::Service;
-use super::{CheckHealth, RunState, TurnEffect, TurnHost};
-use crate::exchange::Address;
-use crate::gate::backends::{Backend, Backends};
-use crate::gate::{Gate, Offer, Subject};
-use crate::locks::{FailedChange, ServiceChange, ServiceStanding};
+use super::turns::TurnEffect;
+use super::view::{CheckHealth, HostView, RunState};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::spec::Fields;
+use quorate_exchange::exchange::Address;
+use quorate_exchange::gate::backends::{Backend, Backends};
+use quorate_exchange::locks::{FailedChange, ServiceChange, ServiceStanding};
 use quorate_resources::kind::ledger::UNDO;
 
 /// How many failed changes, and how many earlier ones, a host remembers for one service.
@@ -46,7 +47,7 @@ pub(super) struct TrackedService {
     pub(super) id: ResourceId,
     pub(super) service: Service,
     pub(super) record: ServiceRecord,
-    /// Whether the record has changed since [`super::Turns`] last looked.
+    /// Whether the record has changed since [`super::turns::Turns`] last looked.
     pub(super) is_revised: bool,
     /// The parts whose definition is not that of the record.
     changed: Vec<ResourceId>,
@@ -242,9 +243,9 @@ impl TrackedService {
     /// The parts that have found something to change, and wait for the turn.
     pub(super) fn waiting_parts<'a>(
         &'a self,
-        host: &'a dyn TurnHost,
+        host: HostView<'a>,
     ) -> impl Iterator<Item = &'a ResourceId> {
-        let waiting = host.waiting_resources().iter();
+        let waiting = host.held.changes().iter();
         waiting.filter(|id| self.needs_turn_for(id))
     }
 
@@ -261,10 +262,10 @@ impl TrackedService {
 
     /// Whether the service can be restarted for a repair or a collected value, while its change
     /// goes on waiting.
-    pub(super) fn can_restart_without_change(&self, host: &dyn TurnHost) -> bool {
+    pub(super) fn can_restart_without_change(&self, host: HostView<'_>) -> bool {
         let name = self.id.to_string();
         let own = self.service.definitions.parts.get(&name);
-        host.asks_to_interrupt(&self.id)
+        host.held.asks_to_interrupt(&self.id)
             && self.in_effect().parts.get(&name) == own
             && self.waiting_parts(host).next().is_some()
     }
@@ -273,7 +274,7 @@ impl TrackedService {
         self.is_outdated
     }
 
-    fn progress(&self, host: &dyn TurnHost) -> Progress {
+    fn progress(&self, host: HostView<'_>) -> Progress {
         let own = host.run_state(&self.id);
         if own == RunState::Busy {
             return Progress::Busy;
@@ -301,7 +302,7 @@ impl TrackedService {
     }
 
     /// With exports, only their checks decide.
-    pub(super) fn condition(&self, host: &dyn TurnHost) -> Condition {
+    pub(super) fn condition(&self, host: HostView<'_>) -> Condition {
         let own = self.checks.iter().filter(|_| self.exports.is_empty());
         let mut condition = Condition::Healthy;
         for check in own.chain(self.exports.iter().map(|(_, check)| check)) {
@@ -321,7 +322,7 @@ impl TrackedService {
     }
 
     /// Whether an interruption could cost requests. A service in doubt counts as serving.
-    pub(super) fn may_serve(&self, host: &dyn TurnHost) -> bool {
+    pub(super) fn may_serve(&self, host: HostView<'_>) -> bool {
         self.record.has_worked && self.condition(host) != Condition::Sick
     }
 
@@ -357,7 +358,7 @@ impl TrackedService {
     }
 
     /// Begins a turn. One that follows an unfinished turn keeps the lock as that one would have.
-    pub(super) fn begin_turn(&mut self, stage: TurnStage, has_change: bool, host: &dyn TurnHost) {
+    pub(super) fn begin_turn(&mut self, stage: TurnStage, has_change: bool, host: HostView<'_>) {
         // A change that is replaced before it has passed must not go further either.
         let is_replaced =
             has_change && self.record.turn.as_ref().is_some_and(|turn| !turn.covers_wanted);
@@ -429,9 +430,10 @@ impl TrackedService {
     }
 
     /// Notes under which deploys the host wants its change, and tells the turn.
-    fn note_change(&mut self, host: &dyn TurnHost) {
+    fn note_change(&mut self, host: HostView<'_>) {
         let record = &mut self.record;
-        if let Some(deploy) = host.deploy().filter(|id| !record.wanted.deploys.contains(id)) {
+        if let Some(deploy) = host.around.deploy().filter(|id| !record.wanted.deploys.contains(id))
+        {
             record.wanted.add_deploy(deploy);
             self.is_revised = true;
         }
@@ -477,11 +479,11 @@ impl TrackedService {
     pub(super) fn settle(
         &mut self,
         gate: &mut Gate,
-        host: &dyn TurnHost,
+        host: HostView<'_>,
         is_away: bool,
     ) -> Option<TurnEffect> {
         self.note_change(host);
-        if let Some(can_reload) = host.can_reload(&self.id)
+        if let Some(can_reload) = host.held.can_reload(&self.id)
             && can_reload != self.record.can_reload
         {
             self.record.can_reload = can_reload;
@@ -528,7 +530,7 @@ impl TrackedService {
     }
 
     /// The service has run with the wanted definitions, or has needed no run for them.
-    fn replace_record(&mut self, host: &dyn TurnHost) {
+    fn replace_record(&mut self, host: HostView<'_>) {
         // A service that is meant to stay stopped begins anew when the site starts it again.
         self.record.has_worked &= !self.service.stays_stopped;
         self.record.running = self.record.has_worked.then(|| self.service.definitions.clone());
@@ -538,15 +540,10 @@ impl TrackedService {
         }
         self.is_outdated = false;
         self.note_change(host);
-        self.compare(host.name());
+        self.compare(host.name);
     }
 
-    fn judge(
-        &mut self,
-        progress: Progress,
-        gate: &Gate,
-        host: &dyn TurnHost,
-    ) -> Option<TurnEffect> {
+    fn judge(&mut self, progress: Progress, gate: &Gate, host: HostView<'_>) -> Option<TurnEffect> {
         let has_passed = self.verdict(progress, gate, host)?;
         if has_passed {
             self.record.turn = None;
@@ -563,7 +560,7 @@ impl TrackedService {
     }
 
     /// `None` while the turn is undecided.
-    fn verdict(&self, progress: Progress, gate: &Gate, host: &dyn TurnHost) -> Option<bool> {
+    fn verdict(&self, progress: Progress, gate: &Gate, host: HostView<'_>) -> Option<bool> {
         match progress {
             Progress::Busy => return None,
             Progress::Stuck | Progress::Broken => return Some(false),
@@ -587,15 +584,15 @@ impl TrackedService {
             }
             // An export whose content only the store has cannot return before the restart.
             let can_return = gate.backends().get(address).is_some_and(|own| own.content.is_some());
-            let is_back =
-                gate.offers().get(address) == Some(&Offer::Publish) && host.is_published(address);
+            let is_back = gate.offers().get(address) == Some(&Offer::Publish)
+                && host.around.is_published(address);
             is_decided &= is_back || !can_return;
         }
         is_decided.then_some(true)
     }
 
     /// Notes that the service works outside a turn.
-    fn adopt(&mut self, progress: Progress, host: &dyn TurnHost) {
+    fn adopt(&mut self, progress: Progress, host: HostView<'_>) {
         let can_work = !self.service.is_command && !self.service.stays_stopped;
         if !can_work || self.condition(host) != Condition::Healthy {
             return;
@@ -621,7 +618,7 @@ impl TrackedService {
 
     /// Follows whether the exports are in the store. The publisher's own view wavers with each
     /// write, so only a withdrawal or a refusal takes that back.
-    pub(super) fn follow_exports(&mut self, gate: &Gate, host: &dyn TurnHost) {
+    pub(super) fn follow_exports(&mut self, gate: &Gate, host: HostView<'_>) {
         let addresses = || self.exports.iter().map(|(address, _)| address);
         let is_gone = |address: &Address| {
             gate.offers().get(address) == Some(&Offer::Withdraw) || host.is_refused(address)
@@ -629,18 +626,18 @@ impl TrackedService {
         if addresses().any(is_gone) {
             self.is_published = false;
         } else if !self.is_published {
-            self.is_published = addresses().all(|address| host.is_published(address));
+            self.is_published = addresses().all(|address| host.around.is_published(address));
         }
     }
 
     /// Whether other hosts can rely on this one.
-    pub(super) fn serves(&self, host: &dyn TurnHost) -> bool {
+    pub(super) fn serves(&self, host: HostView<'_>) -> bool {
         let is_interrupted = matches!(self.stage(), Some(TurnStage::Changing | TurnStage::Away));
         self.is_published && !is_interrupted && self.condition(host) == Condition::Healthy
     }
 
     /// `None` for a service on which no other host can rely.
-    pub(super) fn standing(&self, host: &dyn TurnHost) -> Option<ServiceStanding> {
+    pub(super) fn standing(&self, host: HostView<'_>) -> Option<ServiceStanding> {
         if self.service.is_command || self.service.stays_stopped {
             return None;
         }

@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use crate::exchange::Address;
-use crate::gate::backends::{Backend, ExportContent};
-use crate::locks::{FailedChange, ServiceChange};
 use quorate_base::ident::{HostName, ResourceId};
 use quorate_base::secrets;
 use quorate_base::spec::{Fields, Value};
+use quorate_exchange::exchange::Address;
+use quorate_exchange::gate::backends::{Backend, ExportContent};
+use quorate_exchange::locks::{FailedChange, ServiceChange};
 
 const VERSION: u32 = 1;
 
@@ -19,19 +19,19 @@ type JsonFields = BTreeMap<String, Json>;
 
 /// What the site declares for a service. Resources are named as `kind[name]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Definitions {
+pub(super) struct Definitions {
     /// The digest of the service itself, and of each resource whose change would restart it.
-    pub parts: BTreeMap<String, String>,
+    pub(super) parts: BTreeMap<String, String>,
     /// All resources before the service. They are not undone while it still runs with them.
-    pub needs: BTreeSet<String>,
+    pub(super) needs: BTreeSet<String>,
     /// The probes and units that show whether it works, with the fields of each probe that repeats.
-    pub checks: BTreeMap<String, Option<JsonFields>>,
-    pub exports: Vec<RecordedExport>,
+    pub(super) checks: BTreeMap<String, Option<JsonFields>>,
+    pub(super) exports: Vec<RecordedExport>,
 }
 
 /// An export with `while`. Its recipients are missing, because they always follow the site.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RecordedExport {
+pub(super) struct RecordedExport {
     channel: String,
     kind: String,
     name: String,
@@ -44,7 +44,7 @@ pub struct RecordedExport {
 }
 
 impl RecordedExport {
-    pub fn of(address: &Address, backend: &Backend) -> Self {
+    pub(super) fn of(address: &Address, backend: &Backend) -> Self {
         let content = backend.content.as_ref();
         RecordedExport {
             channel: address.channel.clone(),

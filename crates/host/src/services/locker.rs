@@ -4,13 +4,12 @@
 //! So each request compares the keys of the host, and the host relies only on a record that it has
 //! written since it last asked for a release. That write makes all earlier requests fail.
 
-use super::standing::{self, HostStanding};
-use super::table::{
-    self, Claim, Names, Table, Wait, held_key, pass_key, standing_key, waiting_key,
-};
 use quorate_base::ident::HostName;
 use quorate_base::store::follow::FollowEvent;
 use quorate_base::store::{Committed, Compare, LeaseId, Op, StoreError, Txn};
+use quorate_exchange::locks::{
+    self, Claim, HostStanding, Names, Table, Wait, held_key, pass_key, standing_key, waiting_key,
+};
 
 /// What a host needs at present.
 #[derive(Clone, Debug, Default)]
@@ -23,6 +22,23 @@ pub struct Demand {
     pub standing: Option<HostStanding>,
     /// The revision of the operator's pass that the host has acted on.
     pub used_pass: Option<i64>,
+}
+
+impl Demand {
+    pub(super) fn needs(&self, lock: &String) -> bool {
+        self.keeps.contains(lock) || self.wanted.iter().any(|wanted| wanted.contains(lock))
+    }
+}
+
+/// What the store tells a [`Locker`].
+#[derive(Debug)]
+pub enum LockEvent {
+    /// News about the keys below [`locks::prefix`].
+    Observed(FollowEvent),
+    /// The result of the last request. [`LockEvent::PauseEnded`] must follow some time later.
+    Answered(Result<Committed, StoreError>),
+    /// Allows another request although the last one has shown no effect.
+    PauseEnded,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -45,7 +61,7 @@ struct Revisions {
 
 /// A write to the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
+pub struct LockRequest {
     host: HostName,
     step: Option<Step>,
     standing: Option<HostStanding>,
@@ -53,8 +69,8 @@ pub struct Request {
     expected: Revisions,
 }
 
-impl Request {
-    /// Whether [`Request::txn`] needs a new lease.
+impl LockRequest {
+    /// Whether [`LockRequest::txn`] needs a new lease.
     pub fn needs_lease(&self) -> bool {
         matches!(self.step, Some(Step::Queue(_)))
     }
@@ -78,11 +94,11 @@ impl Request {
         let mut then = match &self.step {
             None => Vec::new(),
             Some(Step::Queue(locks)) => {
-                vec![Op::Put { key: waiting, value: table::encode(locks), lease }]
+                vec![Op::Put { key: waiting, value: locks::encode(locks), lease }]
             }
             Some(Step::Leave) => vec![Op::Delete { key: waiting }],
             Some(Step::Hold(locks)) => vec![
-                Op::Put { key: held, value: table::encode(locks), lease: None },
+                Op::Put { key: held, value: locks::encode(locks), lease: None },
                 Op::Delete { key: waiting },
             ],
             Some(Step::Release) => vec![Op::Delete { key: held }],
@@ -93,7 +109,7 @@ impl Request {
             Some(services) => {
                 then.push(Op::Put {
                     key: standing,
-                    value: standing::encode(services),
+                    value: locks::encode_standing(services),
                     lease: None,
                 });
             }
@@ -113,7 +129,7 @@ pub struct Locker {
     table: Option<Table>,
     /// The record of held locks that the host may rely on.
     confirmed: Option<Claim>,
-    in_flight: Option<Request>,
+    in_flight: Option<LockRequest>,
     /// What the last request has expected. The next one waits for news, or for the end of a pause.
     tried: Option<Revisions>,
     watch_error: Option<StoreError>,
@@ -133,8 +149,15 @@ impl Locker {
         }
     }
 
-    /// Takes news about the keys below [`table::prefix`].
-    pub fn observe(&mut self, event: &FollowEvent) {
+    pub fn take_event(&mut self, event: LockEvent) {
+        match event {
+            LockEvent::Observed(event) => self.observe(&event),
+            LockEvent::Answered(result) => self.answered(result),
+            LockEvent::PauseEnded => self.tried = None,
+        }
+    }
+
+    fn observe(&mut self, event: &FollowEvent) {
         self.watch_error = None;
         match event {
             FollowEvent::Reset(snapshot) => {
@@ -160,8 +183,8 @@ impl Locker {
             .take_if(|own| table.revision >= own.revision && stored != Some(own.revision));
     }
 
-    /// The next write, if one is due. Its result must go to [`Locker::answered`].
-    pub fn next_request(&mut self, demand: &Demand) -> Option<Request> {
+    /// The next write, if one is due.
+    pub fn next_request(&mut self, demand: &Demand) -> Option<LockRequest> {
         let table = self.table.as_ref()?;
         let stored_standing = table.standings.get(&self.host);
         let expected = Revisions {
@@ -193,7 +216,7 @@ impl Locker {
         }
         self.tried = Some(expected);
         self.in_flight =
-            Some(Request { host: self.host.clone(), step, standing, removes_pass, expected });
+            Some(LockRequest { host: self.host.clone(), step, standing, removes_pass, expected });
         self.in_flight.clone()
     }
 
@@ -229,20 +252,14 @@ impl Locker {
         Some(Step::Hold(earlier.chain(wanted).cloned().collect()))
     }
 
-    /// Takes the result of the last request. Call [`Locker::end_pause`] some time later.
-    pub fn answered(&mut self, result: Result<Committed, StoreError>) {
-        if let Some(Request { step: Some(Step::Hold(locks)), .. }) = self.in_flight.take()
+    fn answered(&mut self, result: Result<Committed, StoreError>) {
+        if let Some(LockRequest { step: Some(Step::Hold(locks)), .. }) = self.in_flight.take()
             && let Ok(Committed { applied: true, revision, .. }) = result
         {
             self.confirmed = Some(Claim { locks, revision, lease: None });
             self.notice_loss();
         }
         self.write_error = result.err();
-    }
-
-    /// Allows another request although the last one has shown no effect.
-    pub fn end_pause(&mut self) {
-        self.tried = None;
     }
 
     /// Whether a restart under this lock may begin. A holder needs no store for that.

@@ -7,9 +7,9 @@ use std::path::PathBuf;
 use sha2::{Digest as _, Sha256};
 
 use super::record::{Definitions, RecordedExport, fields_to_json};
-use crate::gate::backends::Backends;
 use quorate_base::ident::ResourceId;
 use quorate_base::secrets;
+use quorate_exchange::gate::backends::Backends;
 use quorate_resources::graph::{Graph, Origin, Vertex};
 use quorate_resources::kind::ledger::UNDO;
 use quorate_resources::kind::puppet::PUPPET;
@@ -20,31 +20,31 @@ const DIGEST_DIGITS: usize = 16;
 
 /// A service as the site declares it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Service {
-    pub lock: Option<String>,
-    pub definitions: Definitions,
+pub(super) struct Service {
+    pub(super) lock: Option<String>,
+    pub(super) definitions: Definitions,
     /// The digest of the parts, without their secrets.
-    pub public_digest: String,
+    pub(super) public_digest: String,
     /// The resources that must not change before the host's turn.
-    pub parts: BTreeMap<ResourceId, PartRole>,
+    pub(super) parts: BTreeMap<ResourceId, PartRole>,
     /// The undos in the graph. Each has the name of the resource that it undoes.
-    pub undos: BTreeSet<ResourceId>,
+    pub(super) undos: BTreeSet<ResourceId>,
     /// The site wants the service stopped.
-    pub stays_stopped: bool,
+    pub(super) stays_stopped: bool,
     /// An `exec` without a probe or an export, such as a migration. Only its command takes turns.
-    pub is_command: bool,
+    pub(super) is_command: bool,
 }
 
 /// How a resource affects its service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct PartRole {
+pub(super) struct PartRole {
     /// A reload applies its change, if the unit can reload.
-    pub is_reloaded: bool,
+    pub(super) is_reloaded: bool,
     /// It can change although its own definition has not, as an undo or a `purge` can.
-    pub follows_others: bool,
+    pub(super) follows_others: bool,
 }
 
-pub type Services = BTreeMap<ResourceId, Service>;
+pub(super) type Services = BTreeMap<ResourceId, Service>;
 
 /// The edges of a graph, in both directions.
 #[derive(Default)]
@@ -100,7 +100,7 @@ fn of_kind<'g>(graph: &'g Graph, kind: &'g str) -> impl Iterator<Item = &'g Vert
     from_here.map(|(_, vertex)| &**vertex).take_while(move |vertex| vertex.id.kind() == kind)
 }
 
-pub fn services(graph: &Graph, backends: &Backends) -> Services {
+pub(super) fn services(graph: &Graph, backends: &Backends) -> Services {
     let mut heads = BTreeMap::new();
     for vertex in restart_lock::KINDS.into_iter().flat_map(|kind| of_kind(graph, kind)) {
         if restart_lock::of(vertex.id.kind(), &vertex.fields).is_some() {

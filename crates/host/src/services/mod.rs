@@ -1,0 +1,353 @@
+//! The services of one host: when their files may change, when they may restart, and which of their
+//! exports are published. [`HostServices`] joins the parts:
+//!
+//! | Part | Decides |
+//! |---|---|
+//! | `declared` | which resources of a graph make up a service |
+//! | `turns`, `tracked`, `rules` | when a service gets its turn, and whether that has passed |
+//! | `gate` | which exports are published, and when a drain is over |
+//! | `locker` | what the host writes to take and release its locks |
+//! | `held_runs` | what each run of the engine may do meanwhile |
+//!
+//! The agent passes each run through [`HostServices::held`]. After each event, it calls
+//! [`HostServices::review`] and carries out the effects, until there are none.
+
+mod declared;
+mod gate;
+mod held_runs;
+mod locker;
+mod reasons;
+mod record;
+mod rules;
+mod tracked;
+mod turns;
+mod view;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+pub use self::gate::{DrainReport, Gate, Offer, Round, Subject};
+pub use self::held_runs::{EndedRun, HeldRuns, RunFate, RunTerms};
+pub use self::locker::{Demand, LockEvent, LockRequest, Locker};
+use self::turns::{TurnEffect, Turns};
+use self::view::HostView;
+pub use self::view::{CheckHealth, HostSurroundings};
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_base::spec::Fields;
+use quorate_exchange::exchange::Address;
+use quorate_exchange::gate::backends::Backends;
+use quorate_exchange::gate::collectors::Collectors;
+use quorate_exchange::locks::{Names, mention};
+use quorate_exchange::turns::TurnReport;
+use quorate_resources::engine::Engine;
+use quorate_resources::graph::Graph;
+
+/// The probes that a monitor checks with other fields than the graph has, or not at all.
+pub type RecordedProbes = BTreeMap<ResourceId, Option<Fields>>;
+
+/// What the agent must do, in this order.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ServiceEffect {
+    /// Keep these records for [`HostServices::recall`]. `None` means that there are none.
+    Save(Option<Vec<u8>>),
+    /// [`HostServices::recorded_probes`] has changed.
+    Monitor,
+    /// The check counts as unhealthy until it has passed `rise` times.
+    StartOver(ResourceId),
+    /// The earlier results of the check no longer confirm it.
+    Recheck(ResourceId),
+    /// Pass these resources to [`Engine::run_again`].
+    Run(BTreeSet<ResourceId>),
+    /// Send this request, and answer with [`LockEvent::Answered`].
+    Request(LockRequest),
+    Drained(DrainReport),
+    /// The host has taken or lost a lock, as the text says.
+    LocksChanged {
+        has_gained: bool,
+        text: String,
+    },
+}
+
+pub struct HostServices {
+    name: HostName,
+    pub held: HeldRuns,
+    turns: Turns,
+    gate: Gate,
+    /// `None` while the host has nothing to do with locks, so that it causes no traffic.
+    locker: Option<Locker>,
+    probes: RecordedProbes,
+    /// The held locks, as the last effect has reported them.
+    reported_locks: Names,
+    /// The held locks that the host no longer needs.
+    given_up_locks: Names,
+    /// The effects of the next review.
+    effects: Vec<ServiceEffect>,
+    runs: BTreeSet<ResourceId>,
+}
+
+impl HostServices {
+    /// Goes on from the last [`ServiceEffect::Save`] of an earlier agent.
+    pub fn recall(name: HostName, saved: &[u8]) -> Self {
+        HostServices {
+            name,
+            held: HeldRuns::default(),
+            turns: Turns::recall(saved),
+            gate: Gate::default(),
+            locker: None,
+            probes: RecordedProbes::new(),
+            reported_locks: Names::new(),
+            given_up_locks: Names::new(),
+            effects: Vec::new(),
+            runs: BTreeSet::new(),
+        }
+    }
+
+    /// Takes the exports with `while` of a new program, and the addresses of its others. Its graph
+    /// must follow.
+    pub fn declare_exports(&mut self, backends: Backends, others: BTreeSet<Address>) {
+        self.turns.declare_exports(backends, others);
+    }
+
+    /// Finds the services of a graph that is about to run, and what must wait for their turns.
+    pub fn declare_graph(&mut self, graph: &Graph) {
+        if !self.held.is_ending() {
+            self.turns.declare_graph(graph, &self.name);
+            self.update_restrictions();
+        }
+    }
+
+    /// Begins or ends an interruption of the whole host.
+    pub fn set_interruption(&mut self, subject: Subject, is_wanted: bool) {
+        if is_wanted {
+            self.gate.ask(subject, None);
+        } else {
+            self.end_interruption(&subject);
+        }
+    }
+
+    fn end_interruption(&mut self, subject: &Subject) {
+        self.effects.extend(self.gate.end(subject).into_iter().map(ServiceEffect::Recheck));
+    }
+
+    /// While the host follows the locks, it must pass their events to [`Self::take_lock_event`].
+    pub fn set_following_locks(&mut self, follows: bool) {
+        if follows != self.locker.is_some() {
+            self.locker = follows.then(|| Locker::new(self.name.clone()));
+        }
+    }
+
+    pub fn take_lock_event(&mut self, event: LockEvent) {
+        if let Some(locker) = &mut self.locker {
+            locker.take_event(event);
+        }
+    }
+
+    /// Takes the answers of the collectors to a [`Round`] of the gate.
+    pub fn hear_collectors(&mut self, round: u64, collectors: Collectors) {
+        self.gate.hear(round, collectors);
+    }
+
+    /// Notes that the host has finished its change of the graph.
+    pub fn forget_retired_exports(&mut self) {
+        self.gate.forget_retired();
+    }
+
+    /// Decides what follows from the events so far. Each stage relies on the effects of the earlier
+    /// ones: the gate, for example, must not see a result that a turn has just made worthless.
+    pub fn review(
+        &mut self,
+        now: Duration,
+        engine: &mut Engine,
+        around: &dyn HostSurroundings,
+    ) -> Vec<ServiceEffect> {
+        self.follow_undos(engine);
+        let is_used = !self.gate.is_unused() || !self.turns.is_unused() || self.locker.is_some();
+        if is_used && self.effects.is_empty() && !self.held.is_ending() {
+            self.decide(engine, around, |turns, gate, host| turns.settle(gate, host));
+        }
+        if is_used && self.effects.is_empty() && self.runs.is_empty() {
+            self.decide(engine, around, |turns, gate, host| turns.step(now, gate, host));
+        }
+        self.runs.extend(self.held.take_free_changes(engine));
+        if self.effects.is_empty() && self.runs.is_empty() {
+            self.pursue_locks();
+        }
+        self.admit_interruptions(engine);
+
+        // A crash must not lose the record of anything that has begun.
+        let mut effects = Vec::from_iter(self.turns.unsaved().map(ServiceEffect::Save));
+        effects.append(&mut self.effects);
+        if !self.runs.is_empty() {
+            effects.push(ServiceEffect::Run(std::mem::take(&mut self.runs)));
+        }
+        effects
+    }
+
+    /// The interruption of a service belongs to its turn. That of a removed one begins and ends
+    /// with its undo.
+    fn follow_undos(&mut self, engine: &Engine) {
+        for id in self.held.take_ended_interruptions(engine) {
+            if !self.turns.has_service(&id) {
+                self.end_interruption(&Subject::Resource(id));
+            }
+        }
+        for (id, service) in self.held.interruptions() {
+            if !self.turns.has_service(id) {
+                self.gate.ask(Subject::Resource(id.clone()), Some(service.clone()));
+            }
+        }
+    }
+
+    fn decide(
+        &mut self,
+        engine: &Engine,
+        around: &dyn HostSurroundings,
+        stage: impl FnOnce(&mut Turns, &mut Gate, HostView<'_>) -> Vec<TurnEffect>,
+    ) {
+        let HostServices { name, held, locker, turns, gate, .. } = self;
+        let host = HostView { name, engine, held, locker: locker.as_ref(), around };
+        let effects = stage(turns, gate, host);
+        self.update_restrictions();
+
+        for effect in effects {
+            match effect {
+                TurnEffect::Open { service, probes } => {
+                    self.held.permit(&service);
+                    self.runs.extend(probes);
+                }
+                TurnEffect::Prove { service, checks } => {
+                    self.held.revoke(&service);
+                    self.runs.extend(checks.iter().filter(|id| id.kind() == "probe").cloned());
+                    self.effects.extend(checks.into_iter().map(ServiceEffect::StartOver));
+                }
+                TurnEffect::Recheck { service, checks } => {
+                    self.held.revoke(&service);
+                    self.effects.extend(checks.into_iter().map(ServiceEffect::Recheck));
+                }
+                TurnEffect::RunAgain(probes) => self.runs.extend(probes),
+                TurnEffect::Finished => {}
+                TurnEffect::Drained(report) => self.effects.push(ServiceEffect::Drained(report)),
+            }
+        }
+    }
+
+    fn update_restrictions(&mut self) {
+        let Some(restrictions) = self.turns.take_restrictions(&mut self.gate, &self.name) else {
+            return;
+        };
+        let protected = self.turns.service_ids().chain(self.gate.services()).cloned().collect();
+        self.held.restrict(restrictions.guarded, restrictions.exempt, protected);
+        if self.probes != restrictions.probes {
+            self.probes = restrictions.probes;
+            self.effects.push(ServiceEffect::Monitor);
+        }
+    }
+
+    /// Lets the runs that were taken back go on, unless they still wait for a turn or a drain.
+    fn admit_interruptions(&mut self, engine: &Engine) {
+        let mut ready = Vec::from_iter(self.held.interruptions().keys().cloned());
+        ready.retain(|id| engine.is_deferred(id));
+        for id in ready {
+            // A paused agent only checks, so that run gives up the resource's place.
+            if !self.held.is_paused() {
+                let has_asked = self.gate.is_open(&Subject::Resource(id.clone()));
+                if !has_asked || self.turns.wanting_services().any(|own| *own == id) {
+                    continue;
+                }
+                self.held.permit(&id);
+            }
+            self.runs.insert(id);
+        }
+    }
+
+    fn pursue_locks(&mut self) {
+        self.report_locks();
+        let (Some(locker), Some(demand)) = (&mut self.locker, self.turns.demand()) else { return };
+        self.effects.extend(locker.next_request(demand).map(ServiceEffect::Request));
+
+        self.given_up_locks = locker.stored().map(|own| own.locks.clone()).unwrap_or_default();
+        self.given_up_locks.retain(|lock| !demand.needs(lock));
+    }
+
+    fn report_locks(&mut self) {
+        let none = Names::new();
+        let held = self.locker.as_ref().and_then(Locker::stored).map_or(&none, |own| &own.locks);
+        if *held == self.reported_locks {
+            return;
+        }
+        let lost = &self.reported_locks - held;
+        let text = if lost.is_empty() {
+            format!("this host holds {}", mention(held))
+        } else if lost.is_subset(&self.given_up_locks) {
+            format!("released {}", mention(&lost))
+        } else {
+            format!("this host no longer holds {}", mention(&lost))
+        };
+        self.effects.push(ServiceEffect::LocksChanged { has_gained: lost.is_empty(), text });
+        self.reported_locks = held.clone();
+    }
+
+    fn view<'a>(&'a self, engine: &'a Engine, around: &'a dyn HostSurroundings) -> HostView<'a> {
+        let locker = self.locker.as_ref();
+        HostView { name: &self.name, engine, held: &self.held, locker, around }
+    }
+
+    /// When the next review is due even without an event.
+    pub fn next_due(&self) -> Option<Duration> {
+        [self.gate.next_due(), self.turns.next_due()].into_iter().flatten().min()
+    }
+
+    pub fn gate(&self) -> &Gate {
+        &self.gate
+    }
+
+    pub fn locker(&self) -> Option<&Locker> {
+        self.locker.as_ref()
+    }
+
+    pub fn recorded_probes(&self) -> &RecordedProbes {
+        &self.probes
+    }
+
+    pub fn has_locks(&self) -> bool {
+        self.turns.has_locks()
+    }
+
+    pub fn holds_lock(&self) -> bool {
+        self.locker.as_ref().is_some_and(|locker| locker.stored().is_some())
+    }
+
+    /// An agent that exits when it has converged must not leave a lock behind.
+    pub fn is_releasing_lock(&self) -> bool {
+        let (Some(locker), Some(demand)) = (&self.locker, self.turns.demand()) else {
+            return false;
+        };
+        let leaves_queue = locker.place().is_some() && demand.wanted.is_empty();
+        (leaves_queue || !self.given_up_locks.is_empty()) && locker.error().is_none()
+    }
+
+    /// Whether a service wants a turn, or is draining for it.
+    pub fn wants_turn(&self) -> bool {
+        self.turns.wanting_services().next().is_some()
+    }
+
+    /// A service whose probes have not decided about its turn yet.
+    pub fn checking_service(&self) -> Option<&ResourceId> {
+        self.turns.checking_service()
+    }
+
+    /// Whether the host must follow which hosts are online.
+    pub fn competes(&self) -> bool {
+        self.turns.competes()
+    }
+
+    /// While the host competes for a lock: its exports, which older agents may have too.
+    pub fn contested_exports(&self) -> Vec<Address> {
+        self.turns.contested_exports()
+    }
+
+    /// `None` on a host without locks.
+    pub fn report(&self, engine: &Engine, around: &dyn HostSurroundings) -> Option<TurnReport> {
+        self.turns.report(self.view(engine, around))
+    }
+}

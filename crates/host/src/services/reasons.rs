@@ -1,0 +1,128 @@
+//! Explains to an operator why a service waits, and why the host keeps a lock. All times count from
+//! the start of the agent.
+
+use std::time::Duration;
+
+use super::rules::TurnWait;
+use super::view::RunState;
+use super::{CheckHealth, HostServices, HostSurroundings, Subject};
+use quorate_base::ident::ResourceId;
+use quorate_exchange::locks::{Names, Wait, mention};
+use quorate_exchange::questions::DrainState;
+use quorate_protocol::verdict::{WaitCause, WaitReason};
+use quorate_resources::engine::Engine;
+use quorate_resources::kind::str_field;
+
+impl HostServices {
+    /// How far an interruption has got. `None` unless it is under way.
+    pub fn drain_state(&self, subject: &Subject) -> Option<DrainState> {
+        let state = self.gate.state(subject)?;
+        Some(match (subject, self.turns.wait_of(subject), state) {
+            (Subject::Reboot, Some(wait), _) => DrainState::Locked(wait.to_string()),
+            (
+                Subject::Maintenance,
+                Some(TurnWait::Lock(Wait::Held { lock, holder })),
+                DrainState::Drained(text),
+            ) => {
+                let lock = mention(&Names::from([lock.clone()]));
+                DrainState::Drained(format!(
+                    "{text}; warning: {holder} holds {lock}, so it may be out of service too"
+                ))
+            }
+            (.., state) => state,
+        })
+    }
+
+    /// Why a resource may not interrupt its service yet.
+    pub fn note_of(&self, id: &ResourceId) -> Option<String> {
+        let state = self.gate.state(&Subject::Resource(id.clone()))?;
+        state.is_waiting().then(|| state.text().to_owned())
+    }
+
+    /// Why the subject may not interrupt its service yet.
+    pub fn wait_reason(
+        &self,
+        subject: &Subject,
+        around: &dyn HostSurroundings,
+    ) -> Option<WaitReason> {
+        let reason = self.gate.wait_reason(subject);
+        let Some(wait) = self.turns.wait_of(subject) else { return reason };
+
+        let since = Duration::from_millis(reason.map_or(0, |reason| reason.since_ms));
+        let mut reason =
+            WaitReason::new(WaitCause::Lock, subject, format!("is {wait}"), since, wait.end());
+        reason.advice = wait.advice(&self.name, around);
+        Some(reason)
+    }
+
+    /// Why the services whose parts wait have not got their turn yet.
+    pub fn turn_reasons(&self, since: Duration, around: &dyn HostSurroundings) -> Vec<WaitReason> {
+        let mut reasons = Vec::new();
+        // The engine explains a service whose own run waits.
+        for id in self.turns.wanting_services().filter(|id| !self.held.asks_to_interrupt(id)) {
+            let shares = || {
+                let why = "is waiting for a service that shares a resource with it";
+                WaitReason::new(WaitCause::Drain, id, why, since, "that one is drained")
+            };
+            let subject = Subject::Resource(id.clone());
+            reasons.push(self.wait_reason(&subject, around).unwrap_or_else(shares));
+        }
+        reasons
+    }
+
+    /// Says why exports are not published as the site declares them.
+    pub fn export_reasons(&self, around: &dyn HostSurroundings) -> Vec<WaitReason> {
+        self.gate.export_reasons(around)
+    }
+
+    /// A check whose next result decides about an export. That result is sure to come.
+    pub fn awaited_check(
+        &self,
+        engine: &Engine,
+        around: &dyn HostSurroundings,
+    ) -> Option<&ResourceId> {
+        let host = self.view(engine, around);
+        let should_run = |id| {
+            let vertex = engine.graph().and_then(|graph| graph.vertices.get(id));
+            vertex.is_some_and(|vertex| str_field(&vertex.fields, "state") != Some("stopped"))
+        };
+        let backends = self.gate.backends().values().filter(|backend| backend.content.is_some());
+        backends.map(|backend| &backend.terms.check).find(|check| {
+            let is_decided = matches!(
+                host.health(check),
+                CheckHealth::Confirmed | CheckHealth::Unhealthy | CheckHealth::Unmonitored
+            );
+            host.run_state(check) == RunState::Done && should_run(check) && !is_decided
+        })
+    }
+
+    /// Why this host keeps its locks.
+    pub fn held_locks_reason(&self, since: Duration) -> Option<WaitReason> {
+        let locker = self.locker.as_ref()?;
+        let held = mention(&locker.stored()?.locks);
+        let reason = |cause: &str, end: &str| {
+            let why = format!("holds {held}{cause}");
+            WaitReason::new(WaitCause::LockHeld, "this host", why, since, end)
+        };
+
+        if self.gate.has_asked(&Subject::Maintenance) {
+            return Some(reason(" for maintenance", "the pause ends"));
+        }
+        if self.gate.has_asked(&Subject::Reboot) {
+            return Some(reason(" for a job", "its services are healthy afterwards"));
+        }
+        Some(match (self.turns.lock_keeper(), locker.error()) {
+            (Some((id, true)), _) => {
+                let cause = format!(", because {id} has not recovered from its turn");
+                reason(&cause, "it is healthy").with_advice(format!(
+                    "Repair it, deploy a fix or roll back. `quorate lock release {}` would let \
+                     the next host restart with the same change",
+                    self.name
+                ))
+            }
+            (Some((id, false)), _) => reason(&format!(" for the restart of {id}"), "it is healthy"),
+            (None, Some(error)) => reason(&format!(", because {error}"), "the store answers"),
+            (None, None) => reason("", "its restart is over"),
+        })
+    }
+}

@@ -1,0 +1,90 @@
+//! The one view of a host from which its services decide: the engine, the held runs and the locks,
+//! and what the agent knows besides.
+
+use std::collections::BTreeSet;
+
+use super::held_runs::HeldRuns;
+use super::locker::Locker;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_exchange::exchange::Address;
+use quorate_resources::engine::{Engine, State};
+
+/// How far the engine has got with a resource.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RunState {
+    /// It runs, is about to, or may get a refresh from one that does.
+    Busy,
+    Done,
+    /// It has only checked, and has something to change.
+    Postponed,
+    Failed,
+    Blocked,
+    NotInGraph,
+}
+
+/// What the monitor of a probe or a unit says.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CheckHealth {
+    Unmonitored,
+    /// The first check of a probe has not ended.
+    Unchecked,
+    Undecided,
+    Healthy,
+    /// Healthy by a check that began after the last interruption.
+    Confirmed,
+    Unhealthy,
+}
+
+/// What the agent knows besides its engine: its site, its monitors and the store.
+pub trait HostSurroundings {
+    fn deploy(&self) -> Option<u64>;
+    /// Whether the graph has all that the site declares.
+    fn is_graph_whole(&self) -> bool;
+    /// Whether the host undoes a deploy that has cut it off from the store.
+    fn is_cut_off(&self) -> bool;
+    fn health(&self, check: &ResourceId) -> CheckHealth;
+    fn is_published(&self, export: &Address) -> bool;
+    fn is_refused(&self, export: &Address, engine: &Engine) -> bool;
+    /// `None` while that is unknown.
+    fn is_online(&self, host: &HostName) -> Option<bool>;
+    fn is_decommissioned(&self, host: &HostName) -> bool;
+    /// All exports in the topics of [`super::HostServices::contested_exports`]. `None` until they
+    /// are read.
+    fn stored_exports(&self) -> Option<&BTreeSet<Address>>;
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct HostView<'a> {
+    pub(super) name: &'a HostName,
+    pub(super) engine: &'a Engine,
+    pub(super) held: &'a HeldRuns,
+    /// `None` while the host has nothing to do with locks.
+    pub(super) locker: Option<&'a Locker>,
+    pub(super) around: &'a dyn HostSurroundings,
+}
+
+impl HostView<'_> {
+    pub(super) fn run_state(&self, id: &ResourceId) -> RunState {
+        match self.engine.state_of(id) {
+            None => RunState::NotInGraph,
+            Some(State::Failed) => RunState::Failed,
+            Some(State::Blocked) => RunState::Blocked,
+            _ if self.engine.is_unfinished(id) => RunState::Busy,
+            Some(State::WouldChange) => RunState::Postponed,
+            Some(_) => RunState::Done,
+        }
+    }
+
+    pub(super) fn health(&self, check: &ResourceId) -> CheckHealth {
+        self.around.health(check)
+    }
+
+    pub(super) fn is_refused(&self, export: &Address) -> bool {
+        self.around.is_refused(export, self.engine)
+    }
+
+    /// A decommissioned host gets no requests, and may not write to the store.
+    pub(super) fn needs_locks(&self) -> bool {
+        !self.around.is_cut_off() && !self.around.is_decommissioned(self.name)
+    }
+}

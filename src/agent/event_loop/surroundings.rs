@@ -1,0 +1,81 @@
+//! Answers the questions that the services ask about this host.
+
+use std::collections::BTreeSet;
+
+use super::Agent;
+use super::locks::Locks;
+use crate::agent::deploys::DeployFollower;
+use crate::agent::desired::Desired;
+use crate::agent::online_hosts::OnlineHosts;
+use quorate_base::ident::{HostName, ResourceId};
+use quorate_exchange::exchange::Address;
+use quorate_host::services::{CheckHealth, HostSurroundings};
+use quorate_resources::engine::Engine;
+use quorate_resources::kind::health::{Health, HealthBoard};
+
+/// The parts of the agent that the services read.
+pub(super) struct AgentSurroundings<'a> {
+    pub(super) desired: &'a Desired,
+    pub(super) deploys: Option<&'a DeployFollower>,
+    pub(super) locks: &'a Locks,
+    pub(super) online_hosts: &'a OnlineHosts,
+    pub(super) health: &'a HealthBoard,
+}
+
+impl Agent {
+    pub(super) fn surroundings(&self) -> AgentSurroundings<'_> {
+        AgentSurroundings {
+            desired: &self.desired,
+            deploys: self.deploys.as_ref(),
+            locks: &self.locks,
+            online_hosts: &self.online_hosts,
+            health: self.executor.notes.health(),
+        }
+    }
+}
+
+impl HostSurroundings for AgentSurroundings<'_> {
+    fn deploy(&self) -> Option<u64> {
+        self.desired.source().deploy.as_ref().map(|deploy| deploy.id)
+    }
+
+    fn is_graph_whole(&self) -> bool {
+        !self.desired.is_undecided() && self.desired.source().is_whole()
+    }
+
+    fn is_cut_off(&self) -> bool {
+        self.deploys.is_some_and(|deploys| deploys.is_cut_off)
+            && self.deploy().unwrap_or(0) < self.locks.deploy
+    }
+
+    fn health(&self, check: &ResourceId) -> CheckHealth {
+        let Some(verdict) = self.health.verdict(check) else { return CheckHealth::Unmonitored };
+        match verdict.health {
+            Health::Healthy if self.health.is_confirmed(check) => CheckHealth::Confirmed,
+            Health::Healthy => CheckHealth::Healthy,
+            Health::Unhealthy => CheckHealth::Unhealthy,
+            _ if check.kind() == "probe" && verdict.reason.is_none() => CheckHealth::Unchecked,
+            _ => CheckHealth::Undecided,
+        }
+    }
+
+    fn is_published(&self, export: &Address) -> bool {
+        self.desired.is_published(export)
+    }
+
+    fn is_refused(&self, export: &Address, engine: &Engine) -> bool {
+        self.desired.is_refused(export, engine)
+    }
+
+    fn is_online(&self, host: &HostName) -> Option<bool> {
+        self.online_hosts.is_online(host.as_str())
+    }
+
+    fn is_decommissioned(&self, host: &HostName) -> bool {
+        self.desired.inputs().site.is_decommissioned(host)
+    }
+
+    fn stored_exports(&self) -> Option<&BTreeSet<Address>> {
+        self.locks.stored_exports.addresses()
+    }
+}
