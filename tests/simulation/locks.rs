@@ -182,7 +182,10 @@ impl World {
             return true;
         };
         let Some(event) = watch.pop_front() else { return false };
-        host.locker.as_mut().expect("the agent runs").take_event(LockEvent::Observed(event));
+        host.locker
+            .as_mut()
+            .expect("the agent runs")
+            .take_event(LockEvent::Observed((*event).clone()));
         true
     }
 
