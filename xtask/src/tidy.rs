@@ -3,6 +3,7 @@
 
 mod documents;
 mod features;
+mod file_names;
 mod finding;
 mod permissions;
 mod pure;
@@ -37,6 +38,7 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let files = tracked(root)?;
     let permissions = read_permissions(root)?;
     let mut found = check_texts(&read_texts(root, &files)?, &files, &permissions);
+    found.extend(file_names::check(&files));
     found.extend(check_features(root, &permissions)?);
     for book in ["book", "book/authors"] {
         let project = chapters::project::Project::at(&root.join(book))?;
@@ -72,7 +74,7 @@ fn tracked(root: &Path) -> anyhow::Result<Vec<String>> {
     let mut git = Command::new("git");
     // Set `safe.directory`, because the clone may belong to another user on CI.
     git.arg("-c").arg(format!("safe.directory={}", root.display()));
-    git.args(["ls-files", "--cached", "--others", "--exclude-standard"]);
+    git.args(["ls-files", "-z", "--cached", "--others", "--exclude-standard"]);
     let output = git.current_dir(root).output();
     let output = output.context("cannot list the repository's files: cannot run git")?;
     if !output.status.success() {
@@ -83,7 +85,8 @@ fn tracked(root: &Path) -> anyhow::Result<Vec<String>> {
     }
     let listed = String::from_utf8(output.stdout).context("a file name is not UTF-8")?;
     // Skip deleted files, which git lists until the deletion is staged.
-    Ok(listed.lines().filter(|path| root.join(path).exists()).map(Into::into).collect())
+    let paths = listed.split_terminator('\0');
+    Ok(paths.filter(|path| root.join(path).exists()).map(Into::into).collect())
 }
 
 /// The content of all text files.
