@@ -1,4 +1,4 @@
-# Written by `cargo xtask cluster compose`, spec 215bde67b5fe. Do not edit.
+# Written by `cargo xtask cluster compose`, spec ebf74585ba3f. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
 # docker compose -f 3-node-faults.yaml up -d
 # Nodes are allowed to change their network settings. To drop packets from h3 to h1 until h3 stops:
@@ -8,7 +8,6 @@ x-node: &node
   init: true
   cap_drop: ['ALL']
   cap_add: ['NET_ADMIN']
-  security_opt: ['no-new-privileges']
   logging:
     driver: 'json-file'
     options:

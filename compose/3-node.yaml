@@ -1,11 +1,10 @@
-# Written by `cargo xtask cluster compose`, spec 4c78b1493ddd. Do not edit.
+# Written by `cargo xtask cluster compose`, spec d2c846cd04bd. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
 # docker compose -f 3-node.yaml up -d
 x-node: &node
   image: '${QUORATE_IMAGE}'
   init: true
   cap_drop: ['ALL']
-  security_opt: ['no-new-privileges']
   logging:
     driver: 'json-file'
     options:

@@ -1,11 +1,10 @@
-# Written by `cargo xtask cluster compose`, spec 64e67d84fd47. Do not edit.
+# Written by `cargo xtask cluster compose`, spec 299b48c4e1d6. Do not edit.
 # Needs the image: cargo xtask image build. Then, in this folder:
 # docker compose -f 5-node.yaml up -d
 x-node: &node
   image: '${QUORATE_IMAGE}'
   init: true
   cap_drop: ['ALL']
-  security_opt: ['no-new-privileges']
   logging:
     driver: 'json-file'
     options:

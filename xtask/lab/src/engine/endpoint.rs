@@ -14,6 +14,9 @@ const DEFAULT: &str = "default";
 /// The socket where Docker listens by default.
 const SOCKET: &str = "unix:///var/run/docker.sock";
 
+/// The variables with which docker uses TLS, and with which its image `docker:dind` demands it.
+const TLS_VARIABLES: [&str; 3] = ["DOCKER_TLS_VERIFY", "DOCKER_TLS", "DOCKER_TLS_CERTDIR"];
+
 /// The address of an engine, and the docker context that it came from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
@@ -88,6 +91,12 @@ impl Endpoint {
         self.socket().is_none_or(|path| UnixStream::connect(path).is_ok())
     }
 
+    /// Whether the address or docker's variables say that the engine demands TLS.
+    pub(super) fn expects_tls(&self) -> bool {
+        let is_set = |name: &&str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
+        expects_tls(self.address(), TLS_VARIABLES.iter().any(is_set))
+    }
+
     /// The address of the engine.
     pub fn address(&self) -> &str {
         self.host.as_deref().unwrap_or(SOCKET)
@@ -97,6 +106,11 @@ impl Endpoint {
     pub fn socket(&self) -> Option<&Path> {
         self.address().strip_prefix("unix://").map(Path::new)
     }
+}
+
+fn expects_tls(address: &str, has_tls_variable: bool) -> bool {
+    let Some(rest) = address.strip_prefix("tcp://") else { return address.starts_with("https://") };
+    has_tls_variable || rest.trim_end_matches('/').ends_with(":2376")
 }
 
 /// The first socket of Podman that listens below one of these folders.
@@ -139,6 +153,15 @@ fn of(given: &Given) -> Result<Endpoint, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tls_is_recognised_by_variable_port_or_scheme() {
+        assert!(expects_tls("tcp://docker:2375", true));
+        assert!(expects_tls("tcp://docker:2376", false));
+        assert!(expects_tls("https://docker", false));
+        assert!(!expects_tls("tcp://docker:2375", false));
+        assert!(!expects_tls(SOCKET, true));
+    }
 
     /// Creates a docker configuration directory, like `~/.docker`. It defines two docker contexts,
     /// `one` and `two`, and selects `one`.

@@ -120,7 +120,7 @@ fn body(spec: &HelperSpec, passing: bool, limits: Limits) -> models::ContainerCr
             } else {
                 vec![RIGHT.to_owned()]
             }),
-            security_opt: Some(vec!["no-new-privileges".to_owned()]),
+            security_opt: Some(vec![super::limits::NO_NEW_PRIVILEGES.to_owned()]),
             ..Default::default()
         })),
         ..Default::default()

@@ -1,10 +1,15 @@
 //! Finds out which limits an engine can enforce. Each needs a cgroup controller, and a rootless
 //! engine has only those that were delegated to its user. Engines reject a container that asks for
-//! more.
+//! more. Docker's snap also kills each container that has the option `no-new-privileges`.
 
 use bollard::models::HostConfig;
 
 use super::{Answer, Backend, Engine, podman};
+
+/// The option that keeps setuid programs from gaining privileges.
+pub(super) const NO_NEW_PRIVILEGES: &str = "no-new-privileges";
+/// A snap keeps its data below this folder.
+const SNAP_DATA: &str = "/var/snap/";
 
 /// The limits that an engine can enforce on a container.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,12 +20,15 @@ pub struct Limits {
     pub cpu: bool,
     /// The number of processes.
     pub processes: bool,
+    /// Whether the engine is Docker's snap, whose AppArmor profile needs a change of privileges to
+    /// start a container.
+    is_snap: bool,
 }
 
 impl Limits {
     fn of_controllers(controllers: &[String]) -> Limits {
         let has = |name: &str| controllers.iter().any(|controller| controller == name);
-        Limits { memory: has("memory"), cpu: has("cpu"), processes: has("pids") }
+        Limits { memory: has("memory"), cpu: has("cpu"), processes: has("pids"), is_snap: false }
     }
 
     /// Removes the limits that the engine cannot enforce from the settings of a container.
@@ -34,6 +42,13 @@ impl Limits {
         if !self.processes {
             // Without a value, Podman would try to set its default limit.
             settings.pids_limit = Some(0);
+        }
+        // Containers with this option run as root and without further capabilities, so a setuid
+        // program has nothing to give them.
+        if self.is_snap
+            && let Some(options) = &mut settings.security_opt
+        {
+            options.retain(|option| option != NO_NEW_PRIVILEGES);
         }
         settings
     }
@@ -65,6 +80,7 @@ impl Engine {
                 memory: info.memory_limit.unwrap_or_default(),
                 cpu: info.cpu_cfs_quota.unwrap_or_default(),
                 processes: info.pids_limit.unwrap_or_default(),
+                is_snap: info.docker_root_dir.is_some_and(|folder| folder.starts_with(SNAP_DATA)),
             })
         };
         self.limits.get_or_try_init(ask).await.copied()
@@ -78,6 +94,16 @@ mod tests {
     #[test]
     fn default_limit_on_processes_is_turned_off_if_impossible() {
         assert_eq!(Limits::default().fit(HostConfig::default()).pids_limit, Some(0));
+    }
+
+    #[test]
+    fn only_the_snap_loses_no_new_privileges() {
+        let options = Some(vec![NO_NEW_PRIVILEGES.to_owned()]);
+        let wanted = HostConfig { security_opt: options.clone(), ..HostConfig::default() };
+        let snap = Limits { is_snap: true, ..Limits::default() };
+
+        assert_eq!(Limits::default().fit(wanted.clone()).security_opt, options);
+        assert_eq!(snap.fit(wanted).security_opt, Some(Vec::new()));
     }
 
     #[test]

@@ -59,6 +59,12 @@ pub const STEP_LIMIT: Duration = Duration::from_mins(2);
 /// Stands for no time limit, where a call needs one.
 pub(crate) const NO_LIMIT: Duration = Duration::from_hours(365 * 24);
 
+/// The next step for an engine that demands TLS.
+const WITHOUT_TLS: &str = "The engine seems to demand TLS, which this tool does not use. In \
+    GitLab's CI, give the job the variables DOCKER_TLS_CERTDIR: \"\" and DOCKER_HOST: \
+    tcp://docker:2375. Elsewhere, forward the engine's socket with ssh -L, and point DOCKER_HOST at \
+    that socket";
+
 /// Labels, sorted.
 pub type Labels = BTreeMap<String, String>;
 
@@ -429,7 +435,11 @@ fn silent(endpoint: &Endpoint, why: &str) -> String {
         Some(address) => address.ends_with("/podman.sock"),
         None => !is_denied && is_installed("podman"),
     };
-    let next = advice(is_denied, wants_podman, nix::unistd::geteuid().is_root());
+    let next = if endpoint.expects_tls() {
+        WITHOUT_TLS
+    } else {
+        advice(is_denied, wants_podman, nix::unistd::geteuid().is_root())
+    };
     format!(
         "no container engine answered at {}{context} ({why}). {next}. Details: {}",
         endpoint.host.as_deref().unwrap_or("the default socket"),

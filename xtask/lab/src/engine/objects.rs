@@ -480,7 +480,7 @@ fn host_config(spec: &ContainerSpec) -> models::HostConfig {
         binds: spec.state.as_ref().map(|(volume, folder)| vec![format!("{volume}:{folder}")]),
         port_bindings: port_bindings(spec),
         cap_drop: Some(vec!["ALL".to_owned()]),
-        security_opt: Some(vec!["no-new-privileges".to_owned()]),
+        security_opt: Some(vec![super::limits::NO_NEW_PRIVILEGES.to_owned()]),
         log_config: Some(models::HostConfigLogConfig {
             typ: Some("json-file".to_owned()),
             config: Some(HashMap::from(log_options)),

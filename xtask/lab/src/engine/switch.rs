@@ -51,7 +51,7 @@ impl Engine {
             init: Some(true),
             network_mode: Some(name.to_owned()),
             cap_drop: Some(vec!["ALL".to_owned()]),
-            security_opt: Some(vec!["no-new-privileges".to_owned()]),
+            security_opt: Some(vec![super::limits::NO_NEW_PRIVILEGES.to_owned()]),
             // A node may have the same address as this container, which therefore never answers.
             sysctls: Some(HashMap::from([("net.ipv4.conf.all.arp_ignore".into(), "8".into())])),
             // After a restart of the engine, the user starts only the nodes again.

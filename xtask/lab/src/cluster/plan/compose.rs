@@ -88,7 +88,6 @@ struct Common {
     cap_drop: FlowSeq<[&'static str; 1]>,
     #[serde(skip_serializing_if = "Option::is_none")]
     cap_add: Option<FlowSeq<[&'static str; 1]>>,
-    security_opt: FlowSeq<[&'static str; 1]>,
     logging: Value,
     healthcheck: Healthcheck,
 }
@@ -191,12 +190,13 @@ fn environment() -> String {
 fn render(preset: &Preset) -> anyhow::Result<String> {
     let (wanted, place) = (wanted(preset.nodes, preset.voters), &preset.place);
     let owner = Owner { place: String::new(), pid: 0, started: 0 };
+    // Docker's snap cannot start a container with `no-new-privileges`, and a file cannot ask for the
+    // engine. The nodes run as root without further capabilities, so setuid gives them nothing.
     let common = Rc::new(Common {
         image: wanted.image.clone(),
         init: true,
         cap_drop: FlowSeq(["ALL"]),
         cap_add: preset.faults.then_some(FlowSeq(["NET_ADMIN"])),
-        security_opt: FlowSeq(["no-new-privileges"]),
         logging: json!({"driver": "json-file", "options": {"max-size": "5m", "max-file": "2"}}),
         healthcheck: Healthcheck {
             test: FlowSeq(["CMD", project::AGENT_PATH, "status", "--prefix", project::STATE]),
