@@ -39,7 +39,7 @@ enum Verb {
 
 /// Runs the command.
 pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
-    let Verb::Run { names, list, options } = args.verb;
+    let Verb::Run { names, list, mut options } = args.verb;
     let project = Project::own()?;
     let known = examples::names(&project)?;
     if list {
@@ -52,6 +52,8 @@ pub(crate) fn run(args: Args) -> anyhow::Result<ExitCode> {
     if !names.is_empty() && names.iter().all(|name| HARMLESS.contains(&name.as_str())) {
         lab::accept_plain_processes()?;
     }
+    // A reader who names an example wants to see it run, even if it has passed before.
+    options.no_cache |= !names.is_empty();
 
     let wanted = known.iter().filter(|name| names.is_empty() || names.contains(name));
     let pages =
