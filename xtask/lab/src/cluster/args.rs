@@ -456,7 +456,7 @@ Examples:
   cargo xtask cluster exec h1 -- quorate deploy status   which deploy runs where
   cargo xtask cluster exec h1 -- quorate deploy --help   all flags
 
-The first deploy restarts the nodes. A node on which you have written /etc/quorate/site.yaml \
+A node on which you have written /etc/quorate/site.yaml \
 applies that file instead, unless it is empty. To return the node to deploys, remove the file and \
 deploy again. If h1 serves a page on port 8080 after the deploy, the command prints its link.
 The exit code is that of `quorate deploy`.")]

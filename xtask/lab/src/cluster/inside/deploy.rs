@@ -148,6 +148,10 @@ pub(crate) async fn deploy(
     {
         ui.line("open", &link);
     }
+    if output.exit != 0 && output.lines.iter().any(|line| line.contains("`quorate ")) {
+        let exec = format!("cargo xtask cluster{} exec {host} --", names::flag(&global.name));
+        ui.line("note", &format!("to run a command of quorate on a node, put `{exec}` before it"));
+    }
     let is_small = !engine.is_local() && labels::get(&node.labels, labels::OS) != "debian";
     if output.exit != 0
         && is_small

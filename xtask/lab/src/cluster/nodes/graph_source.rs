@@ -1,8 +1,8 @@
 //! Lets the nodes of `cluster up` apply either a graph file of their own or deploys.
 //!
-//! An agent cannot change its source while it runs. `start.sh` chooses one at each start of a node,
-//! by one rule: the graph file applies unless it is missing or empty. So the toolkit switches a
-//! node by changing that file and restarting the node.
+//! `start.sh` chooses the source at each start of a node, by one rule: the graph file applies unless
+//! it is missing or empty. An agent whose file is untouched has nothing to lose, so it hands over to
+//! deploys while it runs. Every other change of the source needs a restart of the node.
 
 use std::io::Read as _;
 use std::time::{Duration, Instant};
@@ -22,6 +22,10 @@ use crate::ui::Ui;
 
 /// `start.sh` writes its choice to this file.
 const STARTED_WITH: &str = "/etc/quorate/started-with";
+/// Written to that file, this asks the agent to apply deploys. The agent replaces it when it does.
+const HANDOVER: &[u8] = b"handover\n";
+/// After this time without an answer, the agent counts as too old for a handover.
+const HANDOVER_LIMIT: Duration = Duration::from_secs(20);
 /// How long restarted agents may take to report to the store. Without a quorum, they never do.
 const REPORT_LIMIT: Duration = Duration::from_secs(60);
 /// The pause between two questions about that. Nothing tells a process outside the nodes.
@@ -104,7 +108,7 @@ pub(crate) fn own_file_advice(cluster: &str, hosts: &[String]) -> String {
     )
 }
 
-/// Restarts the nodes whose agent has the wrong source. `untouched` is the source for a node whose
+/// Switches the nodes whose agent has the wrong source. `untouched` is the source for a node whose
 /// graph file the user has not written.
 async fn switch(
     engine: &Engine,
@@ -114,7 +118,8 @@ async fn switch(
 ) -> anyhow::Result<Vec<SwitchableNode>> {
     let ours = find::cluster(engine, cluster).await?;
     let nodes = stop.race(inspect(engine, &ours)).await?;
-    let (mut outdated, mut emptied) = (Vec::new(), Vec::new());
+    let mut outdated = Vec::new();
+    let mut emptied = Vec::new();
     for node in &nodes {
         let wanted = match node.file {
             GraphFile::Absent => GraphSource::Deploys,
@@ -122,42 +127,64 @@ async fn switch(
             GraphFile::Own => GraphSource::File,
         };
         if node.file == GraphFile::Untouched && wanted == GraphSource::Deploys {
-            emptied.push(node.id.as_str());
+            emptied.push(node);
         }
         if node.running.is_some_and(|source| source != wanted) {
             outdated.push((node.host.clone(), wanted));
         }
     }
 
-    let empty_files = async || {
-        let files = without_graph_file();
-        try_join_all(emptied.iter().map(|id| engine.upload(id, "/", &files))).await
-    };
+    let handovers = try_join_all(emptied.iter().map(|node| hand_over(engine, node)));
+    let handed_over = Vec::from_iter(stop.race(handovers).await?.into_iter().flatten());
     if outdated.is_empty() {
-        empty_files().await?;
         return Ok(nodes);
     }
 
-    let hosts = Vec::from_iter(outdated.iter().map(|(host, _)| host.clone()));
-    let phase = ui.phase("restart", 0);
-    phase.say(&hosts.join(" "));
     let before = look::view(engine, cluster, &ours).await;
-
-    // A running agent would report its emptied file as a mistake. Ctrl-C must not leave it stopped.
-    stop.hold();
-    let silent = Ui::new(true, true);
-    power::power(engine, cluster, &hosts, Power::Stop, &silent).await?;
-    let written = empty_files().await;
-    power::power(engine, cluster, &hosts, Power::Start, &silent).await?;
-    stop.release();
-    written?;
+    let mut restarted = outdated.clone();
+    restarted.retain(|(host, _)| !handed_over.contains(&host));
+    let hosts = Vec::from_iter(restarted.iter().map(|(host, _)| host.clone()));
+    let phase = ui.phase("switch", 0);
+    if !hosts.is_empty() {
+        phase.say(&format!("restarting {}", hosts.join(" ")));
+        // Ctrl-C must not leave the nodes stopped.
+        stop.hold();
+        let silent = Ui::new(true, true);
+        power::power(engine, cluster, &hosts, Power::Stop, &silent).await?;
+        power::power(engine, cluster, &hosts, Power::Start, &silent).await?;
+        stop.release();
+    }
 
     if let Some(leader) = before.leader() {
         stop.race(await_cluster(engine, &ours, leader, &outdated)).await?;
+        if !hosts.is_empty() {
+            stop.race(return_leadership(engine, &ours, leader)).await?;
+        }
     }
     drop(phase);
-    report(cluster, &outdated, ui);
+    report(cluster, &restarted, ui);
     Ok(nodes)
+}
+
+/// Empties the graph file of a node. Returns the node's name if its agent has changed to deploys.
+async fn hand_over<'a>(
+    engine: &Engine,
+    node: &'a SwitchableNode,
+) -> anyhow::Result<Option<&'a String>> {
+    let is_asked = node.running == Some(GraphSource::File);
+    if is_asked {
+        engine.upload(&node.id, "/", &copy::entries(STARTED_WITH, HANDOVER, 0o644)).await?;
+    }
+    engine.upload(&node.id, "/", &without_graph_file()).await?;
+
+    let start = Instant::now();
+    while is_asked && start.elapsed() < HANDOVER_LIMIT {
+        if started_with(engine, &node.id).await? == Some(GraphSource::Deploys) {
+            return Ok(Some(&node.host));
+        }
+        tokio::time::sleep(REPORT_PAUSE).await;
+    }
+    Ok(None)
 }
 
 async fn inspect(engine: &Engine, ours: &Listed) -> anyhow::Result<Vec<SwitchableNode>> {
@@ -167,7 +194,7 @@ async fn inspect(engine: &Engine, ours: &Listed) -> anyhow::Result<Vec<Switchabl
     });
     let inspections = nodes.into_iter().map(async |(host, node)| {
         let (file, started) =
-            tokio::try_join!(graph_file(engine, node), started_with(engine, node))?;
+            tokio::try_join!(graph_file(engine, node), started_with(engine, &node.id))?;
         let running = started.filter(|_| node.state == State::Running);
         Ok(SwitchableNode { host, id: node.id.clone(), file, running })
     });
@@ -191,13 +218,13 @@ fn report(cluster: &str, restarted: &[(String, GraphSource)], ui: &Ui) {
     }
 }
 
-/// Waits until the store knows the new source of each restarted host, because `quorate deploy`
-/// reads it there. Then gives the cluster its former leader back.
+/// Waits until the store knows the new source of each switched host, because `quorate deploy`
+/// reads it there.
 async fn await_cluster(
     engine: &Engine,
     ours: &Listed,
     leader: &str,
-    restarted: &[(String, GraphSource)],
+    switched: &[(String, GraphSource)],
 ) -> anyhow::Result<()> {
     let nodes = ours.nodes();
     let Some((_, node)) = nodes.iter().find(|(host, _)| host == leader) else { return Ok(()) };
@@ -217,12 +244,17 @@ async fn await_cluster(
                 Some("own-file") => *source == GraphSource::File,
                 Some(_) => *source == GraphSource::Deploys,
             };
-        if restarted.iter().all(has_reported) {
+        if switched.iter().all(has_reported) {
             break;
         }
         tokio::time::sleep(REPORT_PAUSE).await;
     }
+    Ok(())
+}
 
+async fn return_leadership(engine: &Engine, ours: &Listed, leader: &str) -> anyhow::Result<()> {
+    let nodes = ours.nodes();
+    let Some((_, node)) = nodes.iter().find(|(host, _)| host == leader) else { return Ok(()) };
     // The cluster works with any leader, so a refusal is no error.
     let words = ["quorate", "cluster", "move-leader", leader].map(str::to_owned);
     command::program(engine, &node.id, &words, engine.step_limit()).await?;
@@ -230,7 +262,7 @@ async fn await_cluster(
 }
 
 async fn graph_file(engine: &Engine, node: &Container) -> anyhow::Result<GraphFile> {
-    Ok(match read(engine, node, GRAPH).await?.as_deref() {
+    Ok(match read(engine, &node.id, GRAPH).await?.as_deref() {
         Some([]) => GraphFile::Absent,
         Some(bytes) if bytes == EMPTY_GRAPH.as_bytes() => GraphFile::Untouched,
         _ => GraphFile::Own,
@@ -238,9 +270,9 @@ async fn graph_file(engine: &Engine, node: &Container) -> anyhow::Result<GraphFi
 }
 
 /// `None` if the node has not yet started its agent.
-async fn started_with(engine: &Engine, node: &Container) -> anyhow::Result<Option<GraphSource>> {
-    Ok(match read(engine, node, STARTED_WITH).await?.as_deref() {
-        Some(b"file\n") => Some(GraphSource::File),
+async fn started_with(engine: &Engine, id: &str) -> anyhow::Result<Option<GraphSource>> {
+    Ok(match read(engine, id, STARTED_WITH).await?.as_deref() {
+        Some(b"file\n" | HANDOVER) => Some(GraphSource::File),
         Some(b"deploys\n") => Some(GraphSource::Deploys),
         _ => None,
     })
@@ -248,8 +280,8 @@ async fn started_with(engine: &Engine, node: &Container) -> anyhow::Result<Optio
 
 /// Reads a file of a node, which need not be running. A missing file is empty. `None` for a link or
 /// a directory.
-async fn read(engine: &Engine, node: &Container, path: &str) -> anyhow::Result<Option<Vec<u8>>> {
-    let archive = match engine.download(&node.id, path).await {
+async fn read(engine: &Engine, id: &str, path: &str) -> anyhow::Result<Option<Vec<u8>>> {
+    let archive = match engine.download(id, path).await {
         Err(failure) if failure.trouble == Trouble::Missing => return Ok(Some(Vec::new())),
         archive => archive?,
     };

@@ -6,6 +6,8 @@ folder=${0%/*}
 
 if [ -s "$folder/site.yaml" ]; then
     echo file >"$folder/started-with"
+    # Through that file, the first deploy asks the agent to give up its graph file.
+    export QUORATE_LAB_SOURCE="$folder/started-with"
     exec "$@" yaml "$folder/site.yaml"
 fi
 echo deploys >"$folder/started-with"
