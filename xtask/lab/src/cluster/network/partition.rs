@@ -649,7 +649,7 @@ impl Fault {
         let node = names::node(self.node);
         let time = |since: u64, until: Option<u64>| {
             let more = until.map(|until| format!(", {} s more", until.saturating_sub(now)));
-            format!("since {} s{}", now.saturating_sub(since), more.unwrap_or_default())
+            format!("for {} s{}", now.saturating_sub(since), more.unwrap_or_default())
         };
         let state = self.state.to_owned();
         match &self.what {

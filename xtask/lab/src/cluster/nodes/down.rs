@@ -43,6 +43,16 @@ pub(crate) async fn down(
     let mut left = Vec::new();
     if !one(engine, cluster, volumes, ui, &mut left).await? {
         ui.line("nothing to remove", "");
+        // A person may have misspelt the name. A script only makes sure that it is free.
+        let all = find::all(engine).await?;
+        let mut others = Vec::from_iter(all.clusters());
+        others.retain(|name| !all.of(name).containers.is_empty());
+        if !others.is_empty() && std::io::IsTerminal::is_terminal(&std::io::stderr()) {
+            eprintln!(
+                "note: there is no cluster {cluster}; --name selects one of {}",
+                others.join(", ")
+            );
+        }
     }
     whole(&left)
 }
