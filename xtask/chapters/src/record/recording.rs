@@ -8,7 +8,7 @@ use crate::document::{Action, Block, Place};
 use lab::view::{Observation, Story, What};
 
 /// The size limit of a recording, in bytes. Its page gets all of it.
-const SIZE_MAX: usize = 64 * 1024;
+const SIZE_MAX: usize = 128 * 1024;
 
 /// What the reader types for a block, one command in each line. `None` if the block causes nothing:
 /// a block that waits only looks at the cluster.
@@ -44,7 +44,7 @@ pub(crate) fn lines(
     let size = lines.iter().map(String::len).sum::<usize>();
     anyhow::ensure!(
         size <= SIZE_MAX,
-        "the recording has {} KB, but the limit is 64 KB; cover fewer blocks with `from` and `to`",
+        "the recording has {} KB, but the limit is 128 KB; cover fewer blocks with `from` and `to`",
         size.div_ceil(1024)
     );
     Ok(lines)

@@ -8,13 +8,14 @@ use std::time::{Duration, SystemTime};
 use futures_util::StreamExt as _;
 use futures_util::future::join_all;
 use serde_json::Value;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::{AbortHandle, JoinHandle, JoinSet};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::collected::{self, Collected};
 use super::node;
 use super::observation::{
-    Kind, Observation, Power, Role, Settings, Status, VERSION, What, event_of,
+    Action, Cause, Kind, Observation, Power, Role, Settings, Status, VERSION, What, event_of,
 };
 use crate::cluster::inside::command;
 use crate::cluster::plan::{Listed, cuts, names};
@@ -225,6 +226,15 @@ impl Watcher {
             let words = ["timeout", "-s", "KILL", LIFETIME].into_iter().chain(EVENTS.split(' '));
             let argv = words.chain(node::agent_flags(container)).map(str::to_owned).collect();
             let is_unlikely = node::is_foreign(container) && old.is_none();
+            let (has_news, news) = watch::channel(());
+            let words = ["sh", "-c", collected::QUESTIONS, "sh"].into_iter();
+            let questions = words.chain(node::agent_flags(container)).map(str::to_owned).collect();
+            let collector = CollectingHost {
+                host: name.clone(),
+                numbered: numbered.clone(),
+                sender: self.sender.clone(),
+                request: ExecRequest { argv: questions, env: vec![self.mark.clone()] },
+            };
             let agent = Agent {
                 host: name.clone(),
                 numbered,
@@ -233,9 +243,15 @@ impl Watcher {
                 sender: self.sender.clone(),
                 newest: (since, 0),
                 status: None,
+                sources: BTreeSet::new(),
+                has_news,
             };
             let request = ExecRequest { argv, env: vec![self.mark.clone()] };
-            reader = Some(self.tasks.spawn(agent.follow(self.engine.clone(), id.clone(), request)));
+            let events = agent.follow(self.engine.clone(), id.clone(), request);
+            let answers = collector.follow(self.engine.clone(), id.clone(), news);
+            reader = Some(self.tasks.spawn(async move {
+                tokio::join!(events, answers);
+            }));
         }
         self.nodes.insert(name, Node { id, power, since: t, reader });
     }
@@ -292,6 +308,10 @@ struct Agent {
     newest: (u64, u64),
     /// The last status, unless an event has made it outdated.
     status: Option<Status>,
+    /// The hosts that it collects from, according to the last status.
+    sources: BTreeSet<String>,
+    /// Says that the agent may now collect something else.
+    has_news: watch::Sender<()>,
 }
 
 impl Agent {
@@ -342,12 +362,56 @@ impl Agent {
         if matches!(event.kind.known(), Some(Kind::Resource | Kind::Deploy)) {
             self.status = None;
         }
+        let is_collected = event.action == Action::Changed
+            && matches!(event.known_cause(), Some(Cause::Export | Cause::Deploy | Cause::Edit));
+        if is_collected && !self.sources.is_empty() {
+            self.has_news.send_replace(());
+        }
         send(&self.sender, stamp.0, &self.host, What::Event(event)).await;
     }
 
     async fn report(&mut self, status: Status) {
+        if status.role != Role::NoAgent && self.sources != status.collects_from {
+            self.sources.clone_from(&status.collects_from);
+            self.has_news.send_replace(());
+        }
         if self.status.replace(status.clone()).as_ref() != Some(&status) {
             send(&self.sender, now_ms(), &self.host, What::Status(Box::new(status))).await;
         }
+    }
+}
+
+/// Asks a node what it collects. An answer may have to wait for the store, so the events of the
+/// node do not wait for it.
+struct CollectingHost {
+    host: String,
+    numbered: String,
+    sender: mpsc::Sender<Observation>,
+    request: ExecRequest,
+}
+
+impl CollectingHost {
+    async fn follow(self, engine: Engine, id: String, mut news: watch::Receiver<()>) {
+        let mut last = None;
+        while news.changed().await.is_ok() {
+            let Some(collected) = self.ask(&engine, &id).await else { continue };
+            if last.replace(collected.clone()).as_ref() != Some(&collected) {
+                send(&self.sender, now_ms(), &self.host, What::Collected(collected)).await;
+            }
+        }
+    }
+
+    async fn ask(&self, engine: &Engine, id: &str) -> Option<Collected> {
+        let mut starting = lock::freezing(&self.numbered).await.ok();
+        let mut pieces = engine.stream(id, self.request.clone()).await.ok()?;
+        let mut output = Vec::new();
+        while output.len() < LINE_MAX
+            && let Some(Ok(piece)) = pieces.next().await
+        {
+            // The first output shows that the command has started.
+            drop(starting.take());
+            output.extend(piece);
+        }
+        Collected::read(&output)
     }
 }

@@ -5,6 +5,7 @@
 //! scripts in `page/` add the steps up, and draw the sum. Only the [`Details`] of a host are read
 //! on request.
 
+mod collected;
 mod details;
 pub mod error_text;
 mod follow;

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::collected::Collected;
 use super::error_text::unfolded;
 use quorate_protocol::Lenient;
 pub(super) use quorate_protocol::event::{Action, Cause, Event, Kind, word};
@@ -53,6 +54,8 @@ pub enum What {
     Event(Event),
     /// The status of an agent.
     Status(Box<Status>),
+    /// What the rules of an agent collect.
+    Collected(Collected),
     /// The store of a real cluster.
     Store(Box<Snapshot>),
     /// What has become of the site that the user edits. It replaces the last banner.
@@ -217,13 +220,16 @@ pub(super) struct Resource {
     /// The exporting host.
     #[serde(skip_serializing_if = "is_default")]
     pub(super) from: Option<String>,
+    /// The number of further exporting hosts.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) others: usize,
     #[serde(skip_serializing_if = "is_default")]
     pub(super) error: Option<String>,
 }
 
 impl Default for Resource {
     fn default() -> Self {
-        Resource { state: State::Pending, from: None, error: None }
+        Resource { state: State::Pending, from: None, others: 0, error: None }
     }
 }
 
@@ -232,6 +238,7 @@ impl Resource {
         Resource {
             state: resource.state.known().unwrap_or(State::Pending),
             from: resource.from.first().map(|host| plain(host)),
+            others: resource.from.len().saturating_sub(1),
             error: resource.error.as_deref().map(|error| plain(&unfolded(error))),
         }
     }

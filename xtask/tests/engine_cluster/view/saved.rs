@@ -213,6 +213,26 @@ fn ring_has_arrows_from_the_exporting_hosts() {
 
 #[test]
 #[ignore = "needs Chromium"]
+fn arrow_names_its_export_and_the_gathered_file_stays_text() {
+    let Some(mut page) = open() else { return };
+    let file = json!({"id": "file[a]", "path": "/etc/a", "lines": ["<img src=x>".repeat(30)]});
+    let site = json!({"roles": ["balancer"], "sources": ["web1"], "files": [file],
+        "labels": {"web1": "value[backend]"}});
+    let step = json!({"n": 999, "t": 0, "say": "new", "set": {"site/lb1": site}, "go": []});
+
+    for view in [DESK, View { size: (390, 844), phone: true, ..DESK }] {
+        page.0.view(view).unwrap();
+        page.load(include_str!("streams/web-farm.jsonl"));
+        page.feed(&format!("{step}\n"));
+        page.shows(".flow text", "value[backend]");
+        page.shows(".gathered[data-of=lb1]", "/etc/a<img src=x>");
+        assert_eq!(page.value("document.images.length"), 0);
+        assert_eq!(page.value(FAULTS), json!([]));
+    }
+}
+
+#[test]
+#[ignore = "needs Chromium"]
 fn events_fill_the_height_of_the_window() {
     let Some(mut page) = open() else { return };
     let mut list_height = |window| {

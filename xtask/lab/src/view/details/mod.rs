@@ -12,6 +12,7 @@ use futures_util::StreamExt as _;
 use tokio::time::timeout;
 
 use self::report::LOG_LINES_MAX;
+pub(super) use self::report::without_secrets;
 pub use self::report::{Answers, Details};
 use super::node;
 use crate::cluster::plan::labels;

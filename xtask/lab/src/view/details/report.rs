@@ -3,6 +3,7 @@
 //! The agent itself keeps the secrets of a site out of its answers and its log. This file also
 //! hides the keys and tokens that a user has written into an ordinary field.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::LazyLock;
 
@@ -209,10 +210,14 @@ fn id(export: &Value) -> String {
     format!("{}[{}]", shown(&export["kind"]), shown(&export["name"]))
 }
 
+pub(in crate::view) fn without_secrets(text: &str) -> Cow<'_, str> {
+    SECRETS.replace_all(text, HIDDEN)
+}
+
 /// Secrets are hidden before the text is shortened, so that no part of one remains.
 fn shown(value: &Value) -> String {
     let text = value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let text = SECRETS.replace_all(&text, HIDDEN);
+    let text = without_secrets(&text);
 
     let mut characters = text.chars();
     let mut start: String = characters.by_ref().take(VALUE_MAX).collect();
@@ -222,5 +227,5 @@ fn shown(value: &Value) -> String {
 
 fn shown_log(lines: &[String]) -> Vec<String> {
     let text = lines[lines.len().saturating_sub(LOG_LINES_MAX)..].join("\n");
-    SECRETS.replace_all(&text, HIDDEN).lines().map(plain).collect()
+    without_secrets(&text).lines().map(plain).collect()
 }

@@ -85,8 +85,9 @@ const drawHost = (described, hosts, isReal) => {
   if (runs.rejected) resources.unshift([runs.file ? "graph file" : "deploy", { state: "failed", error: runs.rejected }]);
   update(part("who"), [new Text(name), html("span", {}, ` ${roleOf(host)}${host.reason ? `: ${host.reason}` : ""}`)]);
   drawButtons("host-buttons", host.buttons);
-  const rows = resources.map(([id, { state, from, error = errors && errors[id] }]) => {
-    const words = `${state.replace("-", " ")}${from ? `, from ${from}` : ""}${error ? `: ${error}` : ""}`;
+  const rows = resources.map(([id, { state, from, others, error = errors && errors[id] }]) => {
+    const origin = from && (others ? counted(others + 1, "host") : from);
+    const words = `${state.replace("-", " ")}${origin ? `, from ${origin}` : ""}${error ? `: ${error}` : ""}`;
     return html("li", { class: isUnknown ? "" : state }, html("code", {}, id), html("span", {}, isUnknown ? "unknown" : words));
   });
   const unlisted = (host.more || 0) - (isReal ? resources.length - described.resources.length : 0);

@@ -1,4 +1,4 @@
-// Describes the hosts of a picture, which is the sum of some steps, and draws the ring of voters.
+// Describes the hosts of a picture, which is the sum of some steps, and draws them in a ring.
 // Text from hosts only ever becomes text nodes.
 /* exported hostsOf, drawCluster, sendParcels */
 "use strict";
@@ -12,12 +12,14 @@
  * @typedef {{role: string, election?: string, reason?: string, ring?: boolean, down?: boolean,
  *   trouble?: boolean, votes?: boolean, isolated?: boolean, more?: number, buttons?: Button[]}} Host The keys `host/H`.
  * @typedef {{id?: number, file?: boolean, rejected?: string}} Runs The keys `runs/H`.
- * @typedef {{state: string, from?: string, error?: string}} Resource The keys `resource/H/ID`.
+ * @typedef {{state: string, from?: string, others?: number, error?: string}} Resource The keys `resource/H/ID`.
  * @typedef {{state: string, step: number, steps?: string[][], message?: string, error?: string}}
  *   Deploy The keys `deploy/N`.
  * @typedef {{host: string, port: number, local: number, scheme?: string}} Port
+ * @typedef {{id: string, path: string, lines: string[] | null}} GatheredFile
  * @typedef {{roles?: string[], groups?: string[], sources?: string[], former?: string[], drained?: boolean,
- *   paused?: boolean, busy?: boolean, problem?: string, waits?: string[], ports?: Port[]}} Site The keys `site/H`.
+ *   paused?: boolean, busy?: boolean, problem?: string, waits?: string[], ports?: Port[], files?: GatheredFile[],
+ *   labels?: Record<string, string>}} Site The keys `site/H`. `labels` has the exports that the host uses, by exporting host.
  * @typedef {{tone: string, title: string, lines?: string[]}} Banner The key `banner`.
  * @typedef {{filter: string, isStale: boolean}} Viewpoint
  *   What the reader looks for, and whether the picture may be out of date.
@@ -30,11 +32,15 @@
 /** How many resources of a host get a dot. More become one bar. */
 const DOTS = 9;
 /** If the ring would have more arrows, it has only those of the selected host. */
-const RING_ARROWS_MAX = 8;
+const RING_ARROWS_MAX = 20;
+/** Up to so many hosts all have a place on the ring. Of more, only the voters have one. */
+const RING_HOSTS_MAX = 7;
+/** A longer label is shortened. */
+const LABEL_MAX = 22;
 /** How long a parcel travels, in milliseconds. */
 const TRAVEL = 800;
 /** The kinds of health, the most urgent first. */
-const HEALTH_ORDER = ["failed", "down", "drained", "paused", "busy", "unknown", "healthy"];
+const HEALTH_ORDER = ["failed", "down", "isolated", "drained", "paused", "busy", "unknown", "healthy"];
 /** What an agent means by the word for its problem. */
 const HOST_PROBLEMS = new Map([
   ["store", "the store was replaced"],
@@ -89,6 +95,17 @@ const below = (picture, prefix) => {
 };
 /** @type {(count: number, noun: string) => string} */
 const counted = (count, noun) => `${count} ${noun}${count === 1 ? "" : "s"}`;
+/** @type {(label: string) => string} */
+const shortened = (label) => label.length > LABEL_MAX ? `${label.slice(0, LABEL_MAX - 1)}\u2026` : label;
+/**
+ * The exports that any of the `collectors` uses from any of the `exporters`.
+ * @type {(exporters: string[], collectors: Described[]) => string}
+ */
+const exportsBetween = (exporters, collectors) => {
+  const labels = collectors.filter(({ host }) => !host.down).flatMap(({ site }) => Object.entries(site.labels || {}));
+  const ids = labels.filter(([exporter]) => exporters.includes(exporter)).flatMap(([, label]) => label.split(", "));
+  return [...new Set(ids)].join(", ");
+};
 /** @type {(host: Host) => string} */
 const roleOf = (host) => host.election === "candidate" ? "asks for votes" : host.election || host.role;
 
@@ -104,8 +121,9 @@ const healthOf = (host, site, runs, resources) => {
   /** @type {(state: string) => boolean} */
   const has = (state) => resources.some(([, it]) => it.state === state);
 
-  if (host.trouble) return { kind: "down", text: host.role };
-  if (host.isolated) return { kind: "down", text: "cut off" };
+  if (host.down) return { kind: "down", text: host.role };
+  if (host.trouble) return { kind: host.role === "blocked" ? "failed" : "isolated", text: host.role };
+  if (host.isolated) return { kind: "isolated", text: "cut off" };
   if (failed.length) return { kind: "failed", text: `${failed[0]}${failed.length > 1 ? " and others" : ""} failed` };
   if (runs.rejected) return { kind: "failed", text: runs.file ? "rejects its graph file" : "rejects a deploy" };
   if (site.problem) return { kind: "failed", text: HOST_PROBLEMS.get(site.problem) || site.problem };
@@ -139,7 +157,7 @@ const describe = (picture, name, { filter, isStale }, newest) => {
   const source = runs.id ? `deploy ${runs.id}` : runs.file ? "local file" : "";
 
   const health = isStale ? { kind: "unknown", text: "unknown" } : healthOf(host, site, runs, resources);
-  const isProblem = health.kind === "failed" || health.kind === "down";
+  const isProblem = ["failed", "down", "isolated"].includes(health.kind);
   const standsOut = isProblem || health.kind === "drained" || health.kind === "paused";
   const words = [name, ...site.roles || [], ...site.groups || [], host.role, roleOf(host), source, health.kind, health.text];
   const searched = [...words, isProblem ? "problems" : ""].join("\n").toLowerCase();
@@ -180,8 +198,8 @@ const problemsFirst = (hosts) => {
 const failureMark = (x, y) => svg("g", { transform: `translate(${x} ${y})` },
   svg("circle", { class: "dot failed", r: 10 }), svg("path", { class: "cross", d: "M-4-4L4 4M-4 4L4-4" }));
 
-/** @type {(described: Described, x: number, y: number) => SVGElement} */
-const disc = ({ name, host, resources, states, health, source, isOk, attributes }, x, y) => {
+/** @type {(described: Described, x: number, y: number, exported: string) => SVGElement} */
+const disc = ({ name, host, resources, states, health, source, isOk, attributes }, x, y, exported) => {
   const dots = resources.length > DOTS ? [svg("path", { class: `bar ${isOk ? "ok" : ""}`, d: "M-40-24A47 47 0 0 1 40-24" })]
     : resources.map(([id, resource], at) => {
       const angle = (at - (resources.length - 1) / 2) * 0.4;
@@ -197,7 +215,9 @@ const disc = ({ name, host, resources, states, health, source, isOk, attributes 
     svg("circle", { class: "disc", r: 35 }), ...dots,
     svg("text", { class: name.length > 5 ? "name long" : "name", y: source ? -7 : 0 }, name.length > 16 ? `${name.slice(0, 15)}\u2026` : name),
     svg("text", { class: "runs", y: 11 }, source),
-    svg("text", { class: "role", y: 49 }, roleOf(host)));
+    svg("text", { class: "role", y: 49 }, roleOf(host)),
+    // All arrows from this host carry these exports, and there may be no room to label each.
+    exported && svg("text", { class: "exported", y: 64 }, shortened(exported)));
 };
 
 /** @type {(described: Described) => HTMLElement} */
@@ -234,27 +254,38 @@ const ringArrows = (members, place) => {
 };
 
 /**
- * Draws the ring with the store, and the tiles. Returns the places for parcels.
+ * The store is no server of its own, so the ring has only a caption for it.
+ * @type {(cluster: Cluster) => string}
+ */
+const storeCaption = (cluster) => {
+  if (cluster.storeless) return "";
+  if (cluster.contact === "lost") return "The state of the store is unknown";
+  if (isStoreStuck(cluster)) return "The store accepts no writes";
+  return `Each voter has a copy of the store, with ${counted(cluster.exports, "export")}`;
+};
+
+/**
+ * Draws the ring and the tiles. Returns the places for parcels.
  * @type {(ring: SVGElement, tiles: HTMLElement, picture: Picture, hosts: Described[]) => Places}
  */
 const drawCluster = (ring, tiles, picture, hosts) => {
   /** @type {Cluster} */
   const cluster = picture.get("cluster");
-  const members = hosts.filter(({ host }) => host.ring);
+  const members = hosts.filter(({ host }) => host.ring || hosts.length <= RING_HOSTS_MAX);
   const seats = Math.max(cluster.storeless ? 1 : 3, members.length);
-  const radius = seats > 5 ? 140 : 124;
+  const radius = seats > 4 ? 150 : 124;
   const isWide = ring.clientWidth > 520;
   // One or two nodes without a store stand in a row.
   const isRow = seats < 3;
   const centre = { x: isWide ? 300 : 222, y: isRow ? 68 : radius + 68 };
   /** @type {(seat: number) => {x: number, y: number}} */
   const place = (seat) => isRow ? { x: centre.x + radius * (2 * seat + 1 - seats), y: centre.y } : ({
-    x: Math.round(centre.x + radius * (isWide ? 1.65 : 1.14) * Math.sin(2 * Math.PI * seat / seats)),
+    x: Math.round(centre.x + radius * (isWide ? 1.55 : 1.08) * Math.sin(2 * Math.PI * seat / seats)),
     y: Math.round(centre.y - radius * Math.cos(2 * Math.PI * seat / seats)),
   });
-  const height = members.length === 1 && hosts.length > 1 ? centre.y + 84 : place(Math.floor(seats / 2)).y + 68;
+  const height = place(members.length === 1 ? 0 : Math.floor(seats / 2)).y + (cluster.storeless ? 68 : 100);
   const links = members.flatMap(({ name: one, host: a }, i) => members.flatMap(({ name: other, host: b }, j) => {
-    if (j <= i || [a, b].some((host) => host.down || host.role === "starting")) return [];
+    if (j <= i || [a, b].some((host) => !host.ring || host.down || host.role === "starting")) return [];
     const [from, to] = [place(i), place(j)];
     const isCut = picture.has(`link/${one}/${other}`) || picture.has(`link/${other}/${one}`);
     const line = svg("path", { class: isCut ? "link cut" : "link", d: `M${from.x} ${from.y}L${to.x} ${to.y}` });
@@ -262,18 +293,17 @@ const drawCluster = (ring, tiles, picture, hosts) => {
     const transform = `translate(${(from.x + to.x) / 2} ${(from.y + to.y) / 2}) rotate(${turn})`;
     return isCut ? [line, svg("path", { class: "gap", d: "M-4-9V9M4-9V9", transform })] : [line];
   }));
-  const store = cluster.storeless ? svg("g") : svg("g", { transform: `translate(${centre.x} ${centre.y})` },
-    svg("rect", { class: isStoreStuck(cluster) ? "store stuck" : "store", x: -44, y: -22, width: 88, height: 44, rx: 8 }),
-    svg("text", { y: -8 }, "store"),
-    !isStoreStuck(cluster) ? svg("text", { y: 9 }, counted(cluster.exports, "export"))
-      : svg("text", { y: 9, class: "wrong" }, cluster.contact === "lost" ? "unknown" : "no writes"));
-  const discs = members.map((member, seat) => disc(member, place(seat).x, place(seat).y));
+  const store = svg("text", { class: isStoreStuck(cluster) ? "store wrong" : "store", x: centre.x, y: height - 10 }, storeCaption(cluster));
+  const discs = members.map((member, seat) =>
+    disc(member, place(seat).x, place(seat).y, exportsBetween([member.name], hosts.filter((it) => it !== member))));
   ring.setAttribute("viewBox", `0 0 ${2 * centre.x} ${height}`);
   update(ring.children[0], [svg("g", {}, ...links, ...ringArrows(members, place)), store, ...discs]);
-  update(tiles, problemsFirst(hosts.filter(({ host, isWanted }) => isWanted && !host.ring)).map(tile));
+  update(tiles, problemsFirst(hosts.filter((it) => it.isWanted && !members.includes(it))).map(tile));
   /** @type {Places} */
-  const places = new Map([["store", centre], ["", { x: centre.x, y: height - 30 }]]);
+  const places = new Map([["", { x: centre.x, y: height - 30 }]]);
   members.forEach(({ name }, seat) => places.set(name, place(seat)));
+  // Each write passes the leader.
+  places.set("store", cluster.leader && places.get(cluster.leader) || centre);
   return places;
 };
 
@@ -290,8 +320,9 @@ const sendParcels = (ring, places, ways) => {
   }
   ring.children[1].replaceChildren(...[...labels].map(([key, all], at) => {
     const ends = key.split("/");
-    const shape = ends.includes("store") ? svg("rect", { x: -8, y: -8, width: 16, height: 16, rx: 4 }) : svg("circle", { r: 8 });
-    const label = all.length > 1 ? counted(all.length, "host") : all[0].length > 20 ? `${all[0].slice(0, 19)}\u2026` : all[0];
+    const isVote = ["vote?", "yes"].includes(all[0]);
+    const shape = isVote ? svg("circle", { r: 8 }) : svg("rect", { x: -8, y: -8, width: 16, height: 16, rx: 4 });
+    const label = all.length > 1 ? counted(all.length, "host") : shortened(all[0]);
     // Many labels would cover each other.
     const isLabelled = labels.size <= 3 || at === 0 || all.length > 1;
     const parcel = svg("g", { class: "parcel" }, shape, svg("text", { y: 20 }, isLabelled ? label : ""));

@@ -3,7 +3,7 @@
 // The browser lays the lanes out, and the arrows are then drawn between the measured boxes. Two
 // neighbouring rows of cards get an arrow for each pair of hosts. Other lanes share one, with a count.
 // The layout also respects former arrows, so that nothing moves when a backend is drained.
-/* global html, svg, update, byName, counted, problemsFirst */
+/* global html, svg, update, byName, counted, problemsFirst, shortened, exportsBetween */
 /* exported drawSystem */
 "use strict";
 
@@ -24,8 +24,11 @@ const SYSTEM_ARROWS_MAX = 12;
 const SYSTEM_LANES_MAX = 6;
 /** A lane with up to so many hosts is short. */
 const SYSTEM_SHORT_LANE = 6;
-/** Widths: the narrowest card, a letter of its name, a lane's title, and an arrow beside the lanes. */
-const SYSTEM_PIXELS = { card: 100, letter: 10, title: 120, track: 12 };
+/**
+ * Widths: the narrowest card, a letter of its name, a lane's title, an arrow beside the lanes, and a
+ * picture in which a gathered file stands above its host.
+ */
+const SYSTEM_PIXELS = { card: 100, letter: 10, title: 120, track: 12, narrow: 600 };
 
 /**
  * Sorts hosts into lanes. A role or a group that all of them have, such as `base`, tells none apart.
@@ -155,6 +158,14 @@ const systemHost = ({ name, host, site, health, source, standsOut, attributes },
   return item;
 };
 
+/**
+ * The files that a host gathers. They are text from hosts, and are shown as text.
+ * @type {(described: Described) => HTMLElement[]}
+ */
+const systemFiles = ({ name, site, host }) => (site.files || []).map(({ path, lines }) =>
+  html("div", { "class": host.down ? "gathered stale" : "gathered", "data-of": name }, html("small", {}, `${name}: ${path}`),
+    ...(lines || ["(private or too large to show)"]).map((line) => html("code", { title: line }, line))));
+
 /** @type {(flow: Flow) => string} */
 const systemCount = ({ from, pairs }) => {
   const count = new Set(pairs.map(([source]) => source)).size;
@@ -169,8 +180,14 @@ const systemArrow = ([from, to], path, x, y, turn) => svg("g", { "class": "flow"
   svg("title", {}, `${to} collects from ${from}`), svg("path", { d: path }),
   svg("path", { class: "head", d: "M0 1l4 7h-8z", transform: `translate(${x} ${y}) rotate(${turn})` }));
 
-/** @type {(ends: string[], from: DOMRect, to: DOMRect) => SVGElement} */
-const systemCurve = (ends, from, to) => {
+/** @type {(arrow: SVGElement, label: string, x: number, y: number) => SVGElement} */
+const labelled = (arrow, label, x, y) => {
+  if (label) arrow.append(svg("text", { class: "exported", x, y }, shortened(label)));
+  return arrow;
+};
+
+/** @type {(ends: string[], from: DOMRect, to: DOMRect, label: string) => SVGElement} */
+const systemCurve = (ends, from, to, label) => {
   const start = from.x + from.width / 2;
   const distance = start - (to.x + to.width / 2);
   if (Math.abs(from.y - to.y) < 2) {
@@ -178,7 +195,8 @@ const systemCurve = (ends, from, to) => {
     const inset = to.width * to.width / distance / 4;
     const end = start - distance + inset;
     const depth = to.bottom + Math.min(40, 12 + 12 * Math.abs(distance) / to.width);
-    return systemArrow(ends, `M${start - inset} ${from.bottom}v7C${start - inset} ${depth} ${end} ${depth} ${end} ${to.bottom + 7}`, end, to.bottom, 0);
+    const arc = systemArrow(ends, `M${start - inset} ${from.bottom}v7C${start - inset} ${depth} ${end} ${depth} ${end} ${to.bottom + 7}`, end, to.bottom, 0);
+    return labelled(arc, label, start, from.bottom + 30);
   }
 
   // The head leans towards the other card, so that the heads of several arrows stay apart.
@@ -188,7 +206,9 @@ const systemCurve = (ends, from, to) => {
   const tip = isUp ? to.bottom : to.top;
   const last = tip + (isUp ? 7 : -7);
   const middle = (first + last) / 2;
-  return systemArrow(ends, `M${start} ${first}C${start} ${middle} ${x} ${middle} ${x} ${last}`, x, tip, isUp ? 0 : 180);
+  const curve = systemArrow(ends, `M${start} ${first}C${start} ${middle} ${x} ${middle} ${x} ${last}`, x, tip, isUp ? 0 : 180);
+  // The label stands at the exporting host, where the arrows are furthest apart.
+  return labelled(curve, label, start, first + (isUp ? -12 : 12));
 };
 
 /**
@@ -206,11 +226,14 @@ const drawSystem = (root, hosts) => {
   // All far arrows to one lane share a track.
   const tracks = [...new Set(far.map(({ to }) => to))];
   const margin = tracks.length && (tracks.length + 1) * SYSTEM_PIXELS.track;
+  root.classList.toggle("narrow", root.clientWidth <= SYSTEM_PIXELS.narrow);
   root.style.paddingRight = `${margin}px`;
   /** @type {(lane: Lane) => boolean} */
   const isRow = (lane) => {
     const card = Math.max(SYSTEM_PIXELS.card, ...lane.shown.map(({ name }) => (name.length + 4) * SYSTEM_PIXELS.letter));
-    return hasCards && lane.shown.length * card <= root.clientWidth - margin - SYSTEM_PIXELS.title;
+    const hasFileBeside = root.clientWidth > SYSTEM_PIXELS.narrow && lane.shown.some(({ site }) => site.files);
+    const room = root.clientWidth * (hasFileBeside ? 0.45 : 1) - margin - SYSTEM_PIXELS.title;
+    return hasCards && (lane.shown.length === 1 || lane.shown.length * card <= room);
   };
   /** @type {(flow: Flow) => boolean} */
   const joinsHosts = (flow) => flow.hasFewPairs && !far.includes(flow) && isRow(flow.from) && isRow(flow.to);
@@ -227,7 +250,10 @@ const drawSystem = (root, hosts) => {
     const unlabelled = arriving.filter((it) => it.pairs.length && !joinsHosts(it) && (it.from === lane || far.includes(it)));
     const note = unlabelled.map((flow) => `${flow.from.title} (${systemCount(flow)})`).join(", ");
     const above = flows.filter(({ from, to }) => [from, to].includes(lane) && [from, to].includes(lanes[at - 1]));
-    const classes = ["lane", hasCards && "of-cards", isRow(lane) && "row", above.length && (above.some(joinsHosts) ? "below-curves" : "below-arrow"),
+    // The hosts of a lane usually gather the same files, so one host stands for all.
+    const gatherers = lane.shown.filter(({ site }) => site.files);
+    const [gatherer] = [...gatherers.filter((it) => it.attributes["aria-pressed"]), ...gatherers];
+    const classes = ["lane", gatherer && "with-files", hasCards && "of-cards", isRow(lane) && "row", above.length && (above.some(joinsHosts) ? "below-curves" : "below-arrow"),
       arriving.some((flow) => flow.from === lane && joinsHosts(flow)) && "with-arcs"];
 
     // A row is seen at a glance, so its hosts keep their places.
@@ -238,7 +264,8 @@ const drawSystem = (root, hosts) => {
       // No arrow passes the title, so the note stands there.
       html("div", { class: "title" }, html("b", {}, lane.title), html("small", {}, count), note && html("small", {}, `collects from ${note}`)),
       html("div", { class: "members" }, ...lists.filter((list) => list.length).map((list) =>
-        html("ul", {}, ...list.map((host) => systemHost(host, sizeOf(host, lane), lane.otherJobs.get(host.name)))))));
+        html("ul", {}, ...list.map((host) => systemHost(host, sizeOf(host, lane), lane.otherJobs.get(host.name)))))),
+      ...gatherer ? [html("div", { class: "files" }, ...systemFiles(gatherer))] : []);
   }), true);
 
   const origin = root.getBoundingClientRect();
@@ -253,7 +280,8 @@ const drawSystem = (root, hosts) => {
     if (joinsHosts(flow)) {
       return flow.pairs.flatMap((pair) => {
         const [from, to] = pair.map((name) => items.get(name));
-        return from && to ? [systemCurve(pair, measure(from), measure(to))] : [];
+        const label = exportsBetween([pair[0]], flow.to.all.filter(({ name }) => name === pair[1]));
+        return from && to ? [systemCurve(pair, measure(from), measure(to), label)] : [];
       });
     }
     if (flow.from === flow.to || !flow.pairs.length) return [];
@@ -282,6 +310,8 @@ const systemBundle = (flow, from, to, track, isMutual) => {
   const tip = isUp ? to.bottom : to.top;
   const arrow = systemArrow(ends, `M${x} ${first}V${tip + (isUp ? 7 : -7)}`, x, tip, isUp ? 0 : 180);
   const place = { x: x + 10, y: (first + tip) / 2 };
-  arrow.append(svg("text", place, `${to.width > 450 ? "collects " : ""}from ${systemCount(flow)}`));
+  const label = shortened(exportsBetween(flow.from.all.map(({ name }) => name), flow.to.all));
+  const words = [to.width > 450 && "collects", !isMutual && label, "from", systemCount(flow)];
+  arrow.append(svg("text", place, words.filter(Boolean).join(" ")));
   return arrow;
 };

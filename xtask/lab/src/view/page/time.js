@@ -78,7 +78,7 @@ const createPlayer = (root, listener) => {
     svg("svg", { viewBox: "0 0 16 16" }, svg("path", { d: ICONS[name] })));
   const [back, play, next] = [control("back", "Previous step"), control("play", "Play"), control("next", "Next step")];
   const now = html("button", { class: "now" });
-  const ring = svg("svg", { "class": "ring", "role": "group", "aria-label": "Voters and the store" }, svg("g"), svg("g"));
+  const ring = svg("svg", { "class": "ring", "role": "group", "aria-label": "The hosts of the cluster" }, svg("g"), svg("g"));
   const tiles = html("ul", { "class": "tiles", "aria-label": "Hosts without a vote" });
   const caption = html("p", { "class": "caption", "aria-live": "polite" });
   const bar = svg("svg", { "preserveAspectRatio": "none", "aria-hidden": true }, svg("path"), svg("path", { class: "stuck" }));
@@ -86,7 +86,7 @@ const createPlayer = (root, listener) => {
   const list = html("ol");
   const time = html("div", { class: "time" }, back, play, next, html("div", { class: "track" }, bar, slider), listener ? now : "");
   const system = html("div", { class: "system" }, html("div"), svg("svg"));
-  const subjects = [["System", "Hosts by role, and who collects from whom"], ["Cluster", "The voters, their leader and the store"]]
+  const subjects = [["System", "Hosts by role, and who collects from whom"], ["Cluster", "The voters, their leader, and the other hosts"]]
     .map(([name, title]) => html("button", { title, "data-subject": name }, name));
   const tally = html("div", { class: "tally" });
   const filter = /** @type {HTMLInputElement} */ (html("input",

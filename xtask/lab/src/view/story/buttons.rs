@@ -133,14 +133,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_of_the_first_site_differ_only_in_the_greeting() {
-        let other_lines = |(graph, directory): (&str, &str)| {
+    fn versions_of_the_first_site_differ_in_one_line() {
+        let lines = |(graph, directory): (&str, &str)| {
             let file = crate::paths::root().join(directory).join("site.yaml");
             let text = std::fs::read_to_string(file).unwrap();
             let text = text.replace(&format!("graph: {graph}\n"), "");
-            String::from_iter(text.lines().filter(|line| !line.starts_with("  greeting: ")))
+            Vec::from_iter(text.lines().map(str::to_owned))
         };
-        assert_eq!(other_lines(CHANGED), other_lines(FIRST));
-        assert_eq!(other_lines(BROKEN), other_lines(FIRST));
+        let first = lines(FIRST);
+        for other in [lines(CHANGED), lines(BROKEN)] {
+            assert_eq!(other.len(), first.len());
+            assert_eq!(other.iter().zip(&first).filter(|(new, old)| new != old).count(), 1);
+        }
     }
 }

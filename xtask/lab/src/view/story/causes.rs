@@ -55,12 +55,17 @@ const ANY: &str = "any";
 pub(super) fn groups<'a>(burst: &'a [Observation], world: &World) -> Vec<Vec<Member<'a>>> {
     let mut groups = Groups::default();
     let (mut statuses, mut outdated) = (BTreeMap::new(), BTreeSet::new());
+    let mut collected = Vec::new();
     for observation in burst {
         let host = observation.host.as_str();
         let place = match &observation.what {
             What::Status(_) => {
                 statuses.insert(host, observation);
                 outdated.remove(host);
+                continue;
+            }
+            What::Collected(_) => {
+                collected.push(Member { observation, is_outdated: false });
                 continue;
             }
             What::Cluster(_)
@@ -88,7 +93,7 @@ pub(super) fn groups<'a>(burst: &'a [Observation], world: &World) -> Vec<Vec<Mem
         groups.groups[place].push(Member { observation, is_outdated: false });
     }
     let status = |(host, observation)| Member { observation, is_outdated: outdated.contains(host) };
-    groups.groups.push(statuses.into_iter().map(status).collect());
+    groups.groups.push(statuses.into_iter().map(status).chain(collected).collect());
     groups.groups
 }
 

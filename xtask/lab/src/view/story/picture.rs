@@ -1,6 +1,6 @@
 //! Describes the world as the keys and values that `page/draw.js` draws. Its types list the fields.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 
@@ -106,8 +106,14 @@ fn site(world: &World, name: &str, host: &Host) -> Value {
         sources = others(&status.resources.values().filter_map(|it| it.from.clone()).collect());
     }
     let ports = world.ports.iter().filter(|it| it.host == name);
+    let mut labels = BTreeMap::new();
+    for (exporter, ids) in &host.collected.exports {
+        labels.insert(world.node(exporter), ids.join(", "));
+    }
 
     json!({
+        "labels": Some(labels).filter(|labels| !labels.is_empty()),
+        "files": host.collected.files,
         "roles": status.roles,
         "groups": status.groups,
         "sources": sources,

@@ -266,6 +266,38 @@ fn export_is_told_before_its_collection() {
 }
 
 #[test]
+fn export_travels_from_host_to_host() {
+    let (_, steps) = tell([
+        event(100, "h1", "export published file[a]"),
+        event(101, "h2", "resource changed file[a] export"),
+        status(102, "h2", "h1", json!([{"id": "file[a]", "from": ["h1"]}])),
+    ]);
+    let ways = Vec::from_iter(steps.iter().flat_map(|step| &step.go));
+    assert_eq!(json!(ways), json!([["h1", "h2", "file[a]"]]));
+}
+
+#[test]
+fn gathered_file_is_shown_and_rewritten() {
+    let files = json!([{"id": "file[page]", "path": "/page", "lines": ["h3"]}]);
+    let collected = json!({"exports": {"h3": ["value[a]"]}, "files": files});
+    let (_, steps) = tell([
+        event(100, "h1", "resource changed file[page] export"),
+        seen(200, "h1", "collected", collected),
+    ]);
+    assert_eq!(steps[1].say, "h1 rewrites file[page] from the current exports.");
+    assert_eq!(sum(&steps)["site/h1"], json!({"labels": {"h3": "value[a]"}, "files": files}));
+}
+
+#[test]
+fn failure_follows_the_command_that_caused_it() {
+    let (_, steps) = tell([
+        seen(50, "", "command", json!("kill 7")),
+        event(100, "h2", "resource failed probe[a] drift"),
+    ]);
+    assert_eq!(steps[1].run.as_deref(), Some("kill 7"));
+}
+
+#[test]
 fn picture_has_200_resources_of_a_host_and_failed_ones_first() {
     let state = |n| if n == 9_999 { "failed" } else { "ok" };
     let all =

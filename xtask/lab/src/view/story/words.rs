@@ -8,7 +8,7 @@ use crate::ui::counted;
 use crate::view::observation::{Cause, Power, Role};
 use quorate_protocol::snapshot::Contact;
 
-/// The place of the store in the picture.
+/// Stands for the store. The picture has it at the leader.
 const STORE: &str = "store";
 /// A longer list of hosts is replaced by their number.
 const HOSTS_MAX: usize = 5;
@@ -57,6 +57,8 @@ pub(super) enum News {
     /// The ID of a resource, and what the run has done.
     Restores(String, String),
     Changes(Option<Cause>, String),
+    /// The exports have changed a gathered file.
+    Gathers(String),
     Leaves(String),
     WorksAgain(String),
     /// Whether the host collects from another one again, or no longer.
@@ -84,6 +86,7 @@ impl News {
                 | News::RolledBack(_)
                 | News::RejectsFile(_)
                 | News::Pauses(_)
+                | News::Fails(..)
                 | News::Exports(..)
                 | News::Restores(..)
                 | News::Changes(Some(Cause::Edit), _)
@@ -109,6 +112,7 @@ impl News {
             | News::CollectsFrom(_, it)
             | News::Restores(it, _)
             | News::Changes(_, it)
+            | News::Gathers(it)
             | News::Leaves(it) => Some(it),
             _ => None,
         }
@@ -201,6 +205,7 @@ impl News {
             News::Exports(false, _) => of("withdraws", "withdraw", ""),
             News::Restores(..) => of("restores", "restore", ""),
             News::Changes(Some(Cause::Export), _) => of("collects", "collect", ""),
+            News::Gathers(_) => of("rewrites", "rewrite", " from the current exports"),
             News::Changes(Some(Cause::Refresh), _) => of("refreshes", "refresh", ""),
             News::Changes(..) => of("applies", "apply", ""),
             News::Leaves(_) => {
@@ -293,8 +298,13 @@ pub(super) fn travels(news: &[(News, String)], world: &World) -> Vec<(String, St
             }
             News::VotesFor(candidate) => (host, vec![candidate], "yes".into()),
             News::Applies(id, _) | News::Returns(id) => (STORE, vec![host], format!("deploy {id}")),
-            News::Exports(true, id) => (host, vec![STORE], id.clone()),
-            News::Changes(Some(Cause::Export), id) => (STORE, vec![host], id.clone()),
+            // An export travels between two hosts. The store is only its way.
+            News::Changes(Some(Cause::Export), id) => {
+                let resource = world.hosts.get(host).and_then(|it| it.status.resources.get(id));
+                let exporter = resource.and_then(|resource| resource.from.as_deref());
+                let Some(exporter) = exporter.filter(|exporter| exporter != host) else { continue };
+                (exporter, vec![host], id.clone())
+            }
             _ => continue,
         };
         for to in to {

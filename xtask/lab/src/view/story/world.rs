@@ -5,6 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::words::News;
+use crate::view::collected::Collected;
 use crate::view::error_text::gist;
 use crate::view::observation::{
     Action, Banner, Cause, Event, Kind, Observation, Port, Power, RESOURCES_MAX, Resource, Role,
@@ -50,6 +51,8 @@ pub(super) struct World {
     nodes: BTreeMap<String, String>,
     /// The exporting host of each collected resource, from the statuses that are not applied yet.
     sources: BTreeMap<String, String>,
+    /// The files that some host gathers from several exports.
+    gathered: BTreeSet<String>,
     desired: Option<usize>,
     /// The time since which the cluster has had no leader.
     lost: Option<u64>,
@@ -66,6 +69,7 @@ pub(super) struct Host {
     /// The last status, and what events have changed since.
     pub(super) status: Status,
     pub(super) exports: BTreeSet<String>,
+    pub(super) collected: Collected,
     /// The hosts that it no longer collects from.
     pub(super) former_sources: BTreeSet<String>,
     /// Whether the story has said that the host has no quorum.
@@ -127,6 +131,9 @@ impl World {
     pub(super) fn look_ahead(&mut self, burst: &[Observation]) {
         self.sources.clear();
         for Observation { host, what, .. } in burst {
+            if let What::Collected(collected) = what {
+                self.gathered.extend(collected.files.iter().map(|file| file.id.clone()));
+            }
             let What::Status(status) = what else { continue };
             self.nodes
                 .extend((!status.name.is_empty()).then(|| (status.name.clone(), host.clone())));
@@ -234,6 +241,12 @@ impl World {
                 self.ports.clone_from(ports);
                 return Vec::new();
             }
+            What::Collected(collected) => {
+                if let Some(host) = self.hosts.get_mut(host) {
+                    host.collected = collected.clone();
+                }
+                return Vec::new();
+            }
             What::Power(power) => own(self.switch(host, *power)),
             What::Cuts(cuts) => self.cut(cuts),
             What::Status(status) if self.is_running(host) => {
@@ -242,7 +255,11 @@ impl World {
                 if !is_outdated {
                     self.review_inherited_failures(host);
                 }
-                let changes = self.host(host).compare_sources(&sources);
+                let mut changes = self.host(host).compare_sources(&sources);
+                // A rule that gathers nothing yet names its own host as the source.
+                changes.retain(
+                    |it| !matches!(it, News::CollectsFrom(_, source) if *source == status.name),
+                );
                 // Without roles, the picture opens with the voters, and shows no such lines.
                 if status.has_place() {
                     news.extend(changes.into_iter().map(|it| (it, host.to_owned())));
@@ -571,7 +588,7 @@ impl World {
             Some(Action::WouldChange) => (State::WouldChange, None),
             _ => (State::Ok, None),
         };
-        host.put(&id, Resource { state, from, error });
+        host.put(&id, Resource { state, from, others: 0, error });
         match event.action.known() {
             Some(Action::Failed) => {
                 let is_due = |applied: &u64| match event.known_cause() {
@@ -606,6 +623,11 @@ impl World {
                 ) && host.applied.is_some_and(|applied| t < applied + DEPLOY_MOMENT) =>
             {
                 None
+            }
+            Some(Action::Changed)
+                if event.known_cause() == Some(Cause::Export) && self.gathered.contains(&id) =>
+            {
+                Some(News::Gathers(id))
             }
             Some(Action::Changed) => Some(News::Changes(event.known_cause(), id)),
             _ => None,
@@ -655,6 +677,7 @@ impl Host {
         let resources = &mut self.status.resources;
         if let Some(old) = resources.remove(id) {
             new.from = old.from.or(new.from);
+            new.others = old.others;
         } else if resources.len() >= RESOURCES_MAX && new.state == State::Failed {
             resources.extract_if(.., |_, it| it.state != State::Failed).next();
         }
