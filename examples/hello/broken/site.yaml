@@ -4,8 +4,17 @@ groups:
   front: [h1]
   web: [h2, h3]
 vars:
-  greeting: Goodbye
+  # Change the greeting, deploy again, and watch the page of h1.
+  greeting: Hello
   root: /tmp/hello-{{ me.host }}
+  heading: |-
+    <!doctype html>
+    <meta charset="utf-8">
+    <meta http-equiv="refresh" content="1">
+    <meta name="color-scheme" content="light dark">
+    <title>Web servers</title>
+    <body style="font: 1.2rem system-ui; margin: 2rem">
+    <h1>Healthy web servers</h1>
 resources:
   # Nodes that are plain processes share your machine, so each has a loopback address of its own.
   output:
@@ -18,7 +27,8 @@ resources:
   - name: greeting
     hosts: {groups: web}
     path: "{{ root }}/index.html"
-    content: "{{ greeting }} from {{ me.host }}\n"
+    content: "Under construction\n"
+  # These nodes have no systemd. So `watchcmd` reports a missing server, and the agent starts it again.
   exec:
   - name: server
     shell: /bin/sh
@@ -26,12 +36,14 @@ resources:
       busybox httpd -f -p {{ outputs.ip }}:8080 -h {{ root }} >/dev/null 2>&1 &
       echo $! >{{ root }}/pid
     nifcmd: busybox nc {{ outputs.ip }} 8080
+    watchshell: /bin/sh
+    watchcmd: while sleep 1; do busybox nc {{ outputs.ip }} 8080 2>/dev/null || echo gone; done
     after: file[{{ root }}/]
   probe:
   - name: health
     hosts: {groups: web}
     url: http://{{ outputs.ip }}:8080/
-    contains: Hello
+    contains: from {{ me.host }}
     every: 1s
     timeout: 10s
     after: ["file[greeting]", "exec[server]"]
@@ -40,7 +52,10 @@ resources:
     hosts: {groups: web}
     any: "{{ outputs.ip }}:8080"
     after: probe[health]
-    export: {while: "probe[health]", lifetime: 2s}
+    export:
+      while: probe[health]
+      lifetime: 2s
+      labels: {greeting: "{{ greeting }}"}
 collect:
 - rule: servers
   hosts: {groups: front}
@@ -51,12 +66,7 @@ collect:
     name: page
     path: "{{ root }}/index.html"
     content: |
-      <!doctype html>
-      <meta http-equiv="refresh" content="1">
-      <meta name="color-scheme" content="light dark">
-      <title>Web servers</title>
-      <body style="font: 1.2rem system-ui; margin: 2rem">
-      <h1>Healthy web servers</h1>
-      {% for server in exports %}
-      <p>{{ server.host }} at {{ server.fields.any }}</p>
+      {{ heading }}
+      {% for web in exports %}
+      <p>{{ web.host }} at {{ web.fields.any }} says {{ web.labels.greeting | escape }}</p>
       {% endfor %}

@@ -1,6 +1,6 @@
 //! `cargo xtask book picture`: renews the picture of the README from a real run.
 //!
-//! It starts the first site, kills one of its web servers, and takes a screenshot of
+//! It starts the first site, deploys a change, kills a web server, and takes a screenshot of
 //! `cluster view`.
 
 use std::io::{BufRead as _, BufReader};
@@ -25,6 +25,8 @@ const STATE_LIMIT: Duration = Duration::from_secs(120);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 /// An expression for the hosts that the page shows with an arrow to h1.
 const ARROWS: &str = "[...document.querySelectorAll('.flow')].map((it) => it.dataset.from).join()";
+/// An expression that is true once the page has told of the repair.
+const IS_REPAIRED: &str = "document.querySelector('.story').textContent.includes('restores exec')";
 /// An expression that is true while the page shows its newest step.
 const IS_CURRENT: &str = "Boolean(document.querySelector('.story li:last-child.here'))";
 
@@ -58,12 +60,12 @@ fn watch(tab: &mut Tab) -> anyhow::Result<Vec<u8>> {
     picture
 }
 
-/// Gives the page some history, and returns its picture after a web server has left.
+/// Gives the page some history, and returns its picture after a web server has been repaired.
 fn kill_web_server(tab: &mut Tab) -> anyhow::Result<Vec<u8>> {
     await_page(tab, &format!("{ARROWS} == 'h2,h3'"))?;
     run_cluster(&["deploy", "examples/hello/changed", "--steps", "1,all"])?;
     run_cluster(&["exec", "h2", "--", "kill $(cat /tmp/hello-h2/pid)"])?;
-    await_page(tab, &format!("{ARROWS} == 'h3' && {IS_CURRENT}"))?;
+    await_page(tab, &format!("{IS_REPAIRED} && {ARROWS} == 'h2,h3' && {IS_CURRENT}"))?;
     tab.picture(WINDOW, WINDOW.size.1.into())
 }
 

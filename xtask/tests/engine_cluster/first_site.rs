@@ -21,13 +21,15 @@ fn fetch(link: &str) -> Result<String, ureq::Error> {
     client.get(link).call()?.body_mut().read_to_string()
 }
 
-/// Waits until the collected page lists exactly these web servers. Returns their addresses.
+/// Waits until the collected page lists exactly these web servers, and each of its entries contains
+/// `text`. Returns their addresses.
 #[track_caller]
-fn await_servers(link: &str, wanted: &[&str]) -> Vec<String> {
+pub(super) fn await_page(link: &str, wanted: &[&str], text: &str) -> Vec<String> {
     eventually(|| {
         let page = fetch(link).map_err(|why| why.to_string())?;
         let entries = page
             .lines()
+            .filter(|line| line.contains(text))
             .filter_map(|line| line.strip_prefix("<p>")?.strip_suffix("</p>")?.split_once(" at "));
         let (hosts, addresses): (Vec<&str>, Vec<&str>) = entries.unzip();
         if hosts != wanted {
@@ -73,13 +75,25 @@ fn follow_readme(demo: &Named) -> Vec<String> {
                 let (start, _) = shown.split_once("http://").unwrap();
                 let (_, rest) = text.split_once(start).unwrap_or_else(|| panic!("{text}"));
                 link = rest.trim().to_owned();
-                addresses = await_servers(&link, &["h2", "h3"]);
+                addresses = await_page(&link, &["h2", "h3"], "says Hello");
+                let log = demo.expect(0, &["logs"]);
+                assert!(!log.contains("stopping") && !text.contains("restarted"), "{log}");
             }
-            "exec" => drop(await_servers(&link, &["h3"])),
+            "exec" => {
+                demo.until(&[
+                    "exec",
+                    "h2",
+                    "--",
+                    "quorate events | grep -c 'exec.server' | grep 2",
+                ]);
+                await_page(&link, &["h2", "h3"], "");
+            }
+            "kill" => drop(await_page(&link, &["h3"], "")),
+            "start" => drop(await_page(&link, &["h2", "h3"], "")),
             _ => assert!(fetch(&link).is_err(), "the page outlives its cluster"),
         }
     }
-    assert_eq!(verbs, ["up", "deploy", "view", "exec", "down"]);
+    assert_eq!(verbs, ["up", "deploy", "view", "exec", "kill", "start", "down"]);
     addresses
 }
 
@@ -110,7 +124,7 @@ fn introduction_has_only_commands_of_the_readme() {
 // tier: repeat with QUORATE_LONG=1
 #[test]
 #[ignore = "needs a container engine"]
-fn engine_killed_web_server_leaves_the_page_of_the_readme() {
+fn engine_first_screen_of_the_readme_works() {
     need_engine();
     follow_readme(&Named::new("readme"));
     assert_serves_a_page(readme_command("tour"));
@@ -119,8 +133,11 @@ fn engine_killed_web_server_leaves_the_page_of_the_readme() {
     if crate::scaled(0, 1) == 0 {
         example.arg("--list");
     }
-    let done = example.output().unwrap();
-    assert!(done.status.success(), "{done:?}");
+    for _ in 0..2 {
+        let done = example.output().unwrap();
+        assert!(done.status.success(), "{done:?}");
+        assert!(!format!("{done:?}").contains("unchanged"), "{done:?}");
+    }
 }
 
 // tier: long
@@ -162,7 +179,7 @@ fn own_graph_file_takes_precedence_over_deploys() {
     let text = demo.expect(0, &["cp", &own, &format!("h2:{GRAPH}")]);
     assert!(!text.contains("restarted"), "{text}");
     let text = demo.expect(0, &["deploy", &deployed]);
-    assert!(text.starts_with("restarted h1, ") && text.contains(&advice("h2")), "{text}");
+    assert!(!text.contains("restarted") && text.contains(&advice("h2")), "{text}");
     runs("h1", "deployed");
     runs("h2", "own");
 

@@ -11,9 +11,10 @@ use super::{DESK, Page};
 use crate::engine_cluster::{eventually, need_engine};
 
 /// The pages of quorate's book that have a recording, each with some of its sentences in order.
-const CLIPS: [(&str, &[&str]); 6] = [
+const CLIPS: [(&str, &[&str]); 7] = [
+    ("index", &["h2 is killed", "h1 rewrites file[page]", "h1 collects from h2 again"]),
     ("how-it-works", &["exec[health] fails on h2", "h3 never ran deploy 3"]),
-    ("three-nodes", &["export", "collect"]),
+    ("three-nodes", &["h2 restores exec[server]", "h1 stops collecting from h2"]),
     ("etcd1", &["h1 is killed", "h2 exports file[fileb]", "h1 collects file[fileb]"]),
     ("deploy", &["Step 1 of 3: h1", "Step 2 of 3: h2", "Deploy 3 is rolled back"]),
     (

@@ -12,10 +12,10 @@ use super::Page;
 use crate::engine_cluster::{Named, eventually, need_engine, wait_for};
 
 /// The end of the error of the broken change.
-const ERROR: &str = "its answer lacks the text in `contains`: Goodbye from h2";
+const ERROR: &str = ": Under construction";
 
 /// A running `cluster view`.
-struct Viewer {
+pub(super) struct Viewer {
     process: Child,
     /// Keeps the pipe open.
     _output: BufReader<ChildStdout>,
@@ -23,15 +23,20 @@ struct Viewer {
 }
 
 impl Viewer {
-    /// Starts the command, and opens its page. The link must be the first line of its output.
-    fn open(mut command: Command, page: &mut Page) -> Viewer {
+    /// Starts the command. The link must be the first line of its output.
+    pub(super) fn start(mut command: Command) -> Viewer {
         let mut process = command.arg("--no-open").stdout(Stdio::piped()).spawn().unwrap();
         let (mut output, mut line) =
             (BufReader::new(process.stdout.take().unwrap()), String::new());
         output.read_line(&mut line).unwrap();
         let url = line.trim().strip_prefix("page      ").unwrap_or_else(|| panic!("{line}"));
-        page.0.go(url).unwrap();
         Viewer { url: url.to_owned(), process, _output: output }
+    }
+
+    fn open(command: Command, page: &mut Page) -> Viewer {
+        let viewer = Viewer::start(command);
+        page.0.go(&viewer.url).unwrap();
+        viewer
     }
 
     /// Starts a new cluster, and waits until h1 has collected its page.
@@ -60,13 +65,13 @@ impl Viewer {
         answer
     }
 
-    fn act(&self, word: &str, node: &str) -> String {
+    pub(super) fn act(&self, word: &str, node: &str) -> String {
         let body = serde_json::json!({"word": word, "node": node}).to_string();
         self.ask("POST /act", ["Host: localhost", &self.token()], &body)
     }
 
     /// The stream up to the line that contains `last`.
-    fn steps(&self, last: &str) -> String {
+    pub(super) fn steps(&self, last: &str) -> String {
         let mut stream =
             BufReader::new(self.send("GET /steps", ["Host: localhost", &self.token()], ""));
         let mut text = String::new();
@@ -150,7 +155,9 @@ fn engine_deploy_rolls_out_and_back() {
     let restored = page.act("delete", "restores");
     assert_eq!(restored.last().unwrap(), "h2 restores file[greeting]: created.");
 
+    page.shows(".flow[data-from=h2] .exported", "value[address]");
     page.act("change", "Step 2 of 2");
+    page.shows(".gathered[data-of=h1]", "says Hello again");
     let deploys = json(&demo, &["exec", "h1", "--", "quorate deploy status --json"]);
     assert_eq!(deploys["hosts"].as_array().unwrap().len(), 3, "{deploys}");
     for host in deploys["hosts"].as_array().unwrap() {
@@ -217,7 +224,7 @@ resources:
     demo.expect(0, &["cp", file.path().to_str().unwrap(), "h2:/etc/quorate/site.yaml"]);
 
     page.host_becomes("h2", "1 failed");
-    assert!(page.text(".tiles [data-host=h2]").contains('✕'));
+    assert!(page.value("document.querySelectorAll('[data-host=h2] .cross').length") == 1);
     page.click("[data-host=h1]");
     assert_eq!(page.text("#resources .failed"), "");
     page.click("[data-host=h2]");

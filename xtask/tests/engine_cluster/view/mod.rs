@@ -1,6 +1,7 @@
 //! Tests `cluster view` and the recordings of the book, in Chromium.
 
 mod book;
+mod curious_reader;
 mod live;
 mod real;
 mod saved;
