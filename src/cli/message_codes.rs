@@ -24,7 +24,7 @@ pub(super) const COLLECTING: &[MessageCode] = &[
     MessageCode {
         code: "XC03",
         meaning: "Two resources would manage the same path. Only `line` resources can share a \
-                  file, and two collected lines must not add the same text.",
+                  file, and no two of them may manage the same line.",
         remedy: "Give the collected resource another path with `set:`, or remove one of the two.",
     },
     MessageCode {
@@ -54,8 +54,8 @@ pub(super) const COLLECTING: &[MessageCode] = &[
         code: "XC08",
         meaning: "The number of exports is outside the range in `expect`, or has fallen by more \
                   than `max_drop`, so the rule keeps its earlier exports.",
-        remedy: "Check `quorate exports list`. If the number is right, run `quorate collect accept \
-                 RULE`, or change `expect`.",
+        remedy: "Check `quorate exports list`. If the number is right, change `expect`. To go on \
+                 with fewer exports, you can also run `quorate collect accept RULE`.",
     },
     MessageCode {
         code: "XC09",

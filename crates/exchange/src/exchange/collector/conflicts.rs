@@ -16,6 +16,9 @@ use quorate_base::spec::rule::{Conflict, mention};
 use quorate_resources::graph::Collected;
 use quorate_resources::kind;
 
+/// The way out for exports with one name. A rule in mgmt's form has no such keys.
+const OWN_NAMES: &str = "; to keep all, put the host into each name with `as`";
+
 /// The resource that this host chose among all exports with the same kind and name.
 struct ChosenCandidate {
     collected: Collected,
@@ -59,8 +62,10 @@ fn against_local(group: &[Candidate], local: &Fields, me: &HostName) -> Option<H
     let id = group.first().filter(|_| !others.is_empty())?.id.clone();
     let (code, rules) = (ReasonCode::Xc02, rules_note(group));
     let hosts = listed(&others);
+    let advice = if rules.is_empty() { "" } else { OWN_NAMES };
     let message = format!(
-        "{code} {} from {hosts} is ignored, because a local resource has the same name{rules}",
+        "{code} {} from {hosts} is ignored, because a local resource has the same name{rules}\
+         {advice}",
         subject(&id)
     );
     Some(HeldExport { id, from: others, code, message, template_failure: None })
@@ -86,10 +91,13 @@ fn among_exporters(
     let mut from: Vec<HostName> = group.iter().flat_map(|one| one.from.clone()).collect();
     from.dedup();
     let (id, hosts, fields) = (subject(&first.id), listed(&from), differing(group));
-    let message = format!(
+    let mut message = format!(
         "{code} {id} is left unchanged, because the exports from {hosts} differ in {fields}{}",
         rules_note(group)
     );
+    if first.rule.is_some() && from.len() > 1 {
+        message += &format!("{OWN_NAMES}; to choose one, set `conflict`");
+    }
     held.push(HeldExport { id: first.id.clone(), from, code, message, template_failure: None });
     let kept = group
         .iter()
@@ -202,7 +210,14 @@ fn one_per_target(
         std::iter::repeat_n(path, groups.len()).zip(groups)
     });
     for (path, mut group) in groups {
-        let owner = occupied.targets.get(&path);
+        let owner = group.iter().find_map(|collected| occupied.owner(&path, collected));
+        // A rule may get this host's own export back under another name.
+        if let Some(local) = owner.and_then(|owner| occupied.fields.get(owner)) {
+            group.retain(|collected| !is_same_part(collected, local));
+            if group.is_empty() {
+                continue;
+            }
+        }
         if owner.is_none() && group.len() == 1 {
             stay.append(&mut group);
             continue;
@@ -210,11 +225,13 @@ fn one_per_target(
         let code = ReasonCode::Xc03;
         let subjects = listed(group.iter().map(|collected| subject(&collected.id)));
         let path = path.display();
+        let is_about_lines = group.iter().all(|collected| collected.id.kind() == "line");
         let are = if group.len() == 1 { "is" } else { "are" };
         let message = match owner {
             Some(id) => format!(
                 "{code} {subjects} {are} not applied: the local resource {id} already manages \
-                 {path}"
+                 {}{path}",
+                if id.kind() == "line" && is_about_lines { "that line of " } else { "" }
             ),
             None => format!(
                 "{code} {subjects} would write to the same path {path}, so their changes are not \
@@ -239,6 +256,12 @@ fn one_per_target(
     }
     stay.sort_by(|a, b| a.id.cmp(&b.id));
     (stay, open)
+}
+
+/// Whether a local resource with these fields already does all that a collected line would do.
+fn is_same_part(collected: &Collected, local: &Fields) -> bool {
+    let Collected { id, fields, .. } = collected;
+    fields == local && kind::find(id.kind()).is_some_and(|kind| kind.subject(id, fields).is_some())
 }
 
 fn was_there(collected: &Collected, applied: &[Collected]) -> bool {

@@ -2,19 +2,22 @@
 //! such as store keys. Collected resources must not change any of them.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
-use quorate_resources::graph::{Built, Program};
-use quorate_resources::kind;
+use quorate_resources::graph::{Built, Collected, Program};
+use quorate_resources::kind::{self, Aspect};
 
 /// Everything that the local graph file manages: its resources, their paths, and other objects such
 /// as store keys.
 #[derive(Default)]
 pub(super) struct Occupied {
     pub(super) fields: BTreeMap<ResourceId, Fields>,
-    pub(super) targets: BTreeMap<PathBuf, ResourceId>,
+    /// The paths that a resource manages as a whole.
+    targets: BTreeMap<PathBuf, ResourceId>,
+    /// For each file, the resources that manage a part of it, each with the name of its part.
+    parts: BTreeMap<PathBuf, Vec<(ResourceId, String)>>,
     /// The directories with `purge`.
     pub(super) purged: BTreeMap<PathBuf, ResourceId>,
     /// The managed objects other than paths, such as the store key of a `kv` resource.
@@ -83,9 +86,10 @@ impl Occupied {
             }
             for subject in Subject::of(&resource.id, &resource.fields, &resource.built) {
                 match subject {
-                    // If the local graph manages even one line of a file, no collected resource may
-                    // edit that file.
-                    Subject::Path(path) | Subject::Part(path, _) => {
+                    Subject::Part(path, part) => {
+                        occupied.parts.entry(path).or_default().push((resource.id.clone(), part));
+                    }
+                    Subject::Path(path) => {
                         if resource.fields.get("purge") == Some(&Value::Bool(true)) {
                             occupied.purged.insert(path.clone(), resource.id.clone());
                         }
@@ -98,12 +102,43 @@ impl Occupied {
         occupied
     }
 
-    /// Whether the graph file declares the resource `id`, or manages any object in `subjects`.
-    pub(super) fn has(&self, id: &ResourceId, subjects: &[Subject]) -> bool {
+    /// The local resource that keeps a collected one away from its path. Resources of one kind can
+    /// share a file, as long as they manage different parts and do not undo each other.
+    pub(super) fn owner(&self, path: &Path, collected: &Collected) -> Option<&ResourceId> {
+        if let Some(owner) = self.targets.get(path) {
+            return Some(owner);
+        }
+        let parts = self.parts.get(path)?;
+        let Collected { id, fields, .. } = collected;
+        let kind = kind::find(id.kind())?;
+        let own_part = kind.subject(id, fields);
+        let aspects = kind.aspects(id, fields);
+
+        let competes = |(local, part): &&(ResourceId, String)| {
+            if local.kind() != id.kind() || own_part.as_ref().is_none_or(|own| own == part) {
+                return true;
+            }
+            let theirs = self.fields.get(local).map(|fields| kind.aspects(local, fields));
+            let theirs = theirs.unwrap_or_default();
+            kind::conflict(&aspects, &theirs).is_some() || removes_from_block(&aspects, &theirs)
+        };
+        parts.iter().find(competes).map(|(local, _)| local)
+    }
+
+    /// Whether the graph file declares this resource, or manages what it manages.
+    pub(super) fn has(&self, collected: &Collected, subjects: &[Subject]) -> bool {
         let is_about = |subject: &Subject| match subject {
-            Subject::Path(path) | Subject::Part(path, _) => self.targets.contains_key(path),
+            Subject::Path(path) | Subject::Part(path, _) => self.owner(path, collected).is_some(),
             Subject::Thing(..) => self.things.contains(subject),
         };
-        self.fields.contains_key(id) || subjects.iter().any(is_about)
+        self.fields.contains_key(&collected.id) || subjects.iter().any(is_about)
     }
+}
+
+/// Whether one resource deletes a line that another keeps among several lines.
+fn removes_from_block(one: &[Aspect], other: &[Aspect]) -> bool {
+    let ([Aspect::Part(line, false)], [Aspect::Entry(_, Some(block))]) = (one, other) else {
+        return false;
+    };
+    block.lines().any(|kept| kept == line)
 }

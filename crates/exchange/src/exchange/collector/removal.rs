@@ -67,7 +67,7 @@ pub(super) fn remove(
     let taken: BTreeSet<Subject> = resources.iter().flat_map(subjects).collect();
     for one in left {
         let its = subjects(&one);
-        let is_managed = context.occupied().has(&one.id, &its);
+        let is_managed = context.occupied().has(&one, &its);
         match is_managed || its.iter().any(|subject| subject.overlaps(&taken)) {
             true => pending.retain(|other| other.id != one.id),
             false => resources.push(one),

@@ -14,7 +14,8 @@ fn content(found: &Collection) -> Vec<&str> {
 }
 
 const WANTED: &str = "XC01 file[motd] is left unchanged, because the exports from web1 and web2 \
-    differ in content (rule `motd`)";
+    differ in content (rule `motd`); to keep all, put the host into each name with `as`; to \
+    choose one, set `conflict`";
 
 #[test]
 fn equal_exports_become_one_resource() {
@@ -69,7 +70,7 @@ fn local_resource_wins_over_export() {
     assert_eq!(
         found.messages,
         ["XC02 file[motd] from web1 is ignored, because a local resource has the same name (rule \
-          `r`)"]
+          `r`); to keep all, put the host into each name with `as`"]
     );
     assert!(found.resources.is_empty());
     let same =
@@ -134,4 +135,51 @@ fn legacy_rules_of_a_kind_act_at_place_of_the_first() {
     let shadowed = "XC11 rule `never`: the short-form rule for file already collects every export \
          that this rule selects";
     assert!(warned.iter().any(|one| one.message == shadowed), "{warned:?}");
+}
+
+/// Collects one line of /etc/hosts from web1, beside a local line with these fields.
+fn beside_local_line(local: &str, exported: &[(&str, &str)]) -> Try {
+    let fields = [&[("file", "/etc/hosts")], exported].concat();
+    let rest = format!(
+        "resources: {{line: [{{name: own, file: /etc/hosts, {local}}}]}}\n\
+         collect: [{{rule: r, kind: line, where: {{host: web1}}, within: /etc/, gone: remove, \
+         allow: [power, unauthenticated, remove]}}]"
+    );
+    site(vec![export("web1", "line[other]", &[], &fields)], &rest)
+}
+
+#[test]
+fn local_and_collected_lines_share_a_file() {
+    for local in ["content: a", "regexp: '^a', content: a", "marker: '# {mark}', content: a"] {
+        let mut site = beside_local_line(local, &[("content", "b")]);
+        let found = site.run();
+        assert_eq!((ids(&found), found.messages), (vec!["line[other]".to_owned()], Vec::new()));
+
+        site.previous = found.resources;
+        site.exports.clear();
+        assert!(site.run().resources[0].gone, "a withdrawn line is removed beside {local}");
+    }
+}
+
+#[test]
+fn collected_line_cannot_undo_a_local_line() {
+    let absent = [("content", "a"), ("state", "absent")];
+    for (local, exported) in [
+        ("content: a", &absent[..]),
+        ("content: \"z\\na\"", &absent),
+        ("content: a", &[("regexp", "."), ("content", "b")]),
+        ("regexp: '^b', content: b1", &[("content", "b2")]),
+    ] {
+        let found = beside_local_line(local, exported).run();
+        let wanted = "XC03 line[other] is not applied: the local resource line[own] already \
+                      manages that line of /etc/hosts";
+        assert_eq!(found.messages, [wanted], "{local}");
+        assert!(found.resources.is_empty());
+    }
+}
+
+#[test]
+fn collected_copy_of_a_local_line_is_no_conflict() {
+    let found = beside_local_line("content: a", &[("content", "a")]).run();
+    assert!(found.messages.is_empty() && found.resources.is_empty(), "{found:?}");
 }
