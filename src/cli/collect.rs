@@ -197,7 +197,10 @@ fn accept(args: &AcceptArgs) -> CommandResult {
             format!("rule `{rule}` now goes on without the missing exports\n")
         }
         (None, false) => "nothing to accept: the agent already uses the current store\n".to_owned(),
-        (Some(rule), false) => format!("nothing to accept for rule `{rule}`\n"),
+        (Some(rule), false) => format!(
+            "nothing to accept: rule `{rule}` misses no exports; if it finds too many, `quorate \
+             status` names their hosts\n"
+        ),
     };
     Ok(Completed::text(text))
 }

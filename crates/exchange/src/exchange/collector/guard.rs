@@ -56,6 +56,8 @@ pub(super) struct Violation {
     pub(super) applied: Option<Vec<Judged>>,
     /// How many of them were in its last accepted list.
     earlier_count: usize,
+    /// The hosts of the exports that the rule finds.
+    found_hosts: BTreeSet<HostName>,
     /// The hosts of the earlier exports that the rule no longer finds.
     pub(super) kept_hosts: BTreeSet<HostName>,
 }
@@ -141,6 +143,7 @@ impl Guard {
                 applied: None,
                 earlier_count: 0,
                 kept_hosts: BTreeSet::new(),
+                found_hosts: BTreeSet::new(),
             });
         }
         if rule.gather.is_none() && !found.is_empty() {
@@ -194,8 +197,16 @@ impl Guard {
             missing.remove(&export.address);
         }
         let kept_hosts = missing.into_iter().map(|address| address.from.clone()).collect();
+        let found_hosts = found.iter().map(|export| export.address.from.clone()).collect();
         let rule = Arc::clone(rule);
-        Some(Violation { rule, problem: Some(problem), applied, earlier_count, kept_hosts })
+        Some(Violation {
+            rule,
+            problem: Some(problem),
+            applied,
+            earlier_count,
+            kept_hosts,
+            found_hosts,
+        })
     }
 
     /// Notes the present number of exports, and says how it violates `expect`.
@@ -385,7 +396,8 @@ impl Violation {
                 format!("expects at least {}, but finds {found}", exports(min))
             }
             Problem::TooMany { found, max } => {
-                format!("expects at most {}, but finds {found}", exports(max))
+                let hosts = named(&self.found_hosts);
+                format!("expects at most {}, but finds {found}, from {hosts}", exports(max))
             }
             Problem::SuddenDrop { found, before } => format!(
                 "found {} instead of {before}, and this drop exceeds `max_drop`",
@@ -405,18 +417,18 @@ impl Violation {
         };
         let mut text = format!("{} {finding}; {effect}", self.rule.declared.mention());
 
-        let mut hosts: Vec<String> = self.kept_hosts.iter().map(ToString::to_string).collect();
-        if hosts.len() > NAMED_HOSTS_MAX {
-            let others = hosts.split_off(NAMED_HOSTS_MAX).len();
-            hosts.push(format!("{others} more"));
-        }
+        let hosts = &self.kept_hosts;
         if !hosts.is_empty() {
-            text += &format!(", so the entries of {} stay", listed(&hosts));
+            text += &format!(", so the entries of {} stay", named(hosts));
         }
 
         let left = match problem {
             Problem::TooFew { .. } if count == 0 && hosts.is_empty() => return text,
-            Problem::TooMany { .. } => return text,
+            Problem::TooMany { .. } => {
+                return text
+                    + ". Remove an export from the site, or with `quorate exports purge --from \
+                       HOST` if its host is gone";
+            }
             Problem::TooFew { found, .. } | Problem::SuddenDrop { found, .. } => *found,
         };
         let accept = accept_command(self.rule());
@@ -428,4 +440,12 @@ impl Violation {
         };
         text
     }
+}
+
+fn named(hosts: &BTreeSet<HostName>) -> String {
+    let mut names = Vec::from_iter(hosts.iter().take(NAMED_HOSTS_MAX).map(ToString::to_string));
+    if hosts.len() > NAMED_HOSTS_MAX {
+        names.push(format!("{} more", hosts.len() - NAMED_HOSTS_MAX));
+    }
+    listed(&names)
 }

@@ -112,8 +112,9 @@ fn too_many_exports_keep_last_set() {
     assert_eq!(ids(&found), ["file[a]"]);
     assert_eq!(
         found.messages,
-        ["XC08 rule `r` expects at most 1 export, but finds 2; it keeps applying the export that \
-          it collected earlier"]
+        ["XC08 rule `r` expects at most 1 export, but finds 2, from web1 and web2; it keeps \
+          applying the export that it collected earlier. Remove an export from the site, or with \
+          `quorate exports purge --from HOST` if its host is gone"]
     );
 }
 
