@@ -417,7 +417,7 @@ impl SiteRequests {
             Some(value) => {
                 let rules = counted(rules, "rule");
                 let put = Op::Put { key: key.clone(), value, lease: None };
-                (put, format!("policy set with {rules}; all hosts apply it"))
+                (put, format!("policy set with {rules}; it reaches the hosts within seconds"))
             }
             None if found.is_none() => {
                 return Ok(Answer::Said("there is no policy".to_owned()));
@@ -807,7 +807,7 @@ mod tests {
         let wrong = Some(serde_json::json!({"v": 1, "rules": [{}]}));
         assert!(said(&requests, set(wrong)).await.starts_with("refused: missing field"));
         let first = said(&requests, set(Some(good.clone()))).await;
-        assert_eq!(first, "policy set with 1 rule; all hosts apply it");
+        assert_eq!(first, "policy set with 1 rule; it reaches the hosts within seconds");
         assert_eq!(said(&requests, set(Some(good.clone()))).await, "the policy is unchanged");
         let Answer::Policy(view) = requests.answer(Request::Policy).await else { panic!("none") };
         assert_eq!((view.policy, view.unreadable), (Some(good), None));

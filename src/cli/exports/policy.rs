@@ -45,6 +45,15 @@ the rule lists in its own `allow`.
 
 ";
 
+/// What `show` prints without a policy. It is the start of a policy file.
+const NO_POLICY: &str = "\
+# no policy: hosts may export all resource kinds except those that run programs or change the \
+system, such as exec
+# To allow such a kind, pass a file like this to `quorate exports policy set`:
+# rules:
+# - allow: {hosts: [\"web*\"], kinds: [line]}
+";
+
 /// The text after the options in the help.
 fn after_help() -> String {
     let powerful = kind::exportable().filter(|kind| kind.power() == Power::Powerful);
@@ -52,7 +61,7 @@ fn after_help() -> String {
     format!(
         "{EXAMPLES}By default, hosts may not export these kinds: {}. To permit one of these kinds, \
          add an `allow` rule. All other kinds are allowed unless a rule denies them. A new policy \
-         takes effect immediately, on both exporting and collecting hosts.\n\n{EXIT_CODES}",
+         replaces the old one, on both exporting and collecting hosts.\n\n{EXIT_CODES}",
         powerful.join(", ")
     )
 }
@@ -145,11 +154,7 @@ fn show(ask: &Ask) -> Result<String, CommandError> {
             Policy::Rules(rules) => Ok(yaml::policy_text(&rules)),
             _ => Err(CommandError::unexpected()),
         },
-        (None, None) => {
-            Ok("# no policy: hosts may export all resource kinds except those that run programs \
-                 or change the system, such as exec\n"
-                .to_owned())
-        }
+        (None, None) => Ok(NO_POLICY.to_owned()),
     }
 }
 

@@ -169,13 +169,22 @@ pub(super) fn consent_to_kind(
     if allows(Consent::Unauthenticated) {
         return Ok(());
     }
-    if !one.authenticated {
-        return refused(not_authenticated(&one.export.address.from));
-    }
-    match one.ruling {
-        Ruling::Allowed(_) => Ok(()),
-        _ => refused(format!(
-            "the export policy does not allow `{name}` resources; see `quorate exports policy`"
+
+    // Name all steps that are left, so that none of them comes as a surprise.
+    let entry = format!(
+        "add `allow: {{kinds: [{name}]}}` to the policy's `rules`, as `quorate exports policy \
+         --help` shows"
+    );
+    let host = &one.export.address.from;
+    match (one.authenticated, matches!(one.ruling, Ruling::Allowed(_))) {
+        (true, true) => Ok(()),
+        (true, false) => {
+            refused(format!("the export policy does not allow `{name}` resources; {entry}"))
+        }
+        (false, true) => refused(not_authenticated(host)),
+        (false, false) => refused(format!(
+            "{}, and then {entry}. A `value` with `gather` needs neither",
+            not_authenticated(host)
         )),
     }
 }

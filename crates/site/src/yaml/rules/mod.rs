@@ -171,7 +171,7 @@ fn check_kind(
     if kind.power() == Power::Powerful {
         let message =
             format!("this rule has no effect: it lacks permission to collect `{name}` resources");
-        let help = "replace it with a rule that has `allow: [power]` and `where: {host: NAME}`";
+        let help = rule::steps_for_power(kind, false);
         sink.add(Diagnostic::warning(span, message).with_help(help));
     }
     Some(())

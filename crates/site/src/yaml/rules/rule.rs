@@ -11,7 +11,7 @@ use crate::yaml::program::{export, meta};
 use crate::yaml::tree::node::{Data, Entry, Key, Node};
 use crate::yaml::{expect, notation, rules, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
-use quorate_base::ident::ResourceId;
+use quorate_base::ident::{ResourceId, listed};
 use quorate_base::spec::rule::{
     Conflict, Consent, Expect, Gather, Gone, Own, Reference, Take, Wait, duration, seconds,
 };
@@ -98,6 +98,38 @@ pub(crate) fn read(
     }
     reader.whole(&rule, entries);
     (sink.mark() == before).then_some(rule)
+}
+
+/// All that it takes to collect a powerful kind, or to gather one.
+pub(super) fn steps_for_power(kind: &Kind, is_gathered: bool) -> String {
+    let name = kind.name();
+    let mut keys = vec!["`allow: [power]`", "trusted hosts such as `where: {host: \"web*\"}`"];
+    if !kind.places().is_empty() {
+        keys.push("a directory such as `within: /etc/`");
+    }
+
+    let mut steps = vec![format!("give the rule {}", listed(keys))];
+    if name == "line" {
+        steps[0] += ", and add `remove` to `allow` if an export has `regexp` or `marker`";
+    }
+    if !is_gathered {
+        steps.push("put `{{ me.host }}` into the name of an export that differs by host".into());
+    }
+    steps.push("run `quorate cluster auth enable`".to_owned());
+    if !is_gathered {
+        steps.push(format!(
+            "add `allow: {{kinds: [{name}]}}` to the `rules` of the export policy, as `quorate \
+             exports policy --help` shows"
+        ));
+    }
+
+    let numbered = Vec::from_iter((1..).zip(steps).map(|(at, step)| format!("({at}) {step}")));
+    format!(
+        "to share only data, export a `value`, and use `gather: {{kind: file, …}}`, which needs no \
+         permission. For `{name}`: {}. On test hosts, `allow: [power, unauthenticated]` replaces \
+         authentication and the policy",
+        numbered.join("; ")
+    )
 }
 
 fn is_id(text: &str) -> bool {
@@ -508,15 +540,7 @@ impl<'a> Reader<'a> {
         let set = rule.gather.as_ref().map_or(&rule.set, |gather| &gather.fields);
         for kind in made {
             if kind.power() == Power::Powerful {
-                if !rule.allow.contains(&Consent::Power) {
-                    self.say(rule.span, format!("kind {} needs `allow: [power]`", kind.name()));
-                } else if !select::chooses_hosts(&rule.filter) {
-                    self.say(
-                        rule.span,
-                        "an export of this kind can take control of this host; name the trusted \
-                         hosts in `where`, such as `host: web1`",
-                    );
-                }
+                self.check_power(rule, kind);
             }
             let placed = kind.places().first().is_some_and(|place| match set.get(*place) {
                 Some(Value::Str(path)) => literal_prefix(path).is_some(),
@@ -527,6 +551,21 @@ impl<'a> Reader<'a> {
                 self.needs_directory(rule, kind);
             }
         }
+    }
+
+    /// The first error names all steps, so that the author can choose the easier way at once.
+    fn check_power(&mut self, rule: &FullRule, kind: &Kind) {
+        let text = if !rule.allow.contains(&Consent::Power) {
+            format!("kind {} needs `allow: [power]`", kind.name())
+        } else if !select::chooses_hosts(&rule.filter) {
+            "an export of this kind can take control of this host; name the trusted hosts in \
+             `where`, such as `host: web1`"
+                .to_owned()
+        } else {
+            return;
+        };
+        let error = Diagnostic::error(rule.span, format!("{}: {text}", self.lead));
+        self.sink.add(error.with_help(steps_for_power(kind, rule.gather.is_some())));
     }
 
     /// Reports an error that asks the user to restrict the rule's resources to one directory, for

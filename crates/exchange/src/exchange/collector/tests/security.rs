@@ -86,13 +86,16 @@ fn powerful_kind_needs_authenticated_exporter() {
     let refused =
         ["XC06 exec[x] from deploy1 is rejected by rule `r`: this kind of resource is accepted \
           only from authenticated hosts, and deploy1 is not authenticated. To turn on \
-          authentication, run `quorate cluster auth enable`"];
+          authentication, run `quorate cluster auth enable`, and then add `allow: {kinds: [exec]}` \
+          to the policy's `rules`, as `quorate exports policy --help` shows. A `value` with \
+          `gather` needs neither"];
     assert_eq!(site.run().messages, refused);
     let info = HostInfo { authenticated: true, ..HostInfo::default() };
     site.hosts.insert(host("deploy1"), info);
     let silent =
         ["XC06 exec[x] from deploy1 is rejected by rule `r`: the export policy does not allow \
-          `exec` resources; see `quorate exports policy`"];
+          `exec` resources; add `allow: {kinds: [exec]}` to the policy's `rules`, as `quorate \
+          exports policy --help` shows"];
     assert_eq!(site.run().messages, silent);
     let all = || vec!["*".to_owned()];
     let names = HostSelector::Names(vec!["deploy*".into()]);
