@@ -325,6 +325,10 @@ fn meaning(pattern: &Value) -> fn(&str) -> bool {
         Some("^[0-9]") => |text| text.starts_with(|c: char| c.is_ascii_digit()),
         Some("^[0-9]+ *%$") => is_share,
         Some("\\{[{%#]") => |text| ["{{", "{%", "{#"].iter().any(|tag| text.contains(tag)),
+        Some("^([^{]|\\{[^{])*$") => |text| !text.contains("{{"),
+        Some("^(power|remove|setid|local-source|unauthenticated)$") => {
+            |text| quorate::spec::rule::Consent::ALL.iter().any(|word| word.as_str() == text)
+        }
         _ => panic!("teach the test the pattern {pattern}"),
     }
 }

@@ -56,3 +56,34 @@ fn new_spellings_are_not_stored_for_an_older_agent() {
     }
     assert!(cluster.stored()[0].is_empty());
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn single_items_are_not_stored_for_an_older_agent() {
+    let mut cluster = pair();
+    cluster.stop("h2");
+    let abilities =
+        Ability::OWN.into_iter().filter(|ability| *ability != Ability::SingleItems).collect();
+    store_facts(&cluster, "h2", &FactsRecord { language: 3, abilities, ..FactsRecord::default() });
+
+    let refusal = "the agent on h2 does not know one item without brackets";
+    for text in [
+        "groups: {web: h1}",
+        "resources: {noop: [{name: a, hosts: h1}]}",
+        "resources: {noop: [{name: a, meta: {sema: disk}, hosts: [h1]}]}",
+        "resources: {value: [{name: a, any: x, export: {to: h1}}]}",
+        "resources: {value: [{name: a, any: x, export: {to: [h1], seal: any}}]}",
+        "collect: [{kind: value, allow: remove, hosts: [h1]}]",
+        "collect: [{kind: value, where: {name: '{{ me.host }}'}, conflict: {prefer: h1}}]",
+    ] {
+        site(&cluster, text);
+        cluster.deploy(&[]).exits(1).says(refusal);
+    }
+    cluster.write("site.yaml", "graph: g\nresources: {noop: [{name: n, hosts: h1}]}\n");
+    cluster.deploy(&[]).exits(1).says(refusal);
+    assert!(cluster.stored()[0].is_empty());
+
+    // These needed no brackets before.
+    site(&cluster, "resources: {noop: [{name: n}]}\ncollect: [{kind: value, notify: 'noop[n]'}]");
+    cluster.deploy(&[]).exits(0);
+}

@@ -14,6 +14,7 @@ use crate::yaml::{expect, scalar as yaml_scalar};
 use quorate_base::diag::{Diagnostic, Span, nearest};
 use quorate_base::ident::HostName;
 use quorate_base::spec::HostSelector;
+use quorate_base::spec::rule::Matcher;
 use quorate_template::matching::{Globs, Hosts, ThisHost};
 
 pub(super) type Groups = BTreeMap<String, Group>;
@@ -145,8 +146,7 @@ impl Reader<'_> {
     }
 
     fn note_names(&mut self, list: &Node) {
-        let Data::List(items) = &list.data else { return };
-        for item in items {
+        for item in list.items().unwrap_or_default() {
             let Some(name) = item.text() else { continue };
             let selector = HostSelector::Names(vec![name.to_owned()]);
             self.host_terms.entry(name.to_owned()).or_insert((selector, item.span));
@@ -171,11 +171,7 @@ impl Reader<'_> {
     /// Reads the value of `hosts`.
     pub(super) fn selector(&mut self, value: &Node) -> Option<Selector> {
         self.is_literal("hosts", value).then_some(())?;
-        if let Some(group) = value.text().filter(|name| self.groups.contains_key(*name)) {
-            let found = Diagnostic::error(value.span, "`hosts` takes a list or a map");
-            self.sink.add(
-                found.with_help(format!("to select the group, write `hosts: {{groups: {group}}}`")),
-            );
+        if self.refuses_bare_group(value, "hosts") {
             return None;
         }
         self.check_host_names(value, "hosts");
@@ -229,6 +225,20 @@ impl Reader<'_> {
         Some(Selector { hosts, groups, terms, shown, span: value.span })
     }
 
+    /// Reports `hosts: web` or `to: web` for a group, which would select a host with that name.
+    fn refuses_bare_group(&mut self, value: &Node, key: &str) -> bool {
+        let Some(name) = value.text() else { return false };
+        // A group can have the name of one of its hosts.
+        let is_other = |group: &Group| group.patterns != [name];
+        if !self.groups.get(name).is_some_and(is_other) {
+            return false;
+        }
+        let found = Diagnostic::error(value.span, format!("`{name}` is a group, not a host"));
+        let help = format!("to select the group, write `{key}: {{groups: {name}}}`");
+        self.sink.add(found.with_help(help));
+        true
+    }
+
     /// Warns if no host can be in all of these groups.
     fn check_common_host(&mut self, names: &[String], span: Span) {
         let groups: Vec<&Group> = names.iter().filter_map(|name| self.groups.get(name)).collect();
@@ -272,7 +282,9 @@ impl Reader<'_> {
 
     /// Replaces `{groups: NAME}` in the `to` of an export by the patterns of that group.
     pub(super) fn recipients(&mut self, to: &Node) -> Node {
-        self.check_host_names(to, "to");
+        if !self.refuses_bare_group(to, "to") {
+            self.check_host_names(to, "to");
+        }
         let Data::Map(entries) = &to.data else { return to.clone() };
         let Some(groups) = entries.iter().find(|it| &*it.key.text == "groups") else {
             return to.clone();
@@ -290,8 +302,14 @@ impl Reader<'_> {
     pub(super) fn group_conditions(&mut self, value: &Node) -> Node {
         let span = value.span;
         let names = self.group_names(value);
+        let mark = scalar(span, &format!("{}{}", Matcher::GROUPS, names.join(" ")), false);
+        let mark = Rc::new(node(span, Data::Map(vec![entry("is", span, mark)])));
         let condition = |name: &String| {
-            Rc::new(node(span, Data::Map(vec![entry("host", span, self.patterns(name, span))])))
+            let mut patterns = self.patterns(name, span);
+            if let Data::List(items) = &mut patterns.data {
+                items.insert(0, mark.clone());
+            }
+            Rc::new(node(span, Data::Map(vec![entry("host", span, patterns)])))
         };
         node(span, Data::List(names.iter().map(condition).collect()))
     }

@@ -15,8 +15,11 @@ impl Reader<'_> {
 
     /// Checks a list of hosts for the habits of other tools.
     pub(super) fn check_host_names(&mut self, list: &Node, key: &str) {
-        let Data::List(items) = &list.data else { return };
-        for item in items {
+        // A single `all` is an error already.
+        if list.text() == Some("all") {
+            return;
+        }
+        for item in list.items().unwrap_or_default() {
             let Some(name) = item.text() else { continue };
             if let Some(group) = self.groups.get(name) {
                 // A group can have the name of one of its hosts.

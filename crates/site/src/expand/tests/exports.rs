@@ -23,7 +23,7 @@ fn mistake_in_an_export_is_found_without_a_host() {
         ("value", "export: {to: ['{{ me.host }}', 'a*'], seal: [any]}", "the pattern `a*`"),
         ("value", "export: {to: [db], seal: [all]}", "has no field `all`"),
         ("value", "export: {to: [db], seal: [any], only: []}", "not listed in `only`"),
-        ("value", "export: {to: db}", "write [db]"),
+        ("value", "export: {to: 'db*', seal: any}", "the pattern `db*`"),
         ("value", "export: {to: [db], lifetime: soon}", "`lifetime` must be"),
         ("value", "export: {to: [db], channel: A}", "a channel name"),
         ("value", "export: {labels: {a: '{{ me.host }}', B: c}}", "the key of a label"),

@@ -162,8 +162,7 @@ fn labels(value: &Node, terms: &mut Terms, sink: &mut Findings) {
 /// Reads the value of `seal`: the fields that are encrypted for the recipients of the export.
 fn sealed(kind: &Kind, value: &Node, sink: &mut Findings) -> BTreeSet<String> {
     let names = expect::texts("`seal`", value, sink).unwrap_or_default();
-    let Data::List(items) = &value.data else { return BTreeSet::new() };
-    for (name, item) in names.iter().zip(items) {
+    for (name, item) in names.iter().zip(value.items().unwrap_or_default()) {
         let known = expect::field(kind, "", name, item.span, sink).is_some();
         if known && !kind.sealable().contains(&name.as_str()) {
             let message = format!(
@@ -202,13 +201,13 @@ fn check_seal(terms: &Terms, entries: &[Entry], sink: &mut Findings) {
         let help = "list the hosts, for example `to: [web1, web2]`";
         sink.add(Diagnostic::error(span, message).with_help(help));
     };
-    match (&terms.to, to.map(|to| (to.span, &to.data))) {
+    match (&terms.to, to.map(|to| (to.span, to.items()))) {
         (_, None) => refuse(seal, "is missing", sink),
         (HostSelector::Labels(_), Some((span, _))) => refuse(span, "selects hosts by label", sink),
         (HostSelector::Names(names), Some((span, _))) if names.is_empty() => {
             refuse(span, "is empty", sink);
         }
-        (HostSelector::Names(names), Some((_, Data::List(items)))) => {
+        (HostSelector::Names(names), Some((_, Some(items)))) => {
             for (name, item) in names.iter().zip(items) {
                 // If the `to` list was invalid, `names` holds the default `*`. The user did not
                 // write that pattern, so do not report it.

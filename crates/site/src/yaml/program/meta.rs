@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::unsupported;
 use crate::yaml::findings::Findings;
 use crate::yaml::notation::{self, Counts};
-use crate::yaml::tree::node::{Data, Entry, Key, Node};
+use crate::yaml::tree::node::{Entry, Key, Node};
 use crate::yaml::tree::syntax_errors;
 use crate::yaml::{expect, habits, scalar};
 use quorate_base::diag::{Diagnostic, Span, suggest};
@@ -159,8 +159,10 @@ fn millis(found: Option<i64>) -> Option<Duration> {
 }
 
 fn locks(value: &Node, meta: &mut Meta, sink: &mut Findings) {
-    let Data::List(items) = &value.data else {
-        let help = matches!(value.data, Data::Scalar { .. }).then_some("write it as `[NAME]`");
+    // With a comma, the author probably means several locks.
+    let is_several = value.text().is_some_and(|text| text.contains(','));
+    let Some(items) = expect::items(value, sink).filter(|_| !is_several) else {
+        let help = is_several.then_some("write it as `[A, B]`");
         scalar::refuse::<()>("sema", "a list of locks", value, help, sink);
         return;
     };

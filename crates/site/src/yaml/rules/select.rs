@@ -17,10 +17,15 @@ pub(crate) const MATCHER_KEYS: [&str; 6] = ["is", "glob", "regex", "in", "not", 
 pub(crate) const WHERE_KEYS: [&str; 9] =
     ["name", "host", "labels", "host_labels", "fields", "if", "any", "all", "not"];
 
-/// Reads a host selector: `[GLOB, ...]` or `{labels: {KEY: MATCHER, ...}}`.
+/// Reads a host selector: `GLOB`, `[GLOB, ...]` or `{labels: {KEY: MATCHER, ...}}`.
 pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<HostSelector> {
+    if let Some(help) = value.text().and_then(help_for_single) {
+        let message = format!("{lead} takes a list, not {}", value.what());
+        sink.add(Diagnostic::error(value.span, message).with_help(help));
+        return None;
+    }
     match &value.data {
-        Data::List(_) => {
+        Data::List(_) | Data::Scalar { .. } => {
             let names = expect::texts(lead, value, sink)?;
             let wrong: Vec<String> = names.iter().filter_map(|name| no_host(name)).collect();
             if let Some(why) = wrong.first().filter(|_| wrong.len() == names.len()) {
@@ -47,21 +52,17 @@ pub(crate) fn hosts(lead: &str, value: &Node, sink: &mut Findings) -> Option<Hos
             let tests: BTreeMap<String, LabelTest> = tests.into_iter().collect_map();
             Some(HostSelector::Labels(tests))
         }
-        Data::Scalar { text, .. } => {
-            let found =
-                Diagnostic::error(value.span, format!("{lead} takes a list, not {}", value.what()));
-            sink.add(found.with_help(help_for_single(text)));
-            None
-        }
     }
 }
 
-/// The help for a selector that is one text, as on a command line.
-fn help_for_single(text: &str) -> String {
-    match other_selector(text) {
-        Some(help) => help,
-        None if matches!(text, "all" | "*") => "for all hosts, write [\"*\"]".to_owned(),
-        None => format!("write [{text}]"),
+/// The help for one text that would select several hosts on a command line.
+fn help_for_single(text: &str) -> Option<String> {
+    if text == "all" {
+        Some("for all hosts, write [\"*\"]".to_owned())
+    } else if text.contains(',') && !text.contains(['=', '{']) {
+        Some(format!("write [{text}]"))
+    } else {
+        other_selector(text)
     }
 }
 

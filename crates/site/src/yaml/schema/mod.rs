@@ -62,7 +62,7 @@ const META: [(&str, &str, &str); 12] = [
     ),
     (
         "sema",
-        "list",
+        "texts",
         "semaphores on this host: resources with the same `NAME` run one at a time, or with \
          `NAME:COUNT` up to COUNT at once",
     ),

@@ -13,8 +13,10 @@ pub(super) fn rule_of_any_form() -> Value {
     object(&keys, rule_key, &["kind"])
 }
 
+/// A list of texts, or a single one. A site has its own definitions for templates.
 pub(super) fn texts() -> Value {
-    json!({"type": ["array", "null"], "items": {"$ref": "#/$defs/name"}})
+    json!({"type": ["array", "string", "null"], "items": {"$ref": "#/$defs/name"},
+        "pattern": "^([^{]|\\{[^{])*$"})
 }
 
 pub(super) fn hosts() -> Value {
@@ -180,7 +182,8 @@ fn rule_key(key: &str) -> Value {
         ),
         "allow" => {
             let words = quorate_base::spec::rule::Consent::ALL.map(|one| one.as_str());
-            json!({"type": ["array", "null"], "items": {"enum": words},
+            json!({"type": ["array", "string", "null"], "items": {"enum": words},
+                "pattern": format!("^({})$", words.join("|")),
                 "description": "risky effects that the rule allows: `power` (kinds such as `exec` \
                     and `line`), `remove`, `setid`, `local-source` or `unauthenticated`"})
         }

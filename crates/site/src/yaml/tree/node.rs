@@ -82,6 +82,15 @@ impl Node {
         }
     }
 
+    /// The items of a list, or a single value as the only item. Null and a map have none.
+    pub(crate) fn items(&self) -> Option<Vec<&Node>> {
+        match &self.data {
+            Data::List(items) => Some(items.iter().map(|item| &**item).collect()),
+            Data::Scalar { .. } if !self.is_null() => Some(vec![self]),
+            Data::Scalar { .. } | Data::Map(_) => None,
+        }
+    }
+
     /// The type of the value, for messages.
     pub(crate) fn what(&self) -> &'static str {
         match &self.data {
