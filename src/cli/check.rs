@@ -16,8 +16,8 @@ use super::inventory::{self, Listed};
 use super::outcome::{CommandResult, Completed};
 use crate::agent::graph_file::directory::{AskedPaths, read_mcl, read_site};
 use crate::agent::graph_file::read;
-use crate::fleet::CommandError;
 use crate::fleet::findings::{Finding, Findings, diagnostics, has_colour, template_of};
+use crate::fleet::{CommandError, idle_rules};
 use crate::stderr::tell;
 use quorate_base::diag::{self, Diagnostic, Severity, Sources};
 use quorate_base::facts::{Ability, Facts};
@@ -198,6 +198,11 @@ fn check_site<'h>(
     let hosts: Vec<&Listed> = hosts.collect();
     if source.has_rule() {
         findings.add(None, &reading.sources, &deadlocks::of_site(&source, &hosts, is_alone));
+    }
+    // With several graph files, each may export what another collects.
+    if source.has_rule() && is_alone {
+        let hosts = Vec::from_iter(hosts.iter().map(|host| host.host()));
+        idle_rules::of_site(&source, &hosts, &crate::agent::facts::read(), findings);
     }
     if is_alone {
         layout::check_unread_files(path, &source, findings);

@@ -7,6 +7,7 @@ mod copy;
 pub(crate) mod deploy;
 mod error;
 pub(crate) mod findings;
+pub(crate) mod idle_rules;
 pub(crate) mod invitation;
 pub(crate) mod known;
 pub(crate) mod lock;

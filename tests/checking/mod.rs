@@ -5,6 +5,7 @@
 //! another file.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 
 use support::{PROGRAM, Said, Site};
 
@@ -85,4 +86,55 @@ fn example_in_the_packaged_file_takes_the_keys_of_sites() {
     let example = example.replace("\n#", "\n");
     let site = site(&format!("--- site.yaml\n{start}graph: site{example}    if: true\n"));
     assert_eq!(check(&site, ".", &[]).exits(0).err, "");
+}
+
+/// The sites below a folder of the repository.
+fn sites_below(folder: &Path, found: &mut Vec<PathBuf>) {
+    for entry in fs::read_dir(folder).unwrap() {
+        let path = entry.unwrap().path();
+        if path.is_dir() {
+            sites_below(&path, found);
+        } else if path.extension().is_some_and(|extension| extension == "yaml")
+            && quorate::expand::is_site(&fs::read_to_string(&path).unwrap())
+        {
+            found.push(path);
+        }
+    }
+}
+
+#[test]
+fn no_example_or_recipe_has_a_rule_without_exports() {
+    const WARNING: &str = "selects none of the site's exports";
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let mut sites = Vec::new();
+    for folder in ["examples", "book/src/edits", "src/cli/new"] {
+        sites_below(&root.join(folder), &mut sites);
+    }
+    assert!(sites.iter().any(|path| path.ends_with("everyday/site/site.yaml")), "{sites:?}");
+
+    // Real hosts leave less in doubt than invented ones.
+    let copy = Site::new();
+    let facts = serde_json::json!({"ip": "192.0.2.1", "os": "debian", "cpus": 2});
+    let hosts = ["h1", "h2", "h3"].map(|host| serde_json::json!({"host": host, "facts": facts}));
+    copy.write("hosts.json", &serde_json::json!({"v": 1, "hosts": hosts}).to_string());
+    let check = |site: &Path, with_hosts: bool| {
+        let mut command = PROGRAM.command();
+        command.arg("check").arg(site);
+        if with_hosts {
+            command.arg("--hosts").arg(copy.path("hosts.json"));
+        }
+        Said::run(&mut command).err
+    };
+    for with_hosts in [false, true] {
+        for site in &sites {
+            let report = check(site, with_hosts);
+            assert!(!report.contains(WARNING), "{}: {report}", site.display());
+        }
+
+        // The same check finds a typo in one of these sites.
+        let text = fs::read_to_string(root.join("book/src/edits/first-rule/site.yaml")).unwrap();
+        copy.write("site.yaml", &text.replace("{name: address}", "{name: adress}"));
+        let report = check(&copy.path("site.yaml"), with_hosts);
+        assert!(report.contains(WARNING), "{report}");
+    }
 }

@@ -258,3 +258,33 @@ fn plan_of_a_rollback_shows_the_undo_of_a_gathered_file() {
     cluster.deploy(&[]).exits(0);
     assert!(!cluster.ask(&["rollback", "--plan"]).exits(0).out.contains("undone"));
 }
+
+#[test]
+#[ignore = "needs etcd"]
+fn deploy_warns_of_a_rule_that_no_export_can_match() {
+    const WARNING: &str = "rule `r` selects none of the site's exports";
+    let cluster = super::undoing::pair();
+    let write = |exported: &str, wanted: &str| {
+        super::sites::site(
+            &cluster,
+            &format!(
+                "resources: {{value: [{{name: {exported}, any: x, export: true, hosts: [h2]}}]}}\n\
+                 collect: [{{rule: r, hosts: [h1], kind: value, where: {{name: {wanted}}}}}]"
+            ),
+        );
+    };
+    let warns = |words: &[&str]| cluster.deploy(words).exits(0).all().contains(WARNING);
+
+    write("backend", "bakend");
+    cluster.deploy(&["--dry-run"]).says(WARNING).says("the nearest export is value[backend]");
+    assert!(warns(&[]));
+
+    // h2 will export it when it gets this deploy too.
+    write("database", "database");
+    assert!(!warns(&["--on", "h1"]));
+
+    // h2 keeps exporting it with its older deploy, but not with the new one.
+    write("database", "backend");
+    assert!(!warns(&["--on", "h1"]));
+    assert!(warns(&["--dry-run"]));
+}

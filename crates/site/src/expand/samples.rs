@@ -30,6 +30,8 @@ pub struct ExportOutline {
     pub kind: &'static str,
     /// The published name, unless a template makes it.
     pub name: Option<String>,
+    /// A pattern for all names that its template can make, if it is known.
+    pub name_pattern: Option<String>,
     /// Whether its channel, labels and recipients need no template.
     pub has_fixed_terms: bool,
 }
@@ -100,40 +102,65 @@ impl Source {
 
 fn outline(declaration: &Declaration) -> Option<ExportOutline> {
     let What::Resource(kind) = declaration.what else { return None };
-    let (name, has_fixed_terms) = match &declaration.body {
+    let mut outline = ExportOutline {
+        span: declaration.span,
+        kind: kind.name(),
+        name: None,
+        name_pattern: None,
+        has_fixed_terms: true,
+    };
+    match &declaration.body {
         Body::Fixed(expanded) => {
             let Made::Resource(spec) = &expanded.items.iter().next()?.made else { return None };
-            let is_renamed = spec.export.as_ref()?.terms.name.is_some();
-            ((!is_renamed).then(|| spec.id.name().to_owned()), true)
+            if spec.export.as_ref()?.terms.name.is_none() {
+                outline.name = Some(spec.id.name().to_owned());
+            }
+            Some(outline)
         }
-        Body::Open(open) => outline_of_open(open)?,
-        Body::Mcl(_) => return None,
-    };
-    Some(ExportOutline { span: declaration.span, kind: kind.name(), name, has_fixed_terms })
+        Body::Open(open) => outline_of_open(open, outline),
+        Body::Mcl(_) => None,
+    }
 }
 
-/// The fields `name` and `has_fixed_terms` of an outline.
-fn outline_of_open(open: &Open) -> Option<(Option<String>, bool)> {
+fn outline_of_open(open: &Open, mut outline: ExportOutline) -> Option<ExportOutline> {
     let (written, is_fixed) = match &open.field("name")?.shape {
         Shape::Scalar { text, .. } => (text.as_str(), true),
         Shape::Text(text) => (text.source(), false),
         _ => return None,
     };
-    let name = is_fixed.then(|| written.trim_start_matches(MARK).to_owned());
-    let Some(export) = open.field("export") else {
-        return written.starts_with(MARK).then_some((name, true));
-    };
-
-    if !matches!(export.shape, Shape::Map(_)) {
-        return match export.constant() {
-            Some(Value::Bool(false)) => None,
-            Some(_) => Some((name, true)),
-            None => Some((None, false)),
-        };
+    match open.field("export") {
+        None if written.starts_with(MARK) => {}
+        None => return None,
+        Some(export) if matches!(export.shape, Shape::Map(_)) => {
+            let mut terms = ["channel", "labels", "to"].into_iter();
+            outline.has_fixed_terms =
+                terms.all(|key| field_of(export, key).is_none_or(|term| term.constant().is_some()));
+            if field_of(export, "as").is_some() {
+                return Some(outline);
+            }
+        }
+        Some(export) => match export.constant() {
+            Some(Value::Bool(false)) => return None,
+            Some(_) => {}
+            None => return Some(ExportOutline { has_fixed_terms: false, ..outline }),
+        },
     }
-    let mut terms = ["channel", "labels", "to"].into_iter().filter_map(|key| field_of(export, key));
-    let name = name.filter(|_| field_of(export, "as").is_none());
-    Some((name, terms.all(|term| term.constant().is_some())))
+
+    let name = written.trim_start_matches(MARK);
+    if is_fixed {
+        outline.name = Some(name.to_owned());
+    } else {
+        outline.name_pattern = pattern_of_template(name);
+    }
+    Some(outline)
+}
+
+/// The fixed start and end of a template, with `*` between them.
+fn pattern_of_template(template: &str) -> Option<String> {
+    let (start, _) = template.split_once('{')?;
+    let (_, end) = template.rsplit_once('}')?;
+    // A tag can strip the white space beside it.
+    Some(format!("{}*{}", start.trim_end(), end.trim_start()))
 }
 
 /// Whether the values of a host can change what a declaration adds to the exports and their order.

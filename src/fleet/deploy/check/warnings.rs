@@ -6,13 +6,17 @@ use std::path::Path;
 use super::parts::{Part, Parts, paths_in};
 use super::selectors;
 use crate::fleet::deploy::source::{paths, shown_path};
+use crate::fleet::findings::Findings;
+use crate::fleet::idle_rules::{IdleRules, is_predictable};
 use crate::fleet::known::Known;
 use crate::fleet::select::Nearest;
 use quorate_base::ident::{HostName, counted, shown};
 use quorate_base::spec::{HostSelector, Value};
 use quorate_exchange::deploy::SITE_FILE;
+use quorate_exchange::deploy::progress::KnownHost;
 use quorate_exchange::deploy::sealed::SEALED_FILE;
 use quorate_resources::graph::ResourceSpec;
+use quorate_site::expand::Memo;
 use quorate_template::matching::ThisHost;
 
 /// Returns the warnings as lines for a terminal. `private` lists the files that other users cannot
@@ -31,6 +35,7 @@ pub(super) fn of(parts: &Parts, private: &BTreeSet<String>, known: &Known) -> St
         opened_files(parts, private),
         stored_secrets(parts, &unused, private),
         unknown_recipients(parts, &hosts),
+        Some(idle_rules(parts, &hosts, known)),
     ];
     let unused = unused.iter().map(|path| unused_graph(parts, path, known));
     graphs.chain(files).chain(unused).flatten().chain(unmatched).collect()
@@ -54,6 +59,71 @@ fn unused_entries(part: &Part, hosts: &[ThisHost]) -> Option<String> {
         shown(&part.name),
         hint.as_deref().unwrap_or("see `quorate host list`")
     ))
+}
+
+/// Warns about the rules that select none of the directory's exports, and none in the store.
+fn idle_rules(parts: &Parts, hosts: &[ThisHost], known: &Known) -> String {
+    if !parts.sites.values().all(is_predictable) {
+        return String::new();
+    }
+    let follows = |me: &&ThisHost| known.hosts.get(&me.host).is_none_or(KnownHost::follows);
+    let (followers, foreign): (Vec<&ThisHost>, Vec<_>) = hosts.iter().partition(follows);
+
+    let mut idle = IdleRules::default();
+    let mut graphs = Vec::new();
+    let mut others = Vec::new();
+    for me in followers {
+        match parts.of_host(&me.host).and_then(|part| Some((part.program.as_ref()?, &part.sources)))
+        {
+            Some((program, sources)) => {
+                idle.add_rules(me, program, sources);
+                graphs.push((me, program, sources));
+            }
+            None => others.push(me),
+        }
+    }
+
+    // The deploy replaces the exports of its own hosts.
+    let replaced = BTreeSet::from_iter(graphs.iter().map(|(me, ..)| &me.host));
+    for export in known.exports.iter().filter(|it| !replaced.contains(&it.address.from)) {
+        idle.add_published(export, &known.site);
+    }
+    for me in foreign {
+        idle.add_foreign_host(&me.host);
+    }
+    for (me, program, sources) in graphs {
+        idle.add_exports(me, program, sources);
+    }
+
+    for (name, site) in &parts.sites {
+        // `--on` and the steps of a deploy leave out hosts that will get the site later.
+        let memo = &mut Memo::default();
+        for me in &others {
+            if !idle.is_empty()
+                && parts.directory.graph_file(&me.host) == Some(name)
+                && let Some(program) = known.preview(&me.host, |it| site.for_host(it, memo)).program
+            {
+                idle.add_exports(me, &program, site.sources());
+            }
+        }
+        // A new host probably resembles the present ones.
+        let facts = known.facts.values().next().map(|record| record.facts.clone());
+        idle.add_future_exports(site, hosts, &facts.unwrap_or_default());
+    }
+    // The directory may have the graph file of a host that has not joined, which nothing has read.
+    if parts.directory.paths().any(|path| is_unread_graph(parts, path, known)) {
+        return String::new();
+    }
+
+    let mut found = Findings::default();
+    idle.report(&mut found);
+    found.report(|_| true).1
+}
+
+fn is_unread_graph(parts: &Parts, path: &str, known: &Known) -> bool {
+    !path.contains('/')
+        && !parts.files.contains_key(path)
+        && unused_graph(parts, path, known).is_some()
 }
 
 /// Warns about the names in `export.to` of a site that no host has.
