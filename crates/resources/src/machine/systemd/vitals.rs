@@ -2,12 +2,16 @@
 //! systemd forgets a crash at the next start.
 //!
 //! A crash is an end that nobody has asked for, and that systemd calls a failure or answers with a
-//! restart. The exit code alone says too little, because start scripts often lose it.
+//! restart. The exit code alone says too little, because start scripts often lose it. But a worker
+//! that has run for a while and then exits cleanly has only finished its batch.
 
 use std::time::Duration;
 
 use super::status::Properties;
 use super::{Exit, Service};
+
+/// From this lifetime on, a clean exit is planned. A start that fails ends sooner.
+const PLANNED_LIFETIME_MIN: Duration = Duration::from_secs(15);
 
 /// The facts on which the health of a unit depends.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -66,12 +70,20 @@ impl Vitals {
         if !step.is_empty() {
             let was_waiting = std::mem::replace(&mut self.awaits_restart, step == "auto-restart");
             if self.awaits_restart && !was_waiting {
-                if !self.is_end_counted && self.has_bad_result.is_some() {
+                if !self.is_end_counted && self.has_bad_result.is_some() && !self.was_planned() {
                     self.count_crash();
                 }
                 self.is_end_counted = false;
             }
         }
+    }
+
+    /// Whether the last end was that of a worker. systemd also calls some deadly signals a success.
+    fn was_planned(&self) -> bool {
+        let (exit, lifetime) = self.last_end;
+        self.has_bad_result == Some(false)
+            && matches!(exit, Exit::Code(_))
+            && lifetime >= Some(PLANNED_LIFETIME_MIN)
     }
 
     fn count_crash(&mut self) {
@@ -105,6 +117,18 @@ mod tests {
                 .map(|step| ("resources", step)),
         ] {
             assert_eq!(crashes_after(&round.repeat(3)), 3, "{round:?}");
+        }
+    }
+
+    #[test]
+    fn clean_exit_after_a_long_life_is_no_crash() {
+        for (exit, seconds, crashes) in
+            [(Exit::Code(0), 15, 0), (Exit::Code(0), 14, 1), (Exit::Signal(15), 60, 1)]
+        {
+            let last_end = (exit, Some(Duration::from_secs(seconds)));
+            let mut vitals = Vitals { last_end, has_bad_result: Some(false), ..Vitals::default() };
+            vitals.update(&Properties([("SubState", "auto-restart".into())].into()));
+            assert_eq!(vitals.crashes, crashes, "{exit:?} after {seconds} s");
         }
     }
 
