@@ -85,7 +85,7 @@ pub enum DirectoryError {
     /// The directory's files are too large.
     #[error(
         "the files total {} MiB, but the limit for a deploy is {} MiB; the largest files are \
-         {largest}; use an `exec` to download large files on the hosts",
+         {largest}; give a `file` a `url`, so that the hosts download it",
         bytes.div_ceil(1 << 20),
         BYTES_MAX >> 20
     )]

@@ -37,10 +37,13 @@ use quorate_base::spec::{Fields, Value};
 const OFF: Wanted =
     Wanted { state: Some(State::Stopped), startup: Some(Startup::Disabled), refresh: None };
 
-const FOREIGN_FIELDS: &[(&str, &str)] = &[(
-    "minute hour day monthday weekday month",
-    "put the whole schedule in `time`, as in `time: \"Mon..Fri 02:30\"` or `time: daily`",
-)];
+const FOREIGN_FIELDS: &[(&str, &str)] = &[
+    ("env environment", "set the variables in `cmd`, as in `cmd: LANG=C backup`"),
+    (
+        "minute hour day monthday weekday month",
+        "put the whole schedule in `time`, as in `time: \"Mon..Fri 02:30\"` or `time: daily`",
+    ),
+];
 
 const CONDUCT: Conduct = Conduct {
     power: Power::Powerful,

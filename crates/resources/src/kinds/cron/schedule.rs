@@ -25,6 +25,8 @@ pub(super) fn calendar_advice(time: &str) -> Option<String> {
         format!("write `time: \"{hour:02}:00\"`")
     } else if is_span(time) && !time.ends_with(|sign: char| sign.is_ascii_digit()) {
         "that is a time span; for every five minutes, write `time: \"*:0/5\"`".to_owned()
+    } else if time.to_ascii_lowercase().starts_with("sun..") {
+        "systemd's week starts on Monday, so write a list such as `Sun,Mon..Thu`".to_owned()
     } else {
         "write a time such as `daily` or `Mon..Fri 02:30`; see `man systemd.time`".to_owned()
     })
@@ -61,13 +63,24 @@ fn is_calendar_event(time: &str) -> bool {
 }
 
 fn are_weekdays(word: &str) -> bool {
-    word.trim_end_matches(',')
-        .split("..")
-        .flat_map(|part| part.split([',', '-']))
-        .all(|day| has(WEEKDAYS, day))
+    let number = |day: &str| {
+        let position = WEEKDAYS.split(' ').position(|known| known.eq_ignore_ascii_case(day))?;
+        Some(position % 7)
+    };
+    word.trim_end_matches(',').split(',').all(|range| {
+        let days = range.split("..").flat_map(|part| part.split('-'));
+        let numbers: Option<Vec<usize>> = days.map(number).collect();
+        // A range cannot cross the end of the week, which is Sunday.
+        numbers.is_some_and(|numbers| numbers.is_sorted())
+    })
 }
 
 fn is_date(word: &str) -> bool {
+    // After `~`, the days count back from the end of the month, and so does their step.
+    let word = match word.rsplit_once('/') {
+        Some((start, step)) if start.contains('~') && step.parse::<u8>().is_ok() => start,
+        _ => word,
+    };
     let is_month_and_day = |month, day| is_within(month, 1..=12) && is_within(day, 1..=31);
     match Vec::from_iter(word.split(['-', '~']))[..] {
         [month, day] => is_month_and_day(month, day),
@@ -88,13 +101,22 @@ fn is_time_of_day(word: &str) -> bool {
 
 /// Checks one part of a date or a time, such as `*`, `1,15` or `8..18/2`.
 fn is_within(part: &str, range: RangeInclusive<u32>) -> bool {
-    let is_value = |value: &str| {
+    let number = |value: &str| {
         let whole = value.split('.').next().unwrap_or_default();
-        whole.parse().is_ok_and(|number| range.contains(&number))
+        whole.parse().ok().filter(|number| range.contains(number))
     };
     let is_item = |item: &str| {
-        let (values, step) = item.split_once('/').unwrap_or((item, "1"));
-        values.split("..").all(is_value) && step.parse::<f64>().is_ok_and(|step| step > 0.0)
+        let (values, step) = item.split_once('/').map_or((item, None), |(a, b)| (a, Some(b)));
+        let Some(numbers) = values.split("..").map(number).collect::<Option<Vec<u32>>>() else {
+            return false;
+        };
+        let Some(step) = step else { return numbers.is_sorted() };
+        let Some(step) = step.parse::<f64>().ok().filter(|step| *step > 0.0) else { return false };
+        match numbers[..] {
+            // Without an end, the value must repeat at least once.
+            [start] => f64::from(start) + step < f64::from(range.end() + 1),
+            _ => numbers.is_sorted(),
+        }
     };
     let has_no_letter = !part.contains(char::is_alphabetic);
     part == "*" || (has_no_letter && part.split(',').all(is_item))
@@ -135,6 +157,9 @@ mod tests {
             "Mon *-05~07/1",
             "10-15",
             "*:2/3",
+            "*:0/59",
+            "*:0..10/20",
+            "*-*~28/7",
             "12..14:10,20,30",
             "05:40:23.4200004/3.1700005",
             "2003-02..04-05 05:40 UTC",
@@ -157,6 +182,11 @@ mod tests {
             ("*:*/5", "systemd.time"),
             ("daily 02:00", "systemd.time"),
             ("nightly", "systemd.time"),
+            ("Sun..Thu 02:00", "starts on Monday"),
+            ("Fri..Mon", "systemd.time"),
+            ("*:0/60", "systemd.time"),
+            ("*:30/30", "systemd.time"),
+            ("*:10..5", "systemd.time"),
         ] {
             assert!(calendar_advice(time).is_some_and(|found| found.contains(advice)), "{time}");
         }
