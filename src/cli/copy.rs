@@ -18,11 +18,10 @@ Examples:
   quorate copy 7 --diff                compare the copy with the current file
   quorate copy 7 --on web1 >edited     fetch a copy from another host
 
-Before the agent overwrites a `file` that someone else has written, it saves a copy. When the \
-copies would exceed 64 MiB in total, the agent deletes the oldest. It saves no copy of a file that \
-is larger than 1 MiB, or whose content comes from a secret, an encrypted export or another \
-resource (`recv`). Nor does the agent save a copy when it deletes a file, or when a `line` or \
-`setting` resource edits one.
+Before a `file`, `line` or `setting` overwrites what someone else has written, the agent saves a \
+copy of the file. When the copies would exceed 64 MiB in total, the agent deletes the oldest. It \
+saves no copy of a file that is larger than 1 MiB, or that has content from a secret, an \
+encrypted export or another resource (`recv`). Nor does it save a copy when it deletes a file.
 
 Exit codes:
   0  success

@@ -7,8 +7,13 @@ use crate::agent::copies::{mark_of, set_mark};
 use crate::agent::executor::runs::RunEnd;
 use crate::agent::secret_files::{may_hold_secret, sealing_hosts};
 use quorate_base::ident::ResourceId;
+use quorate_base::secrets;
 use quorate_resources::graph::Origin;
-use quorate_resources::kind::Outcome;
+use quorate_resources::kind::{Outcome, Replaced};
+
+fn is_edit(id: &ResourceId) -> bool {
+    matches!(id.kind(), "line" | "setting")
+}
 
 impl Agent {
     /// Forgets the replaced content of the files that may hold a secret, so that it gets no copy.
@@ -28,6 +33,14 @@ impl Agent {
                 && self.may_hold_secret(&run.vertex.resource)
             {
                 set_mark(&self.state_dir, path, true);
+            }
+            if is_edit(&run.vertex.resource) {
+                for file in &mut run.replaced {
+                    if self.may_share_file_with_secret(file) {
+                        file.content = Vec::new();
+                    }
+                }
+                continue;
             }
             let is_file = matches!(
                 run.vertex.resource.kind(),
@@ -49,6 +62,18 @@ impl Agent {
                 set_mark(&self.state_dir, &path, true);
             }
         }
+    }
+
+    /// Whether any resource has put a secret into a file that a `line` or a `setting` has edited.
+    fn may_share_file_with_secret(&mut self, file: &Replaced) -> bool {
+        let graph = self.executor.running.graph.clone();
+        let mut writers = graph
+            .vertices
+            .values()
+            .filter(|vertex| vertex.resource.hints().path.is_some_and(|path| path == file.path));
+        mark_of(&self.state_dir, &file.path).exists()
+            || secrets::has_certain_secret(&String::from_utf8_lossy(&file.content))
+            || writers.any(|vertex| self.may_hold_secret(&vertex.id))
     }
 
     fn may_hold_secret(&mut self, id: &ResourceId) -> bool {

@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use super::account::rules;
 use super::lines;
-use crate::kind::{Context, Outcome, Preview, Validation, Watch};
+use crate::kind::{COPY_BYTES_MAX, Context, Outcome, Preview, Replaced, Validation, Watch};
 use crate::ledger::{Effect, Job, Notes, Part, Reverted, Swapped, digest};
 use crate::machine::atomic_write::{NewFile, explain, open_in, reason, replace_in, unlinked};
 use crate::machine::confine::ConfinedPath;
@@ -124,7 +124,11 @@ pub(super) fn part(
         }
         None => plan(old),
     };
+    let overwritten = RefCell::new(None::<Vec<u8>>);
     let save = |old: Option<&[u8]>, new: Option<&[u8]>| {
+        let lost = old.zip(new).filter(|(old, new)| needs_copy(old, new, cx));
+        overwritten.replace(lost.map(|(old, _)| old.to_vec()));
+
         let can_exist =
             || old.is_some() || (new.is_some() && path.parent().is_some_and(Path::exists));
         if let Some((recorder, object)) = cx
@@ -158,7 +162,28 @@ pub(super) fn part(
     };
     let private =
         cx.in_graph.notes.is_private_file(path).then_some(NewFile { mode: 0o600, owner: None });
-    change(&at, private.unwrap_or(at.new_file()), cx.apply, &plan, &save, cx.validation.as_deref())
+    let new_file = private.unwrap_or(at.new_file());
+    let outcome = change(&at, new_file, cx.apply, &plan, &save, cx.validation.as_deref())?;
+    if let Some(content) = overwritten.into_inner() {
+        cx.outbox.replaced(Replaced::new(path.to_owned(), content));
+    }
+    Ok(outcome)
+}
+
+/// Whether a `line` or a `setting` takes a line out of a file. Adding one loses nothing.
+fn needs_copy(old: &[u8], new: &[u8], cx: &Context) -> bool {
+    // A member of a set only checks in its own run, but its edit follows.
+    let is_about_to_change = cx.apply || cx.validation.is_some();
+    if !is_about_to_change
+        || !matches!(cx.in_graph.id().kind(), "line" | "setting")
+        || old.len() as u64 > COPY_BYTES_MAX
+    {
+        return false;
+    }
+
+    // The old lines must all still be there, in their order.
+    let mut remaining = lines::of(new).into_iter().map(line_end::without);
+    !lines::of(old).into_iter().all(|line| remaining.any(|it| it == line_end::without(line)))
 }
 
 /// The real path of the existing file behind a link. Fails if another user controls a link.
