@@ -1,10 +1,10 @@
 //! Advises a rollback that works as printed: it passes over a broken deploy, and has the code for
 //! the changes that need consent.
 
-use super::{consent, show};
+use super::{consent, forecast, show};
 use crate::colour::Palette;
 use crate::fleet::connection::Connected;
-use crate::fleet::deploy::check::{Change, Depth, check};
+use crate::fleet::deploy::check::{ANSWER_LIMIT, Change, Checked, Depth, HostAnswers, check};
 use crate::fleet::known::Known;
 use quorate_base::ident::{listed, shown};
 use quorate_exchange::deploy::harm::{Effect, Harms};
@@ -61,11 +61,11 @@ pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
 
     let mut lines = String::new();
     let mut flag = String::new();
-    if let Some(harms) = harms_of_rollback(id, to, &known, connected).await
-        && beside_the_commit(&harms).need_consent()
+    if let Some(checked) = check_rollback(id, to, &known, connected).await
+        && beside_the_commit(&checked.harms).need_consent()
     {
-        lines = format!("the rollback below needs your consent:\n{}", listed_harms(&harms));
-        flag = consent::flag(&harms);
+        lines = format!("the rollback below needs your consent:\n{}", listed_harms(&checked));
+        flag = consent::flag(&checked.harms);
     }
     let (emptied, is_only_deploy) = emptied_hosts(id, to, &known);
     let target = to.map(|to| format!(" {to}")).unwrap_or_default();
@@ -74,7 +74,8 @@ pub(super) async fn after_failure(id: u64, connected: &Connected) -> String {
         return format!(
             "{lines}deploy {id} stays active; fix the cause, and then deploy again, or run \
              `quorate retry --on all`\n\
-             there is no earlier deploy, so the hosts would manage nothing if you run `{rollback}`\n"
+             there is no earlier deploy, so the hosts would manage nothing if you run \
+             `{rollback}`\n"
         );
     }
     if !emptied.is_empty() {
@@ -100,21 +101,28 @@ fn emptied_hosts(from: u64, to: Option<u64>, known: &Known) -> (Vec<&str>, bool)
     (emptied, after.newest().is_none())
 }
 
-fn listed_harms(harms: &Harms) -> String {
+fn listed_harms(checked: &Checked) -> String {
+    let harms = &checked.harms;
     let palette = Palette::stdout();
     consent::change_lines(harms, palette)
         + &consent::command_lines(harms, palette)
         + &consent::warnings(harms)
+        + &forecast::lines(checked)
 }
 
-async fn harms_of_rollback(
+/// Asks the hosts, as the rollback itself does. Only they know what was there before.
+async fn check_rollback(
     from: u64,
     to: Option<u64>,
     known: &Known,
     connected: &Connected,
-) -> Option<Harms> {
+) -> Option<Checked> {
     let ids = known.deploys.roll_back_from(from, to).ok()?;
     let after = known.deploys.with_finished_rollbacks().without(&ids);
     let change = Change { after: &after, new: None, depth: Depth::Changes };
-    Some(check(&*connected.store, known, change).await.ok()?.harms)
+    let store = &*connected.store;
+    let mut checked = check(store, known, change).await.ok()?;
+    let answers = HostAnswers::ask(store, known, &checked, (&after, None), ANSWER_LIMIT).await;
+    checked.take_answers(&answers);
+    Some(checked)
 }

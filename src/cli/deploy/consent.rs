@@ -114,8 +114,8 @@ fn refuse(why: &str, harms: &Harms, output: &Output) -> CommandError {
 /// Lists the harmful changes other than `undocmd`s. Hosts with the same change share a line.
 pub(super) fn change_lines(harms: &Harms, palette: Palette) -> String {
     let mut rows = Vec::new();
-    for HarmfulChange { effect, subject, host, .. } in &harms.changes {
-        let action = match effect {
+    for change in &harms.changes {
+        let action = match change.effect {
             Effect::StopsService => "stops    ",
             Effect::RemovesPackage => "removes  ",
             Effect::RestoresAccess => "restores  the removed",
@@ -123,13 +123,33 @@ pub(super) fn change_lines(harms: &Harms, palette: Palette) -> String {
             Effect::RestoresSudoRule => "restores  an older sudo rule:",
             Effect::RestoresSshSetting => "restores  an older ssh setting:",
             Effect::RestoresRelease => "restores  an older release:",
+            Effect::RestoresOriginal => "restores  the state from before quorate:",
             Effect::RevertsCommit => "reverts  ",
             // These are listed with their cause, in `warnings`.
             Effect::Undoes => continue,
         };
-        rows.push((host.to_string(), format!("{action} {}", shown_path(subject))));
+        let mut text = format!("{action} {}", shown_path(&change.subject));
+        if let parts @ [_, ..] = harms.original_of(change) {
+            text += &format!(" ({})", paths(parts));
+        }
+        rows.push((change.host.to_string(), text));
     }
-    lines(rows, palette)
+    lines(rows, palette) + &advice_to_forget(harms)
+}
+
+/// Names the way to drop resources from the site without the return of their originals.
+fn advice_to_forget(harms: &Harms) -> String {
+    let returning = harms.changes.iter().filter(|it| it.effect == Effect::RestoresOriginal);
+    let resources = BTreeSet::from_iter(returning.map(|change| shown_path(&change.subject)));
+    if resources.is_empty() {
+        return String::new();
+    }
+    // A string of JSON is also one of YAML.
+    let quoted = Vec::from_iter(resources.into_iter().map(|name| Json::from(name).to_string()));
+    format!(
+        "to leave things as they are instead, add this to site.yaml: forget: [{}]\n",
+        quoted.join(", ")
+    )
 }
 
 pub(super) fn command_lines(harms: &Harms, palette: Palette) -> String {
@@ -175,10 +195,14 @@ pub(super) fn add_to(document: &mut Json, harms: &Harms) {
     document["confirm"] = harms.code().into();
 
     let change = |it: &HarmfulChange| {
-        json!({
+        let mut entry = json!({
             "host": it.host.as_str(), "effect": it.effect, "subject": it.subject,
             "needs_consent": it.demand.is_some(), "guess": harms.guessed.contains(it),
-        })
+        });
+        if let parts @ [_, ..] = harms.original_of(it) {
+            entry["returns"] = json!(parts);
+        }
+        entry
     };
     if !harms.changes.is_empty() {
         document["harms"] = harms.changes.iter().map(change).collect();

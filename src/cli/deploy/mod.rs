@@ -75,7 +75,8 @@ Some keys of the JSON output:
   undocmds:           the undo commands that would run
   harms[].effect:     `stops-service`, `removes-package`, `restores-access`,
                       `restores-sudo-rule`, `restores-ssh-setting`,
-                      `restores-release`, `reverts-commit` or `undoes`
+                      `restores-release`, `restores-original`, `reverts-commit`
+                      or `undoes`
   collectors[].state: `failed`, `busy` or `held` if a collecting host makes the
                       step fail; otherwise `applied`, `held-as-expected`,
                       `failed-before`, `offline`, `paused` or `too-old`";

@@ -45,6 +45,8 @@ pub enum Effect {
     RestoresSudoRule,
     RestoresSshSetting,
     RestoresRelease,
+    /// Any other state from before quorate returns. Only a host can report this.
+    RestoresOriginal,
     RevertsCommit,
     /// Any undo that follows from a selector that matches no host.
     Undoes,
@@ -105,6 +107,8 @@ pub struct Harms {
     pub changes: BTreeSet<HarmfulChange>,
     /// Those of the `changes` that depend on a host's past, and that it has not confirmed.
     pub guessed: BTreeSet<HarmfulChange>,
+    /// What each [`Effect::RestoresOriginal`] brings back, by host and resource.
+    originals: BTreeMap<(HostName, String), Vec<String>>,
     /// The lines of the code that a host has taken out of the guess, or has added to it.
     corrections: BTreeSet<String>,
     /// The lines of the commands and changes that the hosts have confirmed or added.
@@ -114,6 +118,13 @@ pub struct Harms {
 impl Harms {
     pub fn is_empty(&self) -> bool {
         self.commands.is_empty() && self.changes.is_empty()
+    }
+
+    /// What a change brings back from before quorate, in the words of its host.
+    pub fn original_of(&self, change: &HarmfulChange) -> &[String] {
+        let key = (change.host.clone(), change.subject.clone());
+        let own = self.originals.get(&key).filter(|_| change.effect == Effect::RestoresOriginal);
+        own.map_or(&[], Vec::as_slice)
     }
 
     /// The changes that the user must confirm.
@@ -161,9 +172,15 @@ impl Harms {
         }
 
         for forecast in answer.iter().filter(|forecast| forecast.held.is_none()) {
-            for harm in &forecast.harms {
+            let mut effects = Vec::from_iter(forecast.harms.iter().copied().map(Effect::from));
+            if !forecast.returns.is_empty() {
+                effects.push(Effect::RestoresOriginal);
+                let key = (host.clone(), forecast.resource.clone());
+                self.originals.insert(key, forecast.returns.clone());
+            }
+
+            for effect in effects {
                 let subject = forecast.resource.clone();
-                let effect = Effect::from(*harm);
                 let change =
                     HarmfulChange { effect, subject, host: host.clone(), demand: demand.cloned() };
                 let as_return = HarmfulChange { effect: Effect::RestoresAccess, ..change.clone() };

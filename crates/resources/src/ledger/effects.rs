@@ -14,6 +14,8 @@ pub(super) struct Effects {
     verbs: Vec<Verb>,
     kept: Vec<String>,
     harms: Vec<UndoHarm>,
+    /// The states from before quorate that come back.
+    returns: Vec<String>,
     /// The reasons to keep that an operator must see before a deploy or a rollback.
     warnings: Vec<String>,
     /// Whether a part stays only because something needs it at the moment.
@@ -87,6 +89,13 @@ impl Effects {
         self.fates.push((entry.n, fate));
     }
 
+    pub(super) fn add_return(&mut self, entry: &Entry, what: String) {
+        let what = with_path(entry, what);
+        if self.returns.len() < NAMED_MAX && !self.returns.contains(&what) {
+            self.returns.push(what);
+        }
+    }
+
     fn warn(&mut self, entry: &Entry, text: String) {
         let text = with_path(entry, text);
         if self.warnings.len() < NAMED_MAX {
@@ -134,6 +143,7 @@ impl Effects {
             is_uncertain: self.error.is_some() || (self.is_needed && site_changes),
             held: None,
             harms: self.harms,
+            returns: self.returns,
             warnings,
         }
     }

@@ -113,7 +113,8 @@ pub struct Entry {
     /// Set if the resource has left for another cause than a deploy. A rollback then holds it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub doubt: Option<Hold>,
-    /// For an `undocmd`: see [`Entry::last_deploy`].
+    /// For an `undocmd`: see [`Entry::last_deploy`]. Otherwise it is set when the resource leaves,
+    /// to the number before that of the deploy which has removed it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub declared_by: Option<u64>,
     /// For an `undocmd`: whether `deploy` has only taken the entry over from a rolled-back deploy.

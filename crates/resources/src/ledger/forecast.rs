@@ -39,6 +39,9 @@ pub struct UndoForecast {
     /// Why the undo will wait for an operator.
     pub held: Option<String>,
     pub harms: Vec<UndoHarm>,
+    /// The other states from before quorate that come back, such as `its old content`. They are no
+    /// [`UndoHarm`], because an older client would reject the whole answer for a new one.
+    pub returns: Vec<String>,
     /// What stays although an operator would expect it to go or to return, each with the reason.
     pub warnings: Vec<String>,
 }

@@ -5,7 +5,8 @@
 //! entry back to its kind's [`Undo`]. The module `crate::undo` decides when that happens,
 //! from the `profile` that the kind gives. An undo spares what `needs` finds. An object that is in
 //! the way of a new resource goes and returns in a `replacement`. An old line or setting gives
-//! way to a new one in a single write, the `swap`. A dry run of a step gives a `forecast`.
+//! way to a new one in a single write, the `swap`. A dry run of a step gives a `forecast`,
+//! which names the `past` that returns.
 //!
 //! An undo is not always the exact reverse. That of a created user also takes its groups away, and
 //! that of a package leaves its dependencies installed.
@@ -16,6 +17,7 @@ mod file;
 mod forecast;
 mod format;
 mod needs;
+mod past;
 mod profile;
 mod recorder;
 mod replacement;
@@ -106,6 +108,17 @@ pub trait Undo: Debug + Sync {
         has_failed
     }
 
+    /// The state from before quorate that this change of an entry brings back, in a few words.
+    fn returning(&self, entry: &Entry, verb: Verb) -> Option<String> {
+        past::returning(entry, verb)
+    }
+
+    /// Whether the part may differ from its old state after its resource has left. The entry then
+    /// stays, so that a rollback still knows that state.
+    fn outlasts_resource(&self, _entry: &Entry) -> bool {
+        false
+    }
+
     /// The access that can come back when these fields leave or return, as far as they tell.
     fn may_restore(&self, _id: &ResourceId, _fields: &Fields, _: Passage) -> Option<UndoHarm> {
         None
@@ -133,6 +146,12 @@ pub trait Undo: Debug + Sync {
         _state_dir: &Path,
     ) -> Vec<(ResourceId, String)> {
         Vec::new()
+    }
+
+    /// Why a rollback could not take back the change from the fields `old` to the version that
+    /// `new` names. This blocks.
+    fn one_way(&self, _id: &ResourceId, _old: Option<&Fields>, _new: &Fields) -> Option<String> {
+        None
     }
 
     /// Undoes one entry, unless this is a dry run.

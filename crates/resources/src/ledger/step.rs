@@ -161,7 +161,12 @@ impl Step {
             }
         }
         match effect {
-            Ok(effect) => all.add(entry, effect),
+            Ok(effect) => {
+                if let Some(what) = self.returning(entry, &effect) {
+                    all.add_return(entry, what);
+                }
+                all.add(entry, effect);
+            }
             Err(why) => all.error = Some(why),
         }
     }

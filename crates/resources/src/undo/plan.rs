@@ -148,6 +148,9 @@ impl Plan {
         }
 
         let mut next = Entry { fate, ..entry.clone() };
+        if entry.fate == Fate::Managed && fate != Fate::Managed && entry.owner.undocmd().is_none() {
+            next.declared_by = now.history.running.as_ref().map(|it| it.id.saturating_sub(1));
+        }
         if entry.fate == Fate::Managed && fate == Fate::Left {
             next.doubt = now.doubt.filter(|it| matches!(it, Hold::Label | Hold::Input));
         }
@@ -295,11 +298,15 @@ fn claimed(
     let is_over = entry.owner.removes
         && !ledger::removes(&vertex.fields)
         && !vertex.fields.contains_key(WAITS);
-    if entry.fate == Fate::Left || (is_over && !is_rolled_back) {
+    let has_left = entry.fate == Fate::Left && !is_taken_up_again(entry, history);
+    if has_left || (is_over && !is_rolled_back) {
         return may_roll_back.then(|| Entry { fate: Fate::Left, ..entry.clone() });
     }
     let deploy = if is_rolled_back { &history.running } else { &entry.deploy }.clone();
     let mut next = Entry { fate: Fate::Managed, deploy, ..entry.clone() };
+    if entry.owner.undocmd().is_none() {
+        next.declared_by = None;
+    }
     next.inherited |= is_rolled_back && entry.claim.aspect == Part::Result;
     if !owners.is_declared(vertex) || vertex.fields.contains_key(WAITS) {
         return Some(next);
@@ -313,6 +320,20 @@ fn claimed(
     }
     let terms = owners.policy.resources.get(id);
     terms.map_or(may_roll_back, |terms| terms.when != UndoWhen::Never).then_some(next)
+}
+
+/// Whether a rollback has returned to a deploy that had this entry, whose old state the host has
+/// not restored since. A new entry would take the work of the rolled-back deploy for that state.
+fn is_taken_up_again(entry: &Entry, history: &History) -> bool {
+    let (Some(running), Some(first), Some(last)) =
+        (&history.running, &entry.deploy, entry.declared_by)
+    else {
+        return false;
+    };
+    entry.owner.gone
+        && history.has_returned()
+        && !history.is_rolled_back(Some(first))
+        && (first.id..=last).contains(&running.id)
 }
 
 /// The fate of an entry that no resource claims, or `None` if it ends.

@@ -2,13 +2,17 @@
 
 use std::collections::BTreeSet;
 
-use super::RunResults;
 use super::steps::id_of;
+use super::{History, RunResults};
 use crate::ledger::{self, Deploy, Entries, Entry, Fate, Hold, Part, Reason, Revision};
 use quorate_base::ident::ResourceId;
 
-/// The entries of the steps that have run, and whose refreshes have too.
-pub(super) fn finished(entries: &Entries, results: &RunResults) -> Vec<u64> {
+/// Clears away the entries of the steps that have run, and whose refreshes have too.
+pub(super) fn finished(
+    entries: &Entries,
+    results: &RunResults,
+    history: Option<&History>,
+) -> Revision {
     let steps: BTreeSet<&str> = results.finished.iter().map(ResourceId::name).collect();
     let mut unfinished = BTreeSet::new();
     let mut targets = BTreeSet::new();
@@ -28,7 +32,24 @@ pub(super) fn finished(entries: &Entries, results: &RunResults) -> Vec<u64> {
         let is_needed = entry.claim.aspect == Part::Result && targets.contains(resource);
         entry.is_done() && !unfinished.contains(resource) && !is_needed
     });
-    done.map(|entry| entry.n).collect()
+
+    let mut revision = Revision::default();
+    for entry in done {
+        if history.is_some_and(|history| is_needed_by_rollback(entry, history)) {
+            revision.changed.push(Entry { fate: Fate::Left, ..entry.clone() });
+        } else {
+            revision.ended.push(entry.n);
+        }
+    }
+    revision
+}
+
+/// Whether only a rollback can restore the old state of an entry that is done.
+fn is_needed_by_rollback(entry: &Entry, history: &History) -> bool {
+    let deploy = entry.deploy.as_ref();
+    ledger::of(&entry.kind).is_some_and(|undo| undo.outlasts_resource(entry))
+        && history.may_roll_back(deploy)
+        && !history.is_rolled_back(deploy)
 }
 
 /// Takes the new ways into the host out of their deploy, if a held one has gone for them. No

@@ -16,8 +16,8 @@ use std::sync::Arc;
 
 use super::plan::{Plan, holds, plan};
 use super::{
-    Arrangement, Certainty, Conditions, Owners, Progress, RunResults, SiteQueries, Work, arrange,
-    failing, revisions,
+    Arrangement, Certainty, Conditions, History, Owners, Progress, RunResults, SiteQueries, Work,
+    arrange, failing, revisions,
 };
 use crate::kind;
 use crate::ledger::{Basis, Entries, Fate, Report, Revision, UNDO, Verdict, View};
@@ -139,8 +139,8 @@ impl Undoer {
                 }
             },
             Event::Stopping(results) => {
-                let ended = revisions::finished(ledger.entries, &results);
-                vec![self.save(Revision { ended, ..Revision::default() }, AfterSave::Nothing)]
+                let revision = revisions::finished(ledger.entries, &results, self.history());
+                vec![self.save(revision, AfterSave::Nothing)]
             }
         }
     }
@@ -188,6 +188,10 @@ impl Undoer {
     /// Why the ledger cannot be written.
     pub fn save_error(&self) -> Option<&str> {
         self.save_error.as_deref()
+    }
+
+    fn history(&self) -> Option<&History> {
+        self.conditions.as_ref().map(|conditions| &*conditions.history)
     }
 
     fn take_inputs(&mut self, Inputs { owners, conditions }: Inputs) {
@@ -268,13 +272,14 @@ impl Undoer {
     fn take_results(&mut self, ledger: View<'_>, results: RunResults) -> Vec<Effect> {
         let before = self.has_steps().then(|| self.progress.clone());
         let basis = self.note_failures(ledger.basis, &results);
-        let mut revision = Revision { basis, ..Revision::default() };
+        let mut revision = Revision::default();
         if self.has_steps() {
-            let deploy = self.conditions.as_ref().and_then(|it| it.history.running.as_ref());
-            revision.ended = revisions::finished(ledger.entries, &results);
-            revision.changed =
-                revisions::protected_ways(ledger.entries, &self.retried_lockouts, deploy);
+            let deploy = self.history().and_then(|history| history.running.as_ref());
+            let ways = revisions::protected_ways(ledger.entries, &self.retried_lockouts, deploy);
+            revision = revisions::finished(ledger.entries, &results, self.history());
+            revision.changed.extend(ways);
         }
+        revision.basis = basis;
         self.progress.settle(&self.owners.graph, results.failed, results.blocked);
 
         // A step can wait for days. The repairs in that time must not cost a plan each.

@@ -69,11 +69,13 @@ impl DryRun {
         if matches!(change, PlannedChange::Rollback { .. }) {
             self.note_returning_access(&graph, &mut all).await;
             self.note_dead_ends(&graph, &mut all).await;
+        } else {
+            self.note_one_way_upgrades(&graph, &mut all).await;
         }
 
         let mut all = Vec::from_iter(all.0.into_values());
-        for text in all.iter_mut().flat_map(|own| own.plan.iter_mut().chain(&mut own.warnings)) {
-            *text = secrets::hide(text).into_owned();
+        for UndoForecast { plan, warnings, returns, .. } in &mut all {
+            plan.iter_mut().chain(warnings).chain(returns).for_each(secrets::hide_in);
         }
         Ok(all)
     }
@@ -143,6 +145,23 @@ impl DryRun {
         let mut sent = BTreeMap::new();
         let (result, _) = super::run_one(vertex, context, &mut super::Runs::new(), &mut sent).await;
         result != Ok(super::Outcome::Unchanged)
+    }
+
+    /// Warns about the new versions that a rollback could not take back.
+    async fn note_one_way_upgrades(&self, graph: &Graph, all: &mut Forecasts) {
+        for vertex in graph.vertices.values() {
+            let Some(undo) = ledger::of(vertex.id.kind()) else { continue };
+            if !undo.pins_version(&vertex.fields) || !self.has_other_fields(vertex) {
+                continue;
+            }
+
+            let old = self.running.vertices.get(&vertex.id).map(|old| old.fields.clone());
+            let new = vertex.clone();
+            let ask = move || undo.one_way(&new.id, old.as_ref(), &new.fields);
+            if let Ok(Some(warning)) = task::spawn_blocking(ask).await {
+                all.of(vertex.id.to_string()).warnings.push(warning);
+            }
+        }
     }
 
     /// Warns about the earlier versions that the host cannot get.

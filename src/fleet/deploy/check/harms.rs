@@ -43,6 +43,14 @@ pub(super) fn with_declared(
     inventory
 }
 
+/// The resources of a graph file that name a version.
+pub(super) fn pins(part: &Part) -> impl Iterator<Item = (&ResourceId, &Fields)> {
+    let resources = part.program.iter().flat_map(|program| &program.resources);
+    resources
+        .map(|spec| (&spec.id, &spec.fields))
+        .filter(|(id, fields)| ledger::of(id.kind()).is_some_and(|undo| undo.pins_version(fields)))
+}
+
 impl Checked {
     /// Notes whether the current or the next deploy of a host has `confirm: true`. Both count,
     /// because an outdated copy of the site may lack the key.
@@ -99,6 +107,10 @@ impl Checked {
             // A file that leaves a copied directory is undone, although its resource stays.
             let is_copy = str_field(&spec.fields, "source").is_some_and(|path| path.ends_with('/'));
             let may_lose_files = is_copy && old.undo.when(&spec.id) == UndoWhen::Gone;
+            // Only the host knows whether such a file has replaced an original.
+            if is_changed && may_lose_files {
+                self.questioned.insert(host.clone());
+            }
             let goes_back =
                 undone.contains(&spec.id) || (is_changed && (is_rollback || may_lose_files));
             let undo = ledger::of(spec.id.kind()).filter(|_| goes_back);
@@ -129,6 +141,15 @@ impl Checked {
                 self.questioned.insert(host.clone());
                 self.judged_by_hosts.insert((host.clone(), id.clone()));
             }
+        }
+    }
+
+    /// Asks a host that gets a new version of a package whether a rollback could take that back.
+    pub(super) fn note_upgrades(&mut self, host: &HostName, old: &Part, new: &Part) {
+        let earlier = BTreeMap::from_iter(pins(old));
+        let has_new_pin = pins(new).any(|(id, fields)| earlier.get(id) != Some(&fields));
+        if has_new_pin && self.questioned.insert(host.clone()) {
+            self.only_upgrading.insert(host.clone());
         }
     }
 

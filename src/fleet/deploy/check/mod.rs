@@ -97,6 +97,8 @@ pub(crate) struct Checked {
     undo_effects: BTreeMap<HostName, BTreeMap<ResourceId, String>>,
     /// The hosts whose past decides what the change does to them.
     questioned: BTreeSet<HostName>,
+    /// Those of them that undo nothing, and only say whether an upgrade has a way back.
+    only_upgrading: BTreeSet<HostName>,
     /// The resources that a rollback applies again, and whose hosts say what that does.
     judged_by_hosts: BTreeSet<(HostName, ResourceId)>,
     /// What those hosts have answered, by resource.
@@ -299,7 +301,8 @@ pub(crate) async fn check(
 /// Whether the deploy `new` can harm a host even if the host's current deploy undoes nothing.
 fn needs_comparison(new: &Parts, host: &HostName, known: &Known) -> bool {
     let part = new.of_host(host);
-    part.is_none() || harms::with_declared(Inventory::default(), part, host, known).may_harm()
+    part.is_none_or(|part| harms::pins(part).next().is_some())
+        || harms::with_declared(Inventory::default(), part, host, known).may_harm()
 }
 
 /// The decommissioned hosts that still run, and get another deploy.
@@ -399,6 +402,9 @@ fn compare(
         checked.note_harms(&host, own, &fates, &preview, known);
         if let [Some(old), new] = own {
             checked.note_reopenings(&host, old, new, change.new.is_none());
+        }
+        if let ([Some(old), Some(new)], Some(_)) = (own, change.new) {
+            checked.note_upgrades(&host, old, new);
         }
         match (result, new) {
             (Ok(HostPreview { mut changes, problems: texts, added, .. }), part) => {

@@ -72,8 +72,10 @@ fn steps(name: &str, field: &str, before: &Json, database: &Database) -> Vec<Ste
                 .map(|it| member("--add", it))
                 .collect()
         }
-        (_, Json::Bool(false)) => {
-            Vec::from_iter(field.strip_prefix(MEMBER).map(|it| member("--delete", it)))
+        (_, Json::Bool(was_member)) => {
+            let option = if *was_member { "--add" } else { "--delete" };
+            let group = field.strip_prefix(MEMBER).filter(|it| database.groups.contains_key(*it));
+            Vec::from_iter(group.map(|group| member(option, group)))
         }
         _ => Vec::new(),
     }
@@ -104,6 +106,7 @@ fn withheld_access(name: &str, field: &str, earlier: &Json, database: &Database)
             let left = Vec::from_iter(groups.iter().filter_map(Json::as_str).filter(is_left));
             (!left.is_empty()).then(|| format!("it stays out of {}", listed(left.iter())))
         }
+        (_, Json::Bool(true)) => Some(format!("it stays out of {}", field.strip_prefix(MEMBER)?)),
         _ => None,
     }
 }
@@ -166,6 +169,13 @@ impl Undo for Users {
         Profile::ending_access()
     }
 
+    /// Several parts decide one membership, so a later deploy can end it through another part.
+    fn outlasts_resource(&self, entry: &Entry) -> bool {
+        let Part::Field(field) = &entry.claim.aspect else { return false };
+        let had_groups = entry.before.as_array().is_some_and(|groups| !groups.is_empty());
+        (field == OTHERS && had_groups) || (field.starts_with(MEMBER) && entry.before == true)
+    }
+
     fn may_restore(&self, id: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
         let user = Wanted::read(id, fields).ok().filter(|user| user.present)?;
         let restricts = user.password.is_some()
@@ -223,6 +233,10 @@ impl Undo for Users {
                 }
                 if let Some(what) = withheld_access(name, field, &job.entry.before, &database) {
                     if job.cx.in_graph.graph.fields_of(&id).is_some_and(ledger::removes) {
+                        return Ok(Effect::Nothing);
+                    }
+                    // The site has dropped the group in order to end this membership.
+                    if job.entry.before == true && !job.is_rollback() {
                         return Ok(Effect::Nothing);
                     }
                     if !job.is_rollback() {

@@ -116,6 +116,10 @@ impl Undo for Keys {
         Profile::ending_access()
     }
 
+    fn outlasts_resource(&self, entry: &Entry) -> bool {
+        entry.before::<Before>().is_ok_and(|before| before.line.is_some())
+    }
+
     fn may_restore(&self, _: &ResourceId, fields: &Fields, passage: Passage) -> Option<UndoHarm> {
         let gives_key = ledger::removes(fields) == (passage == Passage::Leaves);
         gives_key.then_some(UndoHarm::RestoresAccess)

@@ -39,6 +39,10 @@ impl Undo for Jobs {
         Profile::waiting_for(Patience::Successor)
     }
 
+    fn outlasts_resource(&self, entry: &Entry) -> bool {
+        entry.before::<[Option<String>; 2]>().is_ok_and(|[_, timer]| timer.is_some())
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let owner = &job.entry.owner;
         let absent =

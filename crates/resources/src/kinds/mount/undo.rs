@@ -68,6 +68,14 @@ impl Undo for Mounts {
         (entry.fate == Fate::Done { changed: true }).then(Vec::new)
     }
 
+    fn returning(&self, entry: &ledger::Entry, _: ledger::Verb) -> Option<String> {
+        match entry.before().ok()? {
+            Before { entry: Some(_), .. } => Some("its old line in /etc/fstab".to_owned()),
+            Before { mounted: Some(_), .. } => Some("its old options".to_owned()),
+            Before { .. } => None,
+        }
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let cx = &job.cx;
         let point = clean(job.entry.owner.id().name());

@@ -6,7 +6,7 @@
 use std::fs::{DirBuilder, File, Permissions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use tempfile::TempDir;
@@ -97,6 +97,7 @@ pub(super) struct Session<'a> {
     pub(super) log: PathBuf,
     /// The file that marks a failed update of the lists.
     pub(super) failed_update: PathBuf,
+    pub(super) state_dir: &'a Path,
     /// The units that the graph manages. Packages must not start them.
     pub(super) units: Vec<String>,
     pub(super) lock_files: Vec<PathBuf>,

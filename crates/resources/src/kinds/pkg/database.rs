@@ -138,6 +138,12 @@ impl Cache {
         latest.as_ref().filter(|(cached, _)| *cached == stamp).map(|(_, found)| Arc::clone(found))
     }
 
+    /// The cached database, whatever its files have become.
+    pub(super) fn last(&self) -> Option<Arc<Database>> {
+        let latest = self.latest.lock().unwrap_or_else(PoisonError::into_inner);
+        latest.as_ref().map(|(_, found)| Arc::clone(found))
+    }
+
     pub(super) fn get_or_read(
         &self,
         stamp: u64,

@@ -9,11 +9,15 @@ use super::command::{Session, excerpt, query};
 use super::database::{Cache, Database, Package, Status, digest, entries, stamp};
 use super::goal::{Goal, Mark, State};
 use super::manager::{Failure, Manager, Offer, Simulation};
+use super::parts::Versions;
 use crate::kind::Watch;
 
 pub(super) mod sources;
 
 const SOURCES: &str = "/etc/yum.repos.d";
+
+/// Where dnf 4 and dnf 5 keep a directory with the lists of each source.
+const LISTS: [&str; 2] = ["/var/cache/dnf", "/var/cache/libdnf5"];
 
 /// One line for each package, with tabs between the fields.
 const QUERY_FORMAT: &str = "%{NAME}\\t%{ARCH}\\t%{EPOCHNUM}:%{VERSION}-%{RELEASE}\
@@ -44,25 +48,40 @@ impl Dnf {
         let commands = ["remove", "install", "upgrade"].into_iter().filter_map(|verb| {
             let goals = goals.iter().filter(|goal| verb_of(goal) == verb);
             let mut args = vec!["--setopt=clean_requirements_on_remove=0".into(), verb.into()];
-            args.extend(goals.map(|goal| argument(goal)));
+            for goal in goals {
+                args.push(argument(goal));
+                args.extend(goal.parts.iter().map(|(name, version)| spec(name, Some(version))));
+            }
             (args.len() > 2).then_some(args)
         });
         Ok(commands.collect())
     }
 }
 
-/// The argument of dnf for a goal, such as `glibc-2.41.i686`.
+/// The argument of dnf for a goal.
 fn argument(goal: &Goal) -> String {
-    if let Some(file) = &goal.file {
-        return file.clone();
+    match (&goal.file, &goal.state) {
+        (Some(file), _) => file.clone(),
+        (None, State::Version(version)) => spec(&goal.name, Some(version)),
+        (None, _) => spec(&goal.name, None),
     }
+}
 
-    let mut parts = goal.name.split(':');
+/// A package as dnf names it, such as `glibc-2.41.i686`.
+fn spec(name: &str, version: Option<&str>) -> String {
+    let mut parts = name.split(':');
     let mut argument = parts.next().unwrap_or_default().to_owned();
-    if let State::Version(version) = &goal.state {
+    if let Some(version) = version {
         argument = format!("{argument}-{version}");
     }
     parts.fold(argument, |argument, architecture| format!("{argument}.{architecture}"))
+}
+
+/// The index of the lists of each source. Its content counts, because dnf touches the file whenever
+/// it finds the lists unchanged.
+fn list_indexes() -> Vec<Vec<u8>> {
+    let sources = LISTS.into_iter().flat_map(entries);
+    sources.filter_map(|source| std::fs::read(source.join("repodata/repomd.xml")).ok()).collect()
 }
 
 fn database_directory() -> &'static Path {
@@ -188,10 +207,14 @@ fn complaint(output: &str) -> String {
 impl Manager for Dnf {
     fn watches(&self) -> Vec<Watch> {
         let [sqlite, _] = database_files();
-        vec![
+        let mut all = vec![
             Watch::Path { path: sqlite.into(), children: false },
             Watch::Path { path: Path::new(SOURCES).into(), children: true },
-        ]
+        ];
+        // After a refresh, dnf 4 renews a file in this directory. dnf 5 has it one level below.
+        all.push(Watch::Path { path: Path::new(LISTS[0]).into(), children: true });
+        all.push(Watch::Tree(Path::new(LISTS[1]).into()));
+        all
     }
 
     fn supports(&self, goal: &Goal) -> Result<(), String> {
@@ -214,7 +237,12 @@ impl Manager for Dnf {
         digest(&(
             CACHE.get(files).map_or(files, |database| database.digest),
             stamp(&entries(SOURCES)),
+            list_indexes(),
         ))
+    }
+
+    fn glance(&self) -> Result<Arc<Database>, String> {
+        CACHE.last().map_or_else(|| self.look(), Ok)
     }
 
     fn lock_files(&self) -> Vec<PathBuf> {
@@ -264,6 +292,14 @@ impl Manager for Dnf {
             parse_transaction(&finished.output, &self.look()?.architecture, &mut simulation);
         }
         Ok(simulation)
+    }
+
+    /// dnf finds these versions itself, but the review allows only downgrades that a goal names.
+    fn needed_versions(&self, goal: &Goal, dry_run: bool) -> Versions {
+        let Simulation { mut installs, downgrades, .. } =
+            self.simulate(&[goal], dry_run).unwrap_or_default();
+        installs.retain(|name, _| downgrades.contains(name));
+        installs
     }
 
     fn fetch(&self, goal: &Goal) -> bool {

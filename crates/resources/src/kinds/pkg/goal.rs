@@ -1,6 +1,7 @@
 //! The declared state of one package, and its comparison with the installed packages.
 
 use super::database::{Database, Package};
+use super::parts::{Upgrade, Versions};
 
 /// The value of the field `state`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -52,9 +53,12 @@ pub(super) enum Mark {
     Manual,
     Hold,
     Unhold,
+    /// Lets `apt autoremove` remove a part, which apt takes for a wish of the user.
+    Automatic,
 }
 
 impl Mark {
+    /// The marks that a goal can ask for.
     pub(super) const ALL: [Mark; 3] = [Mark::Manual, Mark::Hold, Mark::Unhold];
 
     /// The step in the outcome of a run.
@@ -63,6 +67,7 @@ impl Mark {
             Mark::Manual => "automatic mark removed",
             Mark::Hold => "hold set",
             Mark::Unhold => "hold removed",
+            Mark::Automatic => "automatic mark set",
         }
     }
 }
@@ -81,6 +86,10 @@ pub(super) struct Goal {
     pub(super) allow_untrusted: bool,
     /// The goals that need the same transaction as this one.
     pub(super) companions: Vec<Goal>,
+    /// The other packages that get a certain version with this one. A transaction finds them.
+    pub(super) parts: Versions,
+    /// The earlier upgrades of the package, if a rollback is to take them back.
+    pub(super) upgrades: Vec<Upgrade>,
 }
 
 impl Goal {
@@ -118,6 +127,7 @@ impl Goal {
             Mark::Manual => package.automatic,
             Mark::Hold => self.hold == Some(true) && !package.held,
             Mark::Unhold => self.hold == Some(false) && package.held,
+            Mark::Automatic => false,
         };
         Mark::ALL.into_iter().filter(|mark| !self.removes() && is_needed(mark)).collect()
     }

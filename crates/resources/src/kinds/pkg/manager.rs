@@ -9,6 +9,7 @@ use super::command::Session;
 use super::database::Database;
 use super::dnf::Dnf;
 use super::goal::{Goal, Mark};
+use super::parts::Versions;
 use crate::kind::Watch;
 
 /// What a transaction would do, including its effects on packages that nobody named.
@@ -54,6 +55,10 @@ pub(super) trait Manager: Sync {
     fn look(&self) -> Result<Arc<Database>, String>;
     /// A digest of the installed packages, the sources and their lists. Starts no process.
     fn digest(&self) -> u64;
+    /// The installed packages as far as they are known. Starts a process at most once.
+    fn glance(&self) -> Result<Arc<Database>, String> {
+        self.look()
+    }
     /// The files that other programs lock with `fcntl` while they change packages.
     fn lock_files(&self) -> Vec<PathBuf>;
     /// Whether the running transaction may concern the service `program`, with this unit file. Any
@@ -68,6 +73,9 @@ pub(super) trait Manager: Sync {
     fn guards_installations(&self) -> bool;
     fn offer(&self, name: &str, dry_run: bool) -> Result<Offer, String>;
     fn simulate(&self, goals: &[&Goal], dry_run: bool) -> Result<Simulation, String>;
+    /// The versions of other packages that the version of this goal needs, and that the package
+    /// manager would not or may not choose by itself.
+    fn needed_versions(&self, goal: &Goal, dry_run: bool) -> Versions;
     /// Downloads the packages that a goal needs into the cache. Returns whether that has worked.
     fn fetch(&self, goal: &Goal) -> bool;
     /// The files of each installed package for which `is_wanted` is true, each with its package.

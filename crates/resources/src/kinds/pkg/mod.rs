@@ -10,6 +10,7 @@ use async_trait::async_trait;
 
 use self::goal::{Goal, State};
 use self::local::{PackageFile, PackageFileError};
+use crate::graph::Vertex;
 use crate::kind::fields::{Reader, flag, mistake};
 use crate::kind::{
     Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace,
@@ -32,6 +33,7 @@ mod lists;
 mod local;
 mod locks;
 mod manager;
+mod parts;
 mod queue;
 pub(crate) mod repository;
 mod review;
@@ -151,6 +153,8 @@ fn read(id: &ResourceId, fields: &Fields) -> Result<Goal, Vec<FieldError>> {
         allow_downgrade: reader.flag_or("allowdowngrade", reader.text("source").is_some()),
         allow_untrusted: reader.flag("allowuntrusted"),
         companions: Vec::new(),
+        parts: parts::Versions::new(),
+        upgrades: Vec::new(),
     };
     let mut errors = reader.done(()).err().unwrap_or_default();
     if !goal::is_package_name(id.name()) {
@@ -205,6 +209,17 @@ pub(super) async fn until_unlocked(cx: &Context) -> Result<(), String> {
 pub(super) async fn digest_of(name: &str) -> Option<u64> {
     let manager = manager::of_host().ok()?;
     Some(blocking(|| manager.look()).await.ok()?.present(name).map_or(0, database::digest))
+}
+
+impl Vertex {
+    /// Whether the resource is to install a package that the host lacks in any version.
+    #[doc(hidden)]
+    pub fn is_missing_package(&self) -> bool {
+        let goal = read(&self.id, &self.fields).ok().filter(|goal| !goal.removes());
+        let database = manager::of_host().and_then(|manager| manager.glance());
+        let (Some(goal), Ok(database)) = (goal, database) else { return false };
+        !Goal { state: State::Installed, ..goal }.is_met(&database)
+    }
 }
 
 /// A digest of the installed packages. This blocks.
@@ -370,6 +385,7 @@ impl Pkg {
         if matches!(goal.state, State::Version(_)) && cx.in_graph.notes.has_returned() {
             goal.allow_downgrade =
                 downgrade::is_allowed_in_rollback(name, self.declared_downgrade, &cx.state_dir);
+            goal.upgrades = parts::upgrades(name, &cx.state_dir);
         }
         let failed_changes = transaction::failed_changes();
         let outcome = queue::submit(manager, &goal, apply, cx).await;

@@ -164,6 +164,7 @@ fn run_batch(manager: &dyn Manager, batch: &[Request]) -> Vec<Result<Outcome, St
             let session = Session {
                 log: first.state_dir.join("kinds/pkg/output.log"),
                 failed_update: lists::failure_mark(&first.state_dir),
+                state_dir: &first.state_dir,
                 units: units.into_iter().cloned().collect(),
                 lock_files: manager.lock_files(),
                 is_wanted: &|| batch.iter().any(Request::is_wanted),

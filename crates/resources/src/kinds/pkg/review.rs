@@ -103,9 +103,9 @@ pub(super) fn review<'a>(
 }
 
 /// Finds an effect that no goal allows. The text continues a sentence such as `installing nginx`.
-pub(super) fn objection(
-    simulation: &Simulation,
-    goals: &[&Goal],
+pub(super) fn objection<'a>(
+    simulation: &'a Simulation,
+    goals: &[&'a Goal],
     database: &Database,
 ) -> Option<String> {
     let allows = |name: &str, permits: fn(&Goal) -> bool| {
@@ -128,7 +128,13 @@ pub(super) fn objection(
              hold on a new version, or with `hold: false` to remove the hold"
         ));
     }
-    let mut downgrades = simulation.downgrades.iter();
+
+    // A part follows its package, so the permission for that one counts.
+    let package_of = |name: &'a String| {
+        let owner = goals.iter().find(|goal| goal.parts.contains_key(name));
+        owner.map_or(name, |goal| &goal.name)
+    };
+    let mut downgrades = simulation.downgrades.iter().map(package_of);
     let name = downgrades.find(|name| !allows(name, |goal| goal.allow_downgrade))?;
     Some(format!(
         "would downgrade {name}; declare {name} with `allowdowngrade: true` to allow this"

@@ -17,6 +17,8 @@ fn goal(name: &str, state: &str) -> Goal {
         allow_downgrade: false,
         allow_untrusted: false,
         companions: Vec::new(),
+        parts: Default::default(),
+        upgrades: Vec::new(),
     }
 }
 

@@ -9,9 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::command::Session;
 use super::database::{Database, Package};
 use super::goal::{Goal, Mark, State};
-use super::lists;
 use super::manager::{Failure, Manager};
 use super::review::{Rejection, Review, review};
+use super::{lists, parts};
 use crate::kind::Outcome;
 
 /// One result for each goal, or an error that concerns all of them.
@@ -61,7 +61,8 @@ fn outcome(steps: &[String], changed: fn(String) -> Outcome) -> Outcome {
 /// The dry run. It takes no lock, and changes neither packages, marks nor lists.
 pub(super) fn preview(manager: &dyn Manager, goals: &[&Goal]) -> Results {
     let database = manager.look()?;
-    let review = review(manager, &open_goals(goals, &database), &database, true)?;
+    let open = parts::complete(manager, &open_goals(goals, &database), &database, true);
+    let review = review(manager, &Vec::from_iter(&open), &database, true)?;
     let result = |goal: &&Goal| match review.rejected.get(goal.name.as_str()) {
         // A real run updates the lists, perhaps after another resource has added a source.
         Some(Rejection::Unknown(why)) => {
@@ -126,10 +127,10 @@ struct Transaction<'a> {
     /// The result of updating the lists, which happens at most once.
     update: Option<Result<(), String>>,
     /// By the name of the goal.
-    errors: BTreeMap<&'a str, String>,
+    errors: BTreeMap<String, String>,
 }
 
-impl<'a> Transaction<'a> {
+impl Transaction<'_> {
     /// Updates the lists. Returns false if this transaction has done so before. A failure does not
     /// end the transaction, because the other sources may have the packages.
     fn update_lists(&mut self) -> bool {
@@ -142,7 +143,7 @@ impl<'a> Transaction<'a> {
         is_first
     }
 
-    fn change_files(&mut self, goals: &[&'a Goal]) -> Result<(), String> {
+    fn change_files(&mut self, goals: &[&Goal]) -> Result<(), String> {
         let database = self.manager.look()?;
         let goals = open_goals(goals, &database);
         if goals.is_empty() {
@@ -167,7 +168,8 @@ impl<'a> Transaction<'a> {
         }
         loop {
             let database = self.manager.look()?;
-            let mut review = review(self.manager, &goals, &database, false)?;
+            let completed = parts::complete(self.manager, &goals, &database, false);
+            let mut review = review(self.manager, &Vec::from_iter(&completed), &database, false)?;
             let is_unknown = |rejection| matches!(rejection, &Rejection::Unknown(_));
             // The lists may lack what a package from a file depends on.
             let has_refused_file =
@@ -178,6 +180,7 @@ impl<'a> Transaction<'a> {
             }
             let mut changes = std::mem::take(&mut review.accepted);
             changes.retain(|goal| !is_reached(goal, &review, &database));
+            self.remember_upgrades(&changes, &review, &database)?;
             let result = self.run(&changes, &database);
             // After a good simulation, the likely cause is a download that the mirror has dropped.
             if matches!(result, Err(Failure { began: false, .. })) && self.update_lists() {
@@ -186,6 +189,26 @@ impl<'a> Transaction<'a> {
             self.reject(&review);
             return self.verify(&changes, &review, result);
         }
+    }
+
+    /// Notes which other packages each upgrade changes, for a rollback.
+    fn remember_upgrades(
+        &self,
+        changes: &[&Goal],
+        review: &Review<'_>,
+        database: &Database,
+    ) -> Result<(), String> {
+        let state_dir = self.session.state_dir;
+        for goal in
+            changes.iter().filter(|it| !it.removes() && database.present(&it.name).is_some())
+        {
+            if changes.len() == 1 {
+                parts::remember(goal, &review.simulation, database, state_dir)?;
+            } else if let Ok(alone) = self.manager.simulate(&[goal], false) {
+                parts::remember(goal, &alone, database, state_dir)?;
+            }
+        }
+        Ok(())
     }
 
     fn run(&self, goals: &[&Goal], database: &Database) -> Result<(), Failure> {
@@ -210,13 +233,13 @@ impl<'a> Transaction<'a> {
         result
     }
 
-    fn reject(&mut self, review: &Review<'a>) {
+    fn reject(&mut self, review: &Review<'_>) {
         for (name, rejection) in &review.rejected {
             let why = match (rejection, &self.update) {
                 (Rejection::Unknown(why), Some(Err(update))) => format!("{why} ({update})"),
                 (Rejection::Unknown(why) | Rejection::Refused(why), _) => why.clone(),
             };
-            self.errors.insert(name, why);
+            self.errors.insert((*name).to_owned(), why);
         }
     }
 
@@ -224,7 +247,7 @@ impl<'a> Transaction<'a> {
     /// because of another one gets a transaction of its own.
     fn verify(
         &mut self,
-        goals: &[&'a Goal],
+        goals: &[&Goal],
         review: &Review,
         result: Result<(), Failure>,
     ) -> Result<(), String> {
@@ -245,12 +268,13 @@ impl<'a> Transaction<'a> {
                 },
             };
             let log = self.session.log.display();
-            self.errors.insert(&goal.name, format!("{} failed: {why}; see {log}", goal.action()));
+            let error = format!("{} failed: {why}; see {log}", goal.action());
+            self.errors.insert(goal.name.clone(), error);
         }
         Ok(())
     }
 
-    fn set_marks(&mut self, goals: &[&'a Goal]) -> Result<(), String> {
+    fn set_marks(&mut self, goals: &[&Goal]) -> Result<(), String> {
         let database = self.manager.look()?;
         for mark in Mark::ALL {
             // A new version clears a hold, even if its installation fails.
@@ -263,7 +287,7 @@ impl<'a> Transaction<'a> {
                 && let Err(why) = self.manager.mark(mark, &names, self.session)
             {
                 for name in names {
-                    self.errors.entry(name).or_insert_with(|| why.clone());
+                    self.errors.entry(name.to_owned()).or_insert_with(|| why.clone());
                 }
             }
         }

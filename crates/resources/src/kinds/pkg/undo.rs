@@ -13,7 +13,7 @@ use super::keys::is_source_list;
 use super::local::PackageFile;
 use super::manager::{self, Manager};
 use super::review::{Rejection, review};
-use super::{KIND, Pkg, downgrade, repository};
+use super::{KIND, Pkg, downgrade, parts, repository};
 use crate::kind::{Context, Resource};
 use crate::kinds::account::access::{Loss, is_server};
 use crate::ledger::{
@@ -112,11 +112,8 @@ impl Undo for Packages {
     ) -> Vec<(ResourceId, String)> {
         let mut goals = Vec::new();
         for (id, fields) in pinned {
-            let Ok(mut goal) = super::read(id, fields) else { continue };
-            if let Some(path) = goal.file.clone() {
-                let Ok(file) = PackageFile::read(&goal.name, &path) else { continue };
-                goal = file.with_version(goal);
-            }
+            let Some(mut goal) = goal_with_version(id, fields) else { continue };
+            goal.upgrades = parts::upgrades(&goal.name, state_dir);
             let declared = downgrade::declared(fields);
             goal.allow_downgrade =
                 downgrade::is_allowed_in_rollback(&goal.name, declared, state_dir);
@@ -124,6 +121,20 @@ impl Undo for Packages {
         }
         let rejected = rejections(&goals, true).unwrap_or_default().into_iter();
         rejected.map(|(name, why)| (ResourceId::new(KIND.name, name.as_str()), why)).collect()
+    }
+
+    fn one_way(&self, id: &ResourceId, old: Option<&Fields>, new: &Fields) -> Option<String> {
+        // The earlier deploy has its own package file.
+        if old.is_some_and(|old| old.contains_key("source")) {
+            return None;
+        }
+        let manager = manager::of_host().ok()?;
+        parts::one_way(manager, &goal_with_version(id, new)?, &*manager.look().ok()?)
+    }
+
+    /// The version stays when its resource leaves.
+    fn outlasts_resource(&self, entry: &Entry) -> bool {
+        entry.claim.aspect == Part::field(VERSION) && entry.before.is_string()
     }
 
     fn profile(&self, entry: &Entry) -> Profile {
@@ -182,13 +193,22 @@ impl Undo for Packages {
     }
 }
 
+/// The goal of these fields, with the version of its package file if it has one. This blocks.
+fn goal_with_version(id: &ResourceId, fields: &Fields) -> Option<Goal> {
+    let goal = super::read(id, fields).ok()?;
+    let Some(path) = &goal.file else { return Some(goal) };
+    Some(PackageFile::read(&goal.name, path).ok()?.with_version(goal))
+}
+
 /// The packages that cannot reach their goals in one transaction, each with the reason. This
 /// blocks.
 fn rejections(goals: &[Goal], dry_run: bool) -> Result<BTreeMap<String, String>, String> {
     let manager = manager::of_host()?;
     let database = manager.look()?;
     let open = Vec::from_iter(goals.iter().filter(|goal| !goal.is_met(&database)));
-    let rejected = review(manager, &open, &database, dry_run)?.rejected.into_iter();
+    let open = parts::complete(manager, &open, &database, dry_run);
+    let rejected =
+        review(manager, &Vec::from_iter(&open), &database, dry_run)?.rejected.into_iter();
     let text = |(Rejection::Unknown(why) | Rejection::Refused(why))| why;
     Ok(rejected.map(|(name, rejection)| (name.to_owned(), text(rejection))).collect_map())
 }
@@ -203,6 +223,7 @@ fn earlier_version(entry: &Entry, database: &Database, cx: &Context) -> Option<G
         state: State::Version(version.to_owned()),
         hold: package.held.then_some(true),
         allow_downgrade: earlier.or(downgrade::declared(&entry.owner.fields())).unwrap_or(true),
+        upgrades: parts::upgrades(id.name(), &cx.state_dir),
         ..removal(id.name())
     })
 }
@@ -274,6 +295,8 @@ fn removal(name: &str) -> Goal {
         allow_downgrade: false,
         allow_untrusted: false,
         companions: Vec::new(),
+        parts: parts::Versions::new(),
+        upgrades: Vec::new(),
     }
 }
 

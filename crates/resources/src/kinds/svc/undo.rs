@@ -116,13 +116,26 @@ impl Undo for Units {
         (has_gone && entry.before == false).then(|| goal(entry, true).0)
     }
 
+    fn returning(&self, entry: &Entry, _: ledger::Verb) -> Option<String> {
+        let what = if is_state(entry) { "it runs again" } else { "it starts at boot again" };
+        (entry.before == true).then(|| what.to_owned())
+    }
+
     async fn undo(&self, job: &Job) -> Result<Effect, String> {
         let entry = &job.entry;
         let name = unit_name(&entry.owner.id(), &entry.owner.fields());
         let name = name.map_err(|mistake| mistake.message)?;
         let was_on: bool = entry.before()?;
         let is_on = match look(&name).await? {
-            None if was_on => return Ok(Effect::kept("the unit is missing or masked")),
+            None if was_on => {
+                // A rollback may bring the unit back, and must then know that it was on.
+                let why = "the unit is missing or masked".to_owned();
+                return Ok(if job.is_rollback() {
+                    Effect::Kept(why)
+                } else {
+                    Effect::Withheld(why)
+                });
+            }
             None => false,
             Some((runs, ..)) if is_state(entry) => runs,
             Some((_, is_enabled, _)) if is_enabled == was_on => return Ok(Effect::Nothing),

@@ -9,8 +9,10 @@ use super::command::{Finished, Session, query};
 use super::database::{Database, digest, entries, stamp};
 use super::goal::{Goal, Mark, State};
 use super::manager::{Failure, Manager, Offer, Simulation};
+use super::parts::Versions;
 use crate::kind::Watch;
 
+mod depends;
 mod output;
 mod policy;
 pub(super) mod sources;
@@ -84,7 +86,9 @@ fn argument(goal: &Goal) -> String {
 fn install(options: &[&str], goals: &[&Goal]) -> Vec<String> {
     let common = ["install", "--quiet", "--yes", "--no-auto-remove", NAMES_ONLY];
     let words = common.iter().chain(options).chain(&["--"]).map(|word| (*word).to_owned());
-    words.chain(goals.iter().map(|goal| argument(goal))).collect()
+    let parts = goals.iter().flat_map(|goal| &goal.parts);
+    let parts = parts.map(|(name, version)| format!("{name}={version}"));
+    words.chain(goals.iter().map(|goal| argument(goal))).chain(parts).collect()
 }
 
 /// Runs a program that may run the scripts of packages.
@@ -217,6 +221,15 @@ impl Manager for Apt {
         Ok(simulation)
     }
 
+    fn needed_versions(&self, goal: &Goal, _: bool) -> Versions {
+        match (&goal.state, &goal.file, self.look()) {
+            (State::Version(pattern), None, Ok(database)) => {
+                depends::needed_versions(&goal.name, pattern, &database)
+            }
+            _ => Versions::new(),
+        }
+    }
+
     fn fetch(&self, goal: &Goal) -> bool {
         let mut options = vec!["--download-only", "--allow-downgrades"];
         options.extend(goal.allow_untrusted.then_some("--allow-unauthenticated"));
@@ -273,7 +286,22 @@ impl Manager for Apt {
         options.extend(any(|goal| goal.hold.is_some()).then_some("--allow-change-held-packages"));
         let args = install(&options, goals);
         let words: Vec<&str> = ["apt-get"].into_iter().chain(args.iter().map(|a| &**a)).collect();
+        let before = self.look()?;
         let finished = run_with_scripts(session, &words)?;
+
+        // The command line names the parts, but they are still only dependencies.
+        let after = self.look()?;
+        let has_lost_mark = |name: &&str| {
+            before.present(name).is_none_or(|old| old.automatic)
+                && after.present(name).is_some_and(|new| !new.automatic)
+        };
+        let parts = goals.iter().flat_map(|goal| goal.parts.keys()).map(String::as_str);
+        let parts = Vec::from_iter(parts.filter(has_lost_mark));
+        if !parts.is_empty()
+            && let Err(why) = self.mark(Mark::Automatic, &parts, session)
+        {
+            tracing::warn!("{why}");
+        }
         if finished.success { Ok(()) } else { Err(output::failure(&finished.output)) }
     }
 
@@ -282,6 +310,7 @@ impl Manager for Apt {
             Mark::Manual => "manual",
             Mark::Hold => "hold",
             Mark::Unhold => "unhold",
+            Mark::Automatic => "auto",
         };
         let finished =
             session.run(&[&["apt-mark", action, NAMES_ONLY, "--"], names].concat(), &[])?;

@@ -1,0 +1,108 @@
+//! Chooses the versions of the dependencies of a pinned package.
+//!
+//! apt only ever installs the newest version of a dependency. So a pin fails as soon as the vendor
+//! publishes a newer version of a part that the package needs in its own version.
+
+use std::collections::BTreeMap;
+
+use super::{Apt, NAMES_ONLY};
+use crate::kinds::pkg::command::query;
+use crate::kinds::pkg::database::Database;
+use crate::kinds::pkg::goal::{fits, is_package_name};
+use crate::kinds::pkg::manager::Manager;
+use crate::kinds::pkg::parts::Versions;
+
+/// The search ends after this many parts. Each costs several processes.
+const PARTS_MAX: usize = 64;
+
+/// A condition on a version, such as `<< 2.0`.
+#[derive(Debug, PartialEq, Eq)]
+struct VersionLimit {
+    operator: String,
+    version: String,
+}
+
+impl VersionLimit {
+    fn is_upper(&self) -> bool {
+        self.operator == "=" || self.operator.starts_with('<')
+    }
+
+    fn admits(&self, version: &str) -> bool {
+        let words = ["--compare-versions", "--", version, &self.operator, &self.version];
+        query("dpkg", &words).is_ok_and(|finished| finished.success)
+    }
+}
+
+/// The dependencies in the first record of `apt-cache show` that a newer version may not meet.
+fn bounded_dependencies(record: &str) -> BTreeMap<String, Vec<VersionLimit>> {
+    let lines = record.lines().take_while(|line| !line.is_empty());
+    let lists = lines
+        .filter_map(|line| line.strip_prefix("Depends:").or(line.strip_prefix("Pre-Depends:")));
+
+    let mut all: BTreeMap<String, Vec<VersionLimit>> = BTreeMap::new();
+    // apt chooses among alternatives.
+    for dependency in lists.flat_map(|list| list.split(',')).filter(|it| !it.contains('|')) {
+        let Some((name, limit)) = dependency.split_once('(') else { continue };
+        let Some((operator, version)) = limit.trim().trim_end_matches(')').split_once(' ') else {
+            continue;
+        };
+        let name = name.trim().trim_end_matches(":any");
+        if is_package_name(name) {
+            let limit = VersionLimit { operator: operator.into(), version: version.into() };
+            all.entry(name.to_owned()).or_default().push(limit);
+        }
+    }
+    all.retain(|_, limits| limits.iter().any(VersionLimit::is_upper));
+    all
+}
+
+/// The newest offered version of a package that `is_wanted` accepts.
+fn newest(name: &str, is_wanted: impl Fn(&str) -> bool) -> Option<String> {
+    Apt.offer(name, true).ok()?.versions.into_iter().find(|version| is_wanted(version))
+}
+
+/// The versions that a version of a package needs, unless they are installed. This blocks.
+pub(super) fn needed_versions(name: &str, pattern: &str, database: &Database) -> Versions {
+    let mut needed = Versions::new();
+    let Some(version) = newest(name, |version| fits(pattern, version)) else { return needed };
+
+    let mut open = vec![format!("{name}={version}")];
+    while let Some(package) = open.pop().filter(|_| needed.len() < PARTS_MAX) {
+        let Ok(shown) = query("apt-cache", &["show", NAMES_ONLY, "--", &package]) else { break };
+        for (part, limits) in bounded_dependencies(&shown.output) {
+            let is_good = |version: &str| limits.iter().all(|limit| limit.admits(version));
+            let is_settled = part == name
+                || needed.contains_key(&part)
+                || database.present(&part).is_some_and(|installed| is_good(&installed.version));
+            if !is_settled && let Some(version) = newest(&part, is_good) {
+                open.push(format!("{part}={version}"));
+                needed.insert(part, version);
+            }
+        }
+    }
+    needed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_dependencies_with_an_upper_limit_count() {
+        let record = "Package: nginx\nPre-Depends: base (= 1:2-3)\nDepends: libc6 (>= 2.34), \
+                      common (<< 1.22-9.1~), common (>= 1.22-9), a (= 1) | b, perl:any\n\n\
+                      Package: nginx\nDepends: other (= 1)\n";
+        let found = bounded_dependencies(record);
+        let counts = Vec::from_iter(found.iter().map(|(name, limits)| (&**name, limits.len())));
+        assert_eq!(counts, [("base", 1), ("common", 2)]);
+        assert_eq!(found["base"], [VersionLimit { operator: "=".into(), version: "1:2-3".into() }]);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn any_record_gives_only_names_of_packages(list in "[-a-c(),|=<>: 1é]{0,40}") {
+            let found = bounded_dependencies(&format!("Depends: {list}"));
+            proptest::prop_assert!(found.keys().all(|name| is_package_name(name)));
+        }
+    }
+}
