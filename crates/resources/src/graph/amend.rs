@@ -10,6 +10,7 @@
 use std::cell::LazyCell;
 use std::sync::Arc;
 
+use super::automatic_edges::is_written_once;
 use super::compile::{collected_vertex, local_vertex};
 use super::packages::is_package_file;
 use super::{Collected, Graph, Origin, ResourceSpec, Vertex};
@@ -41,6 +42,7 @@ pub fn changed_collected(old: &Graph, collected: &[Collected]) -> Option<Vec<Ver
     let may_order_others = |one: &Collected| {
         let resource = old.vertices.get(&one.id).map(|vertex| &vertex.resource);
         resource.is_none_or(|it| it.hints().directory || it.relations().is_some())
+            || one.fields.contains_key("once")
     };
     let hosts_count =
         LazyCell::new(|| collected.len() > 1 && collected.iter().any(may_order_others));
@@ -101,6 +103,7 @@ fn concerns_only_itself(before: &Vertex, after: &Vertex) -> bool {
         && before.fields.get(kind::VALIDATE) == after.fields.get(kind::VALIDATE)
         && before.edited_file() == after.edited_file()
         && before.meta.autoedge == after.meta.autoedge
+        && is_written_once(before) == is_written_once(after)
         && is_package_file(before) == is_package_file(after)
         && before.resource.hints() == after.resource.hints()
         && before.resource.relations() == after.resource.relations()

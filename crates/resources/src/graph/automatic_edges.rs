@@ -10,7 +10,8 @@ use std::path::PathBuf;
 use petgraph::algo::kosaraju_scc;
 use petgraph::graph::{DiGraph, NodeIndex};
 
-use super::{Edge, EdgeOrigin, Graph, Origin, related};
+use super::{Edge, EdgeOrigin, Graph, Origin, Vertex, related};
+use crate::kind::fields::flag;
 use crate::kind::{ARCHIVE, Hints, Relations};
 use quorate_base::ident::ResourceId;
 
@@ -19,12 +20,14 @@ use quorate_base::ident::ResourceId;
 pub fn add(graph: &mut Graph) -> Vec<String> {
     let managed = managed(graph);
     let mut wanted = wanted(graph, &managed);
+    wanted.extend(from_first_contents(graph, &managed));
     let related = related::edges(&managed);
     let pair = |(from, to): (usize, usize)| (managed[from].id.clone(), managed[to].id.clone());
     let is_declared = |ends: &(usize, usize)| graph.edges.contains_key(&pair(*ends));
     wanted.extend(related.iter().map(|edge| edge.ends).filter(|ends| !is_declared(ends)));
     let named = || wanted.iter().map(|(from, to)| (managed[*from].id, managed[*to].id));
-    // Edges from directories alone cannot form a cycle, because each leads to a longer path.
+    // Edges from directories alone cannot form a cycle, because each leads to a longer path, and
+    // none starts at an edit.
     let can_have_cycle = !graph.edges.is_empty() || !related.is_empty();
     let tangles = if can_have_cycle { Tangles::of(graph, named()) } else { Tangles::default() };
     let mut before: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();
@@ -86,6 +89,7 @@ pub(super) struct Managed<'a> {
     id: &'a ResourceId,
     pub(super) path: Option<PathBuf>,
     directory: bool,
+    is_written_once: bool,
     pub(super) relations: Option<Box<Relations>>,
     origin: &'a Origin,
 }
@@ -117,6 +121,10 @@ impl Managed<'_> {
     }
 }
 
+pub(super) fn is_written_once(vertex: &Vertex) -> bool {
+    vertex.id.kind() == "file" && flag(&vertex.fields, "once")
+}
+
 /// All resources that have a path or relations, and have `autoedge` enabled, sorted by ID.
 fn managed(graph: &Graph) -> Vec<Managed<'_>> {
     let taking_part = graph.vertices.iter().filter(|(_, vertex)| vertex.meta.autoedge);
@@ -124,7 +132,9 @@ fn managed(graph: &Graph) -> Vec<Managed<'_>> {
         let Hints { path, directory } = vertex.resource.hints();
         let relations = vertex.resource.relations().map(Box::new);
         let takes_part = path.is_some() || relations.is_some();
-        takes_part.then_some(Managed { id, path, directory, relations, origin: &vertex.origin })
+        let is_written_once = is_written_once(vertex);
+        let origin = &vertex.origin;
+        takes_part.then_some(Managed { id, path, directory, is_written_once, relations, origin })
     });
     managed.collect()
 }
@@ -154,6 +164,28 @@ fn wanted(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
         (parent != at && !declared).then_some((parent, at))
     };
     managed.iter().enumerate().filter_map(ends).collect()
+}
+
+/// The edges from each file with `once` to the edits of its path. An edit that ran first would
+/// create the file, which would then never get its content.
+fn from_first_contents(graph: &Graph, managed: &[Managed<'_>]) -> Vec<(usize, usize)> {
+    let mut files = HashMap::new();
+    for (at, one) in managed.iter().enumerate().filter(|(_, one)| one.is_written_once) {
+        files.extend(one.path.as_ref().map(|path| (path, at)));
+    }
+    if files.is_empty() {
+        return Vec::new();
+    }
+
+    let mut edges = Vec::new();
+    for (at, edit) in managed.iter().enumerate().filter(|(_, one)| one.id.kind() != "file") {
+        let Some(&file) = edit.path.as_ref().and_then(|path| files.get(path)) else { continue };
+        let ends = (managed[file].id.clone(), edit.id.clone());
+        if managed[file].may_hold(edit) && !graph.edges.contains_key(&ends) {
+            edges.push((file, at));
+        }
+    }
+    edges
 }
 
 /// The strongly connected components of the graph, computed as if all automatic edges were already

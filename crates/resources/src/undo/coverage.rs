@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 
 use crate::graph::{Graph, Program, ResourceSpec};
+use crate::kind::fields::flag;
 use crate::kind::{ARCHIVE, WAITS};
 use crate::ledger::{self, Claim, Part};
 use quorate_base::collections::{OrderBy as _, QuickMap};
@@ -195,7 +196,13 @@ impl<'a> Coverage<'a> {
         let by_whole = || match &claim.aspect {
             Part::Existence => self.paths.get(&claim.object).copied(),
             Part::Result => self.twins.get(owner).copied().or_else(by_creates),
-            part if part.is_in_content() => by(&Claim::new(&claim.object, Part::Content)),
+            part if part.is_in_content() => {
+                // A file that is written only once decides nothing about the edits in it.
+                let is_once = |id: &ResourceId| {
+                    self.resources.get(id).is_some_and(|(fields, _)| flag(fields, "once"))
+                };
+                by(&Claim::new(&claim.object, Part::Content)).filter(|id| !is_once(id))
+            }
             _ => None,
         };
         let in_tree = || {

@@ -10,9 +10,10 @@ use super::database::{Database, GROUP, PASSWD, SHADOW};
 use super::{check_name, is_present, number, watch};
 use crate::kind::fields::Reader;
 use crate::kind::{
-    Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace, Power,
-    Relations, Resource, Stake, Watch,
+    Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Name, Notation, Outcome, Pace,
+    Power, Relations, Resource, Stake, Watch,
 };
+use crate::machine::atomic_write::{blocking, explain, state_file, write_state};
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{Fields, Value};
 
@@ -24,6 +25,8 @@ const FIELDS: &[FieldDef] = &[
     FieldDef::text("homedir", "absolute path of the home directory").also_called("home"),
     FieldDef::flag("system", "create an account for a service: a low uid, and no home directory"),
     FieldDef::text("password", "a hash from `openssl passwd -6`, or `!` for no password login"),
+    FieldDef::flag("once", "set `password` only for a new account, so that the user can change it")
+        .since(Ability::named("user.once")),
     FieldDef::text("comment", "the full name or purpose of the user").also_called("fullname"),
     FieldDef::int("uid", "the user's number; default: the system chooses one"),
     FieldDef::text("group", "the primary group; default for a new user: one with the user's name"),
@@ -46,6 +49,7 @@ const FIELDS: &[FieldDef] = &[
 const FOREIGN_FIELDS: &[(&str, &str)] = &[
     ("append", "remove it; `groups` only adds groups, unless `membership` is `inclusive`"),
     ("ssh_key ssh_keys authorized_keys", "use the kind `ssh:authorized_key`"),
+    ("update_password", "for `on_create`, write `once: true`; for `always`, remove it"),
     ("sudo", "add the user to that group, as in `groups: [sudo]`"),
 ];
 
@@ -80,6 +84,7 @@ fn build(id: &ResourceId, fields: &Fields) -> Result<Arc<dyn Resource>, Vec<Fiel
 }
 
 /// A primary group.
+#[derive(Clone)]
 pub(super) enum Primary {
     Named(String),
     Numbered(u32),
@@ -93,6 +98,7 @@ pub(super) enum Membership {
 }
 
 /// The wanted user. What is `None` stays as it is.
+#[derive(Clone)]
 pub(super) struct Wanted {
     pub(super) name: String,
     pub(super) present: bool,
@@ -104,6 +110,8 @@ pub(super) struct Wanted {
     pub(super) shell: Option<String>,
     pub(super) comment: Option<String>,
     pub(super) password: Option<String>,
+    /// Whether the password is only for a new account.
+    pub(super) once: bool,
     pub(super) system: bool,
     pub(super) manage_home: Option<bool>,
     pub(super) may_share_uid: bool,
@@ -148,6 +156,7 @@ impl Wanted {
             shell: reader.absolute("shell").map(|path| path.to_string_lossy().into_owned()),
             comment: reader.raw("comment"),
             password: password(&mut reader),
+            once: reader.flag("once"),
             system: reader.flag("system"),
             manage_home,
             may_share_uid: reader.flag("allowduplicateuid"),
@@ -197,6 +206,35 @@ impl std::fmt::Debug for User {
     }
 }
 
+impl User {
+    /// Converges a user whose password is only for a new account.
+    ///
+    /// The password is set after the creation. An empty file remembers that it is still owed, in
+    /// case the agent stops or fails between the two.
+    async fn converge_with_first_password(&self, cx: &Context) -> Result<Outcome, String> {
+        let id = ResourceId::new(KIND.name, self.0.name.as_str());
+        let owed = state_file(&cx.state_dir, &id).with_extension("first-password");
+        let database = Database::read()?;
+        let is_new = !database.users.contains_key(&self.0.name);
+        let present = database.passwords.as_ref().and_then(|all| all.get(&self.0.name));
+        let is_owed = is_new || (owed.exists() && present.is_none_or(|hash| is_locked(hash)));
+
+        let mut wanted = self.0.clone();
+        if !is_owed {
+            wanted = Arc::new(Wanted { password: None, ..Wanted::clone(&self.0) });
+        } else if cx.apply {
+            let owed = owed.clone();
+            blocking(move || write_state(&owed, &[])).await?;
+        }
+
+        let outcome = super::converge(&wanted, cx).await?;
+        if cx.apply && owed.exists() {
+            std::fs::remove_file(&owed).map_err(|error| explain(&owed, &error))?;
+        }
+        Ok(outcome)
+    }
+}
+
 #[async_trait]
 impl Resource for User {
     fn watches(&self) -> Vec<Watch> {
@@ -237,6 +275,9 @@ impl Resource for User {
         let hash = self.0.password.as_ref();
         hash.inspect(|hash| quorate_base::secrets::keep(&cx.in_graph.id().to_string(), hash));
         super::undo::record(&self.0.name, cx).await?;
+        if self.0.once && self.0.present && hash.is_some() {
+            return self.converge_with_first_password(cx).await;
+        }
         super::converge(&self.0, cx).await
     }
 }

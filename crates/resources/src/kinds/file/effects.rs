@@ -72,7 +72,13 @@ pub(super) fn run(path: &Path, wanted: &Wanted, cx: &Context) -> Result<Outcome,
 fn converge<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome, String> {
     let mut raced = String::new();
     for _ in 0..TRIES {
-        match attempt(path, wanted, job) {
+        let result = match wanted.once.then(|| path.symlink_metadata().ok()).flatten() {
+            // The application may have moved its file, and left a link in its place.
+            Some(found) if found.is_symlink() => return Ok(Outcome::Unchanged),
+            Some(found) if found.is_file() => attempt(path, &wanted.without_content(), job),
+            _ => attempt(path, wanted, job),
+        };
+        match result {
             Ok(outcome) => return Ok(outcome),
             Err(Trouble::Raced(error)) => raced = error,
             // In a dry run, a missing prerequisite is not an error: another resource may create it
@@ -95,6 +101,9 @@ fn attempt<'a>(path: &'a Path, wanted: &Wanted, job: &Job<'a>) -> Result<Outcome
     let mut way = find_way(job.at(path), job.directories).map_err(cannot_look)?;
     let kept = way.as_ref().is_some_and(OpenDirectory::is_kept);
     let observed = observe(way.as_ref(), path, wanted, &mut material, job).map_err(cannot_look)?;
+    if wanted.once && matches!(observed, Observed::File { .. } | Observed::Link { .. }) {
+        return Err(Trouble::Raced(format!("another program keeps creating {name}")));
+    }
     let rights = Rights { ids, mode: wanted.mode_for(&observed, ids, material.mode(&observed)) };
     let actions = match plan(&observed, wanted, rights) {
         Ok(actions) => actions,

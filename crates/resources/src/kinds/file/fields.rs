@@ -43,10 +43,9 @@ pub(super) fn wanted(
     check_alone(fields, &mut errors);
     check_link(fields, &place, &mut errors);
     check_recurse(fields, &place, &mut errors);
+    check_once(fields, &place, &mut errors);
     if fields.contains_key(VALIDATE) {
-        let sources = ["content", "source", "fragments", "template", "url"];
-        let writes =
-            sources.iter().any(|name| fields.contains_key(name)) && !flag(fields, "symlink");
+        let writes = has_content(fields) && !flag(fields, "symlink");
         let changes = if flag(fields, "recurse") || flag(fields, "purge") {
             validate::Changes::Tree
         } else if writes {
@@ -94,6 +93,7 @@ pub(super) fn wanted(
         recurse,
         force: flag(fields, "force"),
         parents: flag(fields, "parents"),
+        once: flag(fields, "once"),
     };
     Ok((path, wanted))
 }
@@ -371,6 +371,23 @@ fn check_alone(fields: &Fields, errors: &mut Vec<FieldError>) {
     for (first, second) in given.clone().zip(given.skip(1)) {
         let message = format!("`{first}` and `{second}` cannot be used together");
         errors.push(mistake(second, message, "keep only one of them"));
+    }
+}
+
+/// Whether a field says what the path must contain.
+pub(super) fn has_content(fields: &Fields) -> bool {
+    ["content", "source", "fragments", "template", "url"].iter().any(|it| fields.contains_key(it))
+}
+
+fn check_once(fields: &Fields, spot: &Spot<'_>, errors: &mut Vec<FieldError>) {
+    if !flag(fields, "once") {
+        return;
+    }
+    if spot.directory {
+        let message = "`once` is for files, but the path ends in a slash".to_owned();
+        errors.push(mistake("once", message, "declare each file by itself, or use an `archive`"));
+    } else if spot.state == State::Absent {
+        check_filled("once", false, spot.state, errors);
     }
 }
 

@@ -112,6 +112,12 @@ const FIELDS: &[FieldDef] = &[
         "allows replacing a directory with a file, or a file with a directory; to replace a \
              non-empty directory, also set `recurse`",
     ),
+    FieldDef::flag(
+        "once",
+        "writes the file only if it is missing, and then leaves its content to the application; \
+         `owner`, `group` and `mode` still apply",
+    )
+    .since(Ability::named("file.once")),
     FieldDef::flag("symlink", "makes the path a symbolic link to `source`"),
     FieldDef::flag("parents", "creates missing parent directories with mode 0755")
         .also_called("makedirs mkdir create_dirs create_parents"),
@@ -158,6 +164,7 @@ const FOREIGN_FIELDS: &[(&str, &str)] = &[
     ("target link", "for a link, write `symlink: true`, and put the target in `source`"),
     ("type directory", "for a directory, write `state: exists`, and end the name with `/`"),
     ("line regexp", "to edit single lines, use the kind `line`"),
+    ("replace overwrite", "to write the file only if it is missing, write `once: true`"),
     ("backup", "remove it; `quorate copy` shows the content that the agent has replaced"),
     ("remote_src", "remove it; an absolute `source` is a file on the host"),
 ];
@@ -229,10 +236,13 @@ fn aspects(_: &ResourceId, fields: &Fields) -> Vec<Aspect> {
     // With `recurse`, several directories can be copied into the same destination. So different
     // values for `source` are not a conflict.
     let tree = flag(fields, "recurse");
+    // Other resources may edit a file that is written only once.
+    let is_once = flag(fields, "once");
     for (name, value) in fields {
         aspects.extend(match (name, value) {
             ("state", Value::Str(state)) if state == "absent" => Some(Aspect::Exists(false)),
             ("state", Value::Str(state)) if state == "exists" => Some(Aspect::Exists(true)),
+            ("content" | "source" | "fragments" | "template" | "sha256", _) if is_once => None,
             ("content", Value::Str(content)) => Some(Aspect::Whole(content.clone())),
             ("source" | "fragments", _) if tree => None,
             ("source" | "fragments" | "template", _) => {

@@ -103,6 +103,8 @@ pub(super) struct Wanted {
     pub(super) force: bool,
     /// Whether missing parent directories are created.
     pub(super) parents: bool,
+    /// Whether the body only applies to a missing path.
+    pub(super) once: bool,
 }
 
 impl Wanted {
@@ -119,6 +121,11 @@ impl Wanted {
     /// Whether the resource decides what is at its path, and not only that something is there.
     pub(super) fn has_content(&self) -> bool {
         self.state == State::Absent || matches!(self.form(), Form::File | Form::Link)
+    }
+
+    /// What is still wanted of a file that is written only once, after it exists.
+    pub(super) fn without_content(&self) -> Wanted {
+        Wanted { body: Body::Any, state: State::Undefined, once: false, ..self.clone() }
     }
 
     /// The mode that the path should get. `copied` is that of its source.

@@ -1,10 +1,11 @@
 //! Warnings for `file` fields that probably do not do what the user expects.
 
+use super::fields::has_content;
 use super::path::declared_path;
 use crate::kind::FieldError;
-use crate::kind::fields::{mistake, text};
+use crate::kind::fields::{flag, mistake, text};
 use quorate_base::ident::ResourceId;
-use quorate_base::spec::Fields;
+use quorate_base::spec::{Fields, Value};
 
 /// Common modes. A YAML tool may rewrite the octal `0644` as the decimal `420`. This list is used
 /// to recognize such a number and to warn about it.
@@ -26,6 +27,20 @@ pub(super) fn all(id: &ResourceId, fields: &Fields) -> Vec<FieldError> {
         warnings.push(mistake("mode", message, &format!("write `mode: \"{meant}\"`")));
     }
     let path = declared_path(id.name(), fields);
+    // In Ansible, this means "only if it is missing". A link has the same default there.
+    if fields.get("force") == Some(&Value::Bool(false))
+        && has_content(fields)
+        && !flag(fields, "once")
+        && !flag(fields, "symlink")
+    {
+        let message = "`force: false` does not keep an existing file, unlike in Ansible".to_owned();
+        let help = if path.ends_with('/') {
+            "to write only missing files, declare each with `once: true`; otherwise remove `force`"
+        } else {
+            "to write the file only if it is missing, write `once: true`; otherwise remove `force`"
+        };
+        warnings.push(mistake("force", message, help));
+    }
     if path.contains('*') {
         let field = text(fields, "path").map(|_| "path");
         let message =

@@ -36,6 +36,7 @@ fn wanted(directory: bool, state: State, content: Option<&str>, mode: Option<u32
         recurse,
         force,
         parents,
+        once: false,
     }
 }
 
