@@ -172,6 +172,17 @@ impl<'a> Bundle<'a> {
             let text = match self.flags.secret.iter().find(|(name, _)| *name == secret.variable) {
                 Some((_, file)) => std::fs::read(file)
                     .map_err(CommandError::of(format!("read {}", file.display())))?,
+                None if sites
+                    .values()
+                    .flat_map(|site| site.secret_maps())
+                    .any(|it| it == secret) =>
+                {
+                    return Err(CommandError::usage(format!(
+                        "the secret {0} holds a map; put its keys with test values into a file, \
+                         and pass --secret {0}=FILE",
+                        secret.variable
+                    )));
+                }
                 None => format!("dummy-{}", secret.variable).into_bytes(),
             };
             self.files.insert(format!("secrets/{name}/{}", secret.path), (text, false));

@@ -4,8 +4,11 @@
 //! Edges cannot express this. A mount need not be in the graph, and a failure must not block the
 //! changes of files and users that exist.
 
+mod packages;
+
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::packages::PackageWaits;
 use super::Executor;
 use super::run_queue::QueuedRun;
 use super::runs::RunEnd;
@@ -23,8 +26,7 @@ const PLACES_OF_PACKAGES: [&str; 6] = ["/etc", "/usr", "/lib", "/opt", "/var/lib
 #[derive(Default)]
 pub(super) struct Prerequisites {
     pub(super) mounts: AwaitedMounts,
-    /// The runs that have not begun, because a package or a mount is on its way.
-    pub(super) parked: Vec<QueuedRun>,
+    pub(super) parked: ParkedRuns,
     /// Whether one of those has ended its run since the parked runs were tried.
     has_news: bool,
     /// The runs that only check. Each fails with this reason if it finds something to change.
@@ -33,6 +35,24 @@ pub(super) struct Prerequisites {
     pub(super) refused: BTreeSet<VertexId>,
     /// Open from the first missing mount until the next change of the mounts.
     pub(super) mount_changes: Option<KernelFile>,
+}
+
+/// The runs that have not begun, because a package or a mount is on its way.
+#[derive(Default)]
+pub(super) struct ParkedRuns {
+    /// Those that the engine counts as running.
+    pub(super) runs: Vec<QueuedRun>,
+    for_packages: PackageWaits,
+}
+
+impl ParkedRuns {
+    pub(super) fn is_empty(&self) -> bool {
+        self.runs.is_empty() && self.for_packages.is_empty()
+    }
+
+    pub(super) fn push(&mut self, run: QueuedRun) {
+        self.runs.push(run);
+    }
 }
 
 /// What keeps a resource from writing.
@@ -53,6 +73,7 @@ impl Executor {
         resource: &dyn Resource,
     ) -> Option<Obstacle> {
         let Prerequisites { mounts, mount_changes, parked, .. } = &mut self.prerequisites;
+        let parked = &parked.runs;
         let why = if let Some(why) = mounts.above(|| resource.writes_at()) {
             *mount_changes = mount_changes.take().or_else(|| KernelFile::open(MOUNTINFO).ok());
             if vertex.resource.kind() != USER {
@@ -84,14 +105,20 @@ impl Executor {
 
     /// Tries the parked runs again after news, and when nothing else can happen any more.
     pub(super) async fn resume_parked(&mut self) -> Vec<Event> {
+        // The resources that go on now are further work, which the parked runs may wait for.
+        if let Some(event) = self.end_waits_for_packages() {
+            return vec![event];
+        }
+
         let Prerequisites { parked, has_news, .. } = &mut self.prerequisites;
+        let parked = &parked.runs;
         let mut events = Vec::new();
         if std::mem::take(has_news)
             || self.engine_says.is_ending
             || !self.engine.has_more_work_than(parked.len())
         {
             for _ in 0..parked.len() {
-                let queued = self.prerequisites.parked.remove(0);
+                let queued = self.prerequisites.parked.runs.remove(0);
                 events.extend(self.start_if_current(queued).await);
             }
         }

@@ -54,6 +54,9 @@ impl Executor {
     /// Starts a run, or queues it if the thread pool is full. If this function returns an event,
     /// the caller must send it to the engine.
     pub(super) async fn start_or_queue(&mut self, waiting: QueuedRun) -> Option<Event> {
+        if self.wait_for_package(&waiting) {
+            return Some(Event::Due);
+        }
         let found = self.engine.vertex(&waiting.vertex);
         let blocks = found.is_some_and(|found| found.resource.blocks());
         let full = !self.runs.queue.is_empty() || !self.runs.has_room();
@@ -86,7 +89,7 @@ impl Executor {
     /// Cancels a run. If the run was still in the queue, returns the `Event::Finished` that the
     /// engine expects for it.
     pub(super) fn cancel(&mut self, run: RunId) -> Option<Event> {
-        let parked = self.prerequisites.parked.extract_if(.., |it| it.run == run).next();
+        let parked = self.prerequisites.parked.runs.extract_if(.., |it| it.run == run).next();
         match parked.or_else(|| self.runs.queue.take(run)) {
             Some(waiting) => Some(self.never_began(waiting)),
             None => {

@@ -53,10 +53,12 @@ pub(super) async fn run(
                 was_lost = is_lost;
             }
             () = sleep_until(not_before), if is_due && !is_decommissioned => {
+                let mut named_abilities = kind::named_abilities(kind::all());
+                named_abilities.extend(quorate_site::expand::named_abilities());
                 let record = FactsRecord {
                     language: NEWEST_LANGUAGE,
                     abilities: Ability::OWN.into(),
-                    named_abilities: kind::named_abilities(kind::all()),
+                    named_abilities,
                     facts: (**facts.borrow()).clone(),
                 };
                 let result = write(&*store, &host, record.encode()).await;

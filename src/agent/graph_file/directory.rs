@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher, Hash, RandomState};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::read;
+use quorate_exchange::deploy::contents::Gap;
 use quorate_site::expand::{Files, Reading, Roles, Source};
 use quorate_site::mcl::METADATA;
 
@@ -101,6 +103,19 @@ impl Files for SiteDirectory {
             return Err(format!("{} does not exist", self.shown(path)));
         }
         Ok(place)
+    }
+
+    fn flaw_of(&self, place: &str) -> Option<String> {
+        // No pointer file is this large.
+        const BYTES_MAX: u64 = 4096;
+        // Reading a pipe or a device could block.
+        if !Path::new(place).is_file() {
+            return None;
+        }
+        let mut start = Vec::new();
+        std::fs::File::open(place).ok()?.take(BYTES_MAX).read_to_end(&mut start).ok()?;
+        let gap = Gap::of_content(&start, false).filter(|gap| matches!(gap, Gap::Vault | Gap::Lfs));
+        gap.map(|gap| gap.to_string())
     }
 
     fn names_in(&self, directory: &str) -> Vec<String> {

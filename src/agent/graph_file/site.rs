@@ -14,7 +14,7 @@ use quorate_base::facts::Facts;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::{CollectRule, UndoPolicy};
 use quorate_exchange::deploy::sealed::Sealed;
-use quorate_resources::graph::{Graph, Program, ResourceSpec};
+use quorate_resources::graph::{Graph, PackageOrder, Program, ResourceSpec};
 use quorate_resources::kind::ledger::digest;
 use quorate_site::expand::mcl::{Answers, Mode, Queries};
 use quorate_site::expand::{Expansion, Host, Memo, Private, Reading, SecretHolders, Source};
@@ -37,6 +37,7 @@ pub struct LoadedSite {
     /// What that expansion says about undoing, and the facts that it has read.
     undo: Arc<UndoPolicy>,
     facts: Arc<Facts>,
+    package_order: Arc<PackageOrder>,
     /// The roles and the groups of the host in that expansion.
     roles: Vec<String>,
     groups: Vec<String>,
@@ -113,6 +114,7 @@ impl LoadedSite {
             last: None,
             version: 0,
             undo: Arc::default(),
+            package_order: Arc::default(),
             facts: Arc::default(),
             roles: Vec::new(),
             groups: Vec::new(),
@@ -161,6 +163,13 @@ impl LoadedSite {
             // Each version of the file is its own owner, so that previews cannot push one out.
             quorate_base::secrets::keep(&String::from_utf8_lossy(&secret.encrypted), text);
         }
+        for secret in self.source.secret_maps() {
+            let Some(Ok(text)) = secrets.get(&secret.path) else { continue };
+            let version = digest(&secret.encrypted);
+            for (at, value) in quorate_site::expand::values_of_secret(text).iter().enumerate() {
+                quorate_base::secrets::keep(&format!("{version} {at}"), value);
+            }
+        }
         secrets
     }
 
@@ -204,6 +213,10 @@ impl ParsedFile {
 
     pub(crate) fn undo_policy(&self) -> Option<&Arc<UndoPolicy>> {
         Some(&self.site.as_ref()?.undo)
+    }
+
+    pub(crate) fn package_order(&self) -> Arc<PackageOrder> {
+        self.site.as_ref().map(|site| site.package_order.clone()).unwrap_or_default()
     }
 
     pub(crate) fn roles(&self) -> &[String] {
@@ -332,6 +345,7 @@ impl ParsedFile {
         let new = site.source.for_host(Host { me, facts, private: Some(&private) }, &mut memo);
         site.awaited = memo.mcl.awaited();
         let undo = memo.undo.clone();
+        let package_order = memo.package_order.clone();
         let version = memo.version;
         let roles = memo.roles.clone();
         let groups = memo.groups.clone();
@@ -343,6 +357,7 @@ impl ParsedFile {
             self.program = site.with_rules(program)?;
         }
         site.undo = undo;
+        site.package_order = package_order;
         site.roles = roles;
         site.groups = groups;
         site.version = version;

@@ -96,7 +96,9 @@ impl SiteQueries for HostSite<'_> {
 
 pub(super) fn owners(graph: Arc<Graph>, source: &ParsedFile) -> Owners {
     let secret = source.secret_holders().map(|it| it.resources.clone()).unwrap_or_default();
-    Owners::new(graph, source.undo_policy().cloned().unwrap_or_default(), secret)
+    let mut owners = Owners::new(graph, source.undo_policy().cloned().unwrap_or_default(), secret);
+    owners.package_order = source.package_order();
+    owners
 }
 
 pub(super) fn record(Report { resource, verdict, text }: Report) {

@@ -45,8 +45,8 @@ pub(in crate::cli) struct Plan {
     /// deploy. A host skips each unedited resource that it already watches for changes
     #[arg(long)]
     live: bool,
-    /// With --live: decrypt new secrets with the private key in this file, so that the dry runs can
-    /// use them
+    /// Decrypt new secrets with the private key in this file, so that the plan can check the keys
+    /// of a map, and the dry runs of --live can use them
     #[arg(long, env = "QUORATE_AGE_IDENTITY", value_name = "FILE")]
     age_identity: Option<PathBuf>,
     /// How long to wait for the dry runs
@@ -107,6 +107,20 @@ impl Plan {
         some_host_follows(&known, &connected)?;
         let on = chosen(&self.on, &source, &known)?;
 
+        // The check needs the keys of the secrets that hold a map, which sealing adds.
+        let secrets = Secrets::of(&source, &known, store).await?;
+        if secrets.has_map() {
+            let identity = self.age_identity.as_deref();
+            identity.iter().try_for_each(|identity| source.must_lack(identity))?;
+            match secrets.seal(&source.directory, identity, &[]).await {
+                Ok(sealed) => source.directory = sealed,
+                Err(error) => tell(format_args!(
+                    "warning: the keys of the secrets are not checked: {}\n",
+                    error.sentence
+                )),
+            }
+        }
+
         let (id, after) = with_new(&known, &source.directory, on.clone(), &connected.by);
         let change = Change { after: &after, new: Some((id, &source)), depth: Depth::Changes };
         let mut checked = check(store, &known, change).await?;
@@ -116,7 +130,6 @@ impl Plan {
         tell(checked.turn_warnings(&known));
         tell(consent::warnings(&checked.harms));
 
-        let secrets = Secrets::of(&source, &known, store).await?;
         let changed = secrets.changed_keys();
         if !changed.is_empty() {
             let hosts = names(&changed);

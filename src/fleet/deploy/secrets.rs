@@ -22,11 +22,14 @@ use quorate_exchange::deploy::sealed::{Sealed, Wanted};
 use quorate_exchange::deploy::{DeployRecord, Deploys, Directory};
 use quorate_exchange::exchange::records::keys;
 use quorate_exchange::exchange::sealing::Keys;
+use quorate_site::expand::outline_of_secret;
 
 /// The secrets of a new deploy, before they are sealed.
 #[derive(Default)]
 pub(crate) struct Secrets {
     wanted: Vec<Wanted>,
+    /// The paths of those that hold a map.
+    maps: BTreeSet<String>,
     /// The secrets of the newest deploy.
     earlier: Sealed,
     /// The secrets of a later deploy that was rolled back. The same files then give the same
@@ -97,7 +100,9 @@ impl Secrets {
                 wanted.entry(&secret.path).or_insert_with(new).readers.insert(host.clone(), key);
             }
         }
-        let secrets = Secrets { wanted: wanted.into_values().collect(), earlier, undone, accepted };
+        let maps = sites.values().flat_map(|site| site.secret_maps()).map(|it| it.path.clone());
+        let wanted = wanted.into_values().collect();
+        let secrets = Secrets { wanted, maps: maps.collect(), earlier, undone, accepted };
         secrets.warn(known, &keyless);
         Ok(secrets)
     }
@@ -117,6 +122,10 @@ impl Secrets {
             (Some(_), hosts) => format!("with the etcd on {}; upgrade it", names(hosts)),
         };
         tell(format_args!("warning: any host can change labels and keys to get a secret {why}\n"));
+    }
+
+    pub(crate) fn has_map(&self) -> bool {
+        !self.maps.is_empty()
     }
 
     pub(crate) fn new_readers(&self) -> Vec<NewReaders> {
@@ -180,11 +189,27 @@ impl Secrets {
         }
         let mut sealed = Sealed::default();
         for wanted in &self.wanted {
-            if ![&self.earlier, &self.undone].iter().any(|from| sealed.copy(from, wanted)) {
-                let (text, sender) = (decrypt(wanted, identity).await?, sender_key()?);
-                sealed.seal(wanted, &text, &sender).map_err(|host| {
-                    failed(format!("the public key of {host} is invalid{NOTHING_DEPLOYED}"))
+            let secret = &wanted.secret;
+            let is_map = self.maps.contains(&secret.path);
+            let is_usable = |from: &&Sealed| !is_map || from.outline(secret).is_some();
+            let mut earlier = [&self.earlier, &self.undone].into_iter().filter(is_usable);
+            if earlier.any(|from| sealed.copy(from, wanted)) {
+                continue;
+            }
+
+            let text = decrypt(wanted, identity).await?;
+            sealed.seal(wanted, &text, &sender_key()?).map_err(|host| {
+                failed(format!("the public key of {host} is invalid{NOTHING_DEPLOYED}"))
+            })?;
+            if is_map {
+                let outline = outline_of_secret(&text).map_err(|why| {
+                    let path = shown_path(&secret.path);
+                    let name = &secret.variable;
+                    failed(format!(
+                        "the site uses {name} as a map, but {path} {why}{NOTHING_DEPLOYED}"
+                    ))
                 })?;
+                sealed.set_outline(secret, outline);
             }
         }
         match self.wanted.is_empty() {

@@ -170,6 +170,8 @@ pub enum Gap {
     Annex,
     /// A file that git-crypt has not decrypted.
     Encrypted,
+    /// A file that is encrypted with Ansible's vault.
+    Vault,
 }
 
 impl Gap {
@@ -180,6 +182,7 @@ impl Gap {
         let has = |part: &[u8]| bytes.windows(part.len()).any(|window| window == part);
         match bytes {
             _ if bytes.starts_with(b"\0GITCRYPT\0") => Some(Gap::Encrypted),
+            _ if bytes.starts_with(b"$ANSIBLE_VAULT;") => Some(Gap::Vault),
             _ if !is_small => None,
             _ if bytes.starts_with(b"version https://") && has(b"\noid sha256:") => Some(Gap::Lfs),
             _ if bytes.starts_with(b"/annex/objects/") => Some(Gap::Annex),
@@ -205,6 +208,10 @@ impl fmt::Display for Gap {
             Gap::Lfs => "is a pointer file of Git LFS; run `git lfs pull`",
             Gap::Annex => "is a pointer file of git-annex; run `git annex get`",
             Gap::Encrypted => "is still encrypted; run `git-crypt unlock`",
+            Gap::Vault => {
+                "is encrypted with Ansible's vault, and hosts get it encrypted; encrypt it with \
+                 age instead, and name it under `secrets`"
+            }
         })
     }
 }

@@ -37,6 +37,9 @@ struct Entry {
     readers: BTreeMap<String, Reader>,
     /// The encrypted text, in Base64.
     data: String,
+    /// The keys of a secret that holds a map.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    outline: Option<serde_json::Value>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,6 +104,19 @@ impl Sealed {
         self.secrets.iter().filter_map(open).collect_map()
     }
 
+    /// The keys of a secret that holds a map, if they are stored for this version of its file.
+    pub fn outline(&self, secret: &Secret) -> Option<&serde_json::Value> {
+        let entry = self.secrets.get(&secret.path)?;
+        entry.outline.as_ref().filter(|_| entry.sha256 == digest(&secret.encrypted))
+    }
+
+    /// Stores the keys of a sealed secret.
+    pub fn set_outline(&mut self, secret: &Secret, outline: serde_json::Value) {
+        if let Some(entry) = self.secrets.get_mut(&secret.path) {
+            entry.outline = Some(outline);
+        }
+    }
+
     /// The hosts that can read any secret, each with the key for which it is sealed.
     pub fn keys(&self) -> BTreeMap<HostName, PublicKey> {
         let readers = self.secrets.values().flat_map(|entry| &entry.readers);
@@ -155,7 +171,7 @@ impl Sealed {
             (host, reader)
         };
         let readers = sealed.keys.into_iter().map(reader).collect_map();
-        let entry = Entry { sha256, readers, data: STANDARD.encode(sealed.bytes) };
+        let entry = Entry { sha256, readers, data: STANDARD.encode(sealed.bytes), outline: None };
         self.secrets.insert(path.clone(), entry);
         Ok(())
     }

@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
 
 use super::directory::parents;
+use super::sealed::Sealed;
 use super::{Directory, Input};
-use quorate_site::expand::{Files, is_site};
+use quorate_site::expand::{Files, Secret, is_site};
 
 /// Makes an input available, and returns its absolute path without a slash at the end. The second
 /// argument is the input's path in the deploy.
@@ -46,6 +47,10 @@ impl Files for DeployedFiles {
         let below = self.directory.paths().filter_map(|path| path.strip_prefix(directory));
         let names: BTreeSet<&str> = below.filter_map(|path| path.split('/').next()).collect();
         names.into_iter().map(str::to_owned).collect()
+    }
+
+    fn outline_of(&self, secret: &Secret) -> Option<serde_json::Value> {
+        Sealed::of(&self.directory).outline(secret).cloned()
     }
 
     fn locate(&self, path: &str) -> Result<String, String> {

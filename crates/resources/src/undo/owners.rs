@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashSet};
 use std::sync::{Arc, OnceLock};
 
-use crate::graph::{Graph, Origin, Vertex};
+use crate::graph::{Graph, Origin, PackageOrder, Vertex};
 use crate::kind::{VALIDATE, WAITS};
 use crate::ledger::{self, Describer, Owner, Part, SharedOwner};
 use quorate_base::collections::QuickMap;
@@ -19,6 +19,7 @@ const INDIRECT_MAX: usize = 32;
 pub struct Owners {
     pub graph: Arc<Graph>,
     pub policy: Arc<UndoPolicy>,
+    pub package_order: Arc<PackageOrder>,
     /// The resources that read a secret.
     secret: BTreeSet<ResourceId>,
     neighbours: Arc<OnceLock<QuickMap<ResourceId, Neighbours>>>,
@@ -32,7 +33,7 @@ struct Neighbours {
 
 impl Owners {
     pub fn new(graph: Arc<Graph>, policy: Arc<UndoPolicy>, secret: BTreeSet<ResourceId>) -> Self {
-        Owners { graph, policy, secret, neighbours: Arc::default() }
+        Owners { graph, policy, secret, ..Owners::default() }
     }
 
     /// The owners of a graph in which only the fields of some resources differ.

@@ -337,6 +337,9 @@ impl Reader<'_> {
         let form = self.map(span, own(entries), |it, Entry { key, value }| {
             match (&*key.text, &value.data) {
                 ("export", Data::Map(terms)) => it.export(kind, value.span, terms),
+                ("template", Data::Scalar { .. }) if has_templates(value) => {
+                    it.template_choice(value, &purpose_in(Some(kind), "content"))
+                }
                 ("template", _) => it.template_file(value, &purpose_in(Some(kind), "content")),
                 (key, _) => it.form(value, &purpose_in(Some(kind), key)),
             }
@@ -417,7 +420,8 @@ impl Reader<'_> {
     fn template_as_content(&mut self, mut form: Form) -> Form {
         let content = field_of(&form, "content").map(|content| content.span);
         let Shape::Map(fields) = &mut form.shape else { return form };
-        fields.retain(|it| it.key != "template" || matches!(it.form.shape, Shape::Text(_)));
+        let is_filled = |form: &Form| matches!(form.shape, Shape::Text(_) | Shape::Choice(_));
+        fields.retain(|it| it.key != "template" || is_filled(&it.form));
         for field in fields.iter_mut().filter(|field| field.key == "template") {
             "content".clone_into(&mut field.key);
             if let Some(content) = content {

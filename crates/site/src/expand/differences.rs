@@ -43,7 +43,7 @@ impl Difference {
                 Shape::Value(value) => all.extend(value.numeral().map(|_| Difference::Numeral)),
                 Shape::Text(_) if has_own_file => drop(all.insert(Difference::ComputedNumber)),
                 Shape::Scalar { .. } if has_own_file => drop(all.insert(Difference::NoValue)),
-                Shape::Text(_) | Shape::Scalar { .. } | Shape::Map(_) => {}
+                Shape::Text(_) | Shape::Choice(_) | Shape::Scalar { .. } | Shape::Map(_) => {}
             }
         }
         all

@@ -38,6 +38,8 @@ pub(super) struct Taint {
     pub(super) outputs: BTreeSet<ResourceId>,
     /// Whether the value is made from a placeholder.
     pub(super) is_unknown: bool,
+    /// Whether one of the secrets holds a map whose keys are known.
+    pub(super) has_map: bool,
     /// Differs whenever the real value behind a placeholder may differ.
     pub(super) stamp: u64,
     /// If only parts of a list or a map are secret: the value with [`Value::Hidden`] for these.
@@ -53,6 +55,7 @@ impl Taint {
         self.secrets.extend(other.secrets.iter().cloned());
         self.outputs.extend(other.outputs.iter().cloned());
         self.is_unknown |= other.is_unknown;
+        self.has_map |= other.has_map;
         self.stamp = hash(&(self.stamp, other.stamp));
         self.masked = None;
     }
@@ -335,7 +338,26 @@ impl<'a> Scope<'a> {
             let is_there = read.root == "item" || self.input(read).0.is_some();
             !is_there && Diagnostic::from(failure.clone()).span == self.missing(text, read).span
         };
-        matches!(failure, Failure::Undefined(_)) && text.template.reads.iter().any(lacks)
+        let mut reads = text.template.reads.iter();
+        matches!(failure, Failure::Undefined(_))
+            && reads.any(|read| lacks(read) || self.ends_at_secret_map(read))
+    }
+
+    /// Whether the written keys of a name lead to no value of a secret map. A key is then missing,
+    /// or the template computes one.
+    fn ends_at_secret_map(self, read: &Read) -> bool {
+        let has_map = matches!(self.note(read), Some(Note::Tainted(taint)) if taint.has_map);
+        let named = self.bound().below(&read.root).filter(|_| has_map && !read.is_only_tested);
+        let Some((named, (name, keys))) = named.zip(read.keys.split_first()) else { return false };
+
+        let mut value = named.get(name).map(|value| &**value);
+        for inner in keys {
+            match value.and_then(|value| value.get(inner)) {
+                None => break,
+                found => value = found,
+            }
+        }
+        matches!(value, Some(Value::Map(_)))
     }
 
     /// Evaluates a template, or the first part of it.

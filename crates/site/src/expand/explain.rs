@@ -199,7 +199,7 @@ impl Walk<'_> {
             let result = match &change.action {
                 Action::Set(new) => result(&outcome, Some(&new.form)),
                 Action::Add(new) => format!("{}, after `add`", result(&outcome, Some(&new.form))),
-                Action::Secret(secret) => {
+                Action::Secret(secret, _) => {
                     format!("{}, from {}", result(&outcome, None), secret.path)
                 }
             };

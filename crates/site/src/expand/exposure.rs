@@ -96,7 +96,7 @@ impl Source {
             let has_fact = from.test.as_ref().is_some_and(|test| facts.has(test, (0, None)));
             for Change { name, span, action } in &from.changes {
                 match action {
-                    Action::Secret(_) => drop(secret.insert(name)),
+                    Action::Secret(..) => drop(secret.insert(name)),
                     Action::Set(_) if has_fact && secret.contains(name) => {
                         warn(*span, format!("a fact in `if` decides who gets the secret {name}"));
                     }

@@ -18,6 +18,7 @@ use super::form::{
 use super::item_list::ItemList;
 use super::masks::hides_something;
 use super::read::Role;
+use super::template_choice::TemplateChoice;
 use super::values::brief;
 use super::{Files, Source, missing_files};
 use crate::yaml::findings::Findings;
@@ -182,9 +183,17 @@ pub(super) fn build(
     if !is_damaged && !found.iter().any(Diagnostic::is_error) {
         found.extend(traps::of_resource(spec));
         found.extend(spec.locate(&|path| locate(path, folder)));
+        found.extend(flaw_of_source(spec, folder.0));
     }
     spec.field_spans = Vec::new();
     found.into_iter()
+}
+
+/// Warns about a `source` that is not what it seems, such as an encrypted file.
+fn flaw_of_source(spec: &ResourceSpec, files: &dyn Files) -> Option<Diagnostic> {
+    let place = kind::str_field(&spec.fields, "source")?;
+    let flaw = files.flaw_of(place).filter(|_| !spec.fields.contains_key("symlink"))?;
+    Some(Diagnostic::warning(spec.place(Some("source")), format!("{}: `source` {flaw}", spec.id)))
 }
 
 pub(super) fn is_hidden(spec: &ResourceSpec) -> bool {
@@ -198,7 +207,7 @@ pub(super) fn literal_rule(form: &Form) -> Option<Node> {
         Shape::Text(text) if text.is_late && text.directory.is_none() => {
             return Some(scalar(form.span, text.source(), false));
         }
-        Shape::Text(_) | Shape::Value(_) | Shape::Dict { .. } => return None,
+        Shape::Text(_) | Shape::Choice(_) | Shape::Value(_) | Shape::Dict { .. } => return None,
         Shape::List(items) => {
             let items = items.iter().map(|item| literal_rule(item).map(Rc::new));
             Data::List(items.collect::<Option<_>>()?)
@@ -510,6 +519,7 @@ impl<'a> Filler<'a> {
                 let filled = self.text(text, form.span);
                 return self.report(filled).flatten();
             }
+            Shape::Choice(choice) => return self.chosen_template(choice),
             Shape::List(items) => {
                 Data::List(items.iter().filter_map(|item| self.node(item).map(Rc::new)).collect())
             }
@@ -524,6 +534,15 @@ impl<'a> Filler<'a> {
         Some(node(form.span, data))
     }
 
+    /// Fills the template file that this item names.
+    fn chosen_template(&mut self, choice: &TemplateChoice) -> Option<Node> {
+        let name = self.context.scope.value(&choice.name, self.work);
+        let name = self.report(name)?.0.filter(|name| *name != Value::None)?;
+        let file = self.report(choice.file(&name.into_text()).map_err(Failure::Other))?;
+        file.findings.iter().for_each(|found| self.sink.add(found.clone()));
+        self.node(file.content.as_ref()?)
+    }
+
     fn text(&mut self, text: &Text, span: Span) -> Result<Option<Node>, Failure> {
         let (scope, consumer) = (self.context.scope, text.purpose.consumer);
         let (value, taint) = if text.is_late {
@@ -533,6 +552,15 @@ impl<'a> Filler<'a> {
         };
         let mut value = value.filter(|value| *value != Value::None);
         if let (Usage::Field(_, field), false) = (text.purpose.usage, taint.is_empty()) {
+            // The reader's finding would be dropped, like all findings about a placeholder.
+            if taint.has_map
+                && field.ty == FieldType::Str
+                && matches!(value, Some(Value::Map(_) | Value::List(_)))
+            {
+                let message = format!("`{}` takes a text, not a map or a list", field.name);
+                let help = format!("name one key of {}", taint.names());
+                return Err(Failure::Other(Diagnostic::error(span, message).with_help(help)));
+            }
             if let Some(Value::Str(filled)) = &mut value
                 && (self.context.is_preview && taint.is_unknown)
                 && (field.ty == FieldType::Str || !text.is_late)

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::evaluate::Taint;
 use super::read::Reader;
+use super::template_choice::TemplateChoice;
 use crate::yaml::tree::node::{Data, Entry, Key, Node, Weight};
 use quorate_base::diag::{Diagnostic, Sources, Span};
 use quorate_base::facts;
@@ -29,6 +30,8 @@ pub(super) enum Shape {
         plain: bool,
     },
     Text(Box<Text>),
+    /// The content of the template file that a template names.
+    Choice(Box<TemplateChoice>),
     List(Vec<Form>),
     Map(Vec<Field>),
     /// A scalar in a variable, a parameter or an item.
@@ -208,6 +211,7 @@ impl Form {
                 entries.iter().for_each(|(_, form)| form.each_text(visit))
             }
             Shape::Text(text) => visit(text),
+            Shape::Choice(choice) => choice.forms().for_each(|form| form.each_text(visit)),
             Shape::List(items) => items.iter().for_each(|item| item.each_text(visit)),
             Shape::Map(fields) => fields.iter().for_each(|field| field.form.each_text(visit)),
         }
@@ -233,6 +237,8 @@ impl Form {
         Ok(Some(match &self.shape {
             Shape::Scalar { text, plain } => return Ok(typed(text, *plain)),
             Shape::Text(text) => return template(text),
+            // Only the field of a resource has this.
+            Shape::Choice(_) => return Ok(None),
             Shape::List(items) => {
                 let items = items.iter().filter_map(|item| item.value(template).transpose());
                 Value::List(items.collect::<Result<_, _>>()?)
@@ -459,6 +465,11 @@ impl Reader<'_> {
                 self.needs.insert(facts::Ability::Tasks);
             }
 
+            if let ("vars", [name, key, ..]) = (read.root.as_str(), &read.keys[..])
+                && key.parse::<i64>().is_err()
+            {
+                self.read_by_key.insert(name.clone());
+            }
             match (read.root.as_str(), read.keys.first(), purpose.usage) {
                 ("vars", Some(name), _) => drop(self.read_variables.insert(name.clone())),
                 ("outputs", Some(name), Usage::Structure | Usage::Items)

@@ -8,6 +8,8 @@
 //! |---|---|
 //! | `read`, `declaration`, `form` | compile the files, their declarations and their texts |
 //! | `variables`, `inherited` | compile the values of variables, overrides and parameters |
+//! | `template_choice` | compiles the files that a `template` with a template can name |
+//! | `secret_map` | the secrets that hold a map |
 //! | `hosts` | groups, and the key `hosts` |
 //! | `samples`, `survey` | invent hosts, and check the site for them without a cluster |
 //! | `slips`, `missing_files` | warn about misleading texts; find a file with a similar name |
@@ -47,8 +49,10 @@ mod missing_files;
 mod patch;
 mod read;
 mod samples;
+mod secret_map;
 mod slips;
 mod survey;
+mod template_choice;
 mod trial_hosts;
 mod undo_keys;
 mod values;
@@ -66,6 +70,7 @@ pub(crate) use self::fill::ansible_states;
 pub use self::read::role_of_path;
 pub use self::read::{ROLE_KEYS, SITE_KEYS};
 pub use self::samples::{ExportOutline, SampleHosts};
+pub use self::secret_map::{outline_of_secret, values_of_secret};
 pub use self::survey::SurveyFinding;
 pub use self::variables::OVERRIDE_KEYS;
 pub use self::walk::Memo;
@@ -79,6 +84,18 @@ use quorate_template::matching::ThisHost;
 
 /// The kind whose resources provide `outputs.NAME`.
 pub const OUTPUT: &str = "output";
+
+/// The abilities for sites that no kind names. An agent publishes them with its facts.
+#[doc(hidden)]
+pub fn named_abilities() -> BTreeSet<String> {
+    let mut names = BTreeSet::new();
+    for ability in [secret_map::ABILITY, template_choice::ABILITY] {
+        if let Ability::Named(name) = ability {
+            names.insert(name.0.to_owned());
+        }
+    }
+    names
+}
 
 /// Whether the first key of a graph file is `language`. Reads only the start of the text.
 pub fn is_site(text: &str) -> bool {
@@ -106,10 +123,23 @@ pub trait Files: Send + Sync {
     /// Says why the file is not available.
     fn locate(&self, path: &str) -> Result<String, String>;
 
-    /// The sorted names in a directory, which is empty or ends in a slash. Only hints need them.
+    /// The sorted names in a directory, which is empty or ends in a slash.
     #[doc(hidden)]
     fn names_in(&self, _directory: &str) -> Vec<String> {
         Vec::new()
+    }
+
+    /// Why a host cannot use the file at a place from [`Files::locate`] as it is. The text
+    /// continues a sentence about the file.
+    #[doc(hidden)]
+    fn flaw_of(&self, _place: &str) -> Option<String> {
+        None
+    }
+
+    /// The keys of a secret that holds a map, if a deploy has stored them.
+    #[doc(hidden)]
+    fn outline_of(&self, _secret: &Secret) -> Option<serde_json::Value> {
+        None
     }
 
     /// Whether [`Files::read`] and [`Files::locate`] are known to give all their answers again.

@@ -85,6 +85,8 @@ pub(super) struct Reader<'a> {
     pub(super) template: Span,
     pub(super) variables: BTreeSet<String>,
     pub(super) read_variables: BTreeSet<String>,
+    /// The variables that a template reads by a key, as in `vault.password`.
+    pub(super) read_by_key: BTreeSet<String>,
     pub(super) groups: Groups,
     /// Whether to search the files that `source` names for templates. Only a check takes that time.
     pub(super) reads_sources: bool,
@@ -129,6 +131,7 @@ impl<'a> Reader<'a> {
             template: Span::default(),
             variables: BTreeSet::new(),
             read_variables: BTreeSet::new(),
+            read_by_key: BTreeSet::new(),
             groups: Groups::new(),
             reads_sources: false,
             host_terms: Default::default(),
@@ -404,9 +407,11 @@ impl Reader<'_> {
             self.read_groups(groups);
         }
         self.site_puppet(entries);
-        let (variables, overrides) = self.site_variables(entries)?;
+        let (variables, mut overrides) = self.site_variables(entries)?;
         self.roles[0] = self.body(Role::default(), entries);
         self.node_blocks(language.span);
+        // The agent reads no unused role, so such a role must not decide this.
+        self.mark_secret_maps(&variables, &mut overrides);
         if roles == Roles::All && self.sink.errors == 0 {
             self.unused_roles();
         }

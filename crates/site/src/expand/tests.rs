@@ -64,6 +64,12 @@ impl Files for InMemory {
         roles.into_iter().collect()
     }
 
+    fn names_in(&self, directory: &str) -> Vec<String> {
+        let below = self.0.keys().filter_map(|path| path.strip_prefix(directory));
+        let names = BTreeSet::from_iter(below.filter_map(|rest| rest.split('/').next()));
+        names.into_iter().map(str::to_owned).collect()
+    }
+
     fn locate(&self, path: &str) -> Result<String, String> {
         let name = path.trim_end_matches('/');
         let exists = name == "." || self.0.keys().any(|it| Path::new(it).starts_with(name));

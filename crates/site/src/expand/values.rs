@@ -9,6 +9,7 @@ use super::evaluate::{Failure, Names, Outcome, Scope, Taint};
 use super::form::{Form, hash};
 use super::hosts::{Selector, groups_of};
 use super::masks::mask_of;
+use super::secret_map::{self, SecretContent};
 use super::{Host, Private, Secret, Source};
 use quorate_base::collections::CollectMap as _;
 use quorate_base::diag::{Diagnostic, Span};
@@ -54,7 +55,7 @@ pub(super) struct Change {
 pub(super) enum Action {
     Set(Definition),
     Add(Definition),
-    Secret(Secret),
+    Secret(Secret, SecretContent),
 }
 
 /// A change that applies to a host, or whose `if` has failed there.
@@ -158,6 +159,10 @@ impl Variable {
         Variable { span, default, is_inherited: false }
     }
 
+    pub(super) fn is_map(&self) -> bool {
+        matches!(self.default.constant.as_deref(), Some(Value::Map(_)))
+    }
+
     /// Checks that a value keeps the shape of a literal default.
     pub(super) fn check(&self, name: &str, value: &Value, span: Span) -> Result<(), Diagnostic> {
         let default = self.default.constant.as_ref().filter(|_| !self.is_inherited);
@@ -171,12 +176,16 @@ impl Change {
     pub(super) fn definition(&self) -> Option<&Definition> {
         match &self.action {
             Action::Set(definition) | Action::Add(definition) => Some(definition),
-            Action::Secret(_) => None,
+            Action::Secret(..) => None,
         }
     }
 
     /// Checks the shape of a value that is the same on all hosts.
     pub(super) fn wrong_shape(&self, variable: &Variable) -> Option<Diagnostic> {
+        // A secret holds a map if its variable is one.
+        if self.definition().is_none() && variable.is_map() {
+            return None;
+        }
         let text = Value::Str(String::new());
         let value = self.definition().map_or(Some(&text), |it| it.constant.as_deref())?;
         self.check(variable, value).err()
@@ -202,7 +211,7 @@ impl Change {
         work: &mut Work,
     ) -> Outcome {
         let definition = match &self.action {
-            Action::Secret(secret) => return secret_value(secret, private),
+            Action::Secret(secret, content) => return secret_value(secret, content, private),
             Action::Set(definition) | Action::Add(definition) => definition,
         };
         let (new, mut taint) = definition.evaluate(scope, work)?;
@@ -250,7 +259,7 @@ fn sum(old: &Value, new: &Value, dialect: Dialect) -> Option<Value> {
     })
 }
 
-fn secret_value(secret: &Secret, private: Option<&Private>) -> Outcome {
+fn secret_value(secret: &Secret, content: &SecretContent, private: Option<&Private>) -> Outcome {
     let secrets = BTreeSet::from([secret.variable.clone()]);
     let mut taint = Taint { secrets, ..Taint::default() };
     let text = match private.map(|private| private.secrets.get(&secret.path)) {
@@ -269,7 +278,17 @@ fn secret_value(secret: &Secret, private: Option<&Private>) -> Outcome {
             return Err(Failure::Other(found.with_help("run `quorate deploy` again")));
         }
     };
-    Ok((Some(Arc::new(Value::Str(text))), taint))
+
+    let value = match content {
+        SecretContent::Map(_) if !taint.is_unknown => secret_map::parse(&text).map_err(|why| {
+            let message = format!("the secret {} {why}", secret.variable);
+            Failure::Other(Diagnostic::error(secret.span, message))
+        })?,
+        SecretContent::Map(Some(outline)) => secret_map::with_placeholders(outline, &text),
+        SecretContent::Map(None) | SecretContent::Text => Value::Str(text),
+    };
+    taint.has_map = matches!(value, Value::Map(_));
+    Ok((Some(Arc::new(value)), taint))
 }
 
 /// The changes that decide the final value: the last one that replaces it, and all after that.
@@ -394,7 +413,7 @@ impl<'s> HostValues<'s> {
     pub(super) fn secrets(&self) -> Vec<&'s Secret> {
         let first = self.changes.values().filter_map(|changes| deciding(changes).1.first());
         let secret = |applied: &Applied<'s>| match &applied.change.action {
-            Action::Secret(secret) => Some(secret),
+            Action::Secret(secret, _) => Some(secret),
             Action::Set(_) | Action::Add(_) => None,
         };
         first.filter_map(secret).collect()
@@ -405,7 +424,8 @@ impl Source {
     /// All secrets that the site names.
     pub fn secrets(&self) -> impl Iterator<Item = &Secret> {
         let changes = self.overrides.iter().flat_map(|it| &it.changes);
-        changes.filter_map(|it| if let Action::Secret(it) = &it.action { Some(it) } else { None })
+        changes
+            .filter_map(|it| if let Action::Secret(it, _) = &it.action { Some(it) } else { None })
     }
 
     /// The secrets that a host may read.
@@ -476,7 +496,7 @@ impl Source {
             match applied.last().map(|applied| &applied.change.action) {
                 None => variable.default.store(name, outcome, &mut values.vars),
                 Some(Action::Set(last)) => last.store(name, outcome, &mut values.vars),
-                Some(Action::Add(_) | Action::Secret(_)) => values.vars.set(name, outcome),
+                Some(Action::Add(_) | Action::Secret(..)) => values.vars.set(name, outcome),
             }
         }
         Ok(HostValues { changes, ..values })

@@ -12,6 +12,7 @@ use super::form::{Purpose, Usage};
 use super::inherited::RoleDefaults;
 use super::lint::Name;
 use super::read::{Reader, Role, find};
+use super::secret_map::SecretContent;
 use super::values::{self, Action, Change, Definition, Override, Variable, Variables};
 use super::{Secret, Source};
 use crate::yaml::findings::Findings;
@@ -108,6 +109,12 @@ impl Reader<'_> {
         if has_own_file {
             let path = self.path(key, part)?;
             let file = self.load(&path, part.span)?;
+            if self.sources.locate(file).1.starts_with("$ANSIBLE_VAULT;") {
+                let message = format!("{path} is encrypted with Ansible's vault");
+                let help = "decrypt it, encrypt it with age, and name it under `secrets`";
+                self.sink.add(Diagnostic::error(part.span, message).with_help(help));
+                return None;
+            }
             (root, findings) = self.quietly(|it| it.parse_optional(file));
         }
         let (subject, shape) = (format!("`{key}`"), "of names, or the path of a YAML file");
@@ -272,7 +279,7 @@ impl Reader<'_> {
             "add" => Action::Add(self.definition("vars", named)),
             _ => {
                 named.mistake.iter().for_each(|found| self.sink.add(found.clone()));
-                Action::Secret(self.secret(key, value)?)
+                Action::Secret(self.secret(key, value)?, SecretContent::Text)
             }
         };
         Some(Change { name: named.name(), span: key.span, action })

@@ -17,8 +17,8 @@ use quorate_base::diag::{self, Diagnostic, Span};
 use quorate_base::facts::Ability;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::UndoPolicy;
-use quorate_resources::graph::ResourceSpec;
-use quorate_template::{Value, Work};
+use quorate_resources::graph::{PackageOrder, ResourceSpec};
+use quorate_template::{Dialect, Value, Work};
 
 /// The results of the last expansion. Use a memo with one [`Source`] only. Hosts can share it, and
 /// then share the resources that they have in common.
@@ -34,6 +34,9 @@ pub struct Memo {
     /// What the last expansion says about undoing.
     #[doc(hidden)]
     pub undo: Arc<UndoPolicy>,
+    /// The packages that the last expansion has above its commands and accounts.
+    #[doc(hidden)]
+    pub package_order: Arc<PackageOrder>,
     #[doc(hidden)]
     pub mcl: super::mcl::Uses,
     /// Terms of `groups` and `hosts` that count as matches, to see what a typo has caused.
@@ -73,6 +76,7 @@ impl Memo {
         let patched = last.and_then(|last| last.patch(walk, self.passed.as_mut()?));
         let assembled = patched.unwrap_or_else(|| {
             self.undo = Arc::new(undo_keys::policy(walk));
+            self.package_order = Arc::new(walk.package_order());
             Assembled::new(walk, assemble::of(walk, &mut self.passed))
         });
         self.last.insert(assembled).expansion.clone()
@@ -116,6 +120,28 @@ pub(super) struct Walk<'s> {
     pub(super) skipped: Vec<(&'s Declaration, usize)>,
     work: Work,
     pub(super) items: usize,
+}
+
+impl Walk<'_> {
+    /// The written order counts from language 3 on, and only in YAML.
+    fn package_order(&self) -> PackageOrder {
+        let mut order = PackageOrder::default();
+        if self.source.dialect != Dialect::Site3 {
+            return order;
+        }
+
+        let mut files: BTreeMap<usize, Vec<&ResourceId>> = BTreeMap::new();
+        for placed in self.placed.iter().filter(|placed| placed.declaration.script().is_none()) {
+            let written = files.entry(placed.frame).or_default();
+            for item in placed.expanded.items.iter() {
+                if let Made::Resource(spec) = &item.made {
+                    written.push(&spec.id);
+                }
+            }
+        }
+        files.into_values().for_each(|written| order.add_file(written.into_iter()));
+        order
+    }
 }
 
 impl Source {

@@ -97,6 +97,10 @@ impl Files for LocalFiles {
         self.files.names_in(directory)
     }
 
+    fn outline_of(&self, secret: &quorate_site::expand::Secret) -> Option<serde_json::Value> {
+        self.files.outline_of(secret)
+    }
+
     fn shown(&self, path: &str) -> String {
         let whole = if self.path.is_dir() { self.path.join(path) } else { self.path.clone() };
         whole.strip_prefix(".").unwrap_or(&whole).display().to_string()

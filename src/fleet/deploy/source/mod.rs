@@ -131,7 +131,8 @@ pub(crate) fn read<'a>(
             Entry::Link(_) => None,
         };
         match gap {
-            Some(gap) if !allow_incomplete && listing.uses().needs(path) => {
+            // A host that runs Ansible may need a vault as it is.
+            Some(gap) if !allow_incomplete && gap != Gap::Vault && listing.uses().needs(path) => {
                 rejected.insert(path.clone(), format!("it {gap}, or pass --allow-incomplete"));
             }
             Some(gap) => notes.push_str(&format!("warning: {} {gap}\n", shown_path(path))),

@@ -48,6 +48,25 @@ fn additions_give_the_results_of_ansible() {
 }
 
 #[test]
+fn loop_chooses_its_template() {
+    let text = "resources: {file: [{name: '/{{ item.to }}', template: '{{ item.src }}', \
+                for_each: [{src: a.j2, to: a}, {src: sub/b.j2, to: b}]}]}\n\
+                --- templates/a.j2\na on {{ me.host }}\
+                --- templates/sub/b.j2\nb for {{ item.to }}\
+                --- templates/broken.j2\n{% if %}";
+    let program = program(text, "h1");
+    let contents = ["file[/a]", "file[/b]"].map(|id| field(&program, id, "content").unwrap());
+    assert_eq!(contents, ["a on h1", "b for b"]);
+
+    let misspelt = findings(&text.replace("src: a.j2", "src: a.j3"));
+    assert!(misspelt.contains("no template `a.j3`; did you mean `a.j2`?"), "{misspelt}");
+    let broken = findings(&text.replace("src: a.j2", "src: broken.j2"));
+    assert!(broken.contains("templates/broken.j2:1"), "{broken}");
+    let outside = findings(&text.replace("src: a.j2", "src: ../../etc/passwd"));
+    assert!(outside.contains("there is no template"), "{outside}");
+}
+
+#[test]
 fn other_files_do_not_get_the_additions() {
     for source in
         ["{{ 'a' | quote }}", "{{ range(1) }}", "{{ [me.host] }}", "{{ me is undefined }}"]
