@@ -137,7 +137,8 @@ collect:
     let to = &program.resources[0].export.as_ref().unwrap().terms.to;
     assert_eq!(*to, HostSelector::Names(vec!["web1".into(), "web2".into()]));
     let rule = rules(&program)[0];
-    assert!(format!("{:?}", rule.filter).contains(r#"Host(Any([Glob("web1"), Glob("web2")]))"#));
+    let hosts = r#"Host(Any([Is("groups: web"), Glob("web1"), Glob("web2")]))"#;
+    assert!(format!("{:?}", rule.filter).contains(hosts), "{:?}", rule.filter);
     assert_eq!(rule.set["path"], Value::Str("/srv/www/{{ name | slug }}".into()));
 }
 
