@@ -1,5 +1,7 @@
 //! Tests which harmful changes make a deploy or a rollback ask, warn or stop.
 
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
 use support::Said;
@@ -60,6 +62,42 @@ fn removed_user_returns_only_with_consent() {
     deploy(&cluster, CONFIRMS, bob, &[]).exits(1).says(line);
     let refused = cluster.ask(&["rollback", "1"]).exits(1).says(line);
     cluster.ask(&["rollback", "1", &advised_flag(&refused)]).exits(0);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn state_from_before_returns_only_with_consent() {
+    let cluster = pair();
+    deploy(&cluster, CONFIRMS, "", &[]).exits(0);
+    let path = cluster.path("h2", "f");
+    fs::write(&path, "open").unwrap();
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).unwrap();
+    deploy(&cluster, CONFIRMS, &FILE.replace('x', "x, mode: '0640'"), &[]).exits(0);
+
+    // h1 has no past, so only h2 is named.
+    let name = format!("file[{}]", path.display());
+    let refused = deploy(&cluster, CONFIRMS, FILE, &[]).exits(1);
+    refused.says(&format!("from before quorate: {name} (its old mode 0600) on h2\n"));
+    let refused = deploy(&cluster, CONFIRMS, "", &[]).exits(1).says("its old content");
+    let advice = refused.all().split_once("add this to site.yaml: ").expect("advice").1.to_owned();
+    let forget = advice.lines().next().expect("a line");
+
+    // The advice works for a removed field, and for the whole resource.
+    deploy(&cluster, &format!("{CONFIRMS}\n{forget}"), FILE, &[]).exits(0);
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o640);
+    deploy(&cluster, &format!("{CONFIRMS}\n{forget}"), "", &[]).exits(0);
+    assert_eq!([cluster.file("h1", "f"), cluster.file("h2", "f")], [None, Some("x".into())]);
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn state_from_before_only_warns_without_confirm() {
+    let cluster = pair();
+    deploy(&cluster, WARNS, "", &[]).exits(0);
+    fs::write(cluster.path("h2", "f"), "open").unwrap();
+    deploy(&cluster, WARNS, FILE, &[]).exits(0);
+    deploy(&cluster, WARNS, "", &[]).exits(0).says("(its old content) on h2\n");
+    assert_eq!(cluster.file("h2", "f").unwrap(), "open");
 }
 
 #[test]

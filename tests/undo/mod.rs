@@ -4,6 +4,7 @@ mod archives;
 mod gone;
 mod held;
 mod last;
+mod others;
 mod swap;
 mod tasks;
 mod validate;
