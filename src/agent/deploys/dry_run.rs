@@ -236,8 +236,11 @@ impl DryRun {
         let compiler = quorate_resources::graph::catalog::compiler();
         let is_due = |it: &Vertex| {
             let is_changed = self.running.vertices.get(&it.id).is_none_or(|old| **old != *it);
-            let has_guard =
-                matches!(it.id.kind(), "exec" | PUPPET) && !it.resource.acts_each_time();
+            let has_guard = match it.id.kind() {
+                "exec" | PUPPET => !it.resource.acts_each_time(),
+                "probe" => it.fields.contains_key("cmd"),
+                _ => false,
+            };
             it.id != compiler
                 && !outputs.contains_key(&it.id)
                 && (is_changed || has_guard || self.unsettled.contains(&it.id))

@@ -206,6 +206,11 @@ pub(super) fn consent_to_fields(
     whole: &Fields,
 ) -> Result<(), (ReasonCode, String)> {
     no_command(given)?;
+    // Rules and policies that allow probes were written when no probe could run a command.
+    if kind.name() == "probe" && whole.contains_key("cmd") {
+        let text = "a collected `probe` cannot have `cmd`; declare the probe on this host instead";
+        return Err((ReasonCode::Xc06, text.to_owned()));
+    }
     if kind.name() == "line"
         && !whole.contains_key("marker")
         && matches!(given.get("content"), Some(Value::Str(text)) if text.lines().count() > 1)

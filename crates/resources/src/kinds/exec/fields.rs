@@ -144,15 +144,13 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
         .map(|field| field.name)
         .collect();
     reader.no_nul(&texts);
-    let main = main_line(id, &mut reader);
+    let main = match reader.text("script") {
+        Some(script) => script_line(script, &mut reader),
+        None => cmd_line(reader.text("cmd").unwrap_or(id.name()), &mut reader),
+    };
+    let cwd = reader.absolute("cwd");
     let limits = Limits { time: timeout(&mut reader), signal: signal(&mut reader) };
-    let (user, group) = (reader.owned("user"), reader.owned("group"));
-    let supplementary_groups = reader.flag("supplementary_groups");
-    if supplementary_groups {
-        reader.need(&["supplementary_groups"], "user");
-    }
-    let settings =
-        Line { env: env(&mut reader), user, group, supplementary_groups, ..Line::default() };
+    let settings = shared_settings(&mut reader);
     let guard = line(&IF, &settings, &mut reader);
     let equals = equals(&mut reader);
     let nif = line(&NIF, &settings, &mut reader);
@@ -161,7 +159,7 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     let after = line(&DONE, &settings, &mut reader);
     reader.need(&["undoshell"], "undocmd");
     let undo = command(["undocmd", "undoshell"], &settings, &mut reader)
-        .map(|line| Line { cwd: main.cwd.clone(), ..line });
+        .map(|line| Line { cwd: cwd.clone(), ..line });
     let watch = line(&WATCH, &settings, &mut reader);
     let watch_files = reader.absolutes("watchfiles");
     let fallback = Fallback {
@@ -174,11 +172,11 @@ pub(super) fn build(id: &ResourceId, fields: &Fields) -> Result<Settings, Vec<Fi
     reader.done(Settings {
         id: id.clone(),
         command: Line {
-            env: settings.env,
-            user: settings.user,
-            group: settings.group,
-            supplementary_groups,
-            ..main
+            program: main.program,
+            args: main.args,
+            script: main.script,
+            cwd,
+            ..settings
         },
         limits,
         refresh_only,
@@ -201,13 +199,27 @@ pub(crate) fn timeout(reader: &mut Reader) -> Option<Duration> {
     (seconds > 0).then(|| Duration::from_secs(seconds.unsigned_abs()))
 }
 
-/// Reads the main command (`cmd`) of an `exec`: its program, arguments and working directory.
-fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
-    let cmd = reader.text("cmd").unwrap_or(id.name());
+/// Reads `cmd` with all fields that say how it runs, for another kind that has them.
+pub(crate) fn main_command(cmd: &str, reader: &mut Reader) -> Line {
+    reader.no_nul(&["cmd", "shell", "cwd", "user", "group"]);
+    let Line { program, args, .. } = cmd_line(cmd, reader);
     let cwd = reader.absolute("cwd");
-    if let Some(script) = reader.text("script") {
-        return Line { cwd, ..script_line(script, reader) };
+    Line { program, args, cwd, ..shared_settings(reader) }
+}
+
+/// Reads the account and the variables, which all commands of a resource share.
+fn shared_settings(reader: &mut Reader) -> Line {
+    let user = reader.owned("user");
+    let group = reader.owned("group");
+    let supplementary_groups = reader.flag("supplementary_groups");
+    if supplementary_groups {
+        reader.need(&["supplementary_groups"], "user");
     }
+    Line { env: env(reader), user, group, supplementary_groups, ..Line::default() }
+}
+
+/// Reads the program and the arguments of a main command that is given as `cmd`.
+fn cmd_line(cmd: &str, reader: &mut Reader) -> Line {
     let line = match (reader.text("shell"), reader.list("args")) {
         (Some(shell), args) => {
             if args.is_some() {
@@ -222,7 +234,7 @@ fn main_line(id: &ResourceId, reader: &mut Reader) -> Line {
     if line.program.is_empty() {
         reader.refuse("cmd", "`cmd` contains no program".to_owned(), "write the command to run");
     }
-    Line { cwd, ..line }
+    line
 }
 
 /// Reads a main command that is given as `script`.

@@ -22,7 +22,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use async_trait::async_trait;
 use guard::{Equals, Times, allows, allows_not, is_newer};
 
-pub(super) use self::fields::{command, timeout};
+pub(super) use self::fields::{command, main_command, timeout};
 pub(super) use self::warnings::command_warnings;
 use crate::kind::{
     Conduct, Context, FieldError, Harm, Kind, Outcome, Power, Relations, Resource, Watch,

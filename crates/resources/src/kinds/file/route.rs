@@ -26,7 +26,10 @@ pub(crate) fn proxy(
         names.reverse();
     }
     names.into_iter().flat_map(|name| [name.to_owned(), name.to_uppercase()]).find_map(|name| {
-        let proxy = Proxy::new(&variable(&name)?).ok()?;
+        let value = variable(&name).filter(|value| !value.trim().is_empty())?;
+        // Without a scheme, the library rejects a final slash, which curl accepts.
+        let scheme = if value.contains("://") { "" } else { "http://" };
+        let proxy = Proxy::new(&format!("{scheme}{}", value.trim())).ok()?;
         matches!(proxy.protocol(), ProxyProtocol::Http | ProxyProtocol::Https)
             .then_some((name, proxy))
     })
@@ -92,6 +95,8 @@ mod tests {
     fn variables_choose_the_proxy_as_in_curl() {
         for (url, variables, chosen) in [
             ("http://a.test", "http_proxy=p;https_proxy=p;ALL_PROXY=p", "http_proxy"),
+            ("http://a.test", "http_proxy=me:pw@p:3128/", "http_proxy"),
+            ("http://a.test", "http_proxy=;all_proxy=p", "all_proxy"),
             ("https://a.test", "HTTP_PROXY=p", "HTTP_PROXY"),
             ("http://b.A.test.", "http_proxy=p;no_proxy=x, a.test", ""),
             ("http://a.test", "http_proxy=p;NO_PROXY=.a.test", ""),

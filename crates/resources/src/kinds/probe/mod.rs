@@ -1,10 +1,12 @@
-//! The kind `probe`: waits until a port, a URL or a path is there, and changes nothing.
+//! The kind `probe`: waits until a port, a URL or a path is there, or until a command succeeds. It
+//! changes nothing.
 //!
 //! No event says that a server has become ready, so a probe tries again until it succeeds. With
 //! `every`, it goes on checking afterwards.
 
 mod certificate;
 mod checks;
+mod command;
 mod headers;
 mod page;
 mod proxy;
@@ -25,8 +27,9 @@ use crate::kind::fields::Reader;
 use crate::kind::health::Monitor;
 use crate::kind::{
     Ability, Conduct, Context, FieldDef, FieldError, Harm, Kind, Notation, Outcome, Power,
-    Reporter, Resource, Source, Watch,
+    Relations, Reporter, Resource, Source, Watch,
 };
+use crate::kinds::exec::command_warnings;
 use quorate_base::ident::ResourceId;
 use quorate_base::spec::Fields;
 
@@ -40,6 +43,8 @@ const ATTEMPT_LIMIT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause between two attempts after a run has failed.
 const RECOVERY_INTERVAL: Duration = Duration::from_secs(3);
+
+const COMMAND: Ability = Ability::named("probe.cmd");
 
 const FIELDS: &[FieldDef] = &[
     FieldDef::int("port", "a TCP port that must accept a connection"),
@@ -65,8 +70,31 @@ const FIELDS: &[FieldDef] = &[
     .also_called("status_code"),
     FieldDef::text("contains", "a string that the first MiB of the response must contain"),
     FieldDef::text("path", "a file or socket that must exist").also_called("dest destination"),
-    FieldDef::state("`absent` waits until the port, URL or path is unavailable; default: `exists`")
-        .in_ansible(&[("present", "exists"), ("started", "exists"), ("stopped", "absent")]),
+    FieldDef::text(
+        "cmd",
+        "a command that must exit with 0, and that also runs in a dry run; it is split at white \
+         space unless `args` or `shell` is set",
+    )
+    .since(COMMAND)
+    .also_called("command exec test"),
+    FieldDef::list("args", "with `cmd`: arguments, passed unchanged").since(COMMAND),
+    FieldDef::text("shell", "with `cmd`: a shell such as `/bin/sh`").since(COMMAND),
+    FieldDef::text("cwd", "with `cmd`: the working directory, as an absolute path").since(COMMAND),
+    FieldDef::map("env", "with `cmd`: environment variables, in addition to the agent's own")
+        .since(COMMAND)
+        .also_called("environment"),
+    FieldDef::text("user", "with `cmd`: run it as this user (name or ID); needs root")
+        .since(COMMAND)
+        .also_called("become_user"),
+    FieldDef::text("group", "with `cmd`: run it with this group (name or ID); needs root")
+        .since(COMMAND),
+    FieldDef::flag("supplementary_groups", "also give the command the other groups of `user`")
+        .since(COMMAND),
+    FieldDef::state(
+        "`absent` waits until the port, URL or path is unavailable, or the command fails; \
+         default: `exists`",
+    )
+    .in_ansible(&[("present", "exists"), ("started", "exists"), ("stopped", "absent")]),
     FieldDef::seconds("timeout", "seconds to wait for the first successful check; default: 60"),
     FieldDef::text(
         "certificate",
@@ -87,17 +115,15 @@ const FIELDS: &[FieldDef] = &[
     .since(Ability::Health),
     FieldDef::text(
         "check_timeout",
-        "the time limit for one check; default: the value of `every`, but between 2s and 10s",
+        "the time limit for one check, after which a command and its child processes are killed; \
+         default: the value of `every`, but between 2s and 10s",
     )
     .written_as(Notation::Duration)
     .since(Ability::Health),
 ];
 
-const FOREIGN_FIELDS: &[(&str, &str)] = &[(
-    "cmd command script exec args",
-    "a probe runs no command; check the service's `port` or `url`, or wait for the command \
-         with an `exec` that has `meta: {retry: 10, delay: 2s}`",
-)];
+const FOREIGN_FIELDS: &[(&str, &str)] =
+    &[("script", "install the script with a `file` resource, and name its path in `cmd`")];
 
 const CONDUCT: Conduct = Conduct {
     // Another host could make this one send requests to services that only it can reach.
@@ -113,6 +139,7 @@ pub(super) static KIND: Kind = Kind {
     sealable: &["url", "headers"],
     // A failed probe recovers by itself, and one more run would wait for its whole timeout.
     checks_first: false,
+    warnings: |_, fields| command_warnings(fields),
     other_names: "wait_for uri healthcheck health_check",
     foreign_fields: FOREIGN_FIELDS,
     ..Kind::new(PROBE, CONDUCT, FIELDS, build)
@@ -225,6 +252,11 @@ impl Resource for Probe {
 
     fn monitor(&self) -> Option<Box<dyn Monitor>> {
         Some(Box::new(Checks { schedule: self.schedule?, probe: self.clone() }))
+    }
+
+    fn relations(&self) -> Option<Relations> {
+        let Target::Command(line) = &self.target else { return None };
+        Relations::of_accounts(line.user.as_deref(), line.group.as_deref())
     }
 
     fn fresh(&self) -> Option<Arc<dyn Resource>> {

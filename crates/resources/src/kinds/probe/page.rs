@@ -207,11 +207,14 @@ impl Visit<'_> {
         })
     }
 
-    fn send(&self, proxy: Option<Proxy>) -> Result<Response<Body>, Error> {
+    fn send(&self, mut proxy: Option<Proxy>) -> Result<Response<Body>, Error> {
         let mut request = self.agent.get(&self.hop.url);
         if self.is_at_own_server() {
             for (name, value) in &self.page.headers.all {
                 request = request.header(name, value);
+            }
+            if self.page.headers.site_name().is_some() {
+                proxy = proxy.as_ref().map(proxy::as_tunnel).transpose()?;
             }
         }
 

@@ -46,6 +46,19 @@ fn is_own(address: SocketAddr) -> bool {
     chosen.is_ok_and(|chosen| chosen.ip() == ip)
 }
 
+/// The same proxy as a tunnel. A proxy that forwards a request replaces its `Host` with the server
+/// in the URL.
+pub(super) fn as_tunnel(proxy: &Proxy) -> Result<Proxy, Error> {
+    let mut builder = Proxy::builder(proxy.protocol()).host(proxy.host()).port(proxy.port());
+    if let Some(user) = proxy.username() {
+        builder = builder.username(user);
+    }
+    if let Some(password) = proxy.password() {
+        builder = builder.password(password);
+    }
+    builder.force_tunnel(true).build()
+}
+
 /// Whether a working proxy reports that it cannot reach the server.
 pub(super) fn finds_no_server(error: &Error) -> bool {
     // The library has the status of a refused tunnel only in its text.

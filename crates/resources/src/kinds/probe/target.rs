@@ -8,10 +8,13 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 use tokio::net::TcpStream;
 
+use super::command;
 use super::page::{HttpClient, Page};
 use crate::kind::fields::Reader;
+use crate::kinds::exec::main_command;
 use crate::kinds::file::download::server_of;
 use crate::machine::atomic_write::reason;
+use crate::machine::process::Line;
 use quorate_base::task;
 
 /// The time limit of a request only frees its thread, and expires after that of the attempt.
@@ -46,6 +49,7 @@ pub(super) enum Target {
     Port { host: String, port: u16 },
     Page(Box<Page>),
     Path(PathBuf),
+    Command(Box<Line>),
 }
 
 impl fmt::Display for Target {
@@ -54,6 +58,7 @@ impl fmt::Display for Target {
             Target::Port { host, port } => write!(f, "port {port} of {host}"),
             Target::Page(page) => f.write_str(&server_of(&page.url)),
             Target::Path(path) => write!(f, "{}", path.display()),
+            Target::Command(line) => write!(f, "the command `{line}`"),
         }
     }
 }
@@ -69,19 +74,31 @@ impl Target {
     pub(super) fn read(reader: &mut Reader<'_>) -> Option<Target> {
         reader.need(&["host"], "port");
         reader.need(&["status", "contains", "certificate", "headers"], "url");
-        match (reader.has("port"), reader.text("url"), reader.absolute("path")) {
-            (true, None, None) => read_port(reader),
-            (false, Some(url), None) => Some(Target::Page(Box::new(Page::read(url, reader)?))),
-            (false, None, Some(path)) => Some(Target::Path(path)),
+        reader.need(&command::RELATED_FIELDS, "cmd");
+        let path = reader.absolute("path");
+        match (reader.has("port"), reader.text("url"), path, reader.text("cmd")) {
+            (true, None, None, None) => read_port(reader),
+            (false, Some(url), None, None) => {
+                Some(Target::Page(Box::new(Page::read(url, reader)?)))
+            }
+            (false, None, Some(path), None) => Some(Target::Path(path)),
+            (false, None, None, Some(cmd)) => {
+                Some(Target::Command(Box::new(main_command(cmd, reader))))
+            }
             _ => {
-                let message = "a `probe` needs exactly one of `port`, `url` and `path`".to_owned();
-                reader.refuse("url", message, "name one thing to wait for");
+                let message = "a `probe` needs exactly one of `port`, `url`, `path` and `cmd`";
+                reader.refuse("url", message.to_owned(), "name one thing to wait for");
                 None
             }
         }
     }
 
     pub(super) async fn reach(&self, client: &HttpClient, limit: Duration) -> Result<(), Unready> {
+        // A command has its own time limit, so that the reason can quote what it has printed.
+        if let Target::Command(line) = self {
+            return command::check(line, limit).await;
+        }
+
         let start = Instant::now();
         let (if_stalled, stall_reasons) = mpsc::channel();
         let attempt = async {
@@ -100,6 +117,7 @@ impl Target {
                     });
                     fetched.await.map_err(std::io::Error::other)??;
                 }
+                Target::Command(_) => {}
             }
             Ok(())
         };

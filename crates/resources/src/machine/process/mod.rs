@@ -19,7 +19,7 @@ use nix::unistd::Pid;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdout, Command};
 use tokio::task::JoinSet;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::sync::CancellationToken;
 
 use self::identity::Identity;
@@ -241,6 +241,31 @@ pub(crate) async fn finish(
     finish_with(running, line, limits, cancel, CapturedOutput::stdout).await
 }
 
+/// Runs a command that is repeated, and kills all that is left of its process group afterwards.
+/// If the command has not ended within `limit`, the result has neither a code nor a signal.
+pub(crate) async fn run_check(line: &Line, limit: Duration) -> Result<Ended, String> {
+    let deadline = Instant::now() + limit;
+    let too_slow = |_| format!("cannot run `{line}`: looking up its `user` takes too long");
+    let mut running = timeout_at(deadline, Running::start(line)).await.map_err(too_slow)??;
+    let (mut pumps, output) = capture(&mut running, CapturedOutput::stdout);
+
+    // Unlike `Running::wait`, this leaves the group to be killed by the drop. Nothing waits for
+    // the killed processes, because one that hangs on a dead disk may never exit.
+    let status = timeout_at(deadline, running.child.wait()).await.ok().transpose();
+    drop(running);
+    let status = status.map_err(|error| format!("cannot wait for `{line}`: {error}"))?;
+
+    drain(&mut pumps).await;
+    let CapturedOutput { output, tail, .. } = std::mem::take(&mut *lock(&output));
+    Ok(Ended {
+        code: status.and_then(|status| status.code()),
+        signal: status.and_then(|status| status.signal()),
+        tail: tail.text(),
+        output,
+        ..Ended::default()
+    })
+}
+
 /// Like [`run`], but keeps the standard output out of all messages.
 pub(crate) async fn run_private(
     line: &Line,
@@ -251,6 +276,22 @@ pub(crate) async fn run_private(
     finish_with(running, line, limits, cancel, CapturedOutput::private_stdout).await
 }
 
+/// Begins to read both outputs of a process.
+fn capture(
+    running: &mut Running,
+    keep_stdout: fn(&mut CapturedOutput, &[u8]),
+) -> (JoinSet<()>, Arc<Mutex<CapturedOutput>>) {
+    let output = Arc::new(Mutex::new(CapturedOutput::default()));
+    let mut pumps = JoinSet::new();
+    if let Some(stdout) = running.stdout.take() {
+        task::spawn_in(&mut pumps, pump(stdout, keep_stdout, Arc::clone(&output)));
+    }
+    if let Some(stderr) = running.stderr.take() {
+        task::spawn_in(&mut pumps, pump(stderr, CapturedOutput::stderr, Arc::clone(&output)));
+    }
+    (pumps, output)
+}
+
 async fn finish_with(
     mut running: Running,
     line: &Line,
@@ -258,14 +299,7 @@ async fn finish_with(
     cancel: &CancellationToken,
     keep_stdout: fn(&mut CapturedOutput, &[u8]),
 ) -> Result<Ended, String> {
-    let said_so_far = Arc::new(Mutex::new(CapturedOutput::default()));
-    let mut pumps = JoinSet::new();
-    if let Some(stdout) = running.stdout.take() {
-        task::spawn_in(&mut pumps, pump(stdout, keep_stdout, Arc::clone(&said_so_far)));
-    }
-    if let Some(stderr) = running.stderr.take() {
-        task::spawn_in(&mut pumps, pump(stderr, CapturedOutput::stderr, Arc::clone(&said_so_far)));
-    }
+    let (mut pumps, said_so_far) = capture(&mut running, keep_stdout);
     let too_late = async {
         match limits.time {
             Some(limit) => sleep(limit).await,

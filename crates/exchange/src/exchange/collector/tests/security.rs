@@ -292,3 +292,24 @@ fn frozen_resource_outside_edited_rule_is_dropped() {
     let unnamed = rule("/").replace("rule: r, ", "");
     assert!(mistakes(&unnamed)[0].contains("add `rule: NAME`"));
 }
+
+#[test]
+fn probe_with_a_command_is_rejected_whatever_the_rule_allows() {
+    let head = "rule: r, kind: probe, where: {host: h9}, allow: [power, unauthenticated]";
+    let collect = |rest: &str, field| {
+        let exports = vec![export("h9", "probe[p]", &[], &[field])];
+        super::site(exports, &format!("collect:\n- {{{head}{rest}}}\n")).run()
+    };
+    assert_eq!(ids(&collect("", ("url", "http://h9/"))), ["probe[p]"]);
+
+    let gather = ", gather: {kind: probe, name: all, cmd: '{{ exports[0].name }}'}";
+    for (rest, field) in [
+        ("", ("cmd", "reboot")),
+        (", set: {cmd: 'true'}", ("shell", "/sbin/reboot")),
+        (gather, ("url", "http://h9/")),
+    ] {
+        let found = collect(rest, field);
+        assert_eq!(ids(&found), [""; 0], "{rest}");
+        assert!(found.messages[0].contains("cannot have `cmd`"), "{:?}", found.messages);
+    }
+}

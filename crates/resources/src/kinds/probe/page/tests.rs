@@ -137,6 +137,17 @@ fn server_is_asked_directly_if_the_proxy_is_dead() {
 }
 
 #[test]
+fn proxy_gets_no_chance_to_replace_the_host_header() {
+    let (proxy, to_proxy) = server(&["403 No tunnel\r\n\r\n"]);
+    let (address, to_server) = server(&[OK]);
+    let site = headers(&[("Host", "shop.invalid")]);
+    fetch(&format!("http://{address}/"), Some(proxy), &[site]).unwrap();
+
+    assert!(to_proxy.recv().unwrap().starts_with(&format!("CONNECT {address} ")));
+    assert!(to_server.recv().unwrap().contains("host: shop.invalid"));
+}
+
+#[test]
 fn only_a_working_proxy_shows_that_a_server_is_absent() {
     let (address, _socket) = closed_port();
     for scheme in ["http", "https"] {
