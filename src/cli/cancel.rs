@@ -20,9 +20,9 @@ Examples:
   quorate cancel 5151c0ffee42            stop this job on all hosts
   quorate cancel 5151c0ffee42 --on db1   stop it on one host
 
-Each host kills the job's command and its child processes. A host that has already begun a reboot \
-or an upgrade finishes it. Hosts that have not started the job will never start it, even with \
---resume.
+Each host kills the job's command and its child processes, or gives up a reboot that still waits \
+for its turn. A host that has already begun to shut down or to upgrade finishes that. Hosts that \
+have not started the job will never start it, even with --resume.
 
 With --json, the key `job` gives the result for each host that answered: `stopped`, `prevented`, \
 `ended` or `running`.

@@ -383,6 +383,10 @@ fn command_runs_drained_and_stops_at_a_host_that_it_breaks() {
     restart_by_hand(&cluster, "rm ok").exits(6).says("did not recover within 5 s");
     assert!(cluster.path("h3", "ok").exists());
     loads(&cluster, "h3;");
+
+    // A command that does not cure the host is no success either.
+    restart_by_hand(&cluster, "touch tried").exits(6).says("did not recover within 5 s");
+    assert!(!cluster.path("h3", "tried").exists());
 }
 
 #[test]

@@ -67,7 +67,8 @@ impl JobFolder {
         self.paths().find(|path| path.exists()).unwrap_or_else(on_disk)
     }
 
-    /// Takes the name of the operator who cancels the job. Only a running command has this pipe.
+    /// Takes the name of the operator who cancels the job. Only a running command has this pipe,
+    /// and a reboot that waits for its turn.
     pub(super) fn cancel_pipe(&self) -> PathBuf {
         self.path().join(CANCEL)
     }
@@ -89,7 +90,7 @@ impl JobFolder {
                 fs::create_dir(draft.join("work"))?;
                 fs::write(draft.join("work/package"), package)?;
             }
-            if matches!(job.task, Task::Command { .. }) {
+            if matches!(job.task, Task::Command { .. } | Task::Reboot { .. }) {
                 mkfifo(&draft.join(CANCEL), Mode::S_IRUSR | Mode::S_IWUSR)?;
             }
 

@@ -58,14 +58,14 @@ pub(crate) async fn run(folder: &JobFolder) -> io::Result<()> {
             };
             let command = command::execute(words, user.as_deref(), stop);
             if job.drain {
-                turn::run_command(folder, command, canceller(folder)).await
+                turn::run_command(folder, job.force, command, canceller(folder)).await
             } else {
                 command.await
             }
         }
         Task::Remove { uninstall } => ended(removal::remove(&folder.state_dir, *uninstall).await),
         _ if !controls_systemd() => Err(io::Error::other("its agent needs root and systemd")),
-        Task::Reboot { if_needed } => reboot::reboot(folder, *if_needed).await,
+        Task::Reboot { if_needed } => reboot::reboot(folder, *if_needed, canceller(folder)).await,
         Task::Package(_) => ended(upgrade::quorate(folder, None).await),
         Task::Version(version) => ended(upgrade::quorate(folder, Some(version)).await),
         Task::Etcd(_) => ended(upgrade::etcd(folder).await),

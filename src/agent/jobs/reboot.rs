@@ -14,7 +14,12 @@ use crate::installation::run;
 use quorate_exchange::jobs::{End, Outcome};
 use quorate_exchange::questions::DrainQuery;
 
-pub(super) async fn reboot(folder: &JobFolder, if_needed: bool) -> io::Result<Outcome> {
+/// `cancelled` ends the wait for the turn.
+pub(super) async fn reboot(
+    folder: &JobFolder,
+    if_needed: bool,
+    cancelled: impl Future<Output = io::Result<String>>,
+) -> io::Result<Outcome> {
     if if_needed && !is_needed().await? {
         return Ok(End::NotNeeded.into());
     }
@@ -22,9 +27,16 @@ pub(super) async fn reboot(folder: &JobFolder, if_needed: bool) -> io::Result<Ou
         return Ok(End::Failed(inhibitor).into());
     }
 
-    let outcome = match drain(folder).await {
+    let drained = tokio::select! {
+        biased;
+        Ok(by) = cancelled => Err(End::cancelled(&by)),
+        drained = drain(folder) => drained.map_err(End::Failed),
+    };
+    // Without its pipe, the job counts as one that cannot be stopped. An older agent makes none.
+    drop(fs::remove_file(folder.cancel_pipe()));
+    let outcome = match drained {
         Ok(failed_drain) => shut_down(folder, failed_drain).await,
-        Err(why) => Ok(End::Failed(why).into()),
+        Err(end) => Ok(end.into()),
     };
     if !matches!(outcome, Ok(Outcome { end: End::Rebooted, .. })) {
         turn::ask_drain(&folder.state_dir, DrainQuery::NoReboot).await;

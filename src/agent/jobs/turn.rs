@@ -65,16 +65,18 @@ pub(super) async fn take(state_dir: &Path, needs_agent: bool) -> Result<TakenTur
     }
 }
 
-/// Runs a command in the host's turn, and waits until the host serves as it did before. `cancelled`
-/// ends the wait for the turn.
+/// Runs a command in the host's turn, and waits until the host is healthy. `cancelled` ends the
+/// wait for the turn.
 pub(super) async fn run_command(
     folder: &JobFolder,
+    is_forced: bool,
     command: impl Future<Output = io::Result<Outcome>>,
     cancelled: impl Future<Output = io::Result<String>>,
 ) -> io::Result<Outcome> {
     let state_dir = &folder.state_dir;
     let _only_job = wait_for_other_jobs(state_dir).await?;
-    let before = gaps(state_dir, false).await;
+    // A forced command also runs during maintenance, when the host is meant to stay out.
+    let excused = if is_forced { gaps(state_dir, false).await } else { None };
     let turn = tokio::select! {
         turn = take(state_dir, true) => turn.map_err(End::Failed),
         Ok(by) = cancelled => Err(End::cancelled(&by)),
@@ -93,7 +95,7 @@ pub(super) async fn run_command(
 
     let mut outcome = Outcome { failed_drain: turn.failed_drain, ..outcome? };
     if outcome.end.is_success()
-        && let Err(why) = await_service(state_dir, &before.unwrap_or_default()).await
+        && let Err(why) = await_service(state_dir, &excused.unwrap_or_default()).await
     {
         outcome.end = End::Failed(format!("the command has exited with 0, but {why}"));
     }
@@ -123,13 +125,12 @@ async fn gaps(state_dir: &Path, recheck: bool) -> Option<Vec<ServiceGap>> {
     ask(state_dir, Query::ServiceGaps { recheck }).await
 }
 
-/// What did not work `before` the command does not count.
-async fn await_service(state_dir: &Path, before: &[ServiceGap]) -> Result<(), String> {
+async fn await_service(state_dir: &Path, excused: &[ServiceGap]) -> Result<(), String> {
     let start = Instant::now();
     loop {
         match gaps(state_dir, false).await {
             Some(mut open) => {
-                open.retain(|gap| !before.iter().any(|old| old.subject == gap.subject));
+                open.retain(|gap| !excused.iter().any(|old| old.subject == gap.subject));
                 let Some(limit) = open.iter().map(|gap| gap.limit_seconds).max() else {
                     return Ok(());
                 };

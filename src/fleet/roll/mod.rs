@@ -412,7 +412,7 @@ impl Roll<'_> {
             }
             let open = self.hosts(Stage::Started);
             let mut why = format!("for {}", listed(&open));
-            if self.job.drain {
+            if self.job.drain || matches!(self.job.task, Task::Reboot { .. }) {
                 why.push_str("; `quorate lock list` shows whether a host waits for its turn");
             }
             if open.is_empty() || !waiting.again(&why).await {
