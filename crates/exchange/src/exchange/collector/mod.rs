@@ -500,14 +500,16 @@ impl Context<'_> {
         let violations = holds.expect(self, judged, &waits.blocked, &mut earlier, &mut delays);
         let sorted = Sorted::of(self.rules.all.len(), self.me, judged, &earlier);
         let Sorted { mut candidates, mut held, sealed_for_others, unselected, gathered } = sorted;
-        gather::all(self, gathered, &waits.blocked, holds, &mut candidates, &mut held);
         let mut guarded = BTreeSet::new();
+        for violation in violations.iter().filter(|violation| violation.applied.is_none()) {
+            guarded.insert(Arc::clone(violation.rule()));
+        }
+        // A template may rely on `expect`, as `exports[0]` does.
+        let incomplete = &waits.blocked | &guarded;
+        gather::all(self, gathered, &incomplete, holds, &mut candidates, &mut held);
         let mut kept_hosts = KeptHosts::new();
         for violation in &violations {
             violation.enforce(self, &mut candidates, &mut messages);
-            if violation.applied.is_none() {
-                guarded.insert(Arc::clone(violation.rule()));
-            }
             if violation.is_reported() {
                 kept_hosts.insert(Arc::clone(violation.rule()), violation.kept_hosts.clone());
                 held_rules.insert(Arc::clone(violation.rule()));
