@@ -120,7 +120,8 @@ struct Manner {
 }
 
 fn parse_serial(text: &str) -> Result<Step, &'static str> {
-    text.parse().map_err(|_| "write a number above 0, a percentage such as 25%, or `all`")
+    let count = text.parse().ok().filter(|step| !matches!(step, Step::Hosts { .. }));
+    count.ok_or("write a number above 0, a percentage such as 25%, or `all`")
 }
 
 /// Arguments of `exec`.
@@ -399,12 +400,7 @@ impl Manner {
             job: Job { by: connected.by, ..job.clone() },
             package: stored.map_or(&[], |package| &package.bytes),
             gate: (!work.is_ungated).then_some(gate),
-            serial: match self.serial {
-                Step::Count(count) => count,
-                Step::Percent(percent) => (hosts.len() * percent).div_ceil(100),
-                Step::All => hosts.len(),
-            }
-            .max(1),
+            serial: self.serial.count(hosts.len()).max(1),
             wait: self.wait,
             is_resumed: self.resume.is_some(),
             keep_going: work.keep_going,

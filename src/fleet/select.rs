@@ -42,15 +42,16 @@ pub(crate) async fn select(
     let hosts: Vec<HostName> = known.hosts.keys().cloned().collect();
     let on: Vec<String> =
         on.iter().map(|word| if word == "all" { "*".into() } else { word.clone() }).collect();
-    let patterns = patterns(&on, (&hosts, "host"), directory.as_ref(), &known)?;
+    let patterns = patterns(("--on", &on), (&hosts, "host"), directory.as_ref(), &known)?;
     let patterns = Globs::new(&patterns).map_err(invalid)?;
     let hosts = known.among(hosts.iter().filter(|host| patterns.matches(host.as_str())));
     Ok((known, hosts))
 }
 
-/// Turns the values of `--on` into patterns. Each must match one of `hosts`, called `what`.
+/// Turns the values of a flag such as `--on` into patterns. Each must match one of `hosts`, called
+/// `what`.
 pub(crate) fn patterns(
-    on: &[String],
+    (flag, on): (&str, &[String]),
     (hosts, what): (&[HostName], &str),
     directory: Option<&Directory>,
     known: &Known,
@@ -76,7 +77,7 @@ pub(crate) fn patterns(
 
         if found.is_empty() {
             let next = advice(word, hosts, &Vec::from_iter(groups().into_keys()), known);
-            return Err(invalid(format!("--on {}: matches no {what}; {next}", shown(word))));
+            return Err(invalid(format!("{flag} {}: matches no {what}; {next}", shown(word))));
         }
         let new: Vec<String> = found.into_iter().filter(|it| !patterns.contains(it)).collect();
         patterns.extend(new);

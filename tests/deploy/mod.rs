@@ -20,6 +20,7 @@ mod locks;
 mod losing;
 mod mcl;
 mod moving;
+mod order;
 mod planning;
 mod probing;
 mod rejecting;

@@ -123,6 +123,7 @@ impl World {
             steps: steps.to_vec(),
             wait: WAIT,
             quiet_time: WAIT,
+            ..RolloutSettings::default()
         };
         self.deployer.command = Some(DeployCommand::new(goal, settings, self.now));
         self.plan(self.now, 0, Happening::Deployer);

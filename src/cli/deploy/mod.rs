@@ -13,6 +13,7 @@ mod plan;
 mod progress;
 mod rollback;
 mod show;
+mod steps;
 mod submit;
 mod undone;
 
@@ -43,6 +44,8 @@ use quorate_exchange::deploy::progress::{HostState, KnownHost};
 use quorate_exchange::deploy::rollout::{self, RolloutSettings};
 use quorate_exchange::deploy::{Deploys, Directory, Step};
 
+const DEFAULT_WAIT: Duration = Duration::from_mins(1);
+
 const EXAMPLES: &str = "\
 Examples:
   quorate deploy                          deploy this directory to all hosts
@@ -52,6 +55,8 @@ Examples:
   quorate deploy --on group:web site/     deploy to a group of the site
   quorate deploy --age-identity key site/ deploy a site with secrets
   quorate deploy --steps 1,10%,all site/  deploy in steps; roll back on failure
+  quorate deploy --steps db2,db1,all site/
+                                          deploy to the hosts in this order
   quorate deploy --steps 1,all --healthy-for 1m site/
                                           watch each step for one minute
   quorate deploy status                   show which host runs which deploy
@@ -168,10 +173,13 @@ struct Submit {
     diff: bool,
     /// Deploy in steps, such as `1,10%,all`, and roll back if a host fails
     ///
-    /// Each value says how many hosts have the deploy after that step, so `1,3` deploys to one
-    /// host, and then to two more. Only hosts that are online and would change are counted. If the
-    /// last step contains a change that no host has tried yet, the command adds an earlier step
-    /// that tries this change.
+    /// A number says how many hosts have the deploy after that step, so `1,3` deploys to one host,
+    /// and then to two more. Only hosts that are online and would change are counted. Hosts that
+    /// gain a service come first, and those that lose one come last. If the last step contains a
+    /// change that no host has tried yet, the command adds an earlier step that tries this change.
+    ///
+    /// A value can also name hosts as in --on, such as `db2,db1,group:web`. The steps then keep
+    /// this order, and a rollback reverses it. End the list with `all` to reach the other hosts.
     ///
     /// If a step changes resources that its hosts export, it also waits until other hosts have
     /// collected the changes. A paused host does not cause a rollback, and neither does an earlier
@@ -230,23 +238,28 @@ struct Submit {
 
 #[derive(clap::Args)]
 struct Output {
-    /// How long to wait for the hosts
-    #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = flags::seconds(0..))]
-    wait: Duration,
+    /// How long to wait for the hosts [default: 1m, plus the longest `timeout` of their probes]
+    #[arg(long, value_name = "DURATION", value_parser = flags::seconds(0..))]
+    wait: Option<Duration>,
     #[arg(shared = Flag::Json)]
     json: bool,
 }
 
 impl Output {
+    fn wait(&self) -> Duration {
+        self.wait.unwrap_or(DEFAULT_WAIT)
+    }
+
     fn must_wait_if(&self, has_steps: bool) -> Result<(), CommandError> {
-        if self.wait.is_zero() && has_steps { Err(outcome::steps_need_wait()) } else { Ok(()) }
+        if self.wait().is_zero() && has_steps { Err(outcome::steps_need_wait()) } else { Ok(()) }
     }
 
     fn settings(&self, steps: &[Step], connected: &Connected) -> RolloutSettings {
         RolloutSettings {
             by: connected.by.clone(),
             steps: steps.to_vec(),
-            wait: self.wait,
+            wait: self.wait(),
+            waits_for_probes: self.wait.is_none(),
             quiet_time: progress::quiet_time(),
         }
     }
@@ -405,8 +418,12 @@ fn chosen(
     // A script that deploys to a host with the name `all` must not reach the others.
     let means_all = |word: &String| word == "all" && hosts.iter().all(|it| it.as_str() != word);
     let named = Vec::from_iter(on.iter().filter(|word| !means_all(word)).cloned());
-    let patterns =
-        patterns(&named, (&hosts, "host that follows deploys"), Some(&source.directory), known)?;
+    let patterns = patterns(
+        ("--on", &named),
+        (&hosts, "host that follows deploys"),
+        Some(&source.directory),
+        known,
+    )?;
     if on.is_empty() || on.iter().any(means_all) {
         return Ok(None);
     }

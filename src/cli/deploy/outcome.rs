@@ -21,7 +21,9 @@ const OVERTAKEN: &str = "somebody else has deployed or rolled back at the same t
 pub(super) fn deploy_text(result: &DeployResult, palette: Palette) -> String {
     let step = &result.last_step;
     let errors = step.errors.iter().map(|(host, text)| (host, text.clone()));
+    let stopped = "the change has failed here, and is stopped for the other hosts";
     show::states(&step.states, Some(result.id), palette)
+        + &remote::lines(step.stopping.iter().map(|host| (host, stopped.to_owned())))
         + &collector_lines(step)
         + &remote::lines(errors)
 }
@@ -91,6 +93,17 @@ fn cause(cause: StopCause) -> CommandError {
             "the turn of {} has not come; nothing was rolled back, so repeat the command \
              later",
             names(&hosts)
+        )),
+        StopCause::WrongOrder { waiting, needed } => failed(format!(
+            "the turn of {} cannot come before {needed} has the deploy; nothing was rolled back, \
+             so repeat the command with {needed} first in --steps",
+            names(&waiting)
+        )),
+        StopCause::StoppedChange { waiting, failed_on } => failed(format!(
+            "the turn of {} cannot come, because the same change has failed on {1}; nothing was \
+             rolled back, so deploy a fix, or run `quorate lock release {1}` to try it again",
+            names(&waiting),
+            shown(&failed_on)
         )),
         StopCause::Offline(hosts) => failed(format!(
             "the agent on {} is offline; start it, or leave out --require-online{NOTHING_DEPLOYED}",

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::{
     Output, READ_EXIT_CODES, Submit, accept, chosen, consent, live, read_source, show,
-    some_host_follows, with_new,
+    some_host_follows, steps, with_new,
 };
 use crate::cli::connection::Connection;
 use crate::cli::flags::{self, Flag, Shared as _};
@@ -20,6 +20,7 @@ use crate::fleet::deploy::{names, source};
 use crate::fleet::known::Known;
 use crate::stderr::tell;
 use quorate_base::duration;
+use quorate_exchange::deploy::Step;
 use quorate_resources::undo;
 
 const EXAMPLES: &str = "\
@@ -62,6 +63,8 @@ pub(in crate::cli) struct Plan {
     /// The flags of `deploy --dry-run` that the advised command must keep, each after a space.
     #[arg(skip)]
     rollout_flags: String,
+    #[arg(skip)]
+    steps: Vec<Step>,
     #[command(flatten)]
     connection: Connection,
 }
@@ -88,10 +91,11 @@ impl Plan {
             diff: submit.diff,
             live: false,
             age_identity: submit.age_identity,
-            wait: output.wait,
+            wait: output.wait(),
             allow_incomplete: submit.allow_incomplete,
             json: output.json,
             rollout_flags,
+            steps: submit.steps,
             connection,
         }
     }
@@ -106,6 +110,7 @@ impl Plan {
         source.checkout = source::checkout(&path);
         some_host_follows(&known, &connected)?;
         let on = chosen(&self.on, &source, &known)?;
+        steps::resolve(&self.steps, on.as_deref(), Some(&source.directory), &known)?;
 
         // The check needs the keys of the secrets that hold a map, which sealing adds.
         let secrets = Secrets::of(&source, &known, store).await?;

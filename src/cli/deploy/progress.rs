@@ -31,6 +31,11 @@ pub(super) fn print(progress: RolloutProgress, checked: &Checked, output: &Outpu
              when it returns\n",
             names(&hosts)
         )),
+        RolloutProgress::NoWayBack(target) => tell(format_args!(
+            "warning: a failed step will not be rolled back, because {}; this deploy then stays \
+             on the hosts that it has reached\n",
+            advice::finding(&target)
+        )),
         RolloutProgress::StepForward { number, count, on } => {
             let hosts = on.map_or_else(|| "all hosts".to_owned(), |on| on.join(", "));
             output.progress(format_args!("step {number}/{count}  {hosts}\n"));
@@ -109,8 +114,8 @@ fn excuse_lines(excuses: Vec<(HostName, RolloutExcuse)>) -> String {
     for (host, excuse) in excuses {
         let text = match excuse {
             RolloutExcuse::Paused(pause) => format!("{pause}; the steps do not wait for that"),
-            RolloutExcuse::Sick => {
-                "a service is already sick; if it stays sick, that causes no rollback".to_owned()
+            RolloutExcuse::Unhealthy => {
+                "a service is already unhealthy; that alone causes no rollback".to_owned()
             }
             RolloutExcuse::OldFailure(name) => {
                 format!(

@@ -5,7 +5,7 @@ use serde_json::{Value as Json, json};
 
 use super::consent::{self, Consent};
 use super::console::DeployConsole;
-use super::{EXIT_HOSTS, Output, outcome, show};
+use super::{EXIT_HOSTS, Output, outcome, show, steps};
 use crate::cli::flags::{Flag, Shared as _};
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::fleet::connection::Connected;
@@ -43,6 +43,10 @@ pub(super) struct Options {
     /// the command continues with steps of the same size as the last one. A step ends when its
     /// hosts have applied the earlier deploy, or when --wait expires. The rollback continues even
     /// if a host fails.
+    ///
+    /// A value can also name hosts, as in --on. If the deploy's own steps named hosts, these hosts
+    /// go back last and in the reverse order, even without this flag. To overrule that, name the
+    /// hosts here, or pass `all` or `--wait 0`.
     #[arg(long, value_name = "HOSTS", value_delimiter = ',')]
     pub(super) steps: Vec<Step>,
     /// Only show what the rollback would change on each host
@@ -66,7 +70,8 @@ pub(super) async fn run(
 
     let request =
         RollbackRequest { from: options.from, to: options.to, is_dry_run: options.dry_run };
-    let settings = output.settings(&options.steps, connected);
+    let steps = steps::resolve_for_rollback(&options.steps, &known, &*connected.store).await?;
+    let settings = output.settings(&steps, connected);
     let machine = RolloutMachine::new(RolloutGoal::Rollback(request), settings);
     let mut console = DeployConsole {
         output,

@@ -376,7 +376,7 @@ pub(super) fn numbers(ids: &[u64]) -> String {
 /// The flag for these steps, after a space. Empty if there are none.
 pub(super) fn steps_flag(steps: &[Step]) -> String {
     let steps = Vec::from_iter(steps.iter().map(ToString::to_string));
-    if steps.is_empty() { String::new() } else { format!(" --steps {}", steps.join(",")) }
+    if steps.is_empty() { String::new() } else { format!(" --steps {}", word(&steps.join(","))) }
 }
 
 /// The plan for rolling back the deploys `ids`.

@@ -9,7 +9,7 @@ use serde_json::{Value as Json, json};
 use super::console::{DeployConsole, NewDeploy};
 use super::{
     EXIT_HOSTS, Output, Submit, advice, chosen, consent, outcome, read_source, show,
-    some_host_follows, with_new,
+    some_host_follows, steps, with_new,
 };
 use crate::cli::outcome::{CommandResult, Completed};
 use crate::cli::request::CommandError;
@@ -38,7 +38,7 @@ pub(super) async fn run(
     connected: &Connected,
 ) -> CommandResult {
     output.must_wait_if(!submit.steps.is_empty())?;
-    if submit.healthy_for.is_some() && output.wait.is_zero() {
+    if submit.healthy_for.is_some() && output.wait().is_zero() {
         return Err(CommandError::usage("--healthy-for cannot be used with --wait 0"));
     }
     connected.announce();
@@ -50,6 +50,7 @@ pub(super) async fn run(
     submit.age_identity.iter().try_for_each(|identity| source.must_lack(identity))?;
     some_host_follows(&known, connected)?;
     let on = chosen(&submit.on, &source, &known)?;
+    let steps = steps::resolve(&submit.steps, on.as_deref(), Some(&source.directory), &known)?;
 
     let secrets = Secrets::of(&source, &known, &*connected.store).await?;
     secrets.new_readers().iter().for_each(tell);
@@ -84,7 +85,7 @@ pub(super) async fn run(
         return_after_seconds: submit.return_after.map(flags::whole_seconds),
         healthy_for: submit.healthy_for,
     };
-    let settings = output.settings(&submit.steps, connected);
+    let settings = output.settings(&steps, connected);
     let machine = RolloutMachine::new(RolloutGoal::Deploy(Box::new(request)), settings);
     let consent = &submit.consent;
     let mut console = DeployConsole {
@@ -144,7 +145,7 @@ async fn answer(
 
     // The deploy is over, so a failure to learn about its rules is no error.
     let mut rules = Vec::new();
-    if !output.wait.is_zero() {
+    if !output.wait().is_zero() {
         rules = inquiry::unfulfilled_rules(connected).await.unwrap_or_default();
     }
     if output.json {
@@ -185,6 +186,9 @@ fn document(result: &DeployResult, deploy: &NewDeploy<'_>) -> Json {
         document["undoes"] = undoes.into();
     }
 
+    if !step.stopping.is_empty() {
+        document["stopped_on"] = step.stopping.iter().map(|host| host.as_str()).collect();
+    }
     outcome::add_collectors(&mut document, &result.collectors);
     consent::add_to(&mut document, &deploy.harms);
     document

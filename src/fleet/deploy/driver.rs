@@ -262,6 +262,8 @@ impl<'a> RolloutDriver<'a> {
         Ok(RolloutEvent::Checked(Box::new(RolloutPrediction {
             hosts: checked.hosts.clone(),
             tries: checked.tries.clone(),
+            shifts: checked.shifts.clone(),
+            probe_timeouts: checked.probe_timeouts.clone(),
             old_failures: checked.old_failures.clone(),
             collectors: checked.collectors.clone(),
             damaged: checked.damaged.clone(),

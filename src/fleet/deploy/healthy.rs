@@ -17,7 +17,8 @@ use quorate_exchange::deploy::progress::{HostState, states_since};
 use quorate_exchange::deploy::rollout::Expectation;
 use quorate_exchange::exchange::records::keys;
 
-/// Returns the states of these hosts at their first failure, or `None` after `time`.
+/// Returns the states of these hosts at their first failure, or `None` after `time`. Also
+/// returns `None` as soon as a host has stopped the deploy, because the caller then reads that.
 pub(super) async fn observe(
     store: &Arc<dyn Store>,
     observed: &BTreeSet<HostName>,
@@ -34,6 +35,9 @@ pub(super) async fn observe(
         let states = states_since(&before.hosts, &hosts, &before.deploys, None);
         if states.iter().any(|(host, state)| state.has_failed() && !expected.excuses(host, state)) {
             return Ok(Some(states));
+        }
+        if hosts.values().any(|host| expected.is_stopped_by(host)) {
+            return Ok(None);
         }
         tokio::select! {
             Some(event) = reports.recv() => update_hosts(&mut hosts, event, |it| it.record = None),

@@ -19,6 +19,7 @@ mod record;
 pub mod rollback;
 pub mod rollout;
 pub mod sealed;
+pub mod shifts;
 mod site_files;
 #[cfg(test)]
 mod site_tests;
@@ -36,4 +37,4 @@ pub use self::record::{
     data_prefix, deployer_key, id_of, key, prefix,
 };
 pub use self::site_files::DeployedFiles;
-pub use self::steps::{Changes, Step, StepError, stages};
+pub use self::steps::{Changes, HostWave, Step, StepError, stages};

@@ -9,6 +9,7 @@ mod failures;
 mod mismatch;
 mod moves;
 mod purge;
+mod services;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};

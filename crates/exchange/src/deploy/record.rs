@@ -72,6 +72,9 @@ pub struct DeployRecord {
     /// The number of its steps.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub steps: Option<u32>,
+    /// The patterns of each step that has named its hosts. A rollback reverses this order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub order: Vec<Vec<String>>,
     /// How many resources a host may undo for this deploy. Each site with the keys for undoing has
     /// it, so that the check of the next deploy knows whether it must read this one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -182,6 +185,7 @@ impl DeployRecord {
             recovered: BTreeSet::new(),
             step: None,
             steps: None,
+            order: Vec::new(),
             allow_undo: None,
             optional_digests: true,
             undocmds: None,
@@ -294,6 +298,14 @@ mod tests {
     fn stored_record_keeps_its_subject_and_recovered_hosts() {
         let stored = include_bytes!("../../../../tests/compat/deploy-1-recovered.json");
         assert_eq!(DeployRecord::decode(stored).unwrap().encode(), stored.trim_ascii());
+    }
+
+    #[test]
+    fn stored_record_keeps_the_order_of_its_steps() {
+        let stored = include_bytes!("../../../../tests/compat/deploy-1-order.json");
+        let record = DeployRecord::decode(stored).unwrap();
+        assert_eq!(record.order, [["db2"], ["db1"], ["web*"]]);
+        assert_eq!(record.encode(), stored.trim_ascii());
     }
 
     #[test]

@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::progress::{HostState, KnownHost};
 use super::rollout::Expectation;
+use super::shifts::ServiceShifts;
+use super::steps::{places_in, rank_in};
 use super::{Changes, DeployRecord, Deploys, Step, stages};
 use crate::exchange::acks::Absence;
 use quorate_base::ident::HostName;
@@ -37,10 +39,18 @@ pub fn is_broken(name: &HostName, host: &KnownHost, deploys: &Deploys, old: &Exp
     }
 }
 
+/// What decides the order of the healthy hosts.
+pub struct RollbackSteps<'a> {
+    pub steps: &'a [Step],
+    pub shifts: &'a ServiceShifts,
+    /// See [`DeployRecord::order`]. Its hosts go back last, and `steps` counts only the others.
+    pub reversed: &'a [Vec<String>],
+}
+
 /// Orders the `returning` hosts: first all that are `broken`, and then the others as in a deploy.
 /// A rollback must reach every host, so without `all`, the size of the last step repeats.
 pub fn order(
-    steps: &[Step],
+    wanted: &RollbackSteps<'_>,
     returning: BTreeMap<HostName, Changes>,
     broken: &BTreeSet<HostName>,
     hosts: &BTreeMap<HostName, KnownHost>,
@@ -62,21 +72,43 @@ pub fn order(
     }
     order.steps.push(first);
 
+    let mut named = vec![Vec::new(); wanted.reversed.len()];
+    healthy.retain(|name, _| {
+        let rank = rank_in(wanted.reversed, name);
+        rank.map(|rank| named[rank].push(name.to_string())).is_none()
+    });
+    // A named host may be broken or offline, and must not stop the others.
+    let mut steps = wanted.steps.to_vec();
+    steps.retain(|step| match step {
+        Step::Hosts { patterns, .. } => {
+            healthy.keys().any(|name| rank_in(std::slice::from_ref(patterns), name).is_some())
+        }
+        _ => true,
+    });
+    let has_only_names = wanted.steps.iter().all(|step| matches!(step, Step::Hosts { .. }));
+    let waves = wanted.shifts.waves(healthy.keys().cloned().collect());
+
     let mut size = usize::MAX;
-    for stage in
-        stages(steps, &healthy, None, |_| super::steps::Precedence::Usual).unwrap_or_default()
-    {
+    for stage in stages(&steps, &healthy, None, &waves).unwrap_or_default() {
         let is_in =
             |name: &HostName| stage.as_ref().is_none_or(|it| it.contains(&name.to_string()));
         let added = healthy.extract_if(.., |name, _| is_in(name));
         let added = Vec::from_iter(added.map(|(name, _)| name.to_string()));
-        size = added.len().max(1);
+        if !has_only_names {
+            size = added.len().max(1);
+        }
         order.steps.push(added);
     }
     let changed = healthy.extract_if(.., |_, changes| !changes.is_empty());
-    let changed = Vec::from_iter(changed.map(|(name, _)| name.to_string()));
-    order.steps.extend(changed.chunks(size).map(<[String]>::to_vec));
+    let mut changed = Vec::from_iter(changed.map(|(name, _)| name));
+    let places = places_in(&waves);
+    changed.sort_by_key(|name| places[name]);
+    for wave in changed.chunk_by(|one, other| places[one].0 == places[other].0) {
+        let names = Vec::from_iter(wave.iter().map(ToString::to_string));
+        order.steps.extend(names.chunks(size).map(<[String]>::to_vec));
+    }
     order.steps.push(healthy.keys().map(ToString::to_string).collect());
+    order.steps.extend(named.into_iter().rev());
     order.steps.retain(|step| !step.is_empty());
     order
 }
@@ -156,7 +188,8 @@ mod tests {
             returning.insert(name(host), Changes::from_iter((mark != "=").then(String::new)));
             broken.extend((mark == "!").then(|| name(host)));
         }
-        let steps = order(&steps, returning, &broken, &hosts).steps;
+        let wanted = RollbackSteps { steps: &steps, shifts: &Default::default(), reversed: &[] };
+        let steps = order(&wanted, returning, &broken, &hosts).steps;
         Vec::from_iter(steps.iter().map(|step| step.concat())).join(" ")
     }
 
@@ -171,6 +204,7 @@ mod tests {
             ("1", "a b= c d", "a c d b"),
             ("1,50%", "a b c d e f", "a bc de f"),
             ("1,all", "a-", ""),
+            ("d,e,b", "a b c d e!", "e d b ac"),
         ] {
             assert_eq!(shown(steps, hosts), wanted, "{steps} for {hosts}");
         }

@@ -44,6 +44,17 @@ pub fn health_terms(spec: &ResourceSpec) -> Option<HealthTerms> {
     spec.export.as_ref()?.terms.health()
 }
 
+/// The addresses of a host's exports with `while`.
+pub fn addresses(program: &Program, me: &ThisHost) -> Vec<Address> {
+    let specs = exporters(program, me);
+    if specs.iter().all(|spec| health_terms(spec).is_none()) {
+        return Vec::new();
+    }
+    let all = specs.into_iter().zip(plan::wanted(program, me, &Policy::Absent));
+    let backends = all.filter(|(spec, _)| health_terms(spec).is_some());
+    backends.map(|(_, export)| export.address(&me.host)).collect()
+}
+
 /// Returns the backends of a host, and the addresses of its other exports.
 pub fn declared(program: &Program, me: &ThisHost, graph: &Graph) -> (Backends, BTreeSet<Address>) {
     let mut before: BTreeMap<&ResourceId, Vec<&ResourceId>> = BTreeMap::new();

@@ -32,7 +32,7 @@ pub struct ServiceReport {
     pub has_failed: bool,
     pub serves: bool,
     pub has_exports: bool,
-    /// If the service is sick, although it has worked before: the resources that this makes fail.
+    /// If the service is unhealthy, although it has worked: the resources that this makes fail.
     pub symptoms: BTreeSet<String>,
     /// The deploys whose change has failed on this host, and is therefore stopped for all others.
     /// The host may be healthy again. An older agent does not say.
@@ -51,7 +51,7 @@ impl TurnReport {
         self.services.iter().flat_map(|service| &service.symptoms)
     }
 
-    pub fn is_sick(&self) -> bool {
+    pub fn is_unhealthy(&self) -> bool {
         self.symptoms().next().is_some()
     }
 }
@@ -102,7 +102,7 @@ pub fn expected_waits(
         {
             sentences.push(format!(
                 "a restart on {last} would wait for {}, because no other host with the lock \
-                 `{lock}` serves",
+                 `{lock}` is healthy",
                 listed(others(last))
             ));
         }

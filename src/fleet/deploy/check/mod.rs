@@ -17,6 +17,7 @@ mod warnings;
 
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 pub(crate) use self::answers::{ANSWER_LIMIT, HostAnswers};
 pub(crate) use self::describe::shown_command;
@@ -41,6 +42,7 @@ use quorate_exchange::deploy::preview::{
 };
 use quorate_exchange::deploy::progress::grouped;
 use quorate_exchange::deploy::rollout::OldFailures;
+use quorate_exchange::deploy::shifts::ServiceShifts;
 use quorate_exchange::deploy::{Changes, Deploys};
 use quorate_resources::ledger::UndoForecast;
 use quorate_template::matching::ThisHost;
@@ -68,6 +70,10 @@ pub(crate) struct Checked {
     pub(crate) tries: BTreeMap<HostName, Changes>,
     /// Filled for [`Depth::Steps`].
     pub(crate) old_failures: BTreeMap<HostName, OldFailures>,
+    /// Filled for [`Depth::Steps`].
+    pub(crate) shifts: ServiceShifts,
+    /// The longest `timeout` among the probes of each host.
+    pub(crate) probe_timeouts: BTreeMap<HostName, Duration>,
     /// The hosts that have collect rules afterwards.
     pub(crate) collectors: Forecasts,
     /// The exports of offline hosts that the change withdraws.
@@ -371,6 +377,10 @@ fn compare(
     let preview = Preview::of(&scene);
     let results = previews(&preview, &scene, change.depth);
     checked.collectors = rules::forecasts(&preview, &results);
+    checked.probe_timeouts = preview.probe_timeouts();
+    if matches!(change.depth, Depth::Steps { .. } | Depth::ChangesAndSteps) {
+        checked.shifts = preview.service_shifts();
+    }
     let mismatches =
         rules::note_mismatches(&preview, &mut checked.collectors, change.new.is_some());
     let mut stranded = String::new();
@@ -379,7 +389,7 @@ fn compare(
         problems.extend(exports::forbidden(&preview, known));
         let deadlocks = preview.deadlocks().into_iter();
         let deadlocks = deadlocks.map(|deadlock| (deadlock.host.clone(), deadlock.diagnostic()));
-        for (host, finding) in deadlocks.chain(preview.drain_traps()) {
+        for (host, finding) in deadlocks.chain(preview.drain_traps()).chain(preview.turn_traps()) {
             let (host, switch) = switches.get_key_value(&host).expect("it is in the scene");
             if let Some(part) = part(switch.after, host).filter(|_| switch.is_target) {
                 found.add(Some(host), &part.sources, [&finding]);

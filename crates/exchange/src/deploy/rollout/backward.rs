@@ -9,14 +9,16 @@ use super::host_wait::HostWait;
 use super::machine::RolloutContext;
 use super::{
     CheckPurpose, CheckRequest, DeployResult, Expectation, RollbackRequest, RollbackResult,
-    RolloutCluster, RolloutOutcome, RolloutPrediction, RolloutProgress, StepResult, StopCause,
-    rules,
+    RolloutCluster, RolloutOutcome, RolloutPrediction, RolloutProgress, RolloutSettings,
+    StepResult, StopCause, rules,
 };
 use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::ShownCommands;
 use crate::deploy::health::BrokenTarget;
 use crate::deploy::progress::HostState;
-use crate::deploy::{DeployRecord, Deploys, RolledBack, rollback};
+use crate::deploy::rollback::{self, RollbackSteps};
+use crate::deploy::steps::given_order;
+use crate::deploy::{DeployRecord, Deploys, RolledBack, Step};
 use crate::exchange::acks::Absence;
 use quorate_base::ident::HostName;
 
@@ -145,12 +147,28 @@ impl BackwardRollout {
             }
         }
 
-        let purpose = if context.settings.steps.is_empty() {
-            CheckPurpose::Rollback
-        } else {
+        let purpose = if self.needs_order(context) {
             CheckPurpose::RollbackInSteps
+        } else {
+            CheckPurpose::Rollback
         };
         Ok(RollbackPreparation::Check(CheckRequest { purpose, after: self.remaining(), new: None }))
+    }
+
+    fn needs_order(&self, context: &RolloutContext) -> bool {
+        !context.settings.steps.is_empty() || !self.order_to_reverse(context).is_empty()
+    }
+
+    /// The order that the operator gave the deploy, unless the rollback's own flags overrule it.
+    fn order_to_reverse(&self, context: &RolloutContext) -> &[Vec<String>] {
+        let RolloutSettings { steps, wait, .. } = &context.settings;
+        let is_overruled =
+            *steps == [Step::All] || !given_order(steps).is_empty() || wait.is_zero();
+        if is_overruled && self.failed_deploy().is_none() {
+            return &[];
+        }
+        let records = self.ids.iter().rev().filter_map(|id| self.checked.deploys.get(*id));
+        records.map(|record| &record.order[..]).find(|order| !order.is_empty()).unwrap_or_default()
     }
 
     fn broken_target(&self) -> Option<BrokenTarget> {
@@ -172,7 +190,7 @@ impl BackwardRollout {
         if remaining.newest().is_none() {
             context.report(RolloutProgress::NoDeployLeft);
         }
-        if !context.settings.steps.is_empty() {
+        if self.needs_order(context) {
             self.steps = self.order(context, &plan, &remaining);
         } else if let Some(record) = self.continued().and_then(|id| self.checked.deploys.get(id)) {
             self.steps = record.later_steps().to_vec();
@@ -183,6 +201,7 @@ impl BackwardRollout {
                 self.expected.not_awaited.insert(name.clone());
             }
         }
+        self.expected.probe_timeouts = plan.probe_timeouts;
         self.hosts = plan.hosts.into_iter().collect();
         self.collectors = CollectorHistory::new(plan.collectors);
 
@@ -230,7 +249,7 @@ impl BackwardRollout {
         if let RollbackCause::FailedStep(deploy) = &self.cause {
             let step = &deploy.last_step;
             // A collecting host recovers only when the exports that it cannot use are gone.
-            broken.clone_from(&step.exporters);
+            broken = &step.exporters | &step.stopping;
             for (host, state) in &step.states {
                 if state.has_failed() && !step.expected.excuses(host, state) {
                     broken.insert(host.clone());
@@ -250,7 +269,12 @@ impl BackwardRollout {
             }
         }
 
-        let order = rollback::order(&context.settings.steps, returning, &broken, hosts);
+        let wanted = RollbackSteps {
+            steps: &context.settings.steps,
+            shifts: &plan.shifts,
+            reversed: self.order_to_reverse(context),
+        };
+        let order = rollback::order(&wanted, returning, &broken, hosts);
         if !order.too_old.is_empty() {
             context.report(RolloutProgress::TooOldToWait(order.too_old));
         }
@@ -402,6 +426,7 @@ impl BackwardRollout {
         let finished = FinishedStep {
             before: (!self.is_step_stored()).then_some(&context.cluster.exports),
             hosts: &step.states,
+            expected: &self.expected,
             forecasts: &Forecasts::new(),
             ends_on_failure: false,
         };

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::host_wait::WaitClock;
 use super::machine::RolloutContext;
 use super::{
-    CollectorOutcomes, HostStates, KnownHosts, RolloutCluster, RolloutEffect, RolloutEvent,
-    RolloutProgress,
+    CollectorOutcomes, Expectation, HostStates, KnownHosts, RolloutCluster, RolloutEffect,
+    RolloutEvent, RolloutProgress,
 };
 use crate::deploy::DeployRecord;
 use crate::deploy::collectors::{self, Forecasts, Outcome};
@@ -37,6 +37,7 @@ pub(super) struct FinishedStep<'a> {
     /// The exports before the step. `None` if an earlier command has begun the step.
     pub(super) before: Option<&'a Exports>,
     pub(super) hosts: &'a HostStates,
+    pub(super) expected: &'a Expectation,
     /// The prediction for this step alone.
     pub(super) forecasts: &'a Forecasts,
     /// Whether the first failure ends the wait.
@@ -109,8 +110,10 @@ impl CollectorHistory {
             topics = all_topics(&hosts);
         }
         let goal = if step.ends_on_failure { Goal::DoneOrFailure } else { Goal::Done };
+        let timeouts = hosts.iter().map(|(name, host)| step.expected.probe_timeout(name, host));
+        let probe_timeout = timeouts.max().unwrap_or_default();
         let wait = CollectorWait::new(goal, hosts, topics, cluster.published, limit);
-        CollectorWait { exporters, ..wait }
+        CollectorWait { exporters, probe_timeout, ..wait }
     }
 
     /// Judges and remembers the answers after a step.
@@ -153,6 +156,8 @@ pub(super) struct CollectorWait {
     last_report: Option<(Vec<String>, bool)>,
     /// The hosts whose exports the step has changed.
     pub(super) exporters: BTreeSet<HostName>,
+    /// The longest `timeout` among the probes of the collecting hosts.
+    probe_timeout: Duration,
 }
 
 impl CollectorWait {
@@ -173,6 +178,7 @@ impl CollectorWait {
             clock: None,
             last_report: None,
             exporters: BTreeSet::new(),
+            probe_timeout: Duration::ZERO,
         }
     }
 
@@ -234,6 +240,9 @@ impl CollectorWait {
         }
 
         let clock = self.clock.get_or_insert_with(|| WaitClock::new(context.now, self.limit));
+        if self.goal != Goal::Answers {
+            clock.allow_probe(&context.settings, self.probe_timeout);
+        }
         if is_tick {
             clock.tick();
             let is_delayed_by_rule = rule_wait.is_some();

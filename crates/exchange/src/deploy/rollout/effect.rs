@@ -11,6 +11,7 @@ use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::ShownCommands;
 use crate::deploy::harm::Harms;
 use crate::deploy::health::BrokenTarget;
+use crate::deploy::shifts::ServiceShifts;
 use crate::deploy::{Changes, DeployRecord, Deploys};
 use crate::exchange::Exports;
 use crate::exchange::acks::Request;
@@ -60,7 +61,7 @@ pub enum RolloutEffect {
     /// Send [`RolloutEvent::Due`] at this time, unless another event comes first.
     WakeAt(Duration),
     /// Answer: [`RolloutEvent::Unhealthy`] at the first failure that `expected` does not excuse, or
-    /// else [`RolloutEvent::Cluster`] after `time`.
+    /// else [`RolloutEvent::Cluster`] after `time`, or as soon as a host has stopped the deploy.
     WatchHealth {
         hosts: BTreeSet<HostName>,
         expected: Box<Expectation>,
@@ -139,6 +140,9 @@ pub struct RolloutPrediction {
     pub hosts: Vec<HostName>,
     /// What each host tries by taking the change.
     pub tries: BTreeMap<HostName, Changes>,
+    pub shifts: ServiceShifts,
+    /// The longest `timeout` among the probes of each host.
+    pub probe_timeouts: BTreeMap<HostName, Duration>,
     pub old_failures: BTreeMap<HostName, OldFailures>,
     pub collectors: Forecasts,
     /// The deploys whose files are damaged.
@@ -163,6 +167,8 @@ pub enum RolloutProgress {
     Excused(Vec<(HostName, RolloutExcuse)>),
     /// These absent hosts have changes that no step can try.
     Untried(Vec<HostName>),
+    /// A failed step will not be rolled back, because the deploy before this one is broken.
+    NoWayBack(BrokenTarget),
     /// The deploy goes to these hosts or patterns. `None` means all hosts.
     StepForward {
         number: u32,
@@ -216,5 +222,5 @@ pub enum RolloutExcuse {
     /// This resource fails without the deploy too.
     OldFailure(String),
     /// A service with a lock does not work.
-    Sick,
+    Unhealthy,
 }

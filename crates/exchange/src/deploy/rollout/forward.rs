@@ -15,6 +15,8 @@ use super::{
 };
 use crate::deploy::collectors::Forecasts;
 use crate::deploy::consent::ShownCommands;
+use crate::deploy::health::BrokenTarget;
+use crate::deploy::steps::given_order;
 use crate::deploy::{DeployRecord, Deploys, Submission, health, progress, stages};
 use crate::exchange::acks::Absence;
 use quorate_base::ident::HostName;
@@ -31,6 +33,8 @@ pub(super) struct ForwardRollout {
     order: TurnOrder,
     /// The index of the current stage.
     at: usize,
+    /// The stages that are still to be checked before the first one is stored.
+    unchecked: Vec<Vec<String>>,
     expected: Expectation,
     /// The prediction for the current step alone.
     forecasts: Forecasts,
@@ -52,6 +56,7 @@ impl ForwardRollout {
             stages: Vec::new(),
             order: TurnOrder::default(),
             at: 0,
+            unchecked: Vec::new(),
             expected: Expectation::default(),
             forecasts: Forecasts::new(),
             collectors: CollectorHistory::default(),
@@ -156,6 +161,7 @@ impl ForwardRollout {
             self.request.allow_undo.get_or_insert(undo::LIMIT);
         }
         self.plan = plan;
+        self.expected.probe_timeouts = std::mem::take(&mut self.plan.probe_timeouts);
         let begun = self.begun(&context.cluster);
         begun.and_then(|(_, record)| record.undocmds.clone()).unwrap_or_default()
     }
@@ -189,10 +195,17 @@ impl ForwardRollout {
                 absent.insert(host.clone(), changes);
             }
         }
-        self.order = TurnOrder::new(&online, &context.cluster.hosts);
-        let precedence = |host: &HostName| self.order.precedence(host);
-        self.stages = stages(&context.settings.steps, &online, begun.as_ref(), precedence)
+        let given = given_order(&context.settings.steps);
+        let is_given = !given.is_empty();
+        self.order = TurnOrder::new(&online, &context.cluster.hosts, &self.plan.shifts, given);
+        self.stages = stages(&context.settings.steps, &online, begun.as_ref(), &self.order.waves)
             .map_err(StopCause::NoSteps)?;
+        if is_given {
+            self.unchecked = self.stages.iter().skip(1).flatten().cloned().collect();
+        }
+        if let Some(target) = self.broken_target(context) {
+            context.report(RolloutProgress::NoWayBack(target));
+        }
         let untried = rules::untried(&online, &absent);
         if self.stages.last() == Some(&None) && !untried.is_empty() {
             context.report(RolloutProgress::Untried(untried));
@@ -207,6 +220,25 @@ impl ForwardRollout {
         }
         self.collectors = CollectorHistory::new(std::mem::take(&mut self.plan.collectors));
         Ok(Some(CollectorWait::survey(&context.cluster.hosts, begun.as_ref())))
+    }
+
+    /// The broken deploy to which a failed step would have to return.
+    fn broken_target(&self, context: &RolloutContext) -> Option<BrokenTarget> {
+        let RolloutCluster { deploys, hosts, .. } = &context.cluster;
+        if let Some((id, _)) = self.begun(&context.cluster) {
+            return BrokenTarget::of(&[id], deploys, hosts);
+        }
+        let (id, record) = self.as_new_deploy(context);
+        let record = DeployRecord { on: self.request.record.on.clone(), ..record };
+        BrokenTarget::of(&[id], &deploys.with([(id, record)]), hosts)
+    }
+
+    /// The check of a later step in the operator's order, whose errors must not show only halfway.
+    pub(super) fn next_order_check(&mut self, context: &RolloutContext) -> Option<CheckRequest> {
+        let on = Some(self.unchecked.pop()?);
+        let (id, record) = self.as_new_deploy(context);
+        let after = context.cluster.deploys.with([(id, DeployRecord { on, ..record })]);
+        Some(CheckRequest { purpose: CheckPurpose::OneStep, after, new: Some(id) })
     }
 
     /// Notes the pauses and failures from before the first step. They cause no rollback.
@@ -229,13 +261,13 @@ impl ForwardRollout {
             // An interrupted command may have broken the host with this very deploy.
             let has_begun = begun.is_some() && host.runs() == begun;
             if let Some(turns) = host.turns()
-                && turns.is_sick()
+                && turns.is_unhealthy()
                 && !(has_begun && turns.has_failed_turn())
             {
                 let none = OldFailures { names: Vec::new(), count: 0 };
                 let old = self.expected.old_failures.entry(name.clone()).or_insert(none);
                 old.names.extend(turns.symptoms().cloned());
-                excuses.push((name.clone(), RolloutExcuse::Sick));
+                excuses.push((name.clone(), RolloutExcuse::Unhealthy));
             }
         }
         if !excuses.is_empty() {
@@ -328,6 +360,10 @@ impl ForwardRollout {
         record.undocmds.get_or_insert_default().merge(&self.seen);
         record.return_after = self.request.return_after_seconds.or(record.return_after);
         (record.step, record.steps) = self.position().unzip();
+        let order = given_order(&context.settings.steps);
+        if !order.is_empty() {
+            record.order = order;
+        }
 
         self.id = upload.id;
         self.after = deploys.with([(upload.id, upload.record.clone())]);
@@ -342,6 +378,7 @@ impl ForwardRollout {
     /// Call this once the current step is in the store.
     pub(super) fn await_hosts(&mut self, context: &mut RolloutContext) -> HostWait {
         self.stored = Some(self.id);
+        self.expected.deploy = self.stored;
         context.report(RolloutProgress::Stored { id: self.id, is_new: self.is_new(context) });
 
         let before = context.cluster.hosts.clone();
@@ -373,6 +410,12 @@ impl ForwardRollout {
         }
     }
 
+    /// The hosts on which the change of the stored deploy has failed, and is stopped.
+    pub(super) fn stopping(&self, hosts: &KnownHosts) -> Vec<HostName> {
+        let stopping = hosts.iter().filter(|(_, host)| self.expected.is_stopped_by(host));
+        stopping.map(|(name, _)| name.clone()).collect()
+    }
+
     pub(super) fn has_failed(&self, step: &StepResult) -> bool {
         step.fails_deploy(self.id)
     }
@@ -389,6 +432,7 @@ impl ForwardRollout {
         let finished = FinishedStep {
             before: (!is_repeated).then_some(&context.cluster.exports),
             hosts: &step.states,
+            expected: &self.expected,
             forecasts: &self.forecasts,
             ends_on_failure: true,
         };
@@ -400,8 +444,22 @@ impl ForwardRollout {
         DeployResult { id: self.id, is_new: self.is_new(context), last_step, collectors }
     }
 
+    /// Gives the deploy to the host that the step's hosts wait for, or says why that cannot help.
+    pub(super) fn end_wait_for_turn(&mut self, step: &StepResult) -> Result<(), StopCause> {
+        let waiting = Vec::from_iter(step.waiting.iter().cloned());
+        match (step.needed.clone(), step.stopped_by.clone()) {
+            (Some(needed), _) if waiting.iter().all(|it| self.order.may_overtake(&needed, it)) => {
+                self.insert_step(&needed);
+                Ok(())
+            }
+            (Some(needed), _) => Err(StopCause::WrongOrder { waiting, needed }),
+            (None, Some(failed_on)) => Err(StopCause::StoppedChange { waiting, failed_on }),
+            (None, None) => Err(StopCause::NoTurn(waiting)),
+        }
+    }
+
     /// Lets the next step add only this host.
-    pub(super) fn insert_step(&mut self, host: &HostName) {
+    fn insert_step(&mut self, host: &HostName) {
         let Some(mut hosts) = self.testers() else { return };
         hosts.push(host.to_string());
 
@@ -419,8 +477,17 @@ impl ForwardRollout {
         }
     }
 
-    /// A host that was sick and stays sick does not complete its step.
-    pub(super) fn make_up_for_sick_host(&mut self, step: &StepResult) {
+    /// A host that was unhealthy and stays so does not complete its step.
+    pub(super) fn make_up_for_unhealthy_host(
+        &mut self,
+        context: &RolloutContext,
+        step: &StepResult,
+    ) {
+        // Named steps reach no further than their names.
+        let is_last = self.at + 1 >= self.stages.len();
+        if is_last && !given_order(&context.settings.steps).is_empty() {
+            return;
+        }
         if let Some(host) = self.order.substitute(step) {
             self.insert_step(&host);
         }

@@ -8,11 +8,12 @@ use std::time::Duration;
 
 use super::machine::RolloutContext;
 use super::{
-    Expectation, HostStates, KnownHosts, RolloutEffect, RolloutEvent, RolloutProgress, TimeLimit,
-    rules,
+    Expectation, HostStates, KnownHosts, RolloutEffect, RolloutEvent, RolloutProgress,
+    RolloutSettings, TimeLimit, rules,
 };
 use crate::deploy::Deploys;
 use crate::deploy::progress::{self, HostState, KnownHost};
+use crate::exchange::acks::Absence;
 use crate::turns::TurnReport;
 use quorate_base::ident::HostName;
 
@@ -22,6 +23,9 @@ const TICK_INTERVAL: Duration = Duration::from_secs(1);
 const LONG_WAIT: Duration = Duration::from_secs(15);
 /// How long to wait for the first report of an agent. An agent with `--noop` never reports.
 const SILENCE_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long a host on which the change has failed gets to report its failed resources.
+const FAILURE_REPORT_LIMIT: Duration = Duration::from_secs(3);
 
 /// How often the turns of one host can start the time limit again. A host that restarts all the
 /// time must not keep the command waiting.
@@ -48,6 +52,13 @@ impl WaitClock {
     fn restart_limit(&mut self, now: Duration, limit: Duration) {
         self.limit = TimeLimit::new(limit);
         self.limit_start = now;
+    }
+
+    /// Unless the operator has set the limit, it leaves this time for a probe besides the work.
+    pub(super) fn allow_probe(&mut self, settings: &RolloutSettings, timeout: Duration) {
+        if settings.waits_for_probes {
+            self.limit.allow(settings.wait + timeout);
+        }
     }
 
     pub(super) fn elapsed(&self, now: Duration) -> Duration {
@@ -89,6 +100,8 @@ pub(super) struct HostWait {
     /// How many turns each host has finished, and how many of them have started the limit again.
     turns: BTreeMap<HostName, (u64, u32)>,
     doubt: Option<Doubt>,
+    /// When a host has first reported that the deploy's change is stopped.
+    stopped_at: Option<Duration>,
     /// The hosts that have not finished.
     pending: Vec<String>,
     last_report: Option<(Vec<String>, Option<String>)>,
@@ -120,6 +133,7 @@ impl HostWait {
             clock: WaitClock::new(context.now, context.settings.wait),
             turns,
             doubt: None,
+            stopped_at: None,
             pending: Vec::new(),
             last_report: None,
             named_as_paused: BTreeSet::new(),
@@ -189,6 +203,11 @@ impl HostWait {
         self.expected.later_hosts.iter().find(is_needed).cloned()
     }
 
+    /// The host on which the change that a waiting host wants has failed.
+    pub(super) fn stopped_by(&self) -> Option<String> {
+        self.waiting_hosts().iter().find_map(|name| self.hosts[name].turns()?.stopped_by.clone())
+    }
+
     fn resolve(
         &mut self,
         context: &mut RolloutContext,
@@ -212,9 +231,17 @@ impl HostWait {
         self.states = progress::states_since(&self.before, &self.hosts, &self.deploys, digest);
     }
 
-    fn pending_at(&self, now: Duration) -> Vec<String> {
-        let is_early = self.clock.elapsed(now) < SILENCE_LIMIT;
+    fn pending(&self, context: &RolloutContext) -> Vec<String> {
+        let is_early = self.clock.elapsed(context.now) < SILENCE_LIMIT;
         let mut hosts = rules::awaited(&self.states, &self.expected, is_early);
+
+        // A stopped change fails its step, whatever the other hosts still do.
+        if let Some(since) = self.stopped_at.filter(|_| !context.settings.steps.is_empty()) {
+            let stopping = self.hosts.iter().filter(|(_, host)| self.expected.is_stopped_by(host));
+            let stopping = BTreeSet::from_iter(stopping.map(|(name, _)| name.as_str()));
+            let has_time = context.now < since + FAILURE_REPORT_LIMIT;
+            hosts.retain(|name| has_time && stopping.contains(name));
+        }
 
         // Time does not help those who wait for a failed host, or for one of a later step.
         let waiting = self.waiting_hosts();
@@ -222,7 +249,10 @@ impl HostWait {
             state.has_failed() && self.hosts[name].turns().is_some_and(TurnReport::has_failed_turn)
         };
         if !waiting.is_empty()
-            && (self.states.iter().any(keeps_lock) || self.needed_host().is_some())
+            && (self.states.iter().any(keeps_lock)
+                || self.stopped_at.is_some()
+                || self.stopped_by().is_some()
+                || self.needed_host().is_some())
         {
             hosts.retain(|name| !waiting.iter().any(|host| host.as_str() == *name));
         }
@@ -232,9 +262,10 @@ impl HostWait {
     fn review(&mut self, context: &mut RolloutContext) -> bool {
         self.expected.excuse_blocked(&self.hosts, &self.deploys);
         self.update_states(None);
-        if self.hosts.values().any(KnownHost::lacks_digest)
-            && self.pending_at(context.now).is_empty()
-        {
+        if self.hosts.values().any(|host| self.expected.is_stopped_by(host)) {
+            self.stopped_at.get_or_insert(context.now);
+        }
+        if self.hosts.values().any(KnownHost::lacks_digest) && self.pending(context).is_empty() {
             self.doubt = Some(Doubt::UnseenExports);
             context.effects.push(RolloutEffect::ReadDigest);
             return false;
@@ -243,12 +274,13 @@ impl HostWait {
     }
 
     fn decide(&mut self, context: &mut RolloutContext) -> bool {
+        self.clock.allow_probe(&context.settings, self.probe_timeout());
         let rule_wait = self.rule_wait();
         let Some(left) = self.clock.left(context.now, rule_wait) else {
             return self.give_up(context);
         };
 
-        self.pending = self.pending_at(context.now);
+        self.pending = self.pending(context);
         if !self.pending.is_empty() {
             context.effects.push(self.clock.wake_up());
             return false;
@@ -262,7 +294,7 @@ impl HostWait {
     }
 
     fn give_up(&mut self, context: &mut RolloutContext) -> bool {
-        let limit = context.settings.wait;
+        let limit = self.clock.limit.limit();
         let is_busy = self.states.values().any(|state| matches!(state, HostState::Busy(_)));
         if is_busy && limit >= LONG_WAIT {
             context.report(RolloutProgress::WaitEnded(limit));
@@ -275,6 +307,20 @@ impl HostWait {
             return false;
         }
         true
+    }
+
+    /// The longest time for which a busy host may be waiting for a probe.
+    fn probe_timeout(&self) -> Duration {
+        let waiting = self.waiting_hosts();
+        let mut longest = Duration::ZERO;
+        for (name, state) in &self.states {
+            let host = &self.hosts[name];
+            let is_idle = waiting.contains(name) || host.absence() == Some(Absence::Paused);
+            if matches!(state, HostState::Busy(_)) && !is_idle {
+                longest = longest.max(self.expected.probe_timeout(name, host));
+            }
+        }
+        longest
     }
 
     /// The longest `wait` of a rule that delays a busy host. `None` once the step has failed.

@@ -82,6 +82,7 @@ enum Phase {
     Planning,
     Confirming,
     Surveying(Box<CollectorWait>),
+    CheckingOrder,
 
     // Each step goes through these, as far as it needs them.
     ReadingCluster,
@@ -145,6 +146,7 @@ impl RolloutMachine {
         if let RolloutEvent::Hosts(changed) = &event {
             self.note_reports(changed);
         }
+        self.note_stops(&event);
         let phase = mem::replace(&mut self.phase, Phase::Finished);
         self.phase = self.handle(phase, event).unwrap_or_else(|cause| self.stop(cause));
         mem::take(&mut self.context.effects)
@@ -167,7 +169,14 @@ impl RolloutMachine {
                 self.emit(RolloutEffect::Unwatch);
                 self.end_survey(&wait)
             }
+            (Phase::CheckingOrder, Event::Checked(_)) => self.check_order(),
 
+            (Phase::ReadingCluster | Phase::Locking, Event::Cluster(cluster))
+                if self.is_stopped() =>
+            {
+                self.unlock();
+                self.fail_for_stop(&cluster)
+            }
             (Phase::ReadingCluster | Phase::Locking, Event::Cluster(cluster)) => {
                 self.prepare_step(cluster)
             }
@@ -183,11 +192,18 @@ impl RolloutMachine {
                 self.note_hosts()
             }
 
+            (Phase::ReadingExports, Event::Cluster(cluster)) if self.is_stopped() => {
+                self.fail_for_stop(&cluster)
+            }
             (Phase::ReadingExports, Event::Cluster(cluster)) => self.await_collectors(&cluster),
             (Phase::ReadingExports, Event::Failed(why)) => self.miss_collectors(why),
             (Phase::AwaitingCollectors(_), Event::Failed(why)) => {
                 self.emit(RolloutEffect::Unwatch);
                 self.miss_collectors(why)
+            }
+            (Phase::AwaitingCollectors(_), _) if self.is_stopped() => {
+                self.emit(RolloutEffect::Unwatch);
+                Ok(self.ask(RolloutEffect::ReadCluster, Phase::ReadingExports))
             }
             (Phase::AwaitingCollectors(mut wait), event) => {
                 if !wait.handle(&mut self.context, self.direction.collectors(), event) {
@@ -242,6 +258,28 @@ impl RolloutMachine {
             }
             self.reports.insert(name.clone(), host.clone());
         }
+    }
+
+    /// A change can be stopped at any time, also by a host of an earlier step.
+    fn note_stops(&mut self, event: &RolloutEvent) {
+        let Direction::Forward(forward) = &self.direction else { return };
+        if let RolloutEvent::Hosts(hosts) | RolloutEvent::Cluster(RolloutCluster { hosts, .. }) =
+            event
+        {
+            self.step.stopping.extend(forward.stopping(hosts));
+        }
+    }
+
+    fn is_stopped(&self) -> bool {
+        !self.step.stopping.is_empty()
+    }
+
+    /// Fails the step while it is not waiting for its own hosts.
+    fn fail_for_stop(&mut self, now: &RolloutCluster) -> Transition {
+        let mut states = progress::states(&now.hosts, &now.deploys, None);
+        states.retain(|host, _| self.step.stopping.contains(host));
+        self.step.states.extend(states);
+        self.note_health()
     }
 
     fn emit(&mut self, effect: RolloutEffect) {
@@ -313,6 +351,15 @@ impl RolloutMachine {
 
     fn end_survey(&mut self, survey: &CollectorWait) -> Transition {
         self.direction.collectors().note_survey(survey);
+        self.check_order()
+    }
+
+    fn check_order(&mut self) -> Transition {
+        if let Direction::Forward(forward) = &mut self.direction
+            && let Some(check) = forward.next_order_check(&self.context)
+        {
+            return Ok(self.ask(RolloutEffect::Check(check), Phase::CheckingOrder));
+        }
         self.begin_step()
     }
 
@@ -395,6 +442,7 @@ impl RolloutMachine {
         self.emit(RolloutEffect::Unwatch);
         self.step.waiting = wait.waiting_hosts();
         self.step.needed = wait.needed_host();
+        self.step.stopped_by = wait.stopped_by();
         self.step.states = wait.states;
         self.step.expected = wait.expected;
     }
@@ -514,14 +562,12 @@ impl RolloutMachine {
                 let result = Box::new(forward.result(&self.context, step));
                 let step = &result.last_step;
                 if forward.has_steps() && step.only_waits(result.id) {
-                    let Some(host) = &step.needed else {
-                        let hosts = step.waiting.iter().cloned().collect();
+                    if let Err(cause) = forward.end_wait_for_turn(step) {
                         self.context.report(RolloutProgress::StepEnded(result));
-                        return Err(StopCause::NoTurn(hosts));
-                    };
-                    forward.insert_step(host);
+                        return Err(cause);
+                    }
                 } else if !result.has_failed() {
-                    forward.make_up_for_sick_host(step);
+                    forward.make_up_for_unhealthy_host(&self.context, step);
                 } else if forward.has_steps() {
                     self.context.report(RolloutProgress::StepEnded(result.clone()));
                     let backward = BackwardRollout::new(RollbackCause::FailedStep(result));

@@ -33,6 +33,10 @@ pub struct StepResult {
     /// The busy hosts that only wait for their turn, and a host of a later step that they wait for.
     pub waiting: BTreeSet<HostName>,
     pub needed: Option<HostName>,
+    /// The host on which an earlier change has failed, if the waiting hosts want that change.
+    pub stopped_by: Option<String>,
+    /// The hosts on which this deploy's change has failed, so that no other host takes it.
+    pub stopping: BTreeSet<HostName>,
     pub collectors: CollectorOutcomes,
     /// The hosts whose exports the step has changed.
     pub exporters: BTreeSet<HostName>,
@@ -50,7 +54,8 @@ impl StepResult {
     }
 
     pub(super) fn fails_deploy(&self, id: u64) -> bool {
-        rules::has_failed(id, &self.states, &self.expected)
+        !self.stopping.is_empty()
+            || rules::has_failed(id, &self.states, &self.expected)
             || self.collectors.values().any(Outcome::fails_step)
     }
 }
@@ -105,6 +110,16 @@ pub enum StopCause {
     StepsNeedWait,
     /// These hosts have not got their turn in time, and nothing has failed.
     NoTurn(Vec<HostName>),
+    /// The same, because they wait for a host that the operator's order puts after them.
+    WrongOrder {
+        waiting: Vec<HostName>,
+        needed: HostName,
+    },
+    /// The same, because the change that they want has failed on this host before.
+    StoppedChange {
+        waiting: Vec<HostName>,
+        failed_on: String,
+    },
     /// The operator has demanded that these hosts are online.
     Offline(Vec<HostName>),
     /// This host got the deploy from an earlier command, and is offline now.

@@ -13,6 +13,8 @@ pub struct RolloutSettings {
     pub steps: Vec<Step>,
     /// The time limit of each wait.
     pub wait: Duration,
+    /// The operator has not set `wait`, so a host also gets the time that its probes allow.
+    pub waits_for_probes: bool,
     /// A wait reports its hosts only after this time.
     pub quiet_time: Duration,
 }

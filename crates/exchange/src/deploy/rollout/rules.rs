@@ -11,6 +11,9 @@ use crate::deploy::{Changes, DeployRecord, Deploys, Directory, Refused, Submissi
 use crate::exchange::convergence::FAILED_MAX;
 use quorate_base::ident::HostName;
 
+/// No probe can have a longer `timeout`, whatever a host reports.
+const PROBE_TIMEOUT_MAX: Duration = Duration::from_hours(24);
+
 /// The number for a new deploy. A host does not try a number again that it has rejected, and it
 /// remembers the numbers that a restored store has forgotten.
 pub fn next_id(deploys: &Deploys, hosts: &KnownHosts) -> u64 {
@@ -115,6 +118,8 @@ pub struct OldFailures {
 /// What a step expects of the hosts. The default is for a deploy without steps.
 #[derive(Clone, Debug, Default)]
 pub struct Expectation {
+    /// The deploy that the step rolls out. `None` in a rollback.
+    pub deploy: Option<u64>,
     /// The hosts that must converge in this step.
     pub testers: Vec<String>,
     /// The hosts that a later step is going to change, in their order.
@@ -126,9 +131,25 @@ pub struct Expectation {
     pub may_block: BTreeSet<HostName>,
     /// The longest `wait` of a rule on each host whose agent is too old to report it.
     pub rule_waits: BTreeMap<HostName, Duration>,
+    /// The longest `timeout` among the probes of each host.
+    pub probe_timeouts: BTreeMap<HostName, Duration>,
 }
 
 impl Expectation {
+    /// Whether the deploy's change has failed on this host, so that no other host takes it.
+    pub fn is_stopped_by(&self, host: &KnownHost) -> bool {
+        let mut services = host.turns().into_iter().flat_map(|report| &report.services);
+        self.deploy.is_some_and(|id| services.any(|service| service.stopped_deploys.contains(&id)))
+    }
+
+    /// How long a host may wait for one of its probes. Its report knows only those of its locks.
+    pub(super) fn probe_timeout(&self, name: &HostName, host: &KnownHost) -> Duration {
+        let services = host.turns().into_iter().flat_map(|report| &report.services);
+        let reported = services.map(|service| service.probe_timeout_seconds).max();
+        let reported = Duration::from_secs(reported.unwrap_or_default()).min(PROBE_TIMEOUT_MAX);
+        self.probe_timeouts.get(name).copied().unwrap_or(reported)
+    }
+
     /// Stops waiting for the hosts that have got as far as their `block` lets them.
     pub fn excuse_blocked(&mut self, hosts: &KnownHosts, deploys: &Deploys) {
         for (name, host) in self.may_block.iter().filter_map(|name| hosts.get_key_value(name)) {
@@ -166,6 +187,15 @@ pub struct TimeLimit {
 impl TimeLimit {
     pub fn new(limit: Duration) -> Self {
         TimeLimit { limit, extension: Duration::ZERO, elapsed: Duration::ZERO, rule_wait: None }
+    }
+
+    /// Raises the limit. It never falls, because a host needs a moment to report after its probe.
+    pub(super) fn allow(&mut self, limit: Duration) {
+        self.limit = self.limit.max(limit);
+    }
+
+    pub(super) fn limit(&self) -> Duration {
+        self.limit
     }
 
     /// The time that is left. `rule_wait` is the longest delay among the rules that wait now. It

@@ -10,6 +10,7 @@ use crate::deploy::{Changes, DeployRecord, Deploys, RolledBack, consent};
 use crate::exchange::acks::Ack;
 use crate::exchange::convergence::{ConvergenceRecord, DeployStatus, Pause};
 use crate::exchange::{Address, Content, Export};
+use crate::turns::{ServiceReport, TurnReport};
 use quorate_base::spec::HostSelector;
 
 const WAIT: Duration = Duration::from_secs(20);
@@ -26,6 +27,16 @@ enum Habit {
     Dies,
     /// It fails on deploy 2, but only while its health is watched.
     Sickens,
+    /// It takes 100 seconds for deploy 2, and its probe allows 120.
+    Slow,
+    /// It reports the change of deploy 2 as stopped, but only from [`Model::stop_at`] on.
+    Stops,
+    /// It gains a service with deploy 2.
+    Gains,
+    /// It loses one.
+    Loses,
+    /// On deploy 2, it waits for its turn until the host `z` has that deploy too.
+    Waits,
     Offline,
     Paused,
     /// It runs its own file, and collects the exports of the others.
@@ -44,6 +55,11 @@ impl Habit {
             ":hangs" => Habit::Hangs,
             ":dies" => Habit::Dies,
             ":sickens" => Habit::Sickens,
+            ":slow" => Habit::Slow,
+            ":stops" => Habit::Stops,
+            ":gains" => Habit::Gains,
+            ":loses" => Habit::Loses,
+            ":waits" => Habit::Waits,
             ":offline" => Habit::Offline,
             ":paused" => Habit::Paused,
             ":collects" => Habit::Collects,
@@ -82,6 +98,8 @@ struct Model {
     rival: Option<(&'static str, usize)>,
     /// From its second check on, the deploy stops a service.
     turns_harmful: bool,
+    /// The number of effects after which a host with [`Habit::Stops`] does so.
+    stop_at: usize,
     checks: usize,
     effects: usize,
     /// The writes, and the questions to hosts.
@@ -116,6 +134,7 @@ impl Model {
             mishap: None,
             rival: None,
             turns_harmful: false,
+            stop_at: 0,
             checks: 0,
             effects: 0,
             log: Vec::new(),
@@ -151,7 +170,19 @@ impl Model {
             status.failures = 1;
         }
 
-        let mut record = ConvergenceRecord::new(1, "digest", !(habit == Habit::Hangs && is_on_new));
+        let z = HostName::parse("z").unwrap();
+        let is_waiting = habit == Habit::Waits && is_on_new && self.runs(&z) != Some(2);
+        let is_slow = habit == Habit::Slow && self.now < Duration::from_secs(100);
+        let is_busy = is_waiting || (is_on_new && (habit == Habit::Hangs || is_slow));
+        let mut record = ConvergenceRecord::new(1, "digest", !is_busy);
+        if is_waiting {
+            let needs = [z.to_string()].into();
+            record.turns = Some(TurnReport { is_waiting, needs, ..TurnReport::default() });
+        }
+        if habit == Habit::Stops && is_on_new && self.effects >= self.stop_at {
+            let service = ServiceReport { stopped_deploys: [2].into(), ..Default::default() };
+            record.turns = Some(TurnReport { services: vec![service], ..TurnReport::default() });
+        }
         record.collects = Some(BTreeSet::new());
         if habit.collects() {
             record.collects = Some([address(name).slot().to_string()].into());
@@ -196,6 +227,15 @@ impl Model {
             if !habit.collects() && (request.new.is_none() || gets == request.new) {
                 prediction.hosts.push(name.clone());
                 prediction.tries.insert(name.clone(), Changes::from([String::new()]));
+            }
+            let shifts = &mut prediction.shifts;
+            match (habit, request.new.is_some()) {
+                (Habit::Gains, true) | (Habit::Loses, false) => shifts.gaining.insert(name.clone()),
+                (Habit::Gains, false) | (Habit::Loses, true) => shifts.losing.insert(name.clone()),
+                _ => false,
+            };
+            if *habit == Habit::Slow {
+                prediction.probe_timeouts.insert(name.clone(), Duration::from_secs(120));
             }
         }
 
@@ -270,6 +310,7 @@ impl Model {
             RolloutEffect::WakeAt(time) => {
                 assert!(self.is_watched && time > self.now);
                 self.now = time;
+                self.has_news = self.habits.values().any(|habit| *habit == Habit::Slow);
                 RolloutEvent::Due
             }
             RolloutEffect::WatchHealth { hosts, time, .. } => {
@@ -397,6 +438,7 @@ fn machine(command: &str) -> RolloutMachine {
             "healthy" => deploy.healthy_for = Some(Duration::from_secs(60)),
             "online" => deploy.require_online = true,
             "no-wait" => settings.wait = Duration::ZERO,
+            "default-wait" => settings.waits_for_probes = true,
             "quiet" => settings.quiet_time = Duration::from_secs(10),
             "from-2" => rollback.from = Some(2),
             "dry" => rollback.is_dry_run = true,
@@ -456,6 +498,96 @@ fn rollback_takes_broken_hosts_first_and_never_stops() {
     ] {
         assert_eq!(Model::deployed(hosts).story(command), wanted, "{command} for {hosts}");
     }
+}
+
+#[test]
+fn steps_add_a_service_before_they_take_it_away() {
+    let mut model = Model::new("a:loses b c:gains");
+    assert_eq!(model.story("deploy 1,all"), "2:c 2:bc 2:abc > deployed");
+    assert_eq!(model.story("rollback 1"), "back:a back:ab back:abc > rolled back [2]");
+}
+
+#[test]
+fn named_steps_go_in_their_order_and_back_in_reverse() {
+    for (command, hosts, wanted) in [
+        ("deploy c,a,b", "a b c d", "2:c 2:ac 2:abc > deployed"),
+        (
+            "deploy c,b,a",
+            "a:fails b c",
+            "2:c 2:bc 2:abc errors:a back:a back:ab back:abc > turned back",
+        ),
+        (
+            "deploy a,b,all",
+            "a b c d:fails",
+            "2:a 2:ab 2:abcd errors:d back:d back:cd back:bcd back:abcd > turned back",
+        ),
+        ("deploy b,a", "a:offline b", "> NoSteps"),
+        ("deploy 1,all", "a:waits b z", "2:a 2:az 2:abz > deployed"),
+        ("deploy a,z", "a:waits z", "2:a > WrongOrder, 2 unfinished"),
+    ] {
+        assert_eq!(Model::new(hosts).story(command), wanted, "{command} for {hosts}");
+    }
+
+    for (rollback, wanted) in [
+        ("rollback", "back:cd back:acd back:abcd"),
+        ("rollback 1", "back:c back:cd back:acd back:abcd"),
+        ("rollback b,a", "back:b back:ab back:abcd"),
+        ("rollback all", "back:abcd"),
+        ("rollback no-wait", "back:abcd"),
+    ] {
+        let mut model = Model::new("a b c d");
+        model.story("deploy b,a,all");
+        assert_eq!(model.story(rollback), format!("{wanted} > rolled back [2]"), "{rollback}");
+    }
+}
+
+#[test]
+fn wrong_order_can_be_continued_with_the_right_one() {
+    let mut model = Model::new("a:waits z");
+    model.story("deploy a,z");
+    assert_eq!(model.story("deploy a,z"), "> WrongOrder, 2 unfinished");
+    assert_eq!(model.story("deploy z,a"), "2:az > deployed");
+}
+
+#[test]
+fn stop_at_any_moment_turns_the_deploy_back() {
+    let command = "deploy 1,2,all healthy";
+    let start = Model { stop_at: usize::MAX, ..Model::new("a:stops b c z:collects") };
+    let mut undisturbed = start.clone();
+    assert!(undisturbed.story(command).ends_with("> deployed"));
+
+    // The last two effects only wait for news and end the watch.
+    for stop_at in 0..undisturbed.effects - 1 {
+        let mut model = Model { stop_at, ..start.clone() };
+        let story = model.story(command);
+        assert!(
+            story.ends_with("> turned back") && story.contains(" back:a"),
+            "{stop_at}: {story}"
+        );
+    }
+}
+
+#[test]
+fn stop_does_not_wait_for_a_busy_host() {
+    let mut model = Model::new("a:stops b:hangs c");
+    assert_eq!(model.story("deploy 2,all"), "2:ab back:a back:ab > turned back");
+    assert!(model.now < WAIT, "{:?}", model.now);
+    assert_eq!(Model::new("a:stops b").story("deploy"), "2:ab > failed");
+}
+
+#[test]
+fn default_wait_outlasts_the_timeout_of_a_probe() {
+    for (command, hosts, wanted) in [
+        ("deploy 1 default-wait", "a:slow", "2:a > deployed"),
+        ("deploy default-wait", "a:slow", "2:a > deployed"),
+        ("deploy 1", "a:slow", "2:a back:a > turned back"),
+    ] {
+        assert_eq!(Model::new(hosts).story(command), wanted, "{command} for {hosts}");
+    }
+
+    let mut model = Model::new("a:hangs b:slow");
+    model.story("deploy 1 default-wait");
+    assert_eq!(model.now, WAIT, "the probes of other hosts do not count");
 }
 
 #[test]

@@ -3,52 +3,53 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{KnownHosts, StepResult};
-use crate::deploy::Changes;
 use crate::deploy::progress::HostState;
-use crate::deploy::steps::Precedence;
+use crate::deploy::shifts::ServiceShifts;
+use crate::deploy::steps::rank_in;
+use crate::deploy::{Changes, HostWave};
 use crate::turns::TurnReport;
 use quorate_base::ident::HostName;
 
 /// The order in which a deploy in steps reaches the hosts that it changes.
 #[derive(Default)]
 pub(super) struct TurnOrder {
-    first: Option<HostName>,
-    /// The hosts that were sick before the first step, unless a further host has made up for them.
-    sick: BTreeSet<HostName>,
+    pub(super) waves: Vec<HostWave>,
+    /// The hosts that were unhealthy before the first step, unless a further host has made up for
+    /// them.
+    unhealthy: BTreeSet<HostName>,
     hosts: Vec<HostName>,
+    /// See [`crate::deploy::DeployRecord::order`].
+    given: Vec<Vec<String>>,
 }
 
 impl TurnOrder {
-    /// Begins with a host whose turn has failed, or else with a sick one.
-    pub(super) fn new(online: &BTreeMap<HostName, Changes>, known: &KnownHosts) -> Self {
-        let changed =
-            || online.iter().filter(|(_, changes)| !changes.is_empty()).map(|(name, _)| name);
+    /// Begins with a host whose turn has failed, or else with an unhealthy one: it has the least to
+    /// lose, and the others wait for it.
+    pub(super) fn new(
+        online: &BTreeMap<HostName, Changes>,
+        known: &KnownHosts,
+        shifts: &ServiceShifts,
+        given: Vec<Vec<String>>,
+    ) -> Self {
+        let changed = online.iter().filter(|(_, changes)| !changes.is_empty());
+        let mut hosts = Vec::from_iter(changed.map(|(name, _)| name.clone()));
         let with = |is_meant: fn(&TurnReport) -> bool| {
-            changed().filter(move |name| known[*name].turns().is_some_and(is_meant))
+            hosts.iter().filter(move |name| known[*name].turns().is_some_and(is_meant)).cloned()
         };
-        let mut order = TurnOrder {
-            first: with(TurnReport::has_failed_turn)
-                .chain(with(TurnReport::is_sick))
-                .next()
-                .cloned(),
-            sick: with(TurnReport::is_sick).cloned().collect(),
-            hosts: Vec::new(),
-        };
+        let unhealthy: BTreeSet<HostName> = with(TurnReport::is_unhealthy).collect();
+        let first = with(TurnReport::has_failed_turn).next().or(unhealthy.first().cloned());
 
-        let mut hosts: Vec<HostName> = changed().cloned().collect();
-        hosts.sort_by_key(|name| order.precedence(name));
-        order.hosts = hosts;
-        order
-    }
-
-    pub(super) fn precedence(&self, host: &HostName) -> Precedence {
-        if self.first.as_ref() == Some(host) {
-            Precedence::First
-        } else if self.sick.contains(host) {
-            Precedence::Last
-        } else {
-            Precedence::Usual
+        // A further unhealthy host would prove nothing.
+        hosts.retain(|name| Some(name) != first.as_ref());
+        hosts.sort_by_key(|name| unhealthy.contains(name));
+        let mut waves = shifts.waves(hosts);
+        if let Some(first) = first {
+            waves.insert(0, HostWave { hosts: vec![first], starts_step: false });
         }
+
+        let mut hosts = Vec::from_iter(waves.iter().flat_map(|wave| &wave.hosts).cloned());
+        hosts.sort_by_cached_key(|name| rank(&given, name));
+        TurnOrder { waves, unhealthy, hosts, given }
     }
 
     /// The hosts that a step with these `testers` leaves for later, in their order.
@@ -57,12 +58,23 @@ impl TurnOrder {
         self.hosts.iter().filter(is_later).cloned().collect()
     }
 
-    /// A host that stays sick has not tried the deploy. Returns the one that does so in its place.
+    /// Whether the operator's order lets `host` change before `other` has.
+    pub(super) fn may_overtake(&self, host: &HostName, other: &HostName) -> bool {
+        rank(&self.given, host) <= rank(&self.given, other)
+    }
+
+    /// A host that stays unhealthy has not tried the deploy. Returns the one that does so in its
+    /// place.
     pub(super) fn substitute(&mut self, step: &StepResult) -> Option<HostName> {
-        let stays_sick =
+        let stays_unhealthy =
             |name: &&HostName| matches!(step.states.get(*name), Some(HostState::Failed { .. }));
-        let sick = self.sick.iter().find(stays_sick)?.clone();
-        self.sick.remove(&sick);
+        let unhealthy = self.unhealthy.iter().find(stays_unhealthy)?.clone();
+        self.unhealthy.remove(&unhealthy);
         step.expected.later_hosts.first().cloned()
     }
+}
+
+/// The hosts that the operator has not named come after the others.
+fn rank(given: &[Vec<String>], host: &HostName) -> usize {
+    rank_in(given, host).unwrap_or(given.len())
 }
