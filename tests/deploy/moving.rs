@@ -52,4 +52,8 @@ fn typo_deletes_no_export_of_an_offline_host() {
         quorate::store::Store::range(&store, "/quorate/1/x/default/value/h2/").await.unwrap()
     });
     assert_eq!(stored.entries.len(), 1);
+
+    database_on(&cluster, "h3");
+    cluster.deploy(&[]).exits(0);
+    cluster.gets("h1", "settings", "h3");
 }

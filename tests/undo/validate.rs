@@ -1,5 +1,6 @@
 //! A rejected change never stays.
 
+use dice::Dice;
 use support::{Site, State, StatusExt, quorate, wait_for};
 
 use crate::undo::{apply, disk, edit, has, names, once, put, removing, start, with};
@@ -127,9 +128,9 @@ fn lines_about_a_public_file_are_shown_beside_a_secret() {
     site.write("judge", "! grep -r -e typo -e secret DIR/o/b DIR/o/a || ! grep -rq typo DIR/o");
     let text = |content: &str| {
         format!(
-            "resources: {{value: [{{name: v, any: a-secret}}], file: [{{name: DIR/o/a, validate: sh \
-             DIR/judge, recv: {{content: {{kind: value, name: v, key: any}}}}}}, {{name: DIR/o/b, \
-             validate: sh DIR/judge, content: {content}}}]}}"
+            "resources: {{value: [{{name: v, any: a-secret}}], file: [{{name: DIR/o/a, \
+             validate: sh DIR/judge, recv: {{content: {{kind: value, name: v, key: any}}}}}}, \
+             {{name: DIR/o/b, validate: sh DIR/judge, content: {content}}}]}}"
         )
     };
     once(&site, &text("good"), 0);
@@ -262,4 +263,71 @@ fn judged_file_has_the_end_of_its_name() {
         ),
     );
     assert_eq!(names(&site).len(), 2);
+}
+
+/// A service with these files of the site and these collected files. Its reload saves all of them.
+fn balancer(own: &[&str], collected: &[&str], argument: &str) -> String {
+    let validate = format!("validate: 'sh DIR/judge {argument}'");
+    let mut files = Vec::new();
+    for (number, text) in own.iter().enumerate() {
+        let notify = "notify: 'exec[reload]'";
+        files.push(format!("{{name: DIR/o/own{number}, content: {text}, {validate}, {notify}}}"));
+    }
+    for (number, text) in collected.iter().enumerate() {
+        files.push(format!("{{name: '@@DIR/o/collected{number}', content: {text}}}"));
+    }
+    format!(
+        "resources: {{file: [{}], exec: [{{name: reload, shell: /bin/sh, refreshonly: true, \
+         cmd: 'grep -h . DIR/o/own* DIR/o/collected* | xargs >DIR/loaded'}}]}}\n\
+         collect: [{{kind: file, within: DIR/o/, set: {{{validate}}}, notify: 'exec[reload]'}}]",
+        files.join(", ")
+    )
+}
+
+#[track_caller]
+fn loads(site: &Site, own: &[&str], collected: &[&str]) {
+    let wanted = [own, collected].concat().join(" ") + "\n";
+    let what = || format!("{wanted:?} is loaded, not {:?}", site.read("loaded"));
+    support::wait_with(what, || (site.read("loaded")? == wanted).then_some(()));
+}
+
+#[test]
+fn one_rejected_file_stops_only_its_release() {
+    for seed in dice::shifted(0..6) {
+        let mut dice = Dice::new(seed);
+        let (own, collected) = (1 + dice.index(3), 2 + dice.index(4));
+        let old = vec!["old"; own + collected];
+        let mut new = vec!["new"; own + collected];
+        // Each second seed breaks a file of the site.
+        let bad = if seed % 2 == 0 { dice.index(own) } else { own + dice.index(collected) };
+        new[bad] = "typo";
+
+        let site = site();
+        let agent = start(&site, &balancer(&old[..own], &old[own..], ""));
+        loads(&site, &old[..own], &old[own..]);
+        edit(&site, &balancer(&new[..own], &new[own..], ""));
+        let mut wanted = new.clone();
+        wanted[if bad < own { 0..own } else { bad..bad + 1 }].fill("old");
+        loads(&site, &wanted[..own], &wanted[own..]);
+        agent.until(|status| status.converged && status.errors().contains("typo"));
+
+        // The reload still owes the rejected change its refresh.
+        put(&site, "lenient", "");
+        site.ask(&["retry"]).exits(0);
+        loads(&site, &new[..own], &new[own..]);
+    }
+}
+
+#[test]
+fn rejected_temporary_file_holds_back_only_half_a_release() {
+    let site = site();
+    let agent = start(&site, &balancer(&["old", "old"], &["one"], "%s"));
+    loads(&site, &["old", "old"], &["one"]);
+    edit(&site, &balancer(&["typo", "old"], &["two"], "%s"));
+    loads(&site, &["old", "old"], &["two"]);
+
+    edit(&site, &balancer(&["typo", "new"], &["three"], "%s"));
+    wait_for("the list changes", || (site.read("o/collected0")? == "three").then_some(()));
+    agent.until(|status| status.converged && status.is("exec[reload]", State::Blocked));
+    loads(&site, &["old", "old"], &["two"]);
 }

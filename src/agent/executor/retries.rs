@@ -63,6 +63,7 @@ impl Executor {
     pub(super) fn end_attempt(&mut self, vertex: &VertexId, error: Option<&String>) {
         let id = &vertex.resource;
         let cause = self.notes.end_attempt(id);
+        self.engine.note_rejection(vertex, self.notes.take_rejection(id));
         let Some(error) = error.cloned().filter(|_| self.running.graph.vertices.contains_key(id))
         else {
             return self.failures.forget(id);

@@ -20,6 +20,7 @@ mod graph_change;
 mod locks;
 mod phase;
 mod rate_limit;
+mod rejections;
 mod retry;
 mod rule_places;
 mod run_end;
@@ -83,6 +84,7 @@ pub struct Engine {
     locks: Locks,
     edits: EditQueues,
     rules: RulePlaces,
+    rejections: rejections::Rejections,
     /// The slots that the newest graph has added or replaced.
     newest_slots: Vec<usize>,
     timers: Timers,
@@ -125,6 +127,7 @@ impl Engine {
             edits: EditQueues::default(),
             rules: RulePlaces::default(),
             newest_slots: Vec::new(),
+            rejections: BTreeMap::new(),
             timers: Timers::default(),
             tally: Tally::default(),
             limited_retries: 0,
@@ -286,6 +289,7 @@ impl Engine {
     /// Updates the state of all marked slots and of the slots that depend on them.
     fn update_states(&mut self, now: Timestamp) {
         while let Some((_, at)) = self.marked.pop_first() {
+            self.slots[at].passes_rejections = self.passes_rejections(at);
             self.update_queues(at);
             let slot = &mut self.slots[at];
             let (old, new) = (slot.state, slot.derive());

@@ -85,8 +85,10 @@ impl Engine {
         outcome: Outcome,
         sent: Fields,
     ) {
+        let void = self.void_refreshes(at);
         let slot = &mut self.slots[at];
         slot.refreshes.retain(|_, event| *event > ended.covered_reasons);
+        void.into_iter().for_each(|from| slot.refresh(from));
         let changed = slot.counts_as_change(ended, &outcome);
         let recovered = std::mem::take(&mut slot.was_troubled);
         // If this run changed something, the watch will report that change as an event, called an

@@ -136,6 +136,8 @@ pub(super) struct VertexState {
     pub(super) unfinished_predecessors: usize,
     /// Number of predecessors that failed or are blocked.
     failed_predecessors: usize,
+    /// Whether the vertex may run despite them; see [`super::rejections`].
+    pub(super) passes_rejections: bool,
     /// How many of the unfinished predecessors may refresh this vertex.
     unfinished_notifiers: usize,
     /// The effect of this vertex on its successors: they may run, must wait, or are blocked. The
@@ -185,6 +187,7 @@ impl VertexState {
             predecessors: Vec::new(),
             unfinished_predecessors: 0,
             failed_predecessors: 0,
+            passes_rejections: false,
             unfinished_notifiers: 0,
             gate: SuccessorGate::Waiting,
         }
@@ -376,9 +379,7 @@ impl VertexState {
         match (&self.phase, &self.watch) {
             (Phase::Running(_), _) => State::Running,
             (Phase::Idle, Watch::Broken(_)) => State::Failed,
-            (Phase::Idle, _) if self.wants_to_run() && self.failed_predecessors > 0 => {
-                State::Blocked
-            }
+            (Phase::Idle, _) if self.wants_to_run() && self.has_obstacle() => State::Blocked,
             (Phase::Idle, _) if self.wants_to_run() => State::Pending,
             (Phase::Idle, _) => match &self.last {
                 Some(Ok(Outcome::WouldChange(_) | Outcome::NotYet(_))) => State::WouldChange,
@@ -409,7 +410,11 @@ impl VertexState {
             && !self.awaits_edit
             && !self.awaits_rule
             && self.unfinished_predecessors == 0
-            && self.failed_predecessors == 0
+            && !self.has_obstacle()
+    }
+
+    fn has_obstacle(&self) -> bool {
+        self.failed_predecessors > 0 && !self.passes_rejections
     }
 
     /// Puts the vertex into a new state, and records the time of the change. The caller computes

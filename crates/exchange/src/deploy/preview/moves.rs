@@ -31,8 +31,11 @@ pub struct StrandedExports {
 /// The hosts that lose and gain the exports with one topic and name.
 #[derive(Default)]
 struct Handover {
-    lost: Vec<(Address, Life)>,
+    /// The lifetime is unknown if an earlier deploy has dropped the export.
+    lost: Vec<(Address, Option<Life>)>,
     gained: Vec<Address>,
+    /// Whether an online host declares such an export after the deploy.
+    has_successor: bool,
 }
 
 impl Preview<'_> {
@@ -48,28 +51,36 @@ impl Preview<'_> {
         for (host, Programs { before, after }) in &self.scene.hosts {
             let (old, new) = (self.declared(host, before), self.declared(host, after));
             if offline.contains(host) {
-                for (address, life) in old {
-                    if stored.contains(&address) && !new.contains_key(&address) {
-                        let key = (address.slot(), address.name.clone());
-                        handovers.entry(key).or_default().lost.push((address, life));
-                    }
-                }
-            } else {
-                for address in new.into_keys().filter(|address| !old.contains_key(address)) {
+                let own = stored.iter().filter(|address| address.from == *host);
+                for &address in own.filter(|address| !new.contains_key(address)) {
                     let key = (address.slot(), address.name.clone());
-                    handovers.entry(key).or_default().gained.push(address);
+                    let lost = (address.clone(), old.get(address).copied());
+                    handovers.entry(key).or_default().lost.push(lost);
+                }
+                continue;
+            }
+            for address in new.into_keys() {
+                let handover = handovers.entry((address.slot(), address.name.clone())).or_default();
+                handover.has_successor = true;
+                if !old.contains_key(&address) {
+                    handover.gained.push(address);
                 }
             }
         }
 
-        for Handover { lost, gained } in handovers.into_values() {
+        for Handover { lost, gained, has_successor } in handovers.into_values() {
             // With fewer successors, it is unclear which of the exports has moved.
             if lost.len() <= gained.len() {
                 let pairs = lost.into_iter().zip(gained);
                 stranded.moves.extend(pairs.map(|((old, _), new)| ExportMove { old, new }));
-            } else {
-                let lasting = lost.into_iter().filter(|(_, life)| *life != Life::Session);
-                stranded.staying.extend(lasting.map(|(address, _)| address));
+                continue;
+            }
+            // A preview does not know all exports, such as those of a Puppet catalog. So one that
+            // neither deploy declares is named only if it competes with another.
+            for (address, life) in lost {
+                if life.map_or(has_successor, |life| life != Life::Session) {
+                    stranded.staying.push(address);
+                }
             }
         }
         stranded

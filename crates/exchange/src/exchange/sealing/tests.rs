@@ -458,7 +458,8 @@ proptest! {
         }
 
         let (from, own) = (host("web1"), key(9));
-        let sealer = Sealer { host: &from, key: &own, keys: &keys, since: Some(3), removed: &removed };
+        let removed = &removed;
+        let sealer = Sealer { host: &from, key: &own, keys: &keys, since: Some(3), removed };
         let plain = wanted(&Vec::from_iter(names.iter().map(String::as_str)));
         let result = sealer.seal(&plain);
 
