@@ -272,19 +272,22 @@ impl Resource for Judge {
 
     async fn run(&self, cx: &Context) -> Result<Outcome, String> {
         let mut waiting = self.set.waiting.lock().await;
-        *waiting = self.members.iter().filter_map(|name| waiting.remove_entry(name)).collect();
-        if waiting.is_empty() {
+        // A new change of an unknown member belongs to a newer graph, whose set runs next.
+        let members = BTreeSet::from_iter(&self.members);
+        waiting.retain(|name, member| members.contains(name) || member.rejected_at.is_none());
+        let units = self.units(&waiting);
+        if units.is_empty() {
             return Ok(Outcome::Unchanged);
         }
         if !cx.apply {
-            return Ok(Outcome::WouldChange(format!("{} tried", counted(waiting.len(), "change"))));
+            let changes = units.iter().flatten().count();
+            return Ok(Outcome::WouldChange(format!("{} tried", counted(changes, "change"))));
         }
         let _turn = self.set.turn.lock().await;
         let state_dir = cx.state_dir.clone();
         blocking(move || pending::put_back_untouched(&state_dir)).await?;
 
         // Halving finds one bad file among many with few runs of the command.
-        let units = self.units(&waiting);
         let mut batches = vec![&units[..]];
         let (mut changes, mut setbacks) = (0, Vec::new());
         while let Some(batch) = batches.pop() {
@@ -307,7 +310,13 @@ impl Resource for Judge {
             }
         }
 
-        waiting.values_mut().for_each(|it| it.rejected_at = Some(inputs(&*it.resource)));
+        let mut rejected = Vec::new();
+        for name in &self.members {
+            if let Some(member) = waiting.get_mut(name) {
+                member.rejected_at = Some(inputs(&*member.resource));
+                rejected.push(member.cx.in_graph.id().clone());
+            }
+        }
         let Some(last) = setbacks.last() else {
             return Ok(match changes {
                 0 => Outcome::Unchanged,
@@ -318,15 +327,13 @@ impl Resource for Judge {
             cx.in_graph.forbid_retry();
         }
         let mut why = last.why.clone();
-        if last.is_clean {
-            let put_back = waiting.values().map(|member| member.cx.in_graph.id().clone());
-            cx.in_graph.note_rejection(put_back.collect());
-        }
         if units.len() > 1 {
-            let names = self.members.iter().filter(|name| waiting.contains_key(*name));
-            let names = Vec::from_iter(names.take(NAMED_MAX).map(|name| shown(name)));
-            let more = if waiting.len() > NAMED_MAX { ", and more" } else { "" };
-            why += &format!("; not applied: {}{more}", names.join(", "));
+            let names = rejected.iter().take(NAMED_MAX).map(|id| shown(&id.to_string()));
+            let more = if rejected.len() > NAMED_MAX { ", and more" } else { "" };
+            why += &format!("; not applied: {}{more}", Vec::from_iter(names).join(", "));
+        }
+        if last.is_clean {
+            cx.in_graph.note_rejection(rejected.into_iter().collect());
         }
         Err(why)
     }
