@@ -1,5 +1,7 @@
 //! Tests deploys of sites: plans, groups, outputs and secrets.
 
+mod secret_maps;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
