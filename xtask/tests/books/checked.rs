@@ -62,7 +62,10 @@ fn engine_report_and_built_page_have_the_same_facts() {
     assert_eq!((&cached["pages"], &cached["notes"]), (&first["pages"], &first["notes"]));
 
     let summary = page["summary"].as_str().unwrap();
-    assert_has(summary, &["1 block ran with the expected output, 1 only ran, 1 did not run."]);
+    assert_has(
+        summary,
+        &["Of 3 blocks, 1 ran with the expected output, 1 only ran, 1 did not run."],
+    );
     let labels = ["db · output compared", "not run: needs a &lt;key&gt;", "web · only ran"];
     assert_has(&book.page(), &[&labels[..], &[summary]].concat());
 

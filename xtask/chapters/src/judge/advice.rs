@@ -45,8 +45,8 @@ fn how_to_expect(chapter: &Chapter, console: &Console, got: &StepRecord, is_last
             .to_owned()
     } else {
         format!(
-            "mark the block with `run exit={code}`; in a script without prompts, only the last \
-             command may fail"
+            "add exit={code} to the block's mark, such as `run` or `setup`; in a script without \
+             prompts, only the last command may fail"
         )
     };
     format!("if this exit code is right, {step}")
@@ -92,6 +92,8 @@ pub(super) fn after_failure(
         format!(
             "the nodes reach only each other, unless the header has `internet = true`; {expect}"
         )
+    } else if has_printed("annot assign requested address") {
+        "the node lacks this address; give it one with `hosts` in the header".to_owned()
     } else if !machines.ssh && has_printed("port 22: Connection refused") {
         "no ssh server runs on the nodes; add `ssh = true` to the header".to_owned()
     } else if !machines.net_admin && NETWORK_REFUSALS.into_iter().any(has_printed) {

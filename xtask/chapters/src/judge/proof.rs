@@ -2,12 +2,15 @@
 
 use super::servers::{is_client, steps};
 use crate::document::syntax::{self, Command};
-use crate::document::{Action, Block, Chapter, Mode, Problem, Step};
+use crate::document::{Action, Block, Chapter, Mode, Problem, Role, Step};
 use crate::record::StepPlace;
 
 const ADVICE: &str =
     "test the result in a hidden block: `setup`, and then `expect` with its output";
 const ADVICE_FOR_CHAPTER: &str = "add a block that tests the result, and shows its output";
+
+/// These programs only tell that a server has started.
+const STATUS_PROGRAMS: [&str; 6] = ["systemctl", "service", "journalctl", "ps", "pgrep", "pidof"];
 
 /// One note for each set of nodes on which nothing is compared after the last server has started.
 /// `daemons` holds the commands that have left a process behind.
@@ -27,13 +30,20 @@ pub(crate) fn notes(chapter: &Chapter, daemons: &[StepPlace]) -> Vec<Problem> {
         let mut last_comparison = None;
         for (index, block) in part {
             let Some(console) = block.console() else { continue };
+            let mut last_use = None;
             for step in &console.steps {
                 let place = (*index, step.line);
                 if daemons.contains(&place) || starts_server(block, step) {
                     last_start = Some(place);
                 }
-                if console.compares(step) {
-                    last_comparison = Some(place);
+
+                // The output of a whole block counts for the last command that may use a server.
+                let is_use = !Command::of(&step.command).runs_any(&STATUS_PROGRAMS);
+                if is_use && step.role != Role::Output {
+                    last_use = Some(place);
+                }
+                if console.compares(step) && (is_use || step.role == Role::Output) {
+                    last_comparison = last_comparison.max(last_use);
                 }
             }
         }
@@ -105,6 +115,8 @@ mod tests {
             (start.to_owned(), &[3][..]),
             (format!("{test}|{start}"), &[7]),
             (format!("{start}|{test}"), &[]),
+            (format!("{start}|```console|$ systemctl is-active shop|active|```"), &[3]),
+            (format!("{start}|```sh|service shop status|```|<!-- quorate: expect|up|-->"), &[3]),
             (format!("{start}|{test}|```sh|service shop restart|```"), &[10]),
             (format!("{start}|```sh|shop list|```|<!-- quorate: expect [] -->"), &[3]),
             (format!("{start}|<!-- quorate: run node=all -->|```console|$ a|h1:|h2:|```"), &[3]),

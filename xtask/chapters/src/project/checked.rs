@@ -108,3 +108,17 @@ pub(crate) fn today() -> String {
     humantime::format_rfc3339_seconds(SystemTime::now()).to_string()[.."2026-03-01".len()]
         .to_owned()
 }
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn note_without_commit_and_versions_is_read() {
+        let stored = r#"{"inputs":"a","date":"2027-01-04","software":"Debian 13","key":null}"#;
+        let Circumstances { date, software, commit, .. } =
+            serde_json::from_str::<Note>(stored).unwrap().circumstances;
+        assert_eq!((date.as_str(), software.as_str(), commit), ("2027-01-04", "Debian 13", None));
+    }
+}

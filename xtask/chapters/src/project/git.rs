@@ -16,7 +16,10 @@ pub(crate) fn checkout(project: &Project) -> Option<&Path> {
 /// repository keeps its references in the format reftable.
 pub(crate) fn commit(project: &Project) -> Option<String> {
     let root = checkout(project)?;
-    commit_in_files(root).or_else(|| answer(root, &["rev-parse", "--verify", "--quiet", "HEAD"]))
+    let is_id = |text: &String| text.chars().all(|c| c.is_ascii_hexdigit());
+    commit_in_files(root)
+        .filter(is_id)
+        .or_else(|| answer(root, &["rev-parse", "--verify", "--quiet", "HEAD"]))
 }
 
 /// What git prints in this directory, if it succeeds.
@@ -113,6 +116,20 @@ mod tests {
         fs::create_dir(parent.path().join("examples")).expect("a folder");
         fs::write(parent.path().join("examples/new"), "").expect("a file");
         assert_eq!(changed(&project, "examples"), Some(true));
+    }
+
+    #[test]
+    fn commit_is_found_without_files_for_references() {
+        let parent = tempfile::tempdir().unwrap();
+        // A reference to another one stands in for reftable, which older versions of git lack.
+        let script = "git init -q -b main; mkdir -p book/src; : >book/src/SUMMARY.md; git add .
+            git -c user.name=a -c user.email=a@b.test commit -qm a
+            git symbolic-ref refs/heads/other refs/heads/main
+            git symbolic-ref HEAD refs/heads/other";
+        let made = Command::new("sh").args(["-ec", script]).current_dir(&parent).status();
+        assert!(made.unwrap().success());
+        let project = Project::at(&parent.path().join("book")).unwrap();
+        assert_eq!(commit(&project), answer(parent.path(), &["rev-parse", "main"]));
     }
 
     #[test]

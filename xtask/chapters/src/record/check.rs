@@ -173,7 +173,8 @@ impl CheckedBlock {
     fn join(&mut self, part: CheckedBlock) {
         let worst = self.result.min(part.result);
         self.result = if worst < BlockResult::Ran { worst } else { self.result.max(part.result) };
-        self.reason = self.reason.take().or(part.reason);
+        let reason = self.reason.take().or(part.reason);
+        self.reason = reason.filter(|_| self.result == BlockResult::NotRun);
         self.is_output_hidden |= part.is_output_hidden;
         self.is_file &= part.is_file;
         for node in part.nodes {

@@ -43,21 +43,24 @@ pub(crate) fn summary(chapter: &Chapter, record: &CheckRecord) -> String {
     }
     text.push('.');
 
-    let mut parts = Vec::new();
+    let mut counts = Vec::new();
     for (result, words) in [
         (BlockResult::Compared, "ran with the expected output"),
         (BlockResult::Ran, "only ran"),
         (BlockResult::Failed, "failed"),
         (BlockResult::NotRun, "did not run"),
     ] {
-        match record.count(result) {
-            0 => {}
-            count if parts.is_empty() => parts.push(format!("{} {words}", counted(count, "block"))),
-            count => parts.push(format!("{count} {words}")),
-        }
+        counts.extend(Some((record.count(result), words)).filter(|(count, _)| *count > 0));
     }
-    if !parts.is_empty() {
-        text.push_str(&format!(" {}.", parts.join(", ")));
+    let total: usize = counts.iter().map(|(count, _)| count).sum();
+    match counts[..] {
+        [] => {}
+        [(1, words)] => text.push_str(&format!(" The block {words}.")),
+        _ => {
+            let parts =
+                Vec::from_iter(counts.iter().map(|(count, words)| format!("{count} {words}")));
+            text.push_str(&format!(" Of {total} blocks, {}.", parts.join(", ")));
+        }
     }
 
     let is_hidden_test = |block: &&CheckedBlock| {
@@ -235,19 +238,19 @@ mod tests {
     #[test]
     fn summary_counts_included_steps_as_not_run() {
         for (include, expected) in [
-            ("{{#include steps.md}}", ", 2 did not run."),
-            ("--8<-- \"steps.md\"", ", 2 did not run."),
-            ("{% include-markdown './steps.md' %}", ", 2 did not run."),
-            ("```{include} steps.md|```", ", 2 did not run."),
-            ("{{% include \"elsewhere\" %}}", ", 1 did not run."),
-            ("```|{{#include setup.sh}}|```", ", 1 did not run."),
-            ("{{#include words.md}}", "."),
-            ("```yaml|{{#include a.yaml}}|```", "."),
-            ("import Tabs from '@theme/Tabs';", "."),
+            ("{{#include steps.md}}", "Of 3 blocks, 1 only ran, 2 did not run."),
+            ("--8<-- \"steps.md\"", "Of 3 blocks, 1 only ran, 2 did not run."),
+            ("{% include-markdown './steps.md' %}", "Of 3 blocks, 1 only ran, 2 did not run."),
+            ("```{include} steps.md|```", "Of 3 blocks, 1 only ran, 2 did not run."),
+            ("{{% include \"elsewhere\" %}}", "Of 2 blocks, 1 only ran, 1 did not run."),
+            ("```|{{#include setup.sh}}|```", "Of 2 blocks, 1 only ran, 1 did not run."),
+            ("{{#include words.md}}", "The block only ran."),
+            ("```yaml|{{#include a.yaml}}|```", "The block only ran."),
+            ("import Tabs from '@theme/Tabs';", "The block only ran."),
         ] {
             let (page, record) = checked(&format!("```sh|a|```||{include}"));
             let start = "Checked on 2027-01-04 on 2 machines with Debian 13, at commit 01234567.";
-            assert_eq!(summary(&page, &record), format!("{start} 1 block only ran{expected}"));
+            assert_eq!(summary(&page, &record), format!("{start} {expected}"));
         }
     }
 

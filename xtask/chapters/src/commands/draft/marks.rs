@@ -10,7 +10,7 @@
 //! | "It prints" before a block | `output` |
 //! | a shell block with configuration, an editor, a download or a synopsis | `skip` |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -156,6 +156,7 @@ pub(super) fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Propo
         servers: 0,
         has_new_server: false,
         clients: BTreeMap::new(),
+        unset: BTreeSet::new(),
     };
 
     let mut proposals: Vec<Proposal> = Vec::new();
@@ -174,6 +175,8 @@ pub(super) fn of(page: &Page<'_>, machines: &Machines, site: &Site) -> Vec<Propo
         } else {
             author.propose(code, page.codes[..index].last(), lacks_output)
         };
+
+        let proposal = if code.has_mark { proposal } else { author.with_variables(code, proposal) };
 
         // No later block can continue the session of a client that does not start.
         if let Some(session) = code.session.as_ref().filter(|_| proposal.is_held()) {
@@ -219,6 +222,8 @@ struct Author<'m> {
     site: &'m Site,
     /// The command for each prompt. `None` if a block has started that client, and left it open.
     clients: BTreeMap<String, Option<String>>,
+    /// The variables that only a block sets which does not run.
+    unset: BTreeSet<String>,
     /// The nodes of the last instruction. They hold until the text turns to another machine.
     place: Option<Vec<String>>,
     /// The nodes that the last heading names.
@@ -447,10 +452,15 @@ impl Author<'_> {
                 let key = format!("in the header: values = {{ \"{name}\" = \"...\" }}");
                 proposal = proposal.asking(&format!("what is {name}?"), vec![key, SKIP.to_owned()]);
             }
-            if let Some(address) = self.machines.unknown_addresses(command).first() {
-                let key = format!("in the header: hosts = {{ \"{address}\" = \"NODE\" }}");
-                proposal = proposal.asking(&format!("does a node have {address}?"), vec![key]);
-            }
+        }
+
+        let named = steps.iter().flat_map(|step| self.machines.unknown_addresses(&step.command));
+        let addresses = Vec::from_iter(BTreeSet::from_iter(named));
+        if !addresses.is_empty() {
+            let pairs = Vec::from_iter(addresses.iter().map(|it| format!("\"{it}\" = \"NODE\"")));
+            let key = format!("in the header: hosts = {{ {} }}", pairs.join(", "));
+            let text = format!("does a node have {}?", addresses.join(" or "));
+            proposal = proposal.asking(&text, vec![key]);
         }
         if self.machines.names.len() == 1 && Machines::are_several_in(&code.prose) {
             let choices = vec!["in the header: nodes = 3, and here: run node=all".to_owned()];
@@ -461,6 +471,32 @@ impl Author<'_> {
             let choices = vec!["expect, below the block; `accept --hidden` writes it".to_owned()];
             proposal =
                 proposal.suggesting("`# =>` is not compared; should a check compare it?", choices);
+        }
+        proposal
+    }
+
+    /// Holds a block that needs a variable from a block that does not run.
+    fn with_variables(&mut self, code: &Code, mut proposal: Proposal) -> Proposal {
+        static SET: LazyLock<Regex> = LazyLock::new(|| regex(r"^(?:export\s+)?(\w+)="));
+        static READ: LazyLock<Regex> = LazyLock::new(|| regex(r"\$\{?(\w+)"));
+
+        let runs = proposal.runs(code);
+        let mut own: BTreeSet<String> = BTreeSet::new();
+        for step in code.steps() {
+            for found in READ.captures_iter(&step.command) {
+                let name = &found[1];
+                if runs && self.unset.contains(name) && !own.contains(name) {
+                    let text = format!("does the block that sets {name} run?");
+                    proposal = proposal.asking(&text, vec!["adopt that block first".to_owned()]);
+                }
+            }
+            own.extend(SET.captures(&step.command).map(|found| found[1].to_owned()));
+        }
+
+        if proposal.is_held() || !runs {
+            self.unset.extend(own);
+        } else {
+            self.unset.retain(|name| !own.contains(name));
         }
         proposal
     }

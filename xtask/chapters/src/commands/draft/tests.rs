@@ -182,6 +182,8 @@ fn open_question_keeps_its_block_from_running() {
     for (text, expected) in [
         ("```sh|rm -rf /srv/db|```", r#"skip reason="which node is this block for?";"#),
         ("```sh|ssh db1 true|```", "ssh = true"),
+        ("```sh|export A=1|```|On db1:|```sh|b ${A}|```", "the block that sets A run?"),
+        ("On db1:|```sh|a 10.0.0.7|b 10.0.0.8|```", "have 10.0.0.7 or 10.0.0.8?"),
         ("```mysql|b;|```", r#"for? (run into=mysql)";"#),
         ("On db2:|```sh|a <token>|```", r#"skip reason="what is token? (run node=db2)";"#),
         ("```sh|a|```|It prints:|```|b|```", r#"before this one run? (output)";"#),

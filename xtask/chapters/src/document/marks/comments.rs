@@ -4,6 +4,7 @@
 //! comment that touches a fence in a paragraph. mdBook widens a list that gets an empty line. So a
 //! comment gets an empty line exactly if its block stands alone already.
 
+use std::ops::Range;
 use std::sync::LazyLock;
 
 use regex::Regex;
@@ -62,6 +63,11 @@ fn continues_item(lines: &[String], line: usize) -> bool {
 
 /// The column at which the content of the list item or the box around a line starts.
 fn content_column(lines: &[String], line: usize) -> usize {
+    container(lines, line).end
+}
+
+/// The columns from the sign of the list item or the box around a line to its content.
+fn container(lines: &[String], line: usize) -> Range<usize> {
     let mut depth = indentation(&lines[line]);
     for (at, above) in lines[..line].iter().enumerate().rev() {
         if depth == 0 {
@@ -71,14 +77,14 @@ fn content_column(lines: &[String], line: usize) -> usize {
             depth = indentation(above);
             let signs = margin(above).0;
             if opens_box(above) {
-                return width(signs) + 4;
+                return depth..width(signs) + 4;
             }
             if !is_empty(signs) {
-                return width(signs);
+                return depth..width(signs);
             }
         }
     }
-    0
+    0..0
 }
 
 /// The indented code that starts at this line. The text of a tab or of a list item is none.
@@ -98,8 +104,12 @@ pub(crate) fn indented_code(lines: &[String], line: usize) -> Option<Part> {
 
 /// What stands before a comment for the code that starts at this line.
 pub(crate) fn margin_for(lines: &[String], first: usize) -> String {
-    let column = content_column(lines, first);
+    let Range { start: sign, end: column } = container(lines, first);
     let depth = indentation(&lines[first]);
+    if sign < 4 && (5..8).contains(&column) && depth >= 8 {
+        // For MkDocs, this list is not nested, so a comment at that depth would be code.
+        return " ".repeat(column);
+    }
     if depth >= column + 4 {
         // At that depth, the comment would be code. MkDocs indents a list item by four.
         return " ".repeat(column.next_multiple_of(4).min(depth - 4));
@@ -271,5 +281,13 @@ mod tests {
     fn comment_stays_in_an_item_with_an_unindented_line() {
         let lines = ["1. Run", "this:", "    ```sh"].map(String::from);
         assert_eq!(margin_for(&lines, 2), "    ");
+    }
+
+    #[test]
+    fn comment_is_no_code_in_a_slightly_indented_list() {
+        let lines = ["   1. Run:", "", "        ```sh"].map(String::from);
+        assert_eq!(margin_for(&lines, 2).len(), 6);
+        let nested = ["- A", "", "    - Run:", "", "        ```sh"].map(String::from);
+        assert_eq!(margin_for(&nested, 4).len(), 8);
     }
 }
