@@ -54,6 +54,12 @@ impl Nodes {
         nodes
     }
 
+    /// Like [`Nodes::up`], with one voter and with agents that follow deploys.
+    pub(crate) fn for_deploys(flags: &[&str]) -> Nodes {
+        let empty = lab::paths::root().join("examples/everyday/empty");
+        Nodes::up(&[&["--voters", "1", "--deploy", empty.to_str().unwrap()], flags].concat())
+    }
+
     /// Runs a `cluster` command that must succeed, and returns its output.
     #[track_caller]
     pub(crate) fn cluster(&self, arguments: &[&str]) -> String {
